@@ -158,7 +158,8 @@ export class HealthLog {
   }
 
   #checkSnapshots(): void {
-    const { sent, failed, received } = this.#server.services.snapshots.counts
+    const { sent, failed } = this.#server.services.snapshots.counts
+    const { received } = this.#server.services.incoming.counts
     const previous = this.#transfers
     if (sent + failed + received === previous.sent + previous.failed + previous.received) return
     this.#transfers = { sent, failed, received }

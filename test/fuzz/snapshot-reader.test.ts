@@ -8,6 +8,7 @@ import {
   type StateEntry
 } from '../../src/base/protocol/node-messages.ts'
 import { decodeConfiguration, encodeSnapshotMetadata } from '../../src/core/raft/codec.ts'
+import { decodeManifest } from '../../src/core/replication/snapshots/manifest.ts'
 import { SnapshotReceiver } from '../../src/core/replication/snapshots/snapshot-receiver.ts'
 import { IntegrityCheck } from '../../src/core/state/integrity-check.ts'
 import { encodeBody } from '../../src/core/state/log-entry.ts'
@@ -123,7 +124,7 @@ function receivePage(bytes: Uint8Array): readonly StateEntry[] | undefined {
     metadata: encodeSnapshotMetadata(METADATA)
   }
   const chunk = { ...bound, sequence: 0, last: true }
-  const receiver = new SnapshotReceiver(chunk, METADATA, into, {
+  const receiver = new SnapshotReceiver(chunk, decodeManifest(1, bound.metadata), into, {
     acknowledge: () => {},
     onComplete: () => {
       ended = 'complete'

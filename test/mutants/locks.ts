@@ -34,8 +34,8 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/state-machine.ts',
-        from: "if (result.type !== 'prepared' && result.type !== 'pending') {",
-        to: "if (!['prepared', 'pending', 'waiting'].includes(result.type)) {"
+        from: "if (result.type !== 'prepared' && result.type !== 'pending')",
+        to: "if (!['prepared', 'pending', 'waiting'].includes(result.type))"
       }
     ]
   },

@@ -84,8 +84,8 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/core/replication/snapshots/snapshot-receiver.ts',
-        from: 'if (!this.#verify(entries, last)) {',
-        to: 'if (!this.#verify(entries, last) && entries.length < 0) {'
+        from: 'if (this.#check.add(entries, last) !== undefined) {',
+        to: 'if (this.#check.add(entries, last) !== undefined && entries.length < 0) {'
       }
     ]
   },
@@ -157,8 +157,8 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a damaged replica drops the entries that follow its incoming snapshot',
     edits: [
       {
-        file: 'src/core/replication/snapshots/snapshots.ts',
-        from: 'pin(incomingPin(chunk.group), chunk.group, metadata.index)',
+        file: 'src/core/replication/snapshots/incoming-snapshots.ts',
+        from: 'pin(incomingPin(chunk.group), chunk.group, manifest.index)',
         to: 'unpin(incomingPin(chunk.group))'
       }
     ]

@@ -29,8 +29,8 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/read-index.ts',
-        from: 'else if (replica.raft.committedInTerm) this.#enqueue(replica, read)',
-        to: 'else if (replica.isLeader) this.#enqueue(replica, read)'
+        from: 'else if (log.raft.committedInTerm) this.#enqueue(log, read)',
+        to: 'else if (log.isLeader) this.#enqueue(log, read)'
       }
     ]
   },
@@ -40,8 +40,10 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/read-index.ts',
-        from: '    queued.waits.push({ index: raft.commit, read, rounds: 0 })\n',
-        to: '    runWhenApplied(replica, raft.commit, read)\n'
+        from: 'this.#nextBatchOf(log).reads.push(read)',
+        to:
+          'if (log.states.applied.index >= read.index) runRead(read)\n' +
+          '    else log.waits.untilApplied(read.index, read)'
       }
     ]
   },
@@ -51,8 +53,8 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/read-index.ts',
-        from: 'const round = ++this.#round',
-        to: 'const round = this.#inFlight.size === 0 ? (this.#round = 1) : ++this.#round'
+        from: 'const number = ++this.#round',
+        to: 'const number = this.#inFlight.size === 0 ? (this.#round = 1) : ++this.#round'
       }
     ]
   },
@@ -86,19 +88,15 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/read-index.ts',
-        from: 'if (!member.voter || member.replica === replica.id) continue',
-        to: 'if (member.replica === replica.id) continue'
+        from: 'voter && replica !== id',
+        to: 'replica !== id'
       },
       {
         file: 'src/core/replication/read-index.ts',
-        from: 'member.voter && member.node === node',
-        to: 'member.node === node'
-      },
-      {
-        file: 'src/core/replication/read-index.ts',
-        from: 'if (!raft.isQuorum((replica) => part.acks.includes(replica))) return false',
-        to: `const voters = raft.configuration.members.filter(({ voter }) => voter)
-    if (2 * (new Set(part.acks).size + 1) <= voters.length) return false`
+        from: 'log.raft.isQuorum((replica) => acks.includes(replica))',
+        to:
+          '2 * (new Set(acks).size + 1) > ' +
+          'log.raft.configuration.members.filter(({ voter }) => voter).length'
       }
     ]
   },

@@ -117,8 +117,8 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/lock-sets.ts',
-        from: 'state.applied.index < set.barrier',
-        to: 'state.applied.index < 0'
+        from: '!log.isCurrent || set.barrier?.isDone === false',
+        to: 'false'
       }
     ]
   },

@@ -86,7 +86,7 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M423', 'a confirmed read ignores unapplied entries', ROUND_TRIPS, {
     file: 'src/core/replication/read-index.ts',
-    from: 'state.applied.index >= raft.commit',
+    from: 'states.applied.index >= raft.commit',
     to: 'true'
   }),
   mutant('M853', 'a pipelined command overtakes one for the same partition', PIPELINES, {

@@ -17,9 +17,9 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     description: 'a leader that steps down rejects proposals that it has already appended',
     edits: [
       {
-        file: 'src/core/replication/replica.ts',
-        from: 'proposal.respondAll(unknown(message))',
-        to: 'proposal.respondAll(this.notLeader())'
+        file: 'src/core/replication/log-replica.ts',
+        from: 'proposal.respondAll(replyFor)',
+        to: 'proposal.respondAll((group) => this.get(group)?.notLeader() ?? replyFor(group))'
       }
     ]
   },

@@ -40,7 +40,11 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/time.test.ts',
     description: 'a leader serves before its node has learned the cluster time',
     edits: [
-      { file: 'src/core/replication/replica.ts', from: ' && !this.#deps.trusted.isWaiting', to: '' }
+      {
+        file: 'src/core/replication/log-replica.ts',
+        from: '!this.#deps.trusted.isWaiting && ',
+        to: ''
+      }
     ]
   },
   {

@@ -19,19 +19,19 @@ export const STATE_MUTANTS: readonly Mutant[] = [
     description: 'the state machine reads the local clock when it applies an entry',
     edits: [
       {
-        file: 'src/core/replication/replica.ts',
-        from: 'this.state.apply(index, term, data)',
-        to: 'this.state.apply(index, term, data, this.#deps.clock.wall())'
+        file: 'src/core/replication/log-replica.ts',
+        from: 'this.states.apply(entry, this.#findLog)',
+        to: 'this.states.apply(entry, this.#findLog, this.#deps.clock.wall())'
       },
       {
-        file: 'src/core/state/state-machine.ts',
-        from: 'term: Term, body: Uint8Array): readonly ApplyResult[] {',
-        to: 'term: Term, body: Uint8Array, now = 0): readonly ApplyResult[] {'
+        file: 'src/core/state/log-state.ts',
+        from: 'Entry, findLog: FindLog): AppliedEntry {',
+        to: 'Entry, findLog: FindLog, now = 0): AppliedEntry {'
       },
       {
-        file: 'src/core/state/state-machine.ts',
-        from: 'if (time > this.#time) this.#time = time',
-        to: 'this.#time = Math.max(this.#time, time, now)'
+        file: 'src/core/state/log-state.ts',
+        from: 'decodeBody(data), findLog)',
+        to: '{ ...decodeBody(data), time: Math.max(decodeBody(data).time, now) }, findLog)'
       }
     ]
   },

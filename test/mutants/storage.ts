@@ -24,8 +24,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/log-truncation.ts',
-        from: 'const durable = this.#durableIndex(group)',
-        to: 'const durable = replica.state.applied.index'
+        from: 'const durable = this.#durableIndex(replica)',
+        to: 'const durable = replica.states.applied.index'
       }
     ]
   },

@@ -7,8 +7,10 @@ import {
 } from '../../src/client/operations/cluster-admin.ts'
 import type { RequestRouter } from '../../src/client/routing/request-router.ts'
 import type { ReplicaObserver } from '../../src/core/replication/ports.ts'
+import type { LogView } from '../../src/core/replication/replica-view.ts'
 import type { NodeServer } from '../../src/core/server/node.ts'
 import type { NodeDeps } from '../../src/core/server/ports.ts'
+import type { ApplyResult, StateMachine } from '../../src/core/state/state-machine.ts'
 import type { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
 import { addressOf, type SimulatedNode } from '../../src/testing/simulation/node.ts'
 import { releasedBuild } from '../processes/released.ts'
@@ -63,7 +65,32 @@ function withAliases<T extends object>(object: T): T {
   return object
 }
 
-function adaptObserver(observer: ReplicaObserver): ReplicaObserver {
+/** A released replica is its own log, with one partition. */
+function addLog(replica: LogView): void {
+  const { group } = replica
+  const states = (): object => {
+    const host: StateMachine = Object.assign(Reflect.get(replica, 'state'), { group })
+    return { host, applied: host.applied, groups: [group], partitions: [host] }
+  }
+  Object.defineProperties(replica, { log: { value: replica }, states: { get: states } })
+}
+
+function adaptLogs(observer: ReplicaObserver): ReplicaObserver {
+  return {
+    ...observer,
+    onOpened: (replica) => {
+      addLog(replica)
+      observer.onOpened(replica)
+    },
+    // A released replica reports only the results.
+    onExecuted: (log, entry, results: unknown) => {
+      const applied = { touched: [log.states.host], created: [], adopted: [] }
+      observer.onExecuted(log, entry, { ...applied, results: results as readonly ApplyResult[] })
+    }
+  }
+}
+
+function adaptNames(observer: ReplicaObserver): ReplicaObserver {
   return withAliases<ReplicaObserver>({
     ...observer,
     onOpened: (replica) => {
@@ -79,7 +106,7 @@ async function loadFirst(module: (file: string) => string): Promise<Released> {
   const Base: typeof NodeServer = (await import(module('node/machine.js'))).NodeMachine
   const Node = new Proxy(Base, {
     construct: (_, [deps]: [NodeDeps]) => {
-      const observer = deps.observer && adaptObserver(deps.observer)
+      const observer = deps.observer && adaptNames(adaptLogs(deps.observer))
       const limits = withAliases({ ...deps.limits })
       return withAliases(new Base(withAliases({ ...deps, observer, limits })))
     }
@@ -88,7 +115,11 @@ async function loadFirst(module: (file: string) => string): Promise<Released> {
 }
 
 async function loadPrevious(module: (file: string) => string): Promise<Released> {
-  const { NodeServer: Node } = await import(module('server/node.js'))
+  const Base: typeof NodeServer = (await import(module('server/node.js'))).NodeServer
+  const Node = new Proxy(Base, {
+    construct: (_, [deps]: [NodeDeps]) =>
+      new Base({ ...deps, observer: deps.observer && adaptLogs(deps.observer) })
+  })
   const { RequestRouter: Driver } = await import(module('routing/request-router.js'))
   await (await import(module('protocol/partitioning.js'))).loadHash()
   return { version: 2, Node, Driver }

@@ -364,7 +364,7 @@ test.each([
 })
 
 function transferTo(cluster: SimulatedCluster, { name }: SimulatedNode): void {
-  const replica = leader(cluster).server?.host.get(1)
+  const replica = leader(cluster).server?.host.logOf(1)
   const member = replica?.raft.configuration.members.find(({ node }) => node === name)
   if (member?.replica !== replica?.id) replica?.transfer(member?.replica ?? 0)
   const leads = ({ server }: SimulatedNode): boolean => server?.host.get(1)?.mayServe === true

@@ -47,6 +47,8 @@ export interface ClusterSettings {
   readonly movesMax: number
   /** Limits each node's snapshot traffic, so that moves leave bandwidth for requests. */
   readonly moveBytesPerSecond: number
+  /** The least number of Raft logs that the partitions share. Read it with `logsWanted`. */
+  readonly logs?: number | undefined
   /** Names the key hash and its seed; see base/protocol/partitioning.ts. */
   readonly hash: 'xxh64-0'
 }
@@ -61,6 +63,19 @@ export interface Placement {
    * members. Later, the actual members are in the group's Raft configuration.
    */
   readonly members: readonly Member[]
+  /** Set if the partition is a guest in the log of this group, whose members it then repeats. */
+  readonly log?: GroupId | undefined
+  /** Set while the partition's own log is being split from `log`, or merged into `log`. */
+  readonly change?: PendingLogChange | undefined
+  /** The data of the partition's own log, in units of which LOG_SIZE_MAX cause a split. */
+  readonly size?: number | undefined
+}
+
+export interface PendingLogChange {
+  readonly type: 'split' | 'merge'
+  readonly log: GroupId
+  /** The epoch of the map that began the change. */
+  readonly epoch: number
 }
 
 /** The state of the system group. Every node and client caches a copy. */
@@ -130,6 +145,9 @@ const NODE_VERSION = 1
 const MAP_VERSION = 2
 /** The format of a map that ends with the users and roles. It needs cluster version 2. */
 const POLICY_MAP_VERSION = 3
+/** The format of a map with shared logs. It needs cluster version 3. */
+const LOGS_MAP_VERSION = 4
+const CHANGE_TYPES = [undefined, 'split', 'merge'] as const
 const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
 const VIEW_VERSION = 4
 const HASH = { 'xxh64-0': 1 } as const
@@ -179,6 +197,7 @@ export function decodeNodeRecord(bytes: Uint8Array): NodeRecord {
  * nodes · count, unlisted node ids · count, placements.
  * A placement is group · count, members. A member is replica · 2 * node index + (1 if voter). Node
  * indexes count the nodes, then the unlisted ids; they keep 4,096 placements at 40 KiB.
+ * Version 3 ends with the policy. Version 4 goes on with `writeLogs`; its policy may be empty.
  */
 export function encodeClusterMap(map: ClusterMap): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -203,7 +222,7 @@ export function decodeClusterMap(bytes: Uint8Array): ClusterMap {
 export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   const writer = new ByteWriter(1024)
   writer.u8(VIEW_VERSION)
-  const nodeIndexes = writeMap(writer, view.map)
+  const nodeIndexes = writeMap(writer, mapFor(reader, view.map))
   assert(view.leaders.length <= GROUPS_MAX, `the view lists more than ${GROUPS_MAX} leaders`)
   writer.varint(view.leaders.length)
   for (const leader of view.leaders) {
@@ -326,7 +345,9 @@ function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, numb
     nodes.length <= NODES_MAX && placements.length <= GROUPS_MAX,
     'the cluster map has too many nodes or groups'
   )
-  writer.u8(map.policy === undefined ? MAP_VERSION : POLICY_MAP_VERSION)
+  const hasLogs = settings.logs !== undefined || placements.some(hasLogFields)
+  const olderVersion = map.policy === undefined ? MAP_VERSION : POLICY_MAP_VERSION
+  writer.u8(hasLogs ? LOGS_MAP_VERSION : olderVersion)
   writer.text(map.clusterId).varint(map.epoch).varint(map.clusterVersion)
   writer.varint(settings.partitions).varint(settings.replicas)
   writer.varint(settings.replaceAfterMs).varint(settings.movesMax)
@@ -343,8 +364,46 @@ function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, numb
   for (const name of unlisted) writer.text(name)
   writer.varint(placements.length)
   for (const placement of placements) writePlacement(writer, placement, nodeIndexes)
-  if (map.policy !== undefined) writer.bytes(map.policy)
+  if (map.policy !== undefined || hasLogs) writer.bytes(map.policy ?? new Uint8Array(0))
+  if (hasLogs) writeLogs(writer, map)
   return nodeIndexes
+}
+
+const hasLogFields = ({ log, change, size }: Placement): boolean =>
+  (log ?? change ?? size) !== undefined
+
+/** Omits what a receiver of protocol `version` cannot read. It sees one log per partition. */
+export function mapFor(version: number, map: ClusterMap): ClusterMap {
+  if (version >= 3) return map
+  const { logs: _, ...settings } = map.settings
+  const placements = map.placements.map(({ group, members }) => ({ group, members }))
+  return { ...map, settings, placements }
+}
+
+/** Layout: `logs` or 0 · for each placement: log or 0, size or 0, change type u8 (log, epoch). */
+function writeLogs(writer: ByteWriter, { settings, placements }: ClusterMap): void {
+  writer.varint(settings.logs ?? 0)
+  for (const { log = 0, size = 0, change } of placements) {
+    writer.varint(log).varint(size).u8(CHANGE_TYPES.indexOf(change?.type))
+    if (change !== undefined) writer.varint(change.log).varint(change.epoch)
+  }
+}
+
+function readLogs(reader: ByteReader, map: ClusterMap): ClusterMap {
+  const logs = reader.varint()
+  const placements = map.placements.map((placement): Placement => {
+    const [log, size, tag] = [reader.varint(), reader.varint(), reader.u8()]
+    if (tag >= CHANGE_TYPES.length) throw new Malformed('unknown type of log change')
+    const type = CHANGE_TYPES[tag]
+    const change = type && { type, log: reader.varint(), epoch: reader.varint() }
+    return {
+      ...placement,
+      ...(log > 0 && { log }),
+      ...(change && { change }),
+      ...(size > 0 && { size })
+    }
+  })
+  return { ...map, placements, settings: { ...map.settings, ...(logs > 0 && { logs }) } }
 }
 
 function writePlacement(
@@ -376,7 +435,7 @@ function indexUnlistedNodes(
 
 function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
   const version = reader.u8()
-  if (version !== MAP_VERSION && version !== POLICY_MAP_VERSION)
+  if (version < MAP_VERSION || version > LOGS_MAP_VERSION)
     throw new Malformed('unknown cluster map version')
   const clusterId = asHexId(readName(reader))
   const epoch = reader.varint()
@@ -398,20 +457,20 @@ function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[
     previous = placement.group
     placements.push(placement)
   }
-  return {
-    map: {
-      clusterId,
-      epoch,
-      clusterVersion,
-      settings,
-      nodes,
-      placements,
-      firstReplicas,
-      nextReplica,
-      ...(version === MAP_VERSION ? {} : { policy: new Uint8Array(reader.bytes()) })
-    },
-    names
+  const policy = version === MAP_VERSION ? [] : reader.bytes()
+  const hasPolicy = version === POLICY_MAP_VERSION || policy.length > 0
+  const map = {
+    clusterId,
+    epoch,
+    clusterVersion,
+    settings,
+    nodes,
+    placements,
+    firstReplicas,
+    nextReplica,
+    ...(hasPolicy && { policy: new Uint8Array(policy) })
   }
+  return { map: version === LOGS_MAP_VERSION ? readLogs(reader, map) : map, names }
 }
 
 function readSettings(reader: ByteReader): ClusterSettings {

@@ -10,6 +10,7 @@ import {
   type SettingName
 } from './cluster-map.ts'
 import type { GroupId, NodeId } from './ids.ts'
+import { readGroups, writeGroups } from './log-change.ts'
 import type { Codec } from './operation-codec.ts'
 
 /** The nodes that should hold a group, the preferred leader first. */
@@ -31,6 +32,17 @@ export type OperatorChange =
   /** An encoded change of users or roles; see access/policy-change.ts. */
   | { readonly type: 'policy'; readonly change: Uint8Array }
 
+/** Creates a log for each of `parts`, with partitions of `log`. The first partition hosts it. */
+export interface Split {
+  readonly log: GroupId
+  readonly parts: readonly (readonly GroupId[])[]
+}
+
+export interface Merge {
+  readonly log: GroupId
+  readonly into: GroupId
+}
+
 /** A decision of the placement driver. It is refused unless the map is still at `epoch`. */
 export type PlacementChange = { readonly epoch: number } & (
   | { readonly type: 'place'; readonly targets: readonly PlacementTarget[] }
@@ -38,9 +50,25 @@ export type PlacementChange = { readonly epoch: number } & (
   | { readonly type: 'mark-down' | 'mark-removed'; readonly node: NodeId }
   /** Replaces the damaged replica of `group` with a new one on the same node. */
   | { readonly type: 'renew'; readonly node: NodeId; readonly group: GroupId }
+  | {
+      readonly type: 'begin-log-changes'
+      readonly splits: readonly Split[]
+      readonly merges: readonly Merge[]
+    }
 )
 
-export type ClusterChange = OperatorChange | PlacementChange
+/** What the leader of a log has to tell the system group. It holds for any map. */
+export type LogReport =
+  /** The changes of `logs` that began at `epoch` have ended, with or without a merge. */
+  | {
+      readonly type: 'end-log-changes'
+      readonly epoch: number
+      readonly logs: readonly GroupId[]
+      readonly isMerged: boolean
+    }
+  | { readonly type: 'log-size'; readonly log: GroupId; readonly size: number }
+
+export type ClusterChange = OperatorChange | PlacementChange | LogReport
 
 /** Valid only in the system group. */
 export interface ClusterOperation {
@@ -58,8 +86,13 @@ const CHANGE = {
   place: 7,
   renew: 8,
   upgrade: 9,
-  policy: 10
+  policy: 10,
+  'begin-log-changes': 11,
+  'end-log-changes': 12,
+  'log-size': 13
 } as const
+/** The tag of a `set` that has `logs` after the other settings. */
+const SET_WITH_LOGS = 14
 /** The order is part of the encoding and must not change. */
 const SETTINGS: readonly SettingName[] = [
   'replicas',
@@ -67,6 +100,7 @@ const SETTINGS: readonly SettingName[] = [
   'movesMax',
   'moveBytesPerSecond'
 ]
+const ALL_SETTINGS: readonly SettingName[] = [...SETTINGS, 'logs']
 type ChangeType = ClusterChange['type']
 const TYPES = new Map<number, ChangeType>(
   (Object.keys(CHANGE) as ChangeType[]).map((type) => [CHANGE[type], type])
@@ -99,14 +133,28 @@ function clusterOperationSize({ change }: ClusterOperation): number {
 }
 
 /**
- * Layout: change tag u8 · epoch (only in a PlacementChange) · fields. A setting
+ * Layout: change tag u8 · epoch (if the change has one) · fields. A setting
  * is encoded as its value + 1, or as 0 if it is unchanged.
  */
 function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation): void {
-  writer.u8(CHANGE[change.type])
-  if (!isOperatorChange(change)) writer.varint(change.epoch)
+  const hasLogs = change.type === 'set' && change.settings.logs !== undefined
+  writer.u8(hasLogs ? SET_WITH_LOGS : CHANGE[change.type])
+  if ('epoch' in change) writer.varint(change.epoch)
   if (change.type === 'set') {
-    for (const name of SETTINGS) writer.varint((change.settings[name] ?? -1) + 1)
+    for (const name of hasLogs ? ALL_SETTINGS : SETTINGS)
+      writer.varint((change.settings[name] ?? -1) + 1)
+  } else if (change.type === 'begin-log-changes') {
+    writer.varint(change.splits.length)
+    for (const { log, parts } of change.splits) {
+      writer.varint(log).varint(parts.length)
+      for (const part of parts) writeGroups(writer, part)
+    }
+    writer.varint(change.merges.length)
+    for (const { log, into } of change.merges) writer.varint(log).varint(into)
+  } else if (change.type === 'end-log-changes') {
+    writeGroups(writer.u8(change.isMerged ? 1 : 0), change.logs)
+  } else if (change.type === 'log-size') {
+    writer.varint(change.log).varint(change.size)
   } else if (change.type === 'upgrade') {
     writer.varint(change.version)
   } else if (change.type === 'policy') {
@@ -125,7 +173,10 @@ function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation)
 
 /** Reads the fields after the tag. Throws Malformed. */
 function readClusterOperation(reader: ByteReader): ClusterOperation {
-  const type = TYPES.get(reader.u8())
+  const tag = reader.u8()
+  if (tag === SET_WITH_LOGS)
+    return { type: 'change-cluster', change: readSet(reader, ALL_SETTINGS) }
+  const type = TYPES.get(tag)
   if (type === undefined) throw new Malformed('unknown type of cluster change')
   return { type: 'change-cluster', change: readChange(reader, type) }
 }
@@ -136,10 +187,29 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
     case 'undrain':
     case 'remove':
       return { type, node: readNode(reader) }
-    case 'set': {
-      const values = SETTINGS.map((name) => [name, reader.varint() - 1] as const)
-      return { type, settings: Object.fromEntries(values.filter(([, value]) => value >= 0)) }
+    case 'set':
+      return readSet(reader, SETTINGS)
+    case 'begin-log-changes': {
+      const epoch = reader.varint()
+      const splits = reader.list(GROUPS_MAX, () => ({
+        log: reader.varint(),
+        parts: reader.list(GROUPS_MAX, readGroups)
+      }))
+      const merges = reader.list(GROUPS_MAX, () => ({
+        log: reader.varint(),
+        into: reader.varint()
+      }))
+      return { type, epoch, splits, merges }
     }
+    case 'end-log-changes':
+      return {
+        type,
+        epoch: reader.varint(),
+        isMerged: reader.flags(1) === 1,
+        logs: readGroups(reader)
+      }
+    case 'log-size':
+      return { type, log: reader.varint(), size: reader.varint() }
     case 'upgrade':
       return { type, version: reader.varint() }
     case 'policy':
@@ -154,6 +224,11 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
     default:
       return unreachable(type)
   }
+}
+
+function readSet(reader: ByteReader, names: readonly SettingName[]): ClusterChange {
+  const values = names.map((name) => [name, reader.varint() - 1] as const)
+  return { type: 'set', settings: Object.fromEntries(values.filter(([, value]) => value >= 0)) }
 }
 
 function readTargets(reader: ByteReader): readonly PlacementTarget[] {

@@ -18,6 +18,8 @@ import {
 } from './key-operation.ts'
 import { COMMAND_BYTES_MAX } from './limits.ts'
 import { LOCK_CODECS, type LockOperation } from './lock.ts'
+import type { LogOperation } from './log-change.ts'
+import { LOG_CODEC } from './log-change.ts'
 import { UnionCodec } from './operation-codec.ts'
 import { TRANSACTION_CODECS, type TransactionOperation } from './transaction.ts'
 
@@ -56,6 +58,7 @@ export type Operation =
   | SweepOperation
   | ClusterOperation
   | BackupOperation
+  | LogOperation
 
 export type DecisionType = 'commit' | 'abort' | 'resolve' | 'forget'
 
@@ -67,6 +70,7 @@ const CODEC = new UnionCodec<Operation>({
   ...BACKUP_CODECS,
   sweep: SWEEP_CODEC,
   'change-cluster': CLUSTER_CODEC,
+  'change-log': LOG_CODEC,
   tick: { tags: [4], size: () => 0, write: () => {}, read: () => ({ type: 'tick' }) },
   'register-node': {
     tags: [5],

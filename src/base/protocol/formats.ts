@@ -43,7 +43,10 @@ const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   place: 1,
   renew: 1,
   upgrade: 2,
-  policy: 2
+  policy: 2,
+  'begin-log-changes': 3,
+  'end-log-changes': 3,
+  'log-size': 3
 }
 
 const FRAMES: Since<keyof typeof FRAME> = {
@@ -120,6 +123,9 @@ export const PARTIAL_SESSION_SINCE = 2
 /** The first version in which a Raft configuration may be joint. */
 export const JOINT_CONSENSUS_SINCE = 3
 
+/** The first version in which partitions share logs. */
+export const SHARED_LOGS_SINCE = OPERATIONS['change-log'].since
+
 /** The first version in which a snapshot repairs a damaged replica, which keeps its id. */
 export const REPAIR_IN_PLACE_SINCE = 3
 
@@ -147,8 +153,13 @@ export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?
 
 /** The version that `operation` requires, including the operations nested in it. */
 export function commandSince(operation: Operation): number {
-  const change = operation.type === 'change-cluster' ? CLUSTER_CHANGES[operation.change.type] : 1
+  const change = operation.type === 'change-cluster' ? changeSince(operation.change) : 1
   return Math.max(OPERATIONS[operation.type].since, change, ...partsOf(operation).map(workSince))
+}
+
+function changeSince(change: ClusterChange): number {
+  const setsLogs = change.type === 'set' && change.settings.logs !== undefined
+  return setsLogs ? SHARED_LOGS_SINCE : CLUSTER_CHANGES[change.type]
 }
 
 function workSince({ checks, writes, priority }: Work): number {

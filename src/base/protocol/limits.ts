@@ -82,5 +82,6 @@ export const SETTING_BOUNDS = {
   replicas: [1, REPLICAS_MAX],
   replaceAfterMs: [10_000, 30 * 24 * 3_600_000],
   movesMax: [1, 1_000],
-  moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3]
+  moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3],
+  logs: [1, 4_096]
 } as const

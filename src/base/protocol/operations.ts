@@ -67,6 +67,7 @@ export const OPERATIONS = {
   sweep: { ...INTERNAL, since: 1, sender: 'trusted', space: 'frees' },
   'register-node': { ...INTERNAL, since: 1, sender: 'trusted' },
   'change-cluster': { ...CLIENT, since: 1 },
+  'change-log': { ...DECISION, since: 3 },
 
   transact: {
     ...CLIENT,

@@ -1,6 +1,8 @@
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../base/platform/units.ts'
-import type { ClusterSettings, ClusterView, SettingName } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView, SettingName } from '../../base/protocol/cluster-map.ts'
+import type { NewSettings } from '../../base/protocol/cluster-operation.ts'
 import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
+import { logsWanted } from '../../base/protocol/log-placement.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { permittedView, withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
@@ -44,11 +46,16 @@ const SETTINGS: Readonly<
     type: TIME,
     help: 'downtime after which the replicas of a node are replaced'
   },
-  moves: { setting: 'movesMax', type: COUNT, help: 'partitions that move at the same time' },
+  moves: { setting: 'movesMax', type: COUNT, help: 'logs that move at the same time' },
   'move-rate': {
     setting: 'moveBytesPerSecond',
     type: RATE,
     help: 'bytes per second that each node sends for moves'
+  },
+  logs: {
+    setting: 'logs',
+    type: COUNT,
+    help: 'least number of Raft logs that the partitions share'
   }
 }
 
@@ -65,7 +72,7 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
   return settingsResult(view)
 }
 
-export function parseSetting(name: string, value: string | undefined): Partial<ClusterSettings> {
+export function parseSetting(name: string, value: string | undefined): NewSettings {
   const definition = SETTINGS[name]
   if (definition === undefined) {
     throw new InvalidOptions(
@@ -90,7 +97,7 @@ export function parseSetting(name: string, value: string | undefined): Partial<C
 }
 
 function settingsResult({ map }: ClusterView): CommandResult {
-  const { settings } = map
+  const settings = { ...map.settings, logs: logsWanted(map) }
   return {
     json: () => ({
       epoch: map.epoch,

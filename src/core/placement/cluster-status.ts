@@ -1,6 +1,7 @@
 import type { ClusterView, Placement } from '../../base/protocol/cluster-map.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ClusterStatus, GroupStatus, NodeStatus } from '../../base/protocol/inspection/api.ts'
+import { logOf, logsWanted } from '../../base/protocol/log-placement.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import { Majorities } from './majorities.ts'
 import { systemReplicas } from './planner.ts'
@@ -26,7 +27,11 @@ export function clusterStatus(view: ClusterView): ClusterStatus {
     .filter(({ group }) => group !== SYSTEM_GROUP)
     .map((each) => {
       const status = statusOf(each, Math.min(map.settings.replicas, candidates.length))
-      return { partition: partitionOfGroup(each.group), ...status }
+      return {
+        partition: partitionOfGroup(each.group),
+        log: partitionOfGroup(logOf(each)),
+        ...status
+      }
     })
   const nodes = nodesOf(view, partitions, majorities)
   return {
@@ -58,7 +63,7 @@ function healthOf({
 }
 
 export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] {
-  return { ...map.settings, clusterVersion: map.clusterVersion }
+  return { ...map.settings, logs: logsWanted(map), clusterVersion: map.clusterVersion }
 }
 
 function groupReader(

@@ -5,9 +5,10 @@ import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import { encodeConfiguration } from '../raft/codec.ts'
 import { voterSetsOf, votersOf } from '../raft/configuration.ts'
 import { isQuorum } from '../raft/quorum.ts'
-import type { Configuration, Index, Term } from '../raft/types.ts'
-import type { Replica } from '../replication/replica.ts'
+import type { Configuration, Index } from '../raft/types.ts'
+import type { LogReplica } from '../replication/log-replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
+import type { LogPosition } from '../state/log-layout.ts'
 import { changeTo, type GroupStatus, isAmong, type MembershipStep } from './group-status.ts'
 import { nextJointStep, stepOutOfJoint } from './joint-steps.ts'
 import { nextSingleVoterStep } from './single-voter-steps.ts'
@@ -28,11 +29,6 @@ interface Barrier {
   readonly index: Index
 }
 
-export interface LogPosition {
-  readonly term: Term
-  readonly index: Index
-}
-
 /** The latest configuration in a replica's own log, which need not be committed. */
 export interface KnownConfiguration extends LogPosition {
   readonly configuration: Configuration
@@ -47,7 +43,7 @@ export class MembershipChanger {
   readonly #isDamaged: ChangerDeps['isDamaged']
   /** The placement that each configuration is known to match, so that a tick need not compare. */
   readonly #reached = new WeakMap<Configuration, Placement>()
-  readonly #barriers = new WeakMap<Replica, Barrier>()
+  readonly #barriers = new WeakMap<LogReplica, Barrier>()
 
   constructor({ host, isDamaged }: ChangerDeps) {
     this.#host = host
@@ -57,26 +53,29 @@ export class MembershipChanger {
   /**
    * Takes the next step for each group whose members are still changing, and returns its replica.
    */
-  tick(map: ClusterMap): readonly Replica[] {
+  tick(map: ClusterMap): readonly LogReplica[] {
     const { moving } = this
     for (const replica of moving) {
       const { raft } = replica
       const isCommitted = raft.configurationIndex <= raft.commit
+      // The members of a log stay the same during a merge, and after it the map has another's.
+      if (replica.states.release !== undefined || replica.locations.placement.log !== undefined)
+        continue
       if (isCommitted && raft.committedInTerm && !raft.transferring) this.#step(replica, map)
     }
     return moving
   }
 
-  get moving(): readonly Replica[] {
-    const moving: Replica[] = []
-    for (const replica of this.#host.replicas()) {
+  get moving(): readonly LogReplica[] {
+    const moving: LogReplica[] = []
+    for (const replica of this.#host.logs()) {
       if (replica.isLeader && this.#isMoving(replica)) moving.push(replica)
       else this.#barriers.delete(replica)
     }
     return moving
   }
 
-  #isMoving({ group, raft, clusterVersion, locations: { placement } }: Replica): boolean {
+  #isMoving({ group, raft, clusterVersion, locations: { placement } }: LogReplica): boolean {
     if (raft.configurationIndex > raft.commit) return true
     const { configuration } = raft
     if (this.#reached.get(configuration) === placement) return false
@@ -90,7 +89,7 @@ export class MembershipChanger {
     return false
   }
 
-  #step(replica: Replica, map: ClusterMap): void {
+  #step(replica: LogReplica, map: ClusterMap): void {
     const { raft, locations } = replica
     const step = nextStep(this.#statusOf(replica, map), locations.placement.members, map)
     if (step === undefined || !this.#isConfirmed(replica, step)) return
@@ -109,7 +108,7 @@ export class MembershipChanger {
    * counts as active for a while after it has died, and for ever if only its disk hangs. A change
    * to voters without a working majority could never be undone.
    */
-  #isConfirmed(replica: Replica, step: MembershipStep): boolean {
+  #isConfirmed(replica: LogReplica, step: MembershipStep): boolean {
     const { id, raft, locations } = replica
     if (step.type === 'change' && changesOnlyLearners(raft.configuration, step.configuration))
       return true
@@ -128,7 +127,7 @@ export class MembershipChanger {
     )
   }
 
-  #statusOf({ group, id, raft }: Replica, { nodes }: ClusterMap): GroupStatus {
+  #statusOf({ group, id, raft }: LogReplica, { nodes }: ClusterMap): GroupStatus {
     const recordOf = (node: NodeId) => nodes.find((record) => record.id === node)
     const machineOf = (node: NodeId): NodeId => recordOf(node)?.machine ?? node
     return {

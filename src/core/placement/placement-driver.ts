@@ -1,7 +1,7 @@
 import { probe } from '../../base/platform/code-probe.ts'
-import type { ClusterMap, Member } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import type { PlacementChange, PlacementTarget } from '../../base/protocol/cluster-operation.ts'
-import { REPAIR_IN_PLACE_SINCE } from '../../base/protocol/formats.ts'
+import { REPAIR_IN_PLACE_SINCE, SHARED_LOGS_SINCE } from '../../base/protocol/formats.ts'
 import {
   type GroupId,
   groupOfPartition,
@@ -9,8 +9,11 @@ import {
   type ReplicaId,
   SYSTEM_GROUP
 } from '../../base/protocol/ids.ts'
+import { changingLogs, logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
+import type { LogPlan, Target } from './log-planner.ts'
+import { planLogs } from './log-planner.ts'
 import { machinesOf, plan, planSystem } from './planner.ts'
 
 /** The system leader's view of the cluster. These are hints; safety does not depend on them. */
@@ -40,7 +43,12 @@ const TAKEN_OVER_MS = 5_000
 /** A node that reports damage for this long may mean the replica that replaced the damaged one. */
 const RENEW_AGAIN_MS = 60_000
 
-type Target = ReadonlyMap<GroupId, readonly NodeId[]>
+/** Gives the leaders time to report the sizes of their logs, which decide about merges. */
+const FIRST_MERGE_MS = 3_000
+/** A merge pauses writes, so the wait after one that was refused doubles, within these bounds. */
+const MERGE_AGAIN_MS_MIN = 2_000
+const MERGE_AGAIN_MS_MAX = 600_000
+const MERGES_MAX = 256
 
 /**
  * Runs on the leader of the system group. Detects dead nodes, plans the placement and starts a few
@@ -54,13 +62,20 @@ export class PlacementDriver {
   readonly #addedNodes = new Map<GroupId, readonly NodeId[]>()
   /** By group and node: the replica id that the map had when its damage was first seen. */
   #damaged = new Map<string, { readonly replica: ReplicaId; readonly seenAt: number }>()
+  #plan: { readonly map: ClusterMap; readonly plan: LogPlan } | undefined
+  #sharesSince: number | undefined
+  /** For each log that this driver has tried to merge: when it may try again. */
+  readonly #merges = new Map<GroupId, { readonly at: number; readonly waitMs: number }>()
 
   /** Called on loss of leadership, because the observations will be outdated by the next term. */
   reset(): void {
     this.#unreachableSince.clear()
     this.#addedNodes.clear()
     this.#damaged.clear()
+    this.#merges.clear()
     this.#target = undefined
+    this.#plan = undefined
+    this.#sharesSince = undefined
   }
 
   /** Returns the next change to propose, if any. Call at least once a second. */
@@ -69,7 +84,8 @@ export class PlacementDriver {
       this.#markDown(health) ??
       finishRemoval(health) ??
       this.#replaceDamaged(health) ??
-      this.#startMoves(health)
+      this.#startMoves(health) ??
+      this.#startLogChanges(health)
     )
   }
 
@@ -132,37 +148,54 @@ export class PlacementDriver {
     return change
   }
 
+  /** The groups that are yet to get other nodes or another preferred leader. */
   pendingMoves(map: ClusterMap): readonly PlacementTarget[] {
     const target = this.#targetOf(map)
-    return map.placements.flatMap(({ group, members }) => {
-      const nodes = target.get(group)
-      return nodes === undefined || hasSameNodes(members, nodes) ? [] : [{ group, nodes }]
+    const moves = new Map(this.#planOf(map).moves.map(({ group, nodes }) => [group, nodes]))
+    return map.placements.flatMap((placement) => {
+      const { group, members } = placement
+      const planned = target.get(group) ?? []
+      const staysPut =
+        planned.length === members.length && members.every(({ node }) => planned.includes(node))
+      const nodes = moves.get(logOf(placement)) ?? (staysPut ? [] : planned)
+      return nodes.length === 0 ? [] : [{ group, nodes }]
     })
+  }
+
+  /** Whether logs are being split or merged, or are yet to be. */
+  changesLogs(map: ClusterMap): boolean {
+    const { splits, merges } = this.#planOf(map)
+    return splits.length + merges.length + changingLogs(map).size > 0
   }
 
   #startMoves(health: ClusterHealth): PlacementChange | undefined {
     const { map, isSettled, hasDiskSpace, isWorking } = health
+    const plan = this.#planOf(map)
     const target = this.#targetOf(map)
     const moves: PlacementTarget[] = []
     const candidates = new Set(candidateNodes(map.nodes).map(({ id }) => id))
+    const changing = changingLogs(map)
     let freeSlots = map.settings.movesMax
-    for (const { group, members } of map.placements) {
+    for (const { group, members, log } of map.placements) {
       // A move that waits for an unreachable node or for disk space is not counted in `movesMax`.
       const haveDiskSpace = this.#addedNodes.get(group)?.every(hasDiskSpace) ?? true
       const canProgress = haveDiskSpace && members.every(({ node }) => isWorking(node))
-      if (isSettled(group) === false && canProgress) freeSlots--
+      if (log === undefined && isSettled(group) === false && canProgress) freeSlots--
     }
-    for (const { group, members } of map.placements) {
-      const nodes = target.get(group)
+    // A log whose move cannot finish cannot split either, so it first moves as a whole.
+    const unsplit = plan.splits
+      .filter(({ log }) => !isSettled(log))
+      .map(({ log }) => ({ group: log, nodes: target.get(log) ?? [] }))
+    for (const { group, nodes } of [...plan.moves, ...unsplit]) {
+      const { members } = placementOf(map, group) as Placement
       const settled = isSettled(group)
       // Do not move a group without a known leader: it may be new and still need its initial
       // members to form.
-      if (nodes === undefined || settled === undefined) continue
+      if (nodes.length === 0 || settled === undefined || changing.has(group)) continue
       // Let the group finish its current move first, unless one of its members is on a node that is
       // no longer allowed to hold replicas.
       const mustFinish = !settled && members.every(({ node }) => candidates.has(node))
       if (freeSlots <= 0 || mustFinish) continue
-      if (hasSameNodes(members, nodes)) continue
       const isNew = (id: NodeId): boolean => !members.some(({ node }) => node === id)
       // A move to a node that is unreachable or low on disk space would stall.
       if (!nodes.every((id) => !isNew(id) || (hasDiskSpace(id) && isWorking(id)))) continue
@@ -171,6 +204,39 @@ export class PlacementDriver {
       freeSlots--
     }
     return moves.length === 0 ? undefined : { type: 'place', epoch: map.epoch, targets: moves }
+  }
+
+  #startLogChanges(health: ClusterHealth): PlacementChange | undefined {
+    const { map, now, isSettled } = health
+    if (map.clusterVersion < SHARED_LOGS_SINCE) return undefined
+    this.#sharesSince ??= now
+    for (const group of this.#merges.keys())
+      if (placementOf(map, group)?.log !== undefined) this.#merges.delete(group)
+    const plan = this.#planOf(map)
+    const changing = changingLogs(map)
+    const isIdle = (log: GroupId): boolean => isSettled(log) === true && !changing.has(log)
+    const splits = plan.splits.filter(({ log }) => isIdle(log))
+    const mayMerge = (log: GroupId): boolean => isIdle(log) && hasHealthyMembers(health, log)
+    const isDue = (log: GroupId): boolean =>
+      now >= (this.#merges.get(log)?.at ?? (this.#sharesSince ?? now) + FIRST_MERGE_MS)
+    const merges = plan.merges
+      .filter(({ log, into }) => isDue(log) && mayMerge(log) && mayMerge(into))
+      .slice(0, MERGES_MAX)
+    for (const { log } of merges) {
+      const waitMs = Math.min(
+        MERGE_AGAIN_MS_MAX,
+        2 * (this.#merges.get(log)?.waitMs ?? MERGE_AGAIN_MS_MIN / 2)
+      )
+      this.#merges.set(log, { at: now + waitMs, waitMs })
+    }
+    return splits.length + merges.length === 0
+      ? undefined
+      : { type: 'begin-log-changes', epoch: map.epoch, splits, merges }
+  }
+
+  #planOf(map: ClusterMap): LogPlan {
+    if (this.#plan?.map !== map) this.#plan = { map, plan: planLogs(map, this.#targetOf(map)) }
+    return this.#plan.plan
   }
 
   /** The planned nodes of each group. The plan stays fixed until nodes or settings change. */
@@ -187,9 +253,13 @@ export class PlacementDriver {
   }
 }
 
-/** Whether the nodes match, in the same order: the first node is the preferred leader. */
-function hasSameNodes(members: readonly Member[], nodes: readonly NodeId[]): boolean {
-  return nodes.length === members.length && nodes.every((id, i) => id === members[i]?.node)
+/** A merge needs an answer from every member. */
+function hasHealthyMembers(
+  { map, isWorking, hasDiskSpace, isDamaged }: ClusterHealth,
+  log: GroupId
+): boolean {
+  const { members = [] } = placementOf(map, log) ?? {}
+  return members.every(({ node }) => isWorking(node) && hasDiskSpace(node) && !isDamaged(node, log))
 }
 
 export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): Target {

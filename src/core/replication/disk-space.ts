@@ -6,7 +6,7 @@ import { voterSetsOf } from '../raft/configuration.ts'
 import { isQuorum } from '../raft/quorum.ts'
 import type { Message } from '../raft/types.ts'
 import { type ReplyContent, rejected } from './commands.ts'
-import type { ReplicaView } from './replica-view.ts'
+import type { LogView } from './replica-view.ts'
 
 export interface DiskSpace {
   readonly level: DiskLevel
@@ -31,21 +31,21 @@ const SMALL_ENTRY_BYTES_MAX = 16
  * leader lacks space, the reply is `not_leader`. Cluster changes are always accepted.
  */
 export function diskSpaceRejection(
-  replica: ReplicaView,
+  log: LogView,
   operation: Operation,
   diskSpace: DiskSpace
 ): ReplyContent | undefined {
   const space = spaceOf(operation)
-  if (replica.group === SYSTEM_GROUP || space === 'always') return undefined
+  if (log.group === SYSTEM_GROUP || space === 'always') return undefined
   const hasSpace = (node: NodeId): boolean => {
     const level = diskSpace.levelOf(node)
     return level === 'ok' || (level === 'low' && space === 'frees')
   }
-  const { configuration } = replica.raft
+  const { configuration } = log.raft
   const voters = configuration.members.filter(({ voter }) => voter)
   const withSpace = voters.filter(({ node }) => hasSpace(node)).map((member) => member.replica)
   const isMajority = isQuorum(voterSetsOf(configuration), (voter) => withSpace.includes(voter))
-  const ownNode = replica.nodeOf(replica.id)
+  const ownNode = log.nodeOf(log.id)
   if (isMajority && ownNode !== undefined && hasSpace(ownNode)) return undefined
   if (isMajority) return rejected('not_leader', 'the disk of this node is almost full')
   const lacking = voters.length - withSpace.length
@@ -62,17 +62,13 @@ export function diskSpaceRejection(
  * the leader's disk is full too, the follower catches up using its disk reserve, so that it can
  * become leader. This takes limited space, because a leader with a full disk accepts no writes.
  */
-export function mustDropAppend(
-  replica: ReplicaView,
-  message: Message,
-  diskSpace: DiskSpace
-): boolean {
+export function mustDropAppend(log: LogView, message: Message, diskSpace: DiskSpace): boolean {
   const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged
-  if (!isLow || message.type !== 'append' || replica.group === SYSTEM_GROUP) return false
+  if (!isLow || message.type !== 'append' || log.group === SYSTEM_GROUP) return false
   const sizes = message.entries.map(({ data }) => data.length)
   if (sizes.every((size) => size <= SMALL_ENTRY_BYTES_MAX)) return false
   if (diskSpace.level !== 'full') return true
-  const leader = replica.nodeOf(message.from)
+  const leader = log.nodeOf(message.from)
   if (leader === undefined || diskSpace.levelOf(leader) !== 'full') return true
   return sizes.reduce((sum, size) => sum + size, 0) > diskSpace.spareBytes
 }

@@ -4,11 +4,11 @@ import { probe } from '../../base/platform/code-probe.ts'
 import type { DiskFault } from '../../base/platform/disk.ts'
 import { Histogram, RecentSpans } from '../../base/platform/metrics.ts'
 import type { StateWrite } from '../../base/platform/state-store.ts'
-import type { GroupId } from '../../base/protocol/ids.ts'
-import type { Index, SnapshotMetadata, Term } from '../raft/types.ts'
+import type { Index, SnapshotMetadata } from '../raft/types.ts'
+import type { LogPosition } from '../state/log-layout.ts'
 import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
+import type { LogReplica } from './log-replica.ts'
 import { LogTruncator, type TruncationOptions } from './log-truncation.ts'
-import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
 /** Node-wide records that are written together with a flush. */
@@ -24,11 +24,7 @@ interface FlushOptions extends TruncationOptions {
   readonly nodeRecords: NodeRecordSource
   readonly flushMs: number
   readonly flushBytes: number
-}
-
-interface AppliedPosition {
-  readonly index: Index
-  readonly term: Term
+  readonly onFlushed: () => void
 }
 
 /**
@@ -44,8 +40,8 @@ export class Flusher {
   readonly #host: ReplicaHost
   readonly #cache: WriteBackCache
   readonly #options: FlushOptions
-  /** The applied position of each group in the store. */
-  readonly #durable = new Map<GroupId, AppliedPosition>()
+  /** The applied position of each log in the store. */
+  readonly #durable = new WeakMap<LogReplica, LogPosition>()
   #busy = false
   #writingBytes = 0
   #waiters: (() => void)[] = []
@@ -55,29 +51,26 @@ export class Flusher {
     this.#host = host
     this.#cache = cache
     this.#options = options
-    this.truncator = new LogTruncator(host, (group) => this.durableIndex(group), options)
+    this.truncator = new LogTruncator(host, (log) => this.durableIndex(log), options)
   }
 
-  /** The applied index of the flushed state, or 0 if the group was never flushed. */
-  durableIndex(group: GroupId): Index {
-    return this.#durable.get(group)?.index ?? 0
+  /** The applied index of the flushed state, or 0 if the log was never flushed. */
+  durableIndex(log: LogReplica): Index {
+    return this.#durable.get(log)?.index ?? 0
   }
 
-  /** Describes a snapshot of the flushed state. Requires `durableIndex(group) > 0`. */
-  durableMetadata({ group, raft }: Replica): SnapshotMetadata {
-    const durable = this.#durable.get(group)
+  /** Describes a snapshot of the flushed state. Requires `durableIndex(log) > 0`. */
+  durableMetadata(log: LogReplica): SnapshotMetadata {
+    const { group, raft } = log
+    const durable = this.#durable.get(log)
     assert(durable !== undefined, `group ${group} has no durable state`)
     const metadata = raft.snapshotMetadataAt(durable.index)
     return metadata ?? { ...durable, configuration: raft.status.configuration }
   }
 
   /** Called at startup and after a snapshot is installed. */
-  setDurable(group: GroupId, applied: AppliedPosition): void {
-    this.#durable.set(group, applied)
-  }
-
-  forget(group: GroupId): void {
-    this.#durable.delete(group)
+  setDurable(log: LogReplica, applied: LogPosition): void {
+    this.#durable.set(log, applied)
   }
 
   /** The approximate memory used by changes that are not in the store yet. */
@@ -129,10 +122,11 @@ export class Flusher {
       return
     }
     this.#busy = true
-    this.#touchApplied()
     // A new group may not be durable in the log yet, so sync the log first. If startup finds a
     // group in the store but not in the log, it concludes that the log was lost.
-    const hasNewGroup = this.#cache.dirtyGroups.some((group) => this.durableIndex(group) === 0)
+    const hasNewGroup = this.#changedLogs().some(
+      (log) => this.durableIndex(log) === 0 && !log.isDormant
+    )
     if (!hasNewGroup) {
       this.#write(done, withNodeRecords)
       return
@@ -145,18 +139,12 @@ export class Flusher {
   }
 
   #write(done: () => void, withNodeRecords: boolean): void {
-    const nodeRecords =
-      withNodeRecords || this.#cache.dirtyGroups.length > 0 ? this.#options.nodeRecords.take() : []
-    const flushed = new Map<Replica, AppliedPosition>()
+    const flushed = new Map(this.#changedLogs().map((log) => [log, log.states.applied]))
+    for (const { states } of flushed.keys()) states.prepareFlush()
+    const nodeRecords = withNodeRecords || flushed.size > 0 ? this.#options.nodeRecords.take() : []
     const startedAt = this.#options.clock.monotonic()
     this.#writingBytes = this.#cache.dirtyBytes
     this.bytes += this.#writingBytes
-    const prepare = (group: GroupId): void => {
-      const replica = this.#host.getIncludingRetired(group)
-      assert(replica !== undefined, `group ${group} has changes but no replica`)
-      replica.state.prepareFlush()
-      flushed.set(replica, replica.state.applied)
-    }
     const onWritten = (fault: DiskFault | undefined): void => {
       if (fault !== undefined) {
         this.#options.fatal(fault)
@@ -167,32 +155,32 @@ export class Flusher {
       const endedAt = this.#options.clock.monotonic()
       this.latency.observe(endedAt - startedAt)
       this.spans.record(startedAt, endedAt)
-      for (const [replica, applied] of flushed) {
-        const { group } = replica
-        const isCurrent = this.#host.get(group) === replica
-        if (isCurrent && applied.index > this.durableIndex(group)) this.#durable.set(group, applied)
+      for (const [log, applied] of flushed) {
+        if (applied.index > this.durableIndex(log)) this.#durable.set(log, applied)
       }
+      if (!this.#host.isStopped) this.#options.onFlushed()
       this.truncator.truncate()
       done()
       const waiting = this.#waiters
       this.#waiters = []
       if (waiting.length > 0) this.flush(() => waiting.forEach((waiter) => void waiter()))
     }
-    this.#cache.flush(prepare, onWritten, nodeRecords)
+    this.#cache.flush(onWritten, nodeRecords)
   }
 
   /**
-   * Marks groups as dirty whose applied index is ahead of the store, even if their data is
-   * unchanged. Otherwise an idle group's empty or configuration entries would pin the oldest log
-   * segment forever.
+   * Includes the logs whose applied index is ahead of the store although their data is unchanged.
+   * Otherwise an idle log's empty or configuration entries would pin the oldest segment forever.
    */
-  #touchApplied(): void {
-    for (const { group, state, raft, installing, damage } of this.#host.replicas()) {
-      if (damage !== undefined) continue
-      // Skip a group that is installing a snapshot, because a flush would mix its old state into
-      // the snapshot's.
-      if (installing || state.applied.index <= this.durableIndex(group)) continue
-      if (state.applied.index >= raft.status.firstIndex) this.#cache.table(group).touch()
-    }
+  #changedLogs(): readonly LogReplica[] {
+    const dirty = new Set(this.#cache.dirtyGroups.map((group) => this.#host.logOf(group)))
+    return [...this.#host.logs()].filter((log) => {
+      // A flush would mix the old state of a log that is installing a snapshot into the new one.
+      if (log.damage !== undefined || log.installing) return false
+      const { index } = log.states.applied
+      const isAhead =
+        index > this.durableIndex(log) && (index >= log.raft.status.firstIndex || log.isDormant)
+      return isAhead || dirty.has(log)
+    })
   }
 }

@@ -127,9 +127,7 @@ export class IntentWaits {
   onCommand(command: Command): boolean {
     const { operation } = command
     if (operation.type !== 'resolve') {
-      if (isTwoPhase(command)) return false
-      this.#commandsInTick++
-      this.#submitDeferred()
+      if (!isTwoPhase(command)) this.onWrite()
       return false
     }
     const { transactions, locks } = this.#replica.state
@@ -137,6 +135,12 @@ export class IntentWaits {
     if (part === undefined || this.#decisions.has(part)) return false
     this.#decisions.set(part, operation.committed ? 'committed' : 'aborted')
     return this.#isBusy && this.#count === 0 && !locks.hasPessimisticLocks
+  }
+
+  /** Submits the deferred RESOLVEs, because the command that comes next may rely on them. */
+  onWrite(): void {
+    this.#commandsInTick++
+    this.#submitDeferred()
   }
 
   /**

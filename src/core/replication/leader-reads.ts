@@ -5,11 +5,12 @@ import type { Index } from '../raft/types.ts'
 import type { KeyRecord } from '../state/keys.ts'
 import { ok, type ReplyContent, type Responder } from './commands.ts'
 import type { IntentWaits } from './intent-waits.ts'
-import { Proposal } from './proposals.ts'
-import type { ReadIndex, ReadReplica } from './read-index.ts'
+import type { ReadIndex } from './read-index.ts'
+import type { ReplicaView } from './replica-view.ts'
 
-interface LeaderReplica extends ReadReplica {
+interface LeaderReplica extends ReplicaView {
   readonly intentWaits: IntentWaits
+  commitTime(responder: Responder): void
 }
 
 /**
@@ -25,13 +26,10 @@ interface ReadSource {
 export class LeaderReads {
   readonly #replica: LeaderReplica
   readonly #readIndex: ReadIndex
-  readonly #markDirty: () => void
-  #expired: { readonly key: Uint8Array; readonly responder: Responder }[] = []
 
-  constructor(replica: LeaderReplica, readIndex: ReadIndex, markDirty: () => void) {
+  constructor(replica: LeaderReplica, readIndex: ReadIndex) {
     this.#replica = replica
     this.#readIndex = readIndex
-    this.#markDirty = markDirty
   }
 
   get(key: Uint8Array, responder: Responder): void {
@@ -79,24 +77,6 @@ export class LeaderReads {
     })
   }
 
-  /**
-   * Returns an empty proposal that commits the current time, if reads in this turn found expired
-   * keys. The reads wait for it; otherwise a later leader with a slower clock could return a key
-   * that was already reported as expired.
-   */
-  takeTimeProposal(): Proposal | undefined {
-    if (this.#expired.length === 0) return undefined
-    const reads = this.#expired
-    this.#expired = []
-    const respond = (reply: ReplyContent): void => {
-      for (const { key, responder } of reads) {
-        if (reply.outcome === 'ok') this.#serveExpired(key, responder)
-        else responder.respond(reply.outcome === 'unknown' ? this.#replica.notLeader() : reply)
-      }
-    }
-    return Proposal.empty({ respond, isExpired: () => false })
-  }
-
   #respond(record: KeyRecord | undefined, source: ReadSource, responder: Responder): void {
     const { state, clock } = this.#replica
     const now = record?.expiresAt === undefined ? state.time : clock.now()
@@ -108,8 +88,9 @@ export class LeaderReads {
   }
 
   /**
-   * Defers a read of an expired key until the current time is committed. If a transaction holds the
-   * key, the key cannot expire yet, so the read waits for the transaction instead.
+   * Defers a read of an expired key until the current time is committed. Otherwise a later leader
+   * with a slower clock could return a key that was already reported as expired. If a transaction
+   * holds the key, the key cannot expire yet, so the read waits for the transaction instead.
    */
   #expire(key: Uint8Array, responder: Responder): void {
     // This replica may have lost leadership while it queried a transaction's status. Reply now,
@@ -120,8 +101,11 @@ export class LeaderReads {
     }
     const holder = this.#replica.state.transactions.holderOf(key)
     if (holder === undefined) {
-      this.#expired.push({ key, responder })
-      this.#markDirty()
+      const respond = (reply: ReplyContent): void => {
+        if (reply.outcome === 'ok') this.#serveExpired(key, responder)
+        else responder.respond(reply.outcome === 'unknown' ? this.#replica.notLeader() : reply)
+      }
+      this.#replica.commitTime({ respond, isExpired: () => false })
       return
     }
     probe('replication: a transaction holds an expired key')

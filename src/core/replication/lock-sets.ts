@@ -17,7 +17,6 @@ import {
 } from '../../base/protocol/lock-set.ts'
 import { partsOf } from '../../base/protocol/operations.ts'
 import type { Work } from '../../base/protocol/transaction.ts'
-import type { Index } from '../raft/types.ts'
 import { keyText } from '../state/row-keys.ts'
 import {
   decodeOrReject,
@@ -30,6 +29,7 @@ import {
 } from './commands.ts'
 import { Footprint, footprintOf } from './footprint.ts'
 import type { IntentWaits } from './intent-waits.ts'
+import type { Proposal } from './proposals.ts'
 import type { ReplicaView } from './replica-view.ts'
 
 /** Limits per group. */
@@ -49,8 +49,7 @@ const RETRY_LATER = { waitMs: 100 } as const
 
 interface LockSetReplica extends ReplicaView {
   readonly intentWaits: Pick<IntentWaits, 'wait' | 'isDecided'>
-  /** No accepted command other than a RESOLVE is pending beyond this index. */
-  readonly lastWriteIndex: Index
+  readonly lastWrite: Proposal | undefined
 }
 
 /** Something that a younger lock set may have to wait for. */
@@ -74,8 +73,8 @@ export interface HeldSet extends Claim {
   waitsFor: Claim | undefined
   isContended: boolean
   mustWaitAlone: boolean
-  /** While `draining`: the index up to which the log must be applied. */
-  barrier: Index
+  /** While `draining`: the last proposal with a command that was accepted before. */
+  barrier: Proposal | undefined
   awaitsIntent: boolean
   poll: { readonly responder: Responder; readonly until: number } | undefined
 }
@@ -198,9 +197,22 @@ export class LockSets {
    */
   onProposed(command: Command): void {
     if (this.#sets.length === 0) return
-    const id = partsOf(command.operation)[0]?.priority?.id
-    if (id !== undefined) this.#remove(({ priority }) => priority.id === id)
+    const [work] = partsOf(command.operation)
+    if (work !== undefined) this.onCommit(work)
     else if (command.operation.type === 'resolve') this.advance()
+  }
+
+  /** Like `onProposed`, for this partition's part of a command. */
+  onCommit({ priority: own }: Work): void {
+    if (own !== undefined && this.#sets.length > 0)
+      this.#remove(({ priority }) => priority.id === own.id)
+  }
+
+  /** Whether an older lock set conflicts with the work. */
+  keepsBack(work: Work): boolean {
+    if (this.#sets.length === 0) return false
+    const claim = { priority: this.#priorityOf(work), footprint: footprintOf(work), isEnded: false }
+    return this.#blockerOf(claim) !== undefined
   }
 
   /** Grants the lock sets that need not wait any longer. Call after applying entries. */
@@ -270,7 +282,7 @@ export class LockSets {
       waitsFor: undefined,
       isContended: false,
       mustWaitAlone: false,
-      barrier: 0,
+      barrier: undefined,
       awaitsIntent: false,
       poll: undefined
     }
@@ -317,14 +329,12 @@ export class LockSets {
     if (set.waitsFor !== undefined) return
     set.state = 'draining'
     set.blocksSince = this.#now()
-    set.barrier = this.#replica.lastWriteIndex
+    set.barrier = this.#replica.lastWrite
   }
 
   #isDrained(set: HeldSet): boolean {
-    const { state, intentWaits, lastWriteIndex } = this.#replica
-    // The last proposal gets no entry if all its requests expire.
-    set.barrier = Math.min(set.barrier, lastWriteIndex)
-    if (state.applied.index < set.barrier) return false
+    const { state, intentWaits, log } = this.#replica
+    if (!log.isCurrent || set.barrier?.isDone === false) return false
     const ref = state.transactions.blockerOfLockSet(set.request, (part) =>
       intentWaits.isDecided(part)
     )

@@ -3,7 +3,7 @@ import { probe } from '../../base/platform/code-probe.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { Index } from '../raft/types.ts'
 import type { NodeLog } from '../storage/log/log.ts'
-import type { Replica } from './replica.ts'
+import type { LogReplica } from './log-replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
 export interface TruncationOptions {
@@ -56,7 +56,7 @@ const MOVED_BYTES_FULL = 64 * 1024
 export class LogTruncator {
   movedBytes = 0
   readonly #host: ReplicaHost
-  readonly #durableIndex: (group: GroupId) => Index
+  readonly #durableIndex: (log: LogReplica) => Index
   readonly #options: TruncationOptions
   /** The snapshot indexes of outgoing transfers, by transfer id. */
   readonly #pins = new Map<number, { readonly group: GroupId; readonly index: Index }>()
@@ -71,7 +71,7 @@ export class LogTruncator {
 
   constructor(
     host: ReplicaHost,
-    durableIndex: (group: GroupId) => Index,
+    durableIndex: (log: LogReplica) => Index,
     options: TruncationOptions
   ) {
     this.#host = host
@@ -100,7 +100,7 @@ export class LogTruncator {
     this.#measureRecentBytes()
     let dropped = this.#rotateEarly()
     const old = log.oldEntries(this.#retainedBytes)
-    for (const replica of this.#host.replicas()) {
+    for (const replica of this.#host.logs()) {
       if (this.#compact(replica, old.get(replica.group) ?? 0)) dropped = true
     }
     // Sync the log now. Segments are deleted only after a sync, and an idle node might never sync
@@ -168,20 +168,21 @@ export class LogTruncator {
 
   /**
    * Drops a group's flushed entries. Entries up to index `old` are in old segments. Keeps the last
-   * `logEntriesKept` entries unless they are old, so that a short outage needs no snapshot. Keeps
-   * entries that a connected follower lacks, unless they are old and the log is too large.
+   * `logEntriesKept` entries per partition unless they are old, so that a short outage needs no
+   * snapshot. Keeps entries that a connected follower lacks, unless they are old and the log is too
+   * large.
    */
-  #compact(replica: Replica, old: Index): boolean {
+  #compact(replica: LogReplica, old: Index): boolean {
     const { raft, group } = replica
     // The snapshot that repairs a replica may be older than the state that it replaces.
     if (replica.installing && replica.damage !== undefined) return false
-    const durable = this.#durableIndex(group)
+    const durable = this.#durableIndex(replica)
     // A damaged replica flushes nothing, and must not fill the disk until it is rebuilt.
     const skipped = this.#isOverLimit ? replica.skippedIndex : 0
     const needed = this.#firstNeededIndex(replica) - 1
     const index = Math.min(
       Math.max(durable, skipped),
-      Math.max(durable - this.#options.logEntriesKept, old),
+      Math.max(durable - this.#options.logEntriesKept * replica.states.size, old),
       this.#isOverLimit ? Math.max(needed, old) : needed,
       this.#pinnedIndex(group)
     )
@@ -202,7 +203,7 @@ export class LogTruncator {
   }
 
   /** The lowest index that a connected follower still needs. */
-  #firstNeededIndex(replica: Replica): Index {
+  #firstNeededIndex(replica: LogReplica): Index {
     if (!replica.isLeader) return Number.POSITIVE_INFINITY
     let from = Number.POSITIVE_INFINITY
     for (const { replica: id, node } of replica.raft.status.configuration.members) {

@@ -2,31 +2,34 @@ import { BATCH_SIZES, Histogram, RecentSpans } from '../../base/platform/metrics
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../base/protocol/node-messages.ts'
 import type { Entry, Message, Ready } from '../raft/types.ts'
-import type { ApplyResult } from '../state/state-machine.ts'
+import type { AppliedEntry } from '../state/log-state.ts'
+import type { PendingRead } from './apply-waits.ts'
 import type { IntentResolver } from './intent-waits.ts'
-import type { PendingRead } from './read-index.ts'
-import type { ReplicaView } from './replica-view.ts'
+import type { LogView, ReplicaView } from './replica-view.ts'
 
-/** A snapshot starts to arrive, a snapshot is installed, or the replica leaves the node. */
-export type ReplicaEvent = 'receive' | 'install' | 'leave'
+/**
+ * A snapshot starts to arrive, a snapshot is installed, the replica leaves the node, or its log is
+ * merged into another.
+ */
+export type ReplicaEvent = 'receive' | 'install' | 'leave' | 'merge'
 
 /** Hooks for the simulator's invariant checks. An observer must not change anything. */
 export interface ReplicaObserver {
-  onOpened(replica: ReplicaView): void
+  onOpened(log: LogView): void
   /** Called before the event takes effect. */
-  onEvent(replica: ReplicaView, event: ReplicaEvent): void
+  onEvent(log: LogView, event: ReplicaEvent): void
   /** Called before any part of `ready` is handled. */
-  onReady(replica: ReplicaView, ready: Ready): void
+  onReady(log: LogView, ready: Ready): void
   /** Called when a strong read arrives. */
   wrapRead(replica: ReplicaView, read: PendingRead): PendingRead
   wrapResolver(resolver: IntentResolver): IntentResolver
-  /** Called when `replica` confirms that it still follows the leader in `request`. */
-  onConfirm(replica: ReplicaView, request: ConfirmGroup): void
+  /** Called when `log` confirms that it still follows the leader in `request`. */
+  onConfirm(log: LogView, request: ConfirmGroup): void
   onSend(group: GroupId, message: Message): void
-  /** Called after each command entry, with one result per command. */
-  onExecuted(replica: ReplicaView, entry: Entry, results: readonly ApplyResult[]): void
+  /** Called after each entry, before the logs that it has created are opened. */
+  onExecuted(log: LogView, entry: Entry, applied: AppliedEntry): void
   /** Called after each batch of applied entries. */
-  onApplied(replica: ReplicaView, entries: readonly Entry[]): void
+  onApplied(log: LogView, entries: readonly Entry[]): void
 }
 
 /** Counters since the node started. They survive the replacement of a replica or its state. */

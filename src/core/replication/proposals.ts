@@ -1,63 +1,94 @@
+import type { GroupId } from '../../base/protocol/ids.ts'
 import type { Index, Term } from '../raft/types.ts'
+import { encodeBody, encodeSharedBody } from '../state/log-entry.ts'
+import { SKIPPED } from '../state/one-entry-commit.ts'
 import type { ApplyResult } from '../state/state-machine.ts'
-import type { Blocker } from '../state/transactions.ts'
-import { commandReply, ok, type ReplyContent, type Responder } from './commands.ts'
+import type { ReplyContent, Responder } from './commands.ts'
 
-export type OnBlocked = (blocker: Blocker, command: Uint8Array, responder: Responder) => void
+const NO_COMMAND = new Uint8Array(0)
+const TIME_COMMITTED: ApplyResult = { type: 'result', result: { type: 'done' } }
+
+/** The partition for which a command is proposed. */
+export interface Proposer {
+  readonly group: GroupId
+  onResult(result: ApplyResult, command: Uint8Array, responder: Responder): void
+}
+
+interface Item {
+  readonly proposer: Proposer
+  readonly command: Uint8Array
+  readonly responder: Responder
+}
 
 /** The commands of one log entry and their callers, from arrival until the replies are sent. */
 export class Proposal {
-  readonly commands: Uint8Array[] = []
   bytes = 0
-  /** Whether all commands are RESOLVEs, whose effect strong reads see before it is applied. */
-  onlyResolves = true
-  /** `index` and `term` are set when Raft appends the entry. */
+  /** `index`, `term` and `proposedAt` are set when Raft appends the entry. */
   index: Index = 0
   term: Term = 0
-  readonly #responders: Responder[] = []
+  proposedAt = 0
+  /** Whether the entry is applied, or its callers have been told that it may never be. */
+  isDone = false
+  #items: Item[] = []
+  /** The callers without a command, which only need the entry's time. They come last. */
+  readonly #timeItems: Item[] = []
 
-  /** A proposal without commands, which only commits the current time. */
-  static empty(responder: Responder): Proposal {
-    const proposal = new Proposal()
-    proposal.#responders.push(responder)
-    return proposal
+  get size(): number {
+    return this.#items.length
   }
 
-  add(command: Uint8Array, responder: Responder): void {
-    this.commands.push(command)
-    this.#responders.push(responder)
-    this.bytes += command.length
+  get isEmpty(): boolean {
+    return this.#items.length + this.#timeItems.length === 0
+  }
+
+  add(proposer: Proposer, command: Uint8Array | undefined, responder: Responder): void {
+    if (command === undefined) this.#timeItems.push({ proposer, command: NO_COMMAND, responder })
+    else this.#items.push({ proposer, command, responder })
+    this.bytes += command?.length ?? 0
   }
 
   /** Removes the commands of expired requests. Allowed only before the entry is appended. */
   dropExpired(now: number): void {
-    const { commands } = this
-    const responders = this.#responders
-    let count = 0
-    for (let i = 0; i < commands.length; i++) {
-      const responder = responders[i] as Responder
-      if (responder.isExpired(now)) continue
-      commands[count] = commands[i] as Uint8Array
-      responders[count++] = responder
-    }
-    if (count === commands.length) return
-    commands.length = count
-    responders.length = count
+    this.#items = this.#items.filter(({ responder }) => !responder.isExpired(now))
   }
 
-  /** Sends the replies of the applied entry. `results` has one element per command. */
-  complete(results: readonly ApplyResult[], onBlocked: OnBlocked): void {
-    const { commands, index } = this
-    if (commands.length === 0) this.respondAll(ok(index))
-    for (let i = 0; i < commands.length; i++) {
-      const result = results[i] as ApplyResult
-      const responder = this.#responders[i] as Responder
-      if (result.type === 'blocked') onBlocked(result.by, commands[i] as Uint8Array, responder)
-      else responder.respond(commandReply(index, result))
-    }
+  encode(time: number, clusterVersion: number, isShared: boolean): Uint8Array {
+    if (!isShared)
+      return encodeBody(
+        time,
+        this.#items.map(({ command }) => command),
+        clusterVersion
+      )
+    const items = this.#all
+    return encodeSharedBody(
+      time,
+      items.map(({ proposer }) => proposer.group),
+      items.map(({ command }) => command)
+    )
   }
 
-  respondAll(reply: ReplyContent): void {
-    for (const responder of this.#responders) responder.respond(reply)
+  /** Sends the replies of the applied entry. `results` has one element per encoded command. */
+  complete(results: readonly ApplyResult[], isReleased = false): void {
+    this.isDone = true
+    let i = 0
+    for (const { proposer, command, responder } of this.#all)
+      proposer.onResult(results[i++] ?? (isReleased ? SKIPPED : TIME_COMMITTED), command, responder)
+    this.#release()
+  }
+
+  respondAll(replyFor: (group: GroupId) => ReplyContent): void {
+    this.isDone = true
+    for (const { proposer, responder } of this.#all) responder.respond(replyFor(proposer.group))
+    this.#release()
+  }
+
+  get #all(): readonly Item[] {
+    return this.#timeItems.length === 0 ? this.#items : [...this.#items, ...this.#timeItems]
+  }
+
+  /** A partition keeps its last proposal, which must not keep the requests in memory. */
+  #release(): void {
+    this.#items = []
+    this.#timeItems.length = 0
   }
 }

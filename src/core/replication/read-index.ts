@@ -1,3 +1,4 @@
+import type { Clock, Timers } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import { Histogram, RecentSpans } from '../../base/platform/metrics.ts'
 import type { Member } from '../../base/protocol/cluster-map.ts'
@@ -5,64 +6,83 @@ import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../base/protocol/node-messages.ts'
 import type { Confirmation } from '../../base/protocol/read.ts'
 import type { Index, Term } from '../raft/types.ts'
-import { runUnlessDamaged } from '../state/damage.ts'
-import type { ReplicaView } from './replica-view.ts'
+import type { PendingRead } from './apply-waits.ts'
+import { runRead } from './apply-waits.ts'
+import type { LogView, ReplicaView } from './replica-view.ts'
 
 /** A round that takes longer than this is repeated, since its frames may have been lost. */
 const ROUND_AGE_MS_MAX = 300
 /** A read fails after this many rounds, so that the caller has time to try another node. */
 const ROUNDS_MAX = 2
-
-export interface ReadReplica extends ReplicaView {
-  readonly waits: ApplyWaits
-}
+/** The other voters are asked once a round has taken this many times as long as usual. */
+const LATE_FACTOR = 3
+const LATE_MS_MIN = 5
+const LATE_MS_MAX = 50
 
 interface ReadIndexDeps {
-  wrapRead(replica: ReadReplica, read: PendingRead): PendingRead
+  readonly clock: Clock
+  readonly timers: Timers
+  wrapRead(replica: ReplicaView, read: PendingRead): PendingRead
   /** Makes sure that `endTurn` is called at the end of this turn. */
   scheduleTurn(): void
   sendConfirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void
 }
 
-interface IndexedRead {
-  readonly index: Index
-  readonly read: PendingRead
+/** A read of one partition. It fails if that has left the log, which another may now write. */
+class IndexedRead implements PendingRead {
+  /** The commit index of the log at the time of the read. */
+  index: Index = 0
   /** The number of rounds that have timed out for this read. */
-  rounds: number
+  rounds = 0
+  readonly #replica: ReplicaView
+  readonly #moves: number
+  readonly #read: PendingRead
+
+  constructor(replica: ReplicaView, read: PendingRead) {
+    this.#replica = replica
+    this.#moves = replica.moves
+    this.#read = read
+  }
+
+  run(): void {
+    if (this.#replica.moves === this.#moves) this.#read.run()
+    else {
+      probe('replication: a partition leaves its log during a read')
+      this.#read.fail()
+    }
+  }
+
+  fail(): void {
+    this.#read.fail()
+  }
+
+  isExpired(now: number): boolean {
+    return this.#read.isExpired(now)
+  }
 }
 
-interface GroupRound {
-  readonly replica: ReadReplica
+/** The reads of one log that are confirmed together. It has ended when none are left. */
+interface Batch {
+  readonly log: LogView
   readonly term: Term
-  /** The members when the round started. Membership may change before the replies arrive. */
-  members: readonly Member[]
   readonly acks: ReplicaId[]
-  waits: IndexedRead[]
+  reads: IndexedRead[]
 }
 
 interface Round {
   readonly startedAt: number
-  readonly groups: Map<GroupId, GroupRound>
-}
-
-export interface PendingRead {
-  run(): void
-  /** Called instead of `run` if this replica cannot serve the read. */
-  fail(): void
-  /** See `Responder.isExpired`. An expired read may be dropped without `run` or `fail`. */
-  isExpired(now: number): boolean
-}
-
-interface ApplyWait {
-  readonly index: Index
-  readonly read: PendingRead
+  /** The members that this round asked. Membership may change before the replies arrive. */
+  readonly asked: Map<Batch, readonly Member[]>
+  /** Whether the remaining voters have been asked, in this round or another. */
+  isComplete: boolean
 }
 
 /**
- * ReadIndex (Raft thesis, section 6.4) for all groups of a node. The strong reads of a turn share
- * one round with one frame per peer; a round per group would make reads as costly as writes. Each
- * round carries a unique number and a random id of this process, so a late reply cannot confirm
- * another round (etcd#20418).
+ * ReadIndex (Raft thesis, section 6.4) for all logs of a node. The strong reads of a turn share one
+ * round with one frame per peer; a round per log would make reads as costly as writes. A round asks
+ * just a quorum, of the nodes that were the first to answer lately, and the rest if it is late.
+ * Each round carries a unique number and a random id of this process, so a late reply cannot
+ * confirm another round (etcd#20418).
  */
 export class ReadIndex {
   readonly #deps: ReadIndexDeps
@@ -72,9 +92,13 @@ export class ReadIndex {
   readonly spans = new RecentSpans()
   rounds = 0
   retried = 0
-  #nextRound = new Map<GroupId, GroupRound>()
+  #nextRound = new Map<LogView, Batch>()
   readonly #inFlight = new Map<number, Round>()
   #round = 0
+  /** For each node, the last round in which a read still needed its reply. */
+  readonly #neededIn = new Map<NodeId, number>()
+  #usualMs = 0
+  #isTimerSet = false
 
   constructor(deps: ReadIndexDeps) {
     this.#deps = deps
@@ -84,177 +108,196 @@ export class ReadIndex {
    * Runs the read once a majority has confirmed the leader after this call and everything committed
    * before the call is applied. Fails the read if leadership cannot be confirmed.
    */
-  request(replica: ReadReplica, request: PendingRead): void {
-    const read = this.#deps.wrapRead(replica, request)
-    if (!replica.mayServe) read.fail()
-    else if (replica.raft.committedInTerm) this.#enqueue(replica, read)
+  request(replica: ReplicaView, request: PendingRead): void {
+    const { log } = replica
+    const read = new IndexedRead(replica, this.#deps.wrapRead(replica, request))
+    if (!log.mayServe) read.fail()
+    else if (log.raft.committedInTerm) this.#enqueue(log, read)
     else {
-      replica.waits.untilCommitted({
-        run: () => this.#enqueue(replica, read),
+      log.waits.untilCommitted({
+        run: () => this.#enqueue(log, read),
         fail: () => read.fail(),
         isExpired: (now) => read.isExpired(now)
       })
     }
   }
 
-  #enqueue(replica: ReadReplica, read: PendingRead): void {
-    const { group, raft } = replica
-    let queued = this.#nextRound.get(group)
-    if (queued !== undefined && queued.term !== raft.currentTerm) {
-      failAll(queued)
-      queued = undefined
-    }
-    if (queued === undefined) {
-      queued = newGroupRound(replica, raft.currentTerm, [])
-      this.#nextRound.set(group, queued)
-    }
-    queued.waits.push({ index: raft.commit, read, rounds: 0 })
+  #enqueue(log: LogView, read: IndexedRead): void {
+    read.index = log.raft.commit
+    this.#nextBatchOf(log).reads.push(read)
     this.#deps.scheduleTurn()
+  }
+
+  #nextBatchOf(log: LogView): Batch {
+    const term = log.raft.currentTerm
+    const queued = this.#nextRound.get(log)
+    if (queued?.term === term) return queued
+    const batch = { log, term, acks: [], reads: [] }
+    this.#nextRound.set(log, batch)
+    if (queued !== undefined) failAll(queued)
+    return batch
   }
 
   /** Starts one round for the reads that arrived in this turn. */
   endTurn(now: number): void {
     if (this.#nextRound.size === 0) return
-    const groups = this.#nextRound
+    const batches = this.#nextRound
     this.#nextRound = new Map()
-    const round = ++this.#round
-    const requested = new Map<NodeId, ConfirmGroup[]>()
-    for (const [group, part] of groups) {
-      if (this.#finishIfDone(part)) {
-        groups.delete(group)
-        continue
-      }
-      this.#addRequests(part, requested)
+    const asked = new Map<Batch, readonly Member[]>()
+    for (const batch of batches.values()) {
+      if (!this.#finishIfDone(batch)) asked.set(batch, this.#quorumOf(batch.log))
     }
-    if (groups.size === 0) return
+    if (asked.size === 0) return
     this.rounds++
-    this.#inFlight.set(round, { startedAt: now, groups })
-    for (const [node, parts] of requested) this.#deps.sendConfirm(node, round, parts)
+    this.#send({ startedAt: now, asked, isComplete: false })
+    this.#setTimer(now)
+  }
+
+  #quorumOf(log: LogView): readonly Member[] {
+    const rankOf = ({ node }: Member): number => this.#neededIn.get(node) ?? 0
+    const chosen: Member[] = []
+    for (const member of otherVoters(log).sort((a, b) => rankOf(b) - rankOf(a))) {
+      chosen.push(member)
+      if (log.raft.isQuorum((id) => chosen.some(({ replica }) => replica === id))) break
+    }
+    return chosen
+  }
+
+  #send(round: Round): void {
+    const number = ++this.#round
+    this.#inFlight.set(number, round)
+    const requests = new Map<NodeId, ConfirmGroup[]>()
+    for (const [{ log, term }, members] of round.asked) {
+      for (const { node, replica } of members) {
+        const groups = requests.get(node) ?? []
+        groups.push({ group: log.group, from: log.id, to: replica, term })
+        requests.set(node, groups)
+      }
+    }
+    for (const [node, groups] of requests) this.#deps.sendConfirm(node, number, groups)
+  }
+
+  /** One timer serves all rounds. */
+  #setTimer(startedAt: number): void {
+    if (this.#isTimerSet) return
+    this.#isTimerSet = true
+    const { clock, timers } = this.#deps
+    const lateMs = Math.min(LATE_MS_MAX, Math.max(LATE_MS_MIN, LATE_FACTOR * this.#usualMs))
+    timers.after(Math.max(1, Math.ceil(startedAt + lateMs - clock.monotonic())), () => {
+      this.#isTimerSet = false
+      for (const round of [...this.#inFlight.values()]) {
+        if (round.isComplete) continue
+        if (round.startedAt > startedAt) this.#setTimer(round.startedAt)
+        else this.#askRest(round)
+      }
+    })
+  }
+
+  /** Uses a new round, because a reply does not say which groups it confirms. */
+  #askRest(round: Round): void {
+    round.isComplete = true
+    const asked = new Map<Batch, readonly Member[]>()
+    for (const [batch, members] of round.asked) {
+      const rest = otherVoters(batch.log).filter(
+        (one) => !members.some(({ replica }) => replica === one.replica)
+      )
+      if (rest.length > 0 && batch.reads.length > 0) asked.set(batch, rest)
+    }
+    if (asked.size === 0) return
+    probe('replication: a late ReadIndex round asks the other voters')
+    this.#send({ startedAt: round.startedAt, asked, isComplete: true })
   }
 
   /** `failed` lists the groups that `node` did not confirm. */
-  onReply(node: NodeId, round: number, failed: ReadonlySet<GroupId>, now: number): void {
-    const open = this.#inFlight.get(round)
-    if (open === undefined) return
+  onReply(node: NodeId, number: number, failed: ReadonlySet<GroupId>, now: number): void {
+    const round = this.#inFlight.get(number)
+    if (round === undefined) return
     // Record the round's start and end before answering its reads, because the request log needs
     // these times.
-    this.spans.record(open.startedAt, now)
-    for (const [group, part] of open.groups) {
-      if (failed.has(group)) continue
-      for (const member of part.members) {
-        if (member.voter && member.node === node) part.acks.push(member.replica)
+    this.spans.record(round.startedAt, now)
+    let wasNeeded = false
+    for (const [batch, members] of round.asked) {
+      if (batch.reads.length > 0 && !failed.has(batch.log.group)) {
+        wasNeeded = true
+        for (const member of members) if (member.node === node) batch.acks.push(member.replica)
+        this.#finishIfDone(batch)
       }
-      if (this.#finishIfDone(part)) open.groups.delete(group)
+      if (batch.reads.length === 0) round.asked.delete(batch)
     }
-    if (open.groups.size > 0) return
-    this.#inFlight.delete(round)
-    this.latency.observe(now - open.startedAt)
+    if (wasNeeded) this.#neededIn.set(node, this.#round)
+    if (round.asked.size > 0) return
+    this.#inFlight.delete(number)
+    if (!wasNeeded) return
+    this.latency.observe(now - round.startedAt)
+    this.#usualMs += (now - round.startedAt - this.#usualMs) / 8
   }
 
   /** Drops expired reads and repeats rounds that timed out. Call a few times a second. */
   tick(now: number): void {
-    dropExpired(this.#nextRound, now)
-    for (const [round, { groups }] of this.#inFlight) {
-      dropExpired(groups, now)
-      if (groups.size === 0) this.#inFlight.delete(round)
-    }
-    for (const [round, open] of this.#inFlight) {
-      if (now - open.startedAt < ROUND_AGE_MS_MAX) break
-      this.#inFlight.delete(round)
+    for (const batch of this.#nextRound.values()) dropExpired(batch, now)
+    for (const [number, { asked, startedAt }] of this.#inFlight) {
+      for (const batch of asked.keys()) if (!dropExpired(batch, now)) asked.delete(batch)
+      if (asked.size > 0 && now - startedAt < ROUND_AGE_MS_MAX) continue
+      this.#inFlight.delete(number)
+      if (asked.size === 0) continue
       this.retried++
       probe('replication: a ReadIndex round is repeated')
-      for (const part of open.groups.values()) this.#requeue(part)
+      for (const batch of asked.keys()) this.#requeue(batch)
     }
   }
 
-  /** Fails the reads of a term in which `replica` no longer leads. */
-  onLeadershipChanged(replica: ReadReplica): void {
-    const { group } = replica
-    const { role, term } = replica.raft.status
-    const isStale = (part: GroupRound | undefined): part is GroupRound =>
-      part !== undefined && (role !== 'leader' || part.term !== term)
-    const queued = this.#nextRound.get(group)
-    if (isStale(queued)) {
-      this.#nextRound.delete(group)
-      failAll(queued)
-    }
-    for (const [round, open] of this.#inFlight) {
-      const part = open.groups.get(group)
-      if (!isStale(part)) continue
-      open.groups.delete(group)
-      if (open.groups.size === 0) this.#inFlight.delete(round)
+  /** Fails the reads of a term in which `log` no longer leads. */
+  onLeadershipChanged(log: LogView): void {
+    const asked = [...this.#inFlight.values()].flatMap((round) => [...round.asked.keys()])
+    for (const batch of [...this.#nextRound.values(), ...asked]) {
+      if (batch.log !== log || batch.reads.length === 0 || isLeading(batch)) continue
       probe('replication: a leader steps down during a ReadIndex round')
-      failAll(part)
+      failAll(batch)
     }
   }
 
-  #addRequests(part: GroupRound, requested: Map<NodeId, ConfirmGroup[]>): void {
-    const { replica, term } = part
-    part.members = replica.raft.configuration.members
-    for (const member of part.members) {
-      if (!member.voter || member.replica === replica.id) continue
-      const parts = requested.get(member.node) ?? []
-      parts.push({ group: replica.group, from: replica.id, to: member.replica, term })
-      requested.set(member.node, parts)
+  #requeue(batch: Batch): void {
+    if (!isLeading(batch)) failAll(batch)
+    for (const read of batch.reads.splice(0)) {
+      if (++read.rounds < ROUNDS_MAX) this.#nextBatchOf(batch.log).reads.push(read)
+      else {
+        probe('replication: a read fails because no majority confirms it')
+        read.fail()
+      }
     }
   }
 
-  #requeue(part: GroupRound): void {
-    const { group } = part.replica
-    const queued = this.#nextRound.get(group)
-    part.waits = part.waits.filter((wait) => {
-      if (++wait.rounds < ROUNDS_MAX) return true
-      probe('replication: a read fails because no majority confirms it')
-      wait.read.fail()
-      return false
-    })
-    if (part.waits.length === 0) return
-    if (queued === undefined) {
-      const { replica, term, waits } = part
-      this.#nextRound.set(group, newGroupRound(replica, term, waits))
-    } else if (queued.term === part.term) queued.waits.unshift(...part.waits)
-    else failAll(part)
-  }
-
-  #finishIfDone(part: GroupRound): boolean {
-    const { raft } = part.replica
-    const { isLeader, currentTerm } = raft
-    if (!isLeader || currentTerm !== part.term) {
-      failAll(part)
-      return true
+  #finishIfDone(batch: Batch): boolean {
+    const { log, acks } = batch
+    if (!isLeading(batch)) failAll(batch)
+    else if (log.raft.isQuorum((replica) => acks.includes(replica))) {
+      for (const read of batch.reads.splice(0)) {
+        if (log.states.applied.index >= read.index) runRead(read)
+        else log.waits.untilApplied(read.index, read)
+      }
     }
-    if (!raft.isQuorum((replica) => part.acks.includes(replica))) return false
-    for (const { index, read } of part.waits) runWhenApplied(part.replica, index, read)
-    return true
+    return batch.reads.length === 0
   }
 }
 
-function newGroupRound(replica: ReadReplica, term: Term, waits: IndexedRead[]): GroupRound {
-  return { replica, term, members: [], acks: [], waits }
+const isLeading = ({ log: { raft }, term }: Batch): boolean =>
+  raft.isLeader && raft.currentTerm === term
+
+function otherVoters({ raft, id }: LogView): Member[] {
+  return raft.configuration.members.filter(({ voter, replica }) => voter && replica !== id)
 }
 
-function runWhenApplied({ state, waits }: ReadReplica, index: Index, read: PendingRead): void {
-  if (state.applied.index >= index) runRead(read)
-  else waits.untilApplied(index, read)
+function failAll({ reads }: Batch): void {
+  for (const read of reads.splice(0)) read.fail()
 }
 
-/** A damaged row must not keep the reads of other groups from running. */
-function runRead(read: PendingRead): void {
-  if (!runUnlessDamaged(() => read.run())) read.fail()
+/** Returns whether any read is left. */
+function dropExpired(batch: Batch, now: number): boolean {
+  batch.reads = batch.reads.filter((read) => !read.isExpired(now))
+  return batch.reads.length > 0
 }
 
-function failAll({ waits }: GroupRound): void {
-  for (const { read } of waits) read.fail()
-}
-
-function dropExpired(groups: Map<GroupId, GroupRound>, now: number): void {
-  for (const [group, part] of groups) {
-    part.waits = part.waits.filter(({ read }) => !read.isExpired(now))
-    if (part.waits.length === 0) groups.delete(group)
-  }
-}
-
-export function followsLeader({ id, raft }: ReadReplica, requested: ConfirmGroup): boolean {
+export function followsLeader({ id, raft }: LogView, requested: ConfirmGroup): boolean {
   return id === requested.to && raft.currentTerm === requested.term
 }
 
@@ -263,67 +306,13 @@ export function followsLeader({ id, raft }: ReadReplica, requested: ConfirmGroup
  * its replica would answer in the round. If the two replicas are a majority and in the same term,
  * no newer leader existed when the read began.
  */
-export function isConfirmedBy({ raft, state }: ReplicaView, sender: Confirmation): boolean {
+export function isConfirmedBy({ log }: ReplicaView, sender: Confirmation): boolean {
+  const { raft, states } = log
   return (
     raft.committedInTerm &&
-    state.applied.index >= raft.commit &&
+    states.release === undefined &&
+    states.applied.index >= raft.commit &&
     sender.term === raft.currentTerm &&
     raft.isQuorum((replica) => replica === sender.replica)
   )
-}
-
-export class ApplyWaits {
-  /** In ascending order of index. */
-  #awaitingApply: ApplyWait[] = []
-  #awaitingCommit: PendingRead[] = []
-
-  /** Runs `read` once `index` is applied. The index must not be applied yet. */
-  untilApplied(index: Index, read: PendingRead): void {
-    let at = this.#awaitingApply.length
-    while (at > 0 && (this.#awaitingApply[at - 1]?.index ?? 0) > index) at--
-    this.#awaitingApply.splice(at, 0, { index, read })
-  }
-
-  /**
-   * Holds `read` until the leader commits an entry of its own term. Before that, its commit index
-   * may be lower than the group's.
-   */
-  untilCommitted(read: PendingRead): void {
-    this.#awaitingCommit.push(read)
-  }
-
-  dropExpired(now: number): void {
-    if (this.#awaitingApply.length > 0) {
-      this.#awaitingApply = this.#awaitingApply.filter(({ read }) => !read.isExpired(now))
-    }
-    if (this.#awaitingCommit.length > 0)
-      this.#awaitingCommit = this.#awaitingCommit.filter((read) => !read.isExpired(now))
-  }
-
-  onApplied(index: Index): void {
-    let count = 0
-    while (count < this.#awaitingApply.length && (this.#awaitingApply[count]?.index ?? 0) <= index)
-      count++
-    if (count > 0) for (const { read } of this.#awaitingApply.splice(0, count)) runRead(read)
-  }
-
-  failAll(): void {
-    this.releaseCommitWaiters(false)
-    for (const { read } of this.#awaitingApply.splice(0)) read.fail()
-  }
-
-  /**
-   * Releases the reads held by `untilCommitted`. Runs them if the leader has committed an entry in
-   * its term (`inTerm`), and fails them otherwise.
-   */
-  releaseCommitWaiters(inTerm: boolean): void {
-    if (this.#awaitingCommit.length === 0) return
-    const reads = this.#awaitingCommit
-    this.#awaitingCommit = []
-    probe('replication: reads wait for the first commit of a term')
-    for (const read of reads) {
-      if (inTerm) read.run()
-      else read.fail()
-    }
-  }
 }

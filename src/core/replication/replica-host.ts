@@ -1,20 +1,26 @@
+import { assert } from '../../base/platform/assert.ts'
 import type { Clock, Timers } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { DiskFault } from '../../base/platform/disk.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
+import { groupName } from '../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../base/protocol/node-messages.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import type { TransactionId } from '../../base/protocol/transaction.ts'
 import type { Entry, Message } from '../raft/types.ts'
+import type { StateDamaged } from '../state/damage.ts'
+import type { LogState } from '../state/log-state.ts'
 import type { NodeLog } from '../storage/log/log.ts'
 import type { Responder, Transact } from './commands.ts'
 import type { DiskSpace } from './disk-space.ts'
 import { FollowerReads } from './follower-reads.ts'
 import type { TrustedClock } from './group-clock.ts'
 import type { IntentResolver } from './intent-waits.ts'
+import type { LogDeps, LogReplica, SnapshotReceived } from './log-replica.ts'
 import { HostCounts, type ReplicaObserver } from './ports.ts'
 import { followsLeader, ReadIndex } from './read-index.ts'
-import type { PersistBatch, Replica, ReplicaDeps } from './replica.ts'
+import type { Replica, ReplicaDeps } from './replica.ts'
+import type { PersistBatch } from './unsynced-batches.ts'
 import { type HistoryLimits, Watches } from './watches.ts'
 
 /** Batches outgoing messages per peer. */
@@ -32,8 +38,12 @@ export interface TransactionDeps extends IntentResolver {
    */
   outcome(replica: Replica, id: TransactionId): Result
   coordinate(replica: Replica, command: Transact, responder: Responder): void
+  onOneEntryResult(result: Result): void
   onLeadershipChanged(replica: Replica): void
 }
+
+/** What the node does when partitions change their log. See LogDeps. */
+export type LogListener = Pick<LogDeps, 'onReleased' | 'onAdopted' | 'onSplit'>
 
 export interface HostOptions {
   readonly self: NodeId
@@ -43,7 +53,9 @@ export interface HostOptions {
   readonly log: NodeLog
   readonly diskSpace: DiskSpace
   readonly outbox: Outbox
-  readonly snapshotsNeeded: (replica: Replica, to: readonly ReplicaId[]) => void
+  readonly snapshotsNeeded: (log: LogReplica, to: readonly ReplicaId[]) => void
+  readonly onDamage: (fault: StateDamaged) => void
+  readonly logListener: () => LogListener
   /** Stops the node: after a failed write or sync, the contents of the disk are unknown. */
   readonly fatal: (fault: Error) => void
   readonly observer?: ReplicaObserver | undefined
@@ -59,7 +71,7 @@ export interface HostOptions {
 }
 
 /** All replicas of a node. Batches their work per event-loop turn into one log write and sync. */
-export class ReplicaHost implements ReplicaDeps {
+export class ReplicaHost implements LogDeps {
   readonly clock: Clock
   readonly trusted: TrustedClock
   readonly log: NodeLog
@@ -75,10 +87,10 @@ export class ReplicaHost implements ReplicaDeps {
   readonly clusterVersion: ReplicaDeps['clusterVersion']
   readonly #options: HostOptions
   readonly #replicas = new Map<GroupId, Replica>()
-  /** Removed replicas whose state is still in the store. */
-  readonly #retired = new Map<GroupId, Replica>()
-  #dirty: Replica[] = []
-  #batches: { readonly replica: Replica; readonly batch: PersistBatch }[] = []
+  readonly #logs = new Map<GroupId, LogReplica>()
+  readonly #installing = new Set<LogReplica>()
+  #dirty: LogReplica[] = []
+  #batches: { readonly log: LogReplica; readonly batch: PersistBatch }[] = []
   /** When each unfinished log sync was requested, oldest first. */
   readonly #syncStartTimes: number[] = []
   #lastTick = { entries: 0, reads: 0 }
@@ -99,6 +111,8 @@ export class ReplicaHost implements ReplicaDeps {
     this.resolver = options.observer?.wrapResolver(options.transactions) ?? options.transactions
     this.watches = new Watches({ ...options, get: (group) => this.get(group) })
     this.readIndex = new ReadIndex({
+      clock: options.clock,
+      timers: options.timers,
       sendConfirm: (node, round, groups) => options.outbox.confirm(node, round, groups),
       wrapRead: (replica, read) => this.observer?.wrapRead(replica, read) ?? read,
       scheduleTurn: () => this.#scheduleTurn()
@@ -106,7 +120,7 @@ export class ReplicaHost implements ReplicaDeps {
     this.followerReads = new FollowerReads({
       ...options,
       readIndex: this.readIndex,
-      markDirty: (replica) => this.markDirty(replica)
+      markDirty: ({ group }) => this.markDirty(this.logOf(group) as LogReplica)
     })
   }
 
@@ -118,37 +132,78 @@ export class ReplicaHost implements ReplicaDeps {
     return this.#replicas.values()
   }
 
-  add(replica: Replica): void {
-    this.#replicas.set(replica.group, replica)
-    this.watches.onOpened(replica)
-    this.observer?.onOpened(replica)
-    this.markDirty(replica)
+  /** The replica of the log with the id `group`. */
+  getLog(group: GroupId): LogReplica | undefined {
+    return this.#logs.get(group)
   }
 
-  /** Stops a replica that was removed from its group. It must not be installing a snapshot. */
-  retire(replica: Replica): void {
-    this.observer?.onEvent(replica, 'leave')
-    replica.markDamaged('the replica was removed from its partition')
-    this.close(replica)
+  /** The replica of the log that holds the partition on this node. */
+  logOf(group: GroupId): LogReplica | undefined {
+    const replica = this.#replicas.get(group)
+    return replica && this.#logs.get(replica.log.group)
   }
 
-  /** Stops a damaged replica. Its last writes to the log may not be durable yet. */
-  close(replica: Replica): void {
-    replica.advance()
-    replica.waits.failAll()
-    replica.isDirty = false
+  logs(): Iterable<LogReplica> {
+    return this.#logs.values()
+  }
+
+  add(log: LogReplica): void {
+    this.#logs.set(log.group, log)
+    this.#addReplicas(log)
+    this.observer?.onOpened(log)
+    this.markDirty(log)
+  }
+
+  /**
+   * Stops a log that is not installing a snapshot. Its last writes to the node's log may not be
+   * durable yet.
+   */
+  close(log: LogReplica, reason: string): void {
+    log.markDamaged(reason)
+    log.advance()
+    log.waits.failAll()
+    log.isDirty = false
+    this.#logs.delete(log.group)
+    this.#installing.delete(log)
+    for (const replica of log.replicas()) this.#remove(replica)
+  }
+
+  beginInstall(log: LogReplica): void {
+    log.beginInstall()
+    if (log.damage === undefined) this.#installing.add(log)
+  }
+
+  /** Switches an intact log to the states of a snapshot, which may have other partitions. */
+  finishInstall(log: LogReplica, states: LogState, received: SnapshotReceived): void {
+    const before = [...log.replicas()]
+    this.#installing.delete(log)
+    log.finishInstall(states, received, () => {
+      for (const replica of before) if (log.get(replica.group) === undefined) this.#remove(replica)
+      this.#addReplicas(log)
+    })
+    for (const other of [...this.#logs.values()]) other.applyDeferred()
+  }
+
+  awaitsSource(log: LogReplica): boolean {
+    for (const { states, damage } of this.#installing) {
+      if (states.release?.target === log.group && damage === undefined) return true
+    }
+    return false
+  }
+
+  #addReplicas(log: LogReplica): void {
+    for (const replica of log.replicas()) {
+      const known = this.#replicas.get(replica.group)
+      if (known === replica) continue
+      assert(known === undefined, `two logs hold ${groupName(replica.group)}`)
+      this.#replicas.set(replica.group, replica)
+      this.watches.onOpened(replica)
+    }
+  }
+
+  #remove(replica: Replica): void {
     this.#replicas.delete(replica.group)
-    this.#retired.set(replica.group, replica)
     this.watches.onClosed(replica)
-  }
-
-  /** Call before the state of a retired or closed replica is dropped or opened again. */
-  forgetRetired(group: GroupId): void {
-    this.#retired.delete(group)
-  }
-
-  getIncludingRetired(group: GroupId): Replica | undefined {
-    return this.#replicas.get(group) ?? this.#retired.get(group)
   }
 
   /** The age of the oldest unfinished sync, or 0 if there is none. */
@@ -171,20 +226,17 @@ export class ReplicaHost implements ReplicaDeps {
     const stalled = this.syncAgeMs > this.#options.syncStallMs
     const now = this.clock.monotonic()
     const appliesInBatches = this.#shouldApplyInBatches()
-    for (const replica of this.#replicas.values()) {
-      replica.raft.deliverInBatches(appliesInBatches)
-      replica.waits.dropExpired(now)
-      replica.intentWaits.tick()
-      replica.lockWaits.tick()
-      replica.lockSets.tick()
-      replica.writePause.tick()
+    for (const replica of this.#replicas.values()) replica.tick()
+    for (const log of this.#logs.values()) {
+      log.raft.deliverInBatches(appliesInBatches)
+      log.waits.dropExpired(now)
       // While the disk hangs, leaders step down, or they would block their groups
       // (hashicorp/raft#503). Followers get no ticks and so do not campaign, because they could not
       // persist their own vote.
-      if (!stalled) replica.tick(isHeartbeatTick)
-      else if (replica.raft.isLeader) {
+      if (!stalled) log.tick(isHeartbeatTick)
+      else if (log.raft.isLeader) {
         probe('replication: a leader steps down because its disk hangs')
-        replica.stepDown()
+        log.stepDown()
       }
     }
     this.readIndex.tick(now)
@@ -210,9 +262,9 @@ export class ReplicaHost implements ReplicaDeps {
 
   /** The follower's side of ReadIndex: whether the local replica still follows the sender. */
   confirmLeader(request: ConfirmGroup): boolean {
-    const replica = this.#replicas.get(request.group)
-    if (replica === undefined || !followsLeader(replica, request)) return false
-    this.observer?.onConfirm(replica, request)
+    const log = this.#logs.get(request.group)
+    if (log === undefined || log.isDormant || !followsLeader(log, request)) return false
+    this.observer?.onConfirm(log, request)
     return true
   }
 
@@ -223,9 +275,7 @@ export class ReplicaHost implements ReplicaDeps {
 
   /** Called when the process of `node` exits. The groups that it led start an election early. */
   leaderGone(node: NodeId): void {
-    for (const replica of this.#replicas.values()) {
-      if (replica.leaderNode === node) replica.leaderGone()
-    }
+    for (const log of this.#logs.values()) if (log.leaderNode === node) log.leaderGone()
   }
 
   /** No new work may start once the node has stopped. */
@@ -242,38 +292,70 @@ export class ReplicaHost implements ReplicaDeps {
     this.#options.outbox.raft(node, group, message)
   }
 
-  markDirty(replica: Replica): void {
-    if (replica.isDirty) return
-    replica.isDirty = true
-    this.#dirty.push(replica)
+  markDirty(log: LogReplica): void {
+    if (log.isDirty) return
+    log.isDirty = true
+    this.#dirty.push(log)
     this.#scheduleTurn()
   }
 
-  persist(replica: Replica, batch: PersistBatch): void {
-    if (batch.hardState?.vote === replica.id) this.counts.elections++
-    this.#batches.push({ replica, batch })
+  persist(log: LogReplica, batch: PersistBatch): void {
+    if (batch.hardState?.vote === log.id) this.counts.elections++
+    this.#batches.push({ log, batch })
   }
 
-  snapshotsNeeded(replica: Replica, to: readonly ReplicaId[]): void {
-    this.#options.snapshotsNeeded(replica, to)
+  snapshotsNeeded(log: LogReplica, to: readonly ReplicaId[]): void {
+    this.#options.snapshotsNeeded(log, to)
   }
 
-  onApplied(replica: Replica, entries: readonly Entry[]): void {
+  onApplied(log: LogReplica, entries: readonly Entry[], replicas: Iterable<Replica>): void {
     this.counts.entriesApplied += entries.length
-    this.followerReads.onApplied(replica)
-    this.watches.onApplied(replica)
-    this.observer?.onApplied(replica, entries)
+    this.observer?.onApplied(log, entries)
+    for (const replica of replicas) {
+      this.followerReads.onApplied(replica)
+      this.watches.onApplied(replica)
+    }
+  }
+
+  onLogLeadershipChanged(log: LogReplica): void {
+    this.readIndex.onLeadershipChanged(log)
   }
 
   onLeadershipChanged(replica: Replica): void {
     this.counts.onLeadershipChanged(replica.group, replica.isLeader, this.clock.monotonic())
-    this.readIndex.onLeadershipChanged(replica)
     this.transactions.onLeadershipChanged(replica)
     if (replica.isLeader) this.#options.onElected(replica.group)
   }
 
+  onReleased(log: LogReplica): void {
+    this.#options.logListener().onReleased(log)
+  }
+
+  onAdopted(log: LogReplica, source: LogReplica): void {
+    this.#options.logListener().onAdopted(log, source)
+  }
+
+  onSplit(log: LogReplica, states: LogState): void {
+    this.#options.logListener().onSplit(log, states)
+  }
+
+  onDamage(fault: StateDamaged): void {
+    this.#options.onDamage(fault)
+  }
+
+  onOneEntryResult(result: Result): void {
+    this.transactions.onOneEntryResult(result)
+  }
+
   coordinate(replica: Replica, command: Transact, responder: Responder): void {
     this.transactions.coordinate(replica, command, responder)
+  }
+
+  /** Runs `work` outside the entry that is being applied. */
+  afterTurn(work: () => void): void {
+    this.#options.timers.soon(() => {
+      if (!this.#stopped) work()
+    })
   }
 
   #scheduleTurn(): void {
@@ -287,10 +369,10 @@ export class ReplicaHost implements ReplicaDeps {
 
   #endTurn(): void {
     do {
-      for (const replica of this.#dirty) {
-        if (!replica.isDirty) continue
-        replica.isDirty = false
-        replica.advance()
+      for (const log of this.#dirty) {
+        if (!log.isDirty) continue
+        log.isDirty = false
+        if (this.#isOpen(log)) log.advance()
       }
       this.#dirty = []
       this.readIndex.endTurn(this.clock.monotonic())
@@ -312,10 +394,10 @@ export class ReplicaHost implements ReplicaDeps {
       }
       this.#syncStartTimes.shift()
       this.counts.onPersisted(startedAt, this.clock.monotonic())
-      for (const { replica, batch } of batches) {
-        if (this.#replicas.get(replica.group) !== replica) continue
-        replica.onPersisted(batch)
-        if (replica.raft.isDeliveryPaused) this.#applyAfterSending(replica)
+      for (const { log, batch } of batches) {
+        if (!this.#isOpen(log)) continue
+        log.onPersisted(batch)
+        if (log.raft.isDeliveryPaused) this.#applyAfterSending(log)
       }
       // Schedule a turn even if no replica has more work, to send the messages that waited for this
       // sync.
@@ -324,11 +406,15 @@ export class ReplicaHost implements ReplicaDeps {
   }
 
   /** This turn sends the follower's acknowledgement. It applies its entries in the next one. */
-  #applyAfterSending(replica: Replica): void {
+  #applyAfterSending(log: LogReplica): void {
     probe('replication: a follower acknowledges before it applies')
     this.#options.timers.nextTurn(() => {
-      replica.raft.resumeDelivery()
-      if (this.#replicas.get(replica.group) === replica) this.markDirty(replica)
+      log.raft.resumeDelivery()
+      this.markDirty(log)
     })
+  }
+
+  #isOpen(log: LogReplica): boolean {
+    return this.#logs.get(log.group) === log
   }
 }

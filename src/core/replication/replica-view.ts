@@ -1,21 +1,40 @@
 import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import type { Raft } from '../raft/raft.ts'
+import type { LogState } from '../state/log-state.ts'
 import type { StateMachine } from '../state/state-machine.ts'
+import type { ApplyWaits } from './apply-waits.ts'
 import type { ReplyContent, Responder } from './commands.ts'
 import type { GroupClock } from './group-clock.ts'
 
-/** The members of Replica that its components and observers use. */
-export interface ReplicaView {
+/** The members of LogReplica that its components and observers use. */
+export interface LogView {
+  /** The id of the log, which is that of its host partition. */
   readonly group: GroupId
   readonly id: ReplicaId
   readonly raft: Raft
   /** Replaced when a snapshot is installed. */
-  readonly state: StateMachine
+  readonly states: LogState
   readonly clock: GroupClock
+  readonly waits: ApplyWaits
   readonly isLeader: boolean
+  /** Whether this leader has applied all that earlier leaders have committed. */
+  readonly isCurrent: boolean
   /** Whether the replica accepts writes and strong reads. */
   readonly mayServe: boolean
   nodeOf(replica: ReplicaId): NodeId | undefined
+}
+
+/** The members of Replica that its components and observers use. */
+export interface ReplicaView {
+  readonly group: GroupId
+  readonly log: LogView
+  /** Rises when the partition leaves its log, or is about to. */
+  readonly moves: number
+  /** Replaced when a snapshot is installed. */
+  readonly state: StateMachine
+  readonly clock: GroupClock
+  readonly isLeader: boolean
+  readonly mayServe: boolean
   notLeader(): ReplyContent
   mutate(bytes: Uint8Array, responder: Responder): void
 }

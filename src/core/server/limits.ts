@@ -40,13 +40,16 @@ export interface NodeLimits extends ValueLimits {
   readonly stepMsMax: number
   /** On a node that applies this many entries per tick, followers may apply them in batches. */
   readonly busyEntriesPerTick: number
-  /** The number of flushed entries that each group keeps for lagging followers. */
+  /** The number of flushed entries that each partition keeps for lagging followers. */
   readonly logEntriesKept: number
   /** Above this log size, flushed entries are dropped even if a follower needs them. */
   readonly logBytesMax: number
   /** Older flushed entries are kept only while the log is small compared with the state. */
   readonly logAgeMsMax: number
   readonly segmentBytes: number
+  /** A shared log is split at either of these sizes, so that it can be copied as a whole. */
+  readonly sharedBytesMax: number
+  readonly sharedKeysMax: number
   /** The next five fields are documented in RaftOptions. */
   readonly appendBytesMax: number
   readonly inflightAppendsMax: number
@@ -104,6 +107,8 @@ export const NODE_LIMITS: NodeLimits = {
   logBytesMax: 1024 * MIB,
   logAgeMsMax: 45_000,
   segmentBytes: 64 * MIB,
+  sharedBytesMax: 4096 * MIB,
+  sharedKeysMax: 4_000_000,
   appendBytesMax: 256 * 1024,
   inflightAppendsMax: 64,
   inflightBytesMax: 4 * MIB,

@@ -1,8 +1,14 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import type { OutputBudget } from '../../base/platform/output-budget.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { decodeClusterView, encodeClusterView } from '../../base/protocol/cluster-map.ts'
-import { frameSince, isOlderVersion, JOINT_CONSENSUS_SINCE } from '../../base/protocol/formats.ts'
+import {
+  frameSince,
+  isOlderVersion,
+  JOINT_CONSENSUS_SINCE,
+  SHARED_LOGS_SINCE
+} from '../../base/protocol/formats.ts'
 import { decodeFrame, encodeFrame, FRAME, type Frame } from '../../base/protocol/frame.ts'
 import { decodeHello, encodeHello, type Hello } from '../../base/protocol/handshake.ts'
 import { decodeHealth, type Route } from '../../base/protocol/health/frames.ts'
@@ -430,7 +436,7 @@ export class MessageHandler {
         return
       case FRAME.snapshot:
       case FRAME.snapshotReply:
-        if (kind === FRAME.snapshot) snapshots.chunk(peer, decodeSnapshotChunk(head, body))
+        if (kind === FRAME.snapshot) services.incoming.chunk(peer, decodeSnapshotChunk(head, body))
         else snapshots.reply(decodeSnapshotReply(head))
         return
       default:
@@ -446,7 +452,7 @@ export class MessageHandler {
     for (const { message } of messages) {
       if (message.type === 'append') checkEntries(message, this.#node.versions.own)
     }
-    for (const { group, message } of messages) host.get(group)?.receive(peer, message)
+    for (const { group, message } of messages) host.getLog(group)?.receive(peer, message)
   }
 
   /**
@@ -553,8 +559,7 @@ export class MessageHandler {
     if (push === undefined) return
     const bootstrapMap = hello.clusterId === '' ? this.#node.maps.bootstrapMap : undefined
     if (bootstrapMap?.nodes.some(({ id }) => id === peer)) {
-      const first = encodeClusterView(this.#node.health.viewOf(bootstrapMap))
-      this.#transport.send(peer, encodeMapPush(first))
+      this.#transport.send(peer, this.#encodePush(bootstrapMap))
     }
     this.#transport.send(peer, push)
   }
@@ -562,7 +567,12 @@ export class MessageHandler {
   #mapPush(): readonly Uint8Array[] | undefined {
     const { map, isMember } = this.#node.membership
     if (map === undefined || !isMember) return undefined
-    return encodeMapPush(encodeClusterView(this.#node.health.viewOf(map)))
+    return this.#encodePush(map)
+  }
+
+  #encodePush(map: ClusterMap): readonly Uint8Array[] {
+    const version = map.clusterVersion < SHARED_LOGS_SINCE ? 1 : map.clusterVersion
+    return encodeMapPush(encodeClusterView(this.#node.health.viewOf(map), version))
   }
 }
 

@@ -5,7 +5,7 @@ import { isYounger, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { Link, PeerId } from '../../base/transport/transport.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { AccessControl } from '../auth/access-control.ts'
-import type { Replica } from '../replication/replica.ts'
+import type { LogReplica } from '../replication/log-replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import { ClientLinks, createAccessControl } from './access/client-links.ts'
 import type { BootChecks } from './cluster/boot-checks.ts'
@@ -215,7 +215,8 @@ export class NodeServer implements NodeComponents {
       onLeadership: (group) => this.localClient.setLeader(group, this.deps.transport.self),
       versions: this.versions,
       map: () => this.membership.map,
-      isClosed: () => this.#isClosed
+      isClosed: () => this.#isClosed,
+      localReplicas: () => this.localReplicas
     })
   }
 
@@ -241,6 +242,7 @@ export class NodeServer implements NodeComponents {
       stateLimits,
       maps: this.maps,
       identity: () => this.membership.identity,
+      onReleased: () => this.placementLoop.advanceLogChanges(),
       send: (node, parts) => void this.relays.send(node, parts),
       fatal: (fault) => this.#fail(fault)
     })
@@ -267,7 +269,8 @@ export class NodeServer implements NodeComponents {
         const leader = this.leaders.leaderOf(SYSTEM_GROUP, host.get(SYSTEM_GROUP))
         if (leader !== undefined && leader !== transport.self) this.#messages.sendStatus(leader)
       },
-      sentBytes: (group) => this.services.snapshots.sentBytes(group)
+      services: this.services,
+      limits: this.deps.limits
     })
   }
 
@@ -361,7 +364,7 @@ export class NodeServer implements NodeComponents {
     if (this.#isRefused) reasons.push(...this.linkLog.reasons)
     else if (this.time.isWaiting) reasons.push('this node waits for the cluster time')
     const openMs = this.deps.clock.monotonic() - this.#openAt
-    const leaderless = leaderlessReason(this.host.replicas(), openMs)
+    const leaderless = leaderlessReason(this.host.logs(), openMs)
     return leaderless === undefined ? reasons : [...reasons, leaderless]
   }
 
@@ -572,12 +575,12 @@ export class NodeServer implements NodeComponents {
  * Returns a not-ready reason while some replicas have never seen a leader. After ELECTIONS_MS_MAX,
  * one replica that has seen a leader is enough: the other groups have probably lost their majority.
  */
-function leaderlessReason(replicas: Iterable<Replica>, openMs: number): string | undefined {
+function leaderlessReason(logs: Iterable<LogReplica>, openMs: number): string | undefined {
   let led = 0
   let leaderless = 0
-  for (const { hasSeenLeader, damage } of replicas) {
+  for (const { hasSeenLeader, damage, states } of logs) {
     if (hasSeenLeader) led++
-    else if (damage === undefined) leaderless++
+    else if (damage === undefined) leaderless += states.size
   }
   if (leaderless === 0 || (led > 0 && openMs > ELECTIONS_MS_MAX)) return undefined
   return `${leaderless} partitions are waiting for their first leader`

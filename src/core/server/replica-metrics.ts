@@ -11,6 +11,7 @@ import type { NodeId } from '../../base/protocol/ids.ts'
 import type { PeerTraffic } from '../../base/transport/traffic.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
+import type { LogView } from '../replication/replica-view.ts'
 import type { DiskCounts } from '../storage/disk-metrics.ts'
 import type { NodeServer } from './node.ts'
 
@@ -27,14 +28,24 @@ export interface MetricsSource {
 
 type ReadReplica = (replica: Replica) => number
 
-const commitLag: ReadReplica = ({ raft: { status } }) => status.lastIndex - status.commit
-const applyLag: ReadReplica = ({ raft, state }) => raft.status.commit - state.applied.index
+/** Counts a log once, at its host. */
+function perLog(read: (log: LogView) => number): ReadReplica {
+  return ({ group, log }) => (group === log.group ? read(log) : 0)
+}
+
+const commitLag = perLog(({ raft: { status } }) => status.lastIndex - status.commit)
+const applyLag = perLog(({ raft, states }) => raft.status.commit - states.applied.index)
 
 export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   replicaSum(
     'keymesh_groups',
     'Raft groups (partitions and the system group) with a replica on this node.',
     () => 1
+  ),
+  replicaSum(
+    'keymesh_logs',
+    'Raft logs with a replica on this node; partitions share them.',
+    perLog(() => 1)
   ),
   replicaSum('keymesh_groups_led', 'Raft groups that this node leads.', ({ raft }) =>
     Number(raft.status.role === 'leader')
@@ -171,8 +182,8 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
       labels: ['event']
     },
     ({ server }) => {
-      const { sent, failed, received } = server.services.snapshots.counts
-      return samplesOf({ sent, failed, received })
+      const { sent, failed } = server.services.snapshots.counts
+      return samplesOf({ sent, failed, received: server.services.incoming.counts.received })
     }
   ),
   labelled(
@@ -183,8 +194,8 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
       labels: ['direction']
     },
     ({ server }) => {
-      const { sentBytes, receivedBytes } = server.services.snapshots.counts
-      return samplesOf({ out: sentBytes, in: receivedBytes })
+      const { snapshots, incoming } = server.services
+      return samplesOf({ out: snapshots.counts.sentBytes, in: incoming.counts.receivedBytes })
     }
   ),
   labelled(
@@ -195,8 +206,8 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
       labels: ['direction']
     },
     ({ server }) => {
-      const { sending, receiving } = server.services.snapshots.inProgress
-      return samplesOf({ out: sending, in: receiving })
+      const { snapshots, incoming } = server.services
+      return samplesOf({ out: snapshots.sending, in: incoming.receiving })
     }
   )
 ]
@@ -217,7 +228,7 @@ export function replicaMax(name: string, help: string, read: ReadReplica): Metri
 
 function followerLags(host: ReplicaHost): Map<NodeId, number> {
   const lags = new Map<NodeId, number>()
-  for (const { raft, id } of host.replicas()) {
+  for (const { raft, id } of host.logs()) {
     const { role, lastIndex, configuration } = raft.status
     if (role !== 'leader') continue
     for (const { replica, node } of configuration.members) {

@@ -120,6 +120,10 @@ export class TransactionService implements TransactionDeps {
     this.resolver.push(ref, group)
   }
 
+  onOneEntryResult(result: Result): void {
+    this.coordinator.counts.recordOneEntry(result)
+  }
+
   onLeadershipChanged(replica: Replica): void {
     this.coordinator.onLeadershipChanged(replica.group)
   }
@@ -182,8 +186,7 @@ class ReplicaAnchor implements Anchor {
   }
 
   get term(): number {
-    const { isLeader, currentTerm } = this.replica.raft
-    return isLeader ? currentTerm : 0
+    return this.replica.raft.isLeader ? this.replica.term : 0
   }
 
   record(id: Parameters<Anchor['record']>[0]): ReturnType<Anchor['record']> {

@@ -21,7 +21,9 @@ import {
 import type { Operation } from '../../base/protocol/command.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
+import { changingLogs, placementOf } from '../../base/protocol/log-placement.ts'
 import type { Result } from '../../base/protocol/result.ts'
+import { beginLogChanges, endLogChanges, setLogSize, withMembersOfHosts } from './cluster-logs.ts'
 import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
 import { applyPolicyChange } from './policy.ts'
 import { CLUSTER_MAP_KEY } from './row-keys.ts'
@@ -35,7 +37,7 @@ type SystemOperation = Extract<Operation, { type: 'register-node' | 'change-clus
 const MAP_BYTES_MAX = 4 * 1024 * 1024
 const DONE: Result = { type: 'done' }
 
-type NodeChange = Exclude<ClusterChange['type'], 'place' | 'renew' | 'set' | 'upgrade' | 'policy'>
+type NodeChange = 'drain' | 'undrain' | 'remove' | 'mark-down' | 'mark-removed'
 
 /** The state that each change moves a node to. A node not in a `from` state is left unchanged. */
 const TRANSITIONS: Readonly<Record<NodeChange, { from: readonly NodeState[]; to: NodeState }>> = {
@@ -182,12 +184,16 @@ export function candidateNodes(nodes: readonly NodeRecord[]): readonly NodeRecor
  * epoch is not incremented here.
  */
 export function applyClusterChange(map: ClusterMap, change: ClusterChange): ClusterMap | string {
+  if (change.type === 'end-log-changes') return endLogChanges(map, change)
+  if (change.type === 'log-size') return setLogSize(map, change)
   if (!isOperatorChange(change) && change.epoch !== map.epoch) {
     return `old_epoch: decided by epoch ${change.epoch}, and it is ${map.epoch}`
   }
   switch (change.type) {
     case 'place':
       return applyTargets(map, change.targets)
+    case 'begin-log-changes':
+      return beginLogChanges(map, change)
     case 'renew':
       return replaceReplica(map, change)
     case 'set':
@@ -215,6 +221,9 @@ function changeSettings(map: ClusterMap, requested: NewSettings): ClusterMap | s
     const value = requested[name] ?? min
     if (value < min || value > max) return `bad_setting: ${name} is from ${min} to ${max}`
   }
+  const { partitions } = map.settings
+  if ((requested.logs ?? 1) > partitions)
+    return `bad_setting: logs is from 1 to ${partitions}, the number of partitions`
   if (names.every((name) => requested[name] === map.settings[name])) return map
   return { ...map, settings: { ...map.settings, ...requested } }
 }
@@ -257,16 +266,18 @@ function replaceReplica(
   const members = placement.members.map((member) => {
     return member.node === node ? { ...member, replica: map.nextReplica } : member
   })
-  const placements = map.placements.map((one) => (one === placement ? { group, members } : one))
+  const placements = map.placements.map((one) => (one === placement ? { ...one, members } : one))
   return { ...map, placements, nextReplica: map.nextReplica + 1 }
 }
 
 function applyTargets(map: ClusterMap, requested: readonly PlacementTarget[]): ClusterMap | string {
   const known = new Set(map.nodes.map(({ id }) => id))
   const changes = new Map(requested.map((one) => [one.group, one.nodes]))
+  const changing = changingLogs(map)
   for (const { group, nodes } of requested) {
     const isValid = nodes.length > 0 && new Set(nodes).size === nodes.length
-    if (!isValid || !nodes.every((node) => known.has(node))) {
+    const isMovable = placementOf(map, group)?.log === undefined && !changing.has(group)
+    if (!isValid || !isMovable || !nodes.every((node) => known.has(node))) {
       return `bad_placement: of group ${group}`
     }
   }
@@ -279,8 +290,8 @@ function applyTargets(map: ClusterMap, requested: readonly PlacementTarget[]): C
   const placements = map.placements.map((placement) => {
     const nodes = changes.get(placement.group)
     if (!changes.delete(placement.group) || nodes === undefined) return placement
-    return { group: placement.group, members: membersFor(placement, nodes) }
+    return { ...placement, members: membersFor(placement, nodes) }
   })
   if (changes.size > 0) return 'bad_placement: of a group that does not exist'
-  return { ...map, placements, nextReplica }
+  return { ...map, placements: withMembersOfHosts(placements), nextReplica }
 }

@@ -161,15 +161,16 @@ export class Locks {
   }
 
   /**
-   * Applies one log entry by calling `run`. `counter` is the group's counter before the entry. A
-   * pessimistic lock granted in this entry blocks writes only from the next entry on. This lets
-   * waiting writes run when the lock passes from one holder to the next.
+   * Call before the commands of a log entry, with the group's counter. A pessimistic lock granted
+   * in this entry blocks writes only from the next entry on. This lets waiting writes run when the
+   * lock passes from one holder to the next.
    */
-  duringEntry<T>(counter: number, run: () => T): T {
+  beginEntry(counter: number): void {
     this.#lastToken = counter
-    const result = run()
+  }
+
+  endEntry(): void {
     this.#lastToken = Number.POSITIVE_INFINITY
-    return result
   }
 
   pessimisticLockOn(key: Uint8Array): LockedKey | undefined {

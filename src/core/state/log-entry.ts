@@ -4,9 +4,11 @@ import {
   ATTRIBUTES_SINCE,
   commandSince,
   isOlderVersion,
-  REPLY_RESERVATIONS_SINCE
+  REPLY_RESERVATIONS_SINCE,
+  SHARED_LOGS_SINCE
 } from '../../base/protocol/formats.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
 import { COMMAND_BYTES_MAX, FRAME_BODY_BYTES_MAX } from '../../base/protocol/limits.ts'
 
 /** The data of a command entry: one batch of proposals. */
@@ -22,10 +24,17 @@ export interface EntryBody {
   readonly time: number
   /** Encoded commands, in the order they apply; views into the entry. */
   readonly commands: Uint8Array[]
+  /**
+   * In an entry of a shared log, the partition of each command. An empty command then only brings
+   * its partition the time. Otherwise the whole entry concerns the log's host.
+   */
+  readonly groups?: readonly GroupId[] | undefined
 }
 
 /** The last cluster version that changed how entries are applied. */
 const VERSION_MAX = REPLY_RESERVATIONS_SINCE
+/** This bit of the version byte marks an entry of a shared log. */
+const SHARED = 0x80
 
 /**
  * Layout: version (u8), time (varint), count (varint), then each command after its length. The
@@ -48,34 +57,70 @@ export function encodeBody(
   return writer.finish().slice()
 }
 
+/** Like `encodeBody`, with the partition of each command (varint) before its length. */
+export function encodeSharedBody(
+  time: number,
+  groups: readonly GroupId[],
+  commands: readonly Uint8Array[]
+): Uint8Array {
+  let size = 1 + 8 + 8
+  for (const command of commands) size += command.length + 7
+  const writer = new ByteWriter(size)
+    .u8(SHARED | SHARED_LOGS_SINCE)
+    .varint(time)
+    .varint(commands.length)
+  for (let i = 0; i < commands.length; i++)
+    writer.varint(groups[i] as GroupId).bytes(commands[i] as Uint8Array)
+  return writer.finish().slice()
+}
+
 /** Throws Malformed. The commands are views into `bytes`. */
 export function decodeBody(bytes: Uint8Array): EntryBody {
   if (bytes.length > FRAME_BODY_BYTES_MAX)
     throw new Malformed(`the log entry is too large: ${bytes.length} bytes`)
   const reader = new ByteReader(bytes)
-  const version = reader.u8()
-  if (version < 1 || version > VERSION_MAX) throw new Malformed(`unknown entry version ${version}`)
+  const isShared = reader.u8() >= SHARED
+  const version = clusterVersionIn(bytes)
+  if (version < (isShared ? SHARED_LOGS_SINCE : 1) || version > VERSION_MAX)
+    throw new Malformed(`unknown entry version ${version}`)
   const time = reader.varint()
-  const commands = reader.list(reader.remaining, () => reader.bytes(COMMAND_BYTES_MAX))
+  const groups: GroupId[] | undefined = isShared ? [] : undefined
+  const commands = reader.list(reader.remaining, () => {
+    groups?.push(reader.varint())
+    return reader.bytes(COMMAND_BYTES_MAX)
+  })
   reader.end()
   const separatesReplies = version >= REPLY_RESERVATIONS_SINCE
-  return { flagsCounters: version >= ATTRIBUTES_SINCE, separatesReplies, time, commands }
+  return { flagsCounters: version >= ATTRIBUTES_SINCE, separatesReplies, time, commands, groups }
 }
 
 /** A lower bound of the cluster version at which the entry was proposed. */
-export const clusterVersionIn = (bytes: Uint8Array): number => bytes[0] ?? 1
+export const clusterVersionIn = (bytes: Uint8Array): number => (bytes[0] ?? 1) & ~SHARED
 
 /**
  * Checks an entry before it is appended. Throws Malformed if a node with protocol `version` could
  * not apply it.
  */
 export function checkEntry(bytes: Uint8Array, version = PROTOCOL_VERSION): void {
-  const { commands } = decodeBody(bytes)
+  const { commands, groups } = decodeBody(bytes)
   if (clusterVersionIn(bytes) > version)
     throw new Malformed(`version ${version} does not support the format of the entry`)
   for (const command of commands) {
+    if (groups !== undefined && command.length === 0) continue
     const { operation } = decodeCommand(command)
     if (isOlderVersion(version) && commandSince(operation) > version)
       throw new Malformed(`version ${version} does not support this ${operation.type} command`)
   }
+}
+
+/** The commands of an entry of the log `host`, by partition. Throws Malformed. */
+export function commandsByGroup(
+  host: GroupId,
+  bytes: Uint8Array
+): ReadonlyMap<GroupId, readonly Uint8Array[]> {
+  const { commands, groups } = decodeBody(bytes)
+  const byGroup = Map.groupBy(commands, (_, i) => groups?.[i] ?? host)
+  return new Map(
+    [...byGroup].map(([group, own]) => [group, own.filter(({ length }) => length > 0)])
+  )
 }

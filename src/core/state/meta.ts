@@ -2,6 +2,8 @@ import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
 import { stateSlab } from '../../base/protocol/slab.ts'
 import type { Index, Term } from '../raft/types.ts'
+import type { LogPosition, LogRole } from './log-layout.ts'
+import { readRole, writeRole } from './log-layout.ts'
 import { hashItem, MultisetHash, readMultisetHash } from './multiset-hash.ts'
 import { META_KEY } from './row-keys.ts'
 import { addRows, type Row } from './rows.ts'
@@ -9,7 +11,7 @@ import { loadSessions, type Session } from './sessions.ts'
 
 /** The summary of a replica's state, written with every flush. */
 export interface Meta {
-  /** The last applied entry. */
+  /** The last applied entry, as the partition counts them. */
   readonly index: Index
   readonly term: Term
   /** The last value taken from the group's counter. */
@@ -26,6 +28,7 @@ export interface Meta {
   readonly minKnownApplied: Index
   readonly dataHash: MultisetHash
   readonly sessionHash: MultisetHash
+  readonly role?: LogRole
 }
 
 /** The rows that are loaded into memory when a replica opens its state. */
@@ -49,19 +52,26 @@ export interface SavedState {
 }
 
 const META_VERSION = 2
+/** The format of a record with a role. It needs cluster version 3. */
+const ROLE_META_VERSION = 3
 
 /**
  * Layout: version u8 · index, term, counter, time, configurationIndex varints · configuration with
- * its length · keys, sessions, minKnownApplied varints · data and session hashes 4 × u32 · hash of
- * the preceding bytes 2 × u32.
+ * its length · keys, sessions, minKnownApplied varints · data and session hashes 4 × u32 · role ·
+ * hash of the preceding bytes 2 × u32.
  */
 export function encodeMeta(meta: Meta): Uint8Array {
   const writer = new ByteWriter(96 + meta.configuration.length)
-  writer.u8(META_VERSION).varint(meta.index).varint(meta.term).varint(meta.counter)
+  writer
+    .u8(meta.role === undefined ? META_VERSION : ROLE_META_VERSION)
+    .varint(meta.index)
+    .varint(meta.term)
+    .varint(meta.counter)
   writer.varint(meta.time).varint(meta.configurationIndex).bytes(meta.configuration)
   writer.varint(meta.keys).varint(meta.sessions).varint(meta.minKnownApplied)
   meta.dataHash.write(writer)
   meta.sessionHash.write(writer)
+  if (meta.role !== undefined) writeRole(writer, meta.role)
   const [a, b] = hashItem(META_KEY, writer.written, 0)
   writer.u32(a >>> 0).u32(b >>> 0)
   return stateSlab.copy(writer.finish())
@@ -69,7 +79,9 @@ export function encodeMeta(meta: Meta): Uint8Array {
 
 export function decodeMeta(bytes: Uint8Array): Meta {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== META_VERSION) throw new Malformed('unknown meta version')
+  const version = reader.u8()
+  if (version !== META_VERSION && version !== ROLE_META_VERSION)
+    throw new Malformed('unknown meta version')
   const meta = {
     index: reader.varint(),
     term: reader.varint(),
@@ -81,7 +93,8 @@ export function decodeMeta(bytes: Uint8Array): Meta {
     sessions: reader.varint(),
     minKnownApplied: reader.varint(),
     dataHash: readMultisetHash(reader),
-    sessionHash: readMultisetHash(reader)
+    sessionHash: readMultisetHash(reader),
+    ...(version === ROLE_META_VERSION && { role: readRole(reader) })
   }
   const [a, b] = hashItem(META_KEY, bytes.subarray(0, reader.offset), 0)
   const isIntact = reader.u32() === a >>> 0 && reader.u32() === b >>> 0
@@ -120,4 +133,9 @@ export function loadSavedState(
     throw new Malformed('the sessions do not match the hash of the last flush')
   }
   return saved
+}
+
+/** The last applied entry of the log that the partition hosts. */
+export function logPositionOf({ index, term, role }: Meta): LogPosition {
+  return typeof role === 'object' ? role.applied : { index, term }
 }

@@ -14,6 +14,7 @@ import {
 } from '../../base/protocol/evaluation/operations.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { isDataOperation } from '../../base/protocol/key-operation.ts'
+import type { LogOperation } from '../../base/protocol/log-change.ts'
 import type { KeyResult, Result } from '../../base/protocol/result.ts'
 import { needsTwoPhases, type TransactionOperation } from '../../base/protocol/transaction.ts'
 import type { Index, Term } from '../raft/types.ts'
@@ -31,7 +32,9 @@ import {
   Keys
 } from './keys.ts'
 import { LOCK_LIMITS, type LockLimits, Locks } from './locks.ts'
+import type { EntryBody } from './log-entry.ts'
 import { decodeBody } from './log-entry.ts'
+import type { LogPosition, LogRole } from './log-layout.ts'
 import { encodeMeta, type SavedState } from './meta.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import type { Pages } from './pages.ts'
@@ -55,12 +58,14 @@ import {
 } from './sessions.ts'
 import { type Blocked, type Blocker, Transactions } from './transactions.ts'
 
-/** With `rejected` and `blocked`, the command did not run and no result is stored. */
+/** Except with `result`, the command did not run and no result is stored. */
 export type ApplyResult =
   | { readonly type: 'result'; readonly result: Result }
   | { readonly type: 'rejected'; readonly code: Rejection; readonly applied: Index }
   /** A transaction or pessimistic lock blocks the command. Retry when the blocker has ended. */
   | { readonly type: 'blocked'; readonly by: Blocker }
+  /** The log no longer writes the partition, or the transaction needs two phases after all. */
+  | { readonly type: 'skipped' }
 
 export interface StateMachineOptions {
   readonly group: GroupId
@@ -69,24 +74,25 @@ export interface StateMachineOptions {
   readonly limits?: Partial<StateLimits> | undefined
 }
 
-export type FinalResult = Exclude<ApplyResult, { readonly type: 'blocked' }>
+export type FinalResult = Exclude<ApplyResult, { readonly type: 'blocked' | 'skipped' }>
+
+/** A command that may run, and whose result belongs in `session`. */
+export interface Admission {
+  readonly session: Session
+  readonly context: CommandContext
+}
 
 type DecisionOperation = Extract<TransactionOperation, { readonly type: DecisionType }>
 
 /** Operations that the session table deduplicates. */
 type SessionOperation = Exclude<
   Operation,
-  DecisionOperation | ExpiryOperation | EvaluationOperation
+  DecisionOperation | ExpiryOperation | EvaluationOperation | LogOperation
 >
-
-interface AppliedEntry {
-  readonly index: Index
-  readonly term: Term
-}
 
 /** The starting point of a new group that takes over an existing state. */
 interface GroupStart {
-  readonly applied: AppliedEntry
+  readonly applied: LogPosition
   readonly counter: number
   /** An encoded Raft configuration. */
   readonly configuration: Uint8Array
@@ -136,16 +142,17 @@ export class StateMachine {
   readonly #sessions: Sessions
   readonly #idempotencyKeys: IdempotencyKeys
   readonly #cluster: ClusterMapState | undefined
-  readonly #group: GroupId
+  readonly group: GroupId
   readonly transactions: Transactions
   readonly locks: Locks
   readonly backups: Backups
   readonly restores: Restores
-  #applied: AppliedEntry
+  #applied: LogPosition
   #counter: number
   #time: number
   #configuration: Uint8Array
   #configurationIndex: Index
+  #role: LogRole
   #flushed = true
   #flagsCounters = false
   #separatesReplies = false
@@ -154,7 +161,7 @@ export class StateMachine {
   /** Throws Malformed when the table's cluster map cannot be read. */
   constructor(options: StateMachineOptions, saved: SavedState) {
     const { meta } = saved
-    this.#group = options.group
+    this.group = options.group
     this.#system = options.group === SYSTEM_GROUP
     this.#table = options.table
     this.#hash = saved.dataHash
@@ -185,13 +192,14 @@ export class StateMachine {
       }
     })
     this.#applied = { index: meta?.index ?? 0, term: meta?.term ?? 0 }
+    this.#role = meta?.role
     this.#counter = meta?.counter ?? 0
     this.#time = meta?.time ?? 0
     this.#configuration = meta?.configuration ?? NO_BYTES
     this.#configurationIndex = meta?.configurationIndex ?? 0
   }
 
-  get applied(): AppliedEntry {
+  get applied(): LogPosition {
     return this.#applied
   }
 
@@ -218,6 +226,16 @@ export class StateMachine {
     return this.#configurationIndex
   }
 
+  /** As of the last flush, or the last change of log. */
+  get role(): LogRole {
+    return this.#role
+  }
+
+  set role(role: LogRole) {
+    this.#role = role
+    this.#flushed = false
+  }
+
   /** Includes expired keys that have not been swept yet. */
   get keyCount(): number {
     return this.#keys.count
@@ -240,7 +258,7 @@ export class StateMachine {
   }
 
   /** Initializes an empty state at the bootstrap snapshot of its group. */
-  begin(applied: AppliedEntry, configuration: Uint8Array): void {
+  begin(applied: LogPosition, configuration: Uint8Array): void {
     assert(this.#applied.index === 0 && this.#counter === 0, 'the state is already initialized')
     this.#applied = applied
     this.setConfiguration(configuration, applied.index)
@@ -259,6 +277,7 @@ export class StateMachine {
     this.transactions.clear()
     this.locks.clear()
     this.#sessions.clear(applied.index)
+    this.#role = undefined
     if (map !== undefined) this.#cluster?.put(map)
     this.#applied = applied
     this.#counter = counter
@@ -277,21 +296,32 @@ export class StateMachine {
     this.#advance(index, term)
   }
 
-  /**
-   * Applies a command entry and returns one result per command. Throws Malformed if this version
-   * cannot decode the entry; the replica must then stop, or it would diverge. Leaders therefore
-   * validate commands before proposing them.
-   */
-  apply(index: Index, term: Term, body: Uint8Array): readonly ApplyResult[] {
-    const { time, commands, flagsCounters, separatesReplies } = decodeBody(body)
+  /** Applies an entry that is not shared, and returns one result per command. Throws Malformed. */
+  apply(index: Index, term: Term, bytes: Uint8Array): readonly ApplyResult[] {
+    const body = decodeBody(bytes)
+    const commands = body.commands.map(decodeCommand)
+    this.beginEntry({ index, term }, body)
+    const results = commands.map((command) => this.run(command))
+    this.endEntry()
+    return results
+  }
+
+  /** Call before `run` or `admit`, for the commands of one entry. */
+  beginEntry(
+    { index, term }: LogPosition,
+    { time, flagsCounters, separatesReplies }: EntryBody
+  ): void {
     this.#separatesReplies = separatesReplies
     this.#flagsCounters = flagsCounters
-    const decoded = commands.map(decodeCommand)
     this.#advance(index, term)
     if (time > this.#time) this.#time = time
     this.#sessions.evict(index, this.#time)
     this.#idempotencyKeys.evict(this.#time)
-    return this.locks.duringEntry(this.#counter, () => decoded.map((command) => this.#run(command)))
+    this.locks.beginEntry(this.#counter)
+  }
+
+  endEntry(): void {
+    this.locks.endEntry()
   }
 
   /** The stored result of a command, if any. Check this before proposing the command. */
@@ -357,7 +387,8 @@ export class StateMachine {
       sessions: this.#sessions.count,
       minKnownApplied: this.#sessions.minKnownApplied,
       dataHash: this.#hash.plus(this.transactions.hash()).plus(this.locks.hash()),
-      sessionHash: this.#sessions.hash()
+      sessionHash: this.#sessions.hash(),
+      role: this.#role
     })
     this.#table.set(META_KEY, meta)
     this.#flushed = true
@@ -383,44 +414,52 @@ export class StateMachine {
     this.#flushed = false
   }
 
-  #run(command: Command): ApplyResult {
-    const { index } = this.#applied
-    const context = {
-      index,
+  #nextContext(): CommandContext {
+    return {
+      index: this.#applied.index,
       time: this.#time,
       number: ++this.#counter,
       flagsCounters: this.#flagsCounters,
       nextNumber: this.#nextNumber
     }
+  }
+
+  run(command: Command): ApplyResult {
     const { operation } = command
-    if (isDecision(operation)) {
-      return { type: 'result', result: this.#decide(command, operation, context) }
-    }
-    if (isExpiry(operation)) {
-      return { type: 'result', result: runExpiry(this.#parts, operation, context) }
-    }
-    if (isEvaluation(operation)) return this.#runEvaluation(operation, context)
-    const session = this.#sessions.find(command.session)
-    const before = this.#storedResult(session, command.seq)
-    if (before !== undefined) {
-      probe('state: the log contains a duplicate command')
-      if (session !== undefined && before.type === 'result') this.#sessions.touch(session, context)
-      return before
-    }
-    const admitted = this.#sessions.admit(session, command, context, !this.#separatesReplies)
-    if (typeof admitted === 'string') return this.#rejected(admitted)
-    const result = this.#execute(command, operation, context)
+    if (isDecision(operation))
+      return { type: 'result', result: this.#decide(command, operation, this.#nextContext()) }
+    if (isExpiry(operation))
+      return { type: 'result', result: runExpiry(this.#parts, operation, this.#nextContext()) }
+    if (isEvaluation(operation)) return this.#runEvaluation(operation, this.#nextContext())
+    if (operation.type === 'change-log') return { type: 'skipped' }
+    const admission = this.admit(command)
+    if ('type' in admission) return admission
+    const result = this.#execute(command, operation, admission.context)
     if ('by' in result) return { type: 'blocked', by: result.by }
     // Store only final results. A retry of an undecided transaction is recognized by its prepared
     // state instead.
-    if (result.type !== 'prepared' && result.type !== 'pending') {
-      this.#sessions.storeResult(
-        admitted,
-        command.seq,
-        result.type === 'known' ? ANSWERED_BY_IDEMPOTENCY_KEY : result
-      )
-    }
+    if (result.type !== 'prepared' && result.type !== 'pending')
+      this.storeResult(admission, command.seq, result)
     return { type: 'result', result }
+  }
+
+  /** Admits a command to its session, unless it is a duplicate or is rejected. */
+  admit(command: Omit<Command, 'operation'>): Admission | FinalResult {
+    const context = this.#nextContext()
+    const known = this.#sessions.find(command.session)
+    const before = this.#storedResult(known, command.seq)
+    if (before !== undefined) {
+      probe('state: the log contains a duplicate command')
+      if (known !== undefined && before.type === 'result') this.#sessions.touch(known, context)
+      return before
+    }
+    const session = this.#sessions.admit(known, command, context, !this.#separatesReplies)
+    return typeof session === 'string' ? this.#rejected(session) : { session, context }
+  }
+
+  storeResult({ session }: Admission, seq: number, result: Result): void {
+    const stored = result.type === 'known' ? ANSWERED_BY_IDEMPOTENCY_KEY : result
+    this.#sessions.storeResult(session, seq, stored)
   }
 
   #runEvaluation(operation: EvaluationOperation, context: CommandContext): FinalResult {
@@ -511,7 +550,7 @@ export class StateMachine {
       case 'transact': {
         const { parts, idempotent } = operation
         const work = parts[0]
-        if (work?.group !== this.#group || needsTwoPhases(parts)) return NOT_SINGLE_GROUP
+        if (work?.group !== this.group || needsTwoPhases(parts)) return NOT_SINGLE_GROUP
         return transactions.transact(id, idempotent ? { work, idempotent } : { work }, context)
       }
       case 'create':

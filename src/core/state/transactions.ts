@@ -45,7 +45,7 @@ import {
 } from './transaction-records.ts'
 
 /** The outcome of a dry run: the results of the writes, and the intents and locks they need. */
-interface Evaluation {
+export interface Evaluation {
   readonly results: readonly KeyResult[]
   readonly holds: readonly Hold[]
 }
@@ -65,14 +65,14 @@ export interface Blocked {
   readonly by: Blocker
 }
 
-const COMMITTED: Result = { type: 'ended', committed: true }
+export const COMMITTED: Result = { type: 'ended', committed: true }
 const ABORTED: Result = { type: 'ended', committed: false }
 const GONE: Result = { type: 'gone' }
 const PENDING: Result = { type: 'pending' }
 /** Per-group limits on records and prepared parts. All replicas and versions must agree on them. */
 const RECORDS_MAX = 10_000
 const PARTS_MAX = 10_000
-const BLOCKED: Result = { type: 'aborted', why: 'blocked' }
+export const BLOCKED: Result = { type: 'aborted', why: 'blocked' }
 const OVERLOADED: Result = { type: 'aborted', why: 'overloaded' }
 const SESSIONS_FULL: Result = {
   type: 'refused',
@@ -202,17 +202,26 @@ export class Transactions {
     { work, idempotent }: LocalWork,
     context: CommandContext
   ): Result | Blocked {
-    const before = idempotent === undefined ? undefined : this.#claim(idempotent, context)
+    const before = idempotent === undefined ? undefined : this.claim(idempotent, context)
     if (before !== undefined) return before
-    const evaluation = this.#evaluate(work, context)
+    const evaluation = this.evaluate(work, context)
     if (typeof evaluation === 'string') return { type: 'aborted', why: evaluation }
     if ('by' in evaluation) return evaluation
+    const votes = [this.commitPart(evaluation, context)]
+    if (idempotent !== undefined) this.storeVotes(id, idempotent, votes)
+    return { type: 'transacted', votes }
+  }
+
+  /** Applies what `evaluate` has just returned, without preparing it. */
+  commitPart(evaluation: Evaluation, context: CommandContext): Vote {
     const vote = this.#vote(evaluation, context)
     this.#applyWrites({ holds: evaluation.holds, time: context.time, vote }, context)
-    const votes = [vote]
-    if (idempotent !== undefined)
-      this.#idempotent.commitOnePhase({ session: id.session, seq: id.seq }, idempotent, votes)
-    return { type: 'transacted', votes }
+    return vote
+  }
+
+  /** Stores the result of a transaction that committed in one phase under its idempotency key. */
+  storeVotes(id: TransactionId, idempotent: IdempotentTransaction, votes: readonly Vote[]): void {
+    this.#idempotent.commitOnePhase({ session: id.session, seq: id.seq }, idempotent, votes)
   }
 
   /** Creates the pending record and prepares the anchor's part. */
@@ -231,7 +240,7 @@ export class Transactions {
         : this.#decision(id)
     }
     if (this.#records.count >= RECORDS_MAX) return OVERLOADED
-    const before = idempotent === undefined ? undefined : this.#claim(idempotent, at.context)
+    const before = idempotent === undefined ? undefined : this.claim(idempotent, at.context)
     if (before !== undefined) return 'by' in before ? BLOCKED : before
     const { session, seq } = id
     const ref = { session, seq, anchor: this.#group, knownApplied: at.knownApplied }
@@ -401,7 +410,7 @@ export class Transactions {
   }
 
   /** Claims the transaction's idempotency key. Returns undefined if the transaction may run. */
-  #claim(
+  claim(
     idempotent: IdempotentTransaction,
     { time }: CommandPosition
   ): Result | Blocked | undefined {
@@ -424,7 +433,7 @@ export class Transactions {
   }
 
   #preparePart(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
-    const evaluation = this.#evaluate(work, context)
+    const evaluation = this.evaluate(work, context)
     if (typeof evaluation === 'string') return { type: 'aborted', why: evaluation }
     if ('by' in evaluation) return BLOCKED
     if (this.#prepared.count >= PARTS_MAX) return OVERLOADED
@@ -456,7 +465,8 @@ export class Transactions {
     return { group: this.#group, applied: index, results }
   }
 
-  #evaluate(work: Work, context: CommandContext): Evaluation | Blocked | AbortReason {
+  /** Runs the checks, and a dry run of the writes. */
+  evaluate(work: Work, context: CommandContext): Evaluation | Blocked | AbortReason {
     const { checks, writes } = work
     const required = checks.filter(isLockCheck).filter(({ guard }) => !guard)
     const keyChecks = checks.filter(isKeyCheck)

@@ -1,17 +1,11 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import { Histogram } from '../../base/platform/metrics.ts'
 import { TransientMap } from '../../base/platform/transient-map.ts'
 import { type Command, encodeCommand } from '../../base/protocol/command.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { FORGET_BATCH_MAX } from '../../base/protocol/limits.ts'
 import type { RangeCheck } from '../../base/protocol/range-check.ts'
-import {
-  ABORT_REASONS,
-  type AbortReason,
-  type Result,
-  type Vote
-} from '../../base/protocol/result.ts'
+import type { AbortReason, Result, Vote } from '../../base/protocol/result.ts'
 import {
   isRangeCheck,
   type Part,
@@ -21,6 +15,7 @@ import {
 } from '../../base/protocol/transaction.ts'
 import { transactionName } from '../state/row-keys.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
+import { TransactionCounts } from './counts.ts'
 
 /** A transaction aborts if a participant does not vote within this time. */
 const PREPARE_MS = 4_000
@@ -354,7 +349,7 @@ export class Coordinator {
     running.phase = 'resolving'
     const decideMs = this.#endPhase(running)
     if (decision === 'committed') this.counts.decidedMs.observe(decideMs)
-    this.counts.recordDecision(decision, outcome)
+    this.counts.recordDecision(decision, outcome.type === 'result' ? outcome.result : undefined)
     // Send RESOLVE before replying, so that it is ahead of the client's next request for the same
     // keys.
     for (const { group } of running.others) this.#resolve(running, group, decision)
@@ -522,28 +517,5 @@ export function decisionOf(result: Result): 'committed' | 'aborted' | undefined 
       return 'aborted'
     default:
       return undefined
-  }
-}
-
-/** Counters since the node started. */
-export class TransactionCounts {
-  started = 0
-  committed = 0
-  readonly aborted = new Map<string, number>(ABORT_REASONS.map((reason) => [reason, 0]))
-  recovered = 0
-  /** From the start to the last vote. */
-  readonly preparedMs = new Histogram()
-  /** From the last vote to the commit. */
-  readonly decidedMs = new Histogram()
-  /** From the decision to the last participant's reply. */
-  readonly resolvedMs = new Histogram()
-
-  recordDecision(decision: 'committed' | 'aborted', outcome: CommandOutcome): void {
-    if (decision === 'committed') this.committed++
-    else {
-      const known = outcome.type === 'result' && outcome.result.type === 'aborted'
-      const why = known ? outcome.result.why : 'ended'
-      this.aborted.set(why, (this.aborted.get(why) ?? 0) + 1)
-    }
   }
 }

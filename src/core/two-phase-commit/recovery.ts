@@ -33,6 +33,8 @@ type CommandOf<Type> = Omit<Command, 'operation'> & {
   readonly operation: Extract<Operation, { readonly type: Type }>
 }
 
+type Commands = readonly Uint8Array[]
+
 const DECISIONS = ['resolve', 'commit', 'abort'] as const
 
 interface UnresolvedTransaction {
@@ -57,9 +59,10 @@ export class Decisions {
    * the entry.
    */
   add(body: Uint8Array, isCommitted: boolean): void {
-    this.#addForgotten(body)
+    const { commands } = decodeBody(body)
+    this.#addForgotten(commands)
     const aborted = new Set<string>()
-    for (const command of commandsIn(body, DECISIONS)) {
+    for (const command of commandsIn(commands, DECISIONS)) {
       const name = transactionName(command)
       const { operation } = command
       // A RESOLVE counts even if its entry is uncommitted, because RESOLVE is sent only after the
@@ -77,8 +80,8 @@ export class Decisions {
    * so a FORGET of that record proves the commit. DECIDE alone proves nothing, as its checks may
    * fail.
    */
-  #addForgotten(body: Uint8Array): void {
-    for (const command of commandsIn(body, ['create', 'decide', 'forget'])) {
+  #addForgotten(commands: Commands): void {
+    for (const command of commandsIn(commands, ['create', 'decide', 'forget'])) {
       const { operation } = command
       if (operation.type === 'forget') {
         const names = operation.transactions.map(transactionName)
@@ -95,8 +98,8 @@ export class Decisions {
    * known to have aborted. Raft may still have committed such an entry, since a DECIDE can fail its
    * checks.
    */
-  abortBeforeDecide(body: Uint8Array, state: StateMachine, groups: SurvivingGroups): void {
-    for (const id of commandsIn(body, ['decide'])) {
+  abortBeforeDecide(commands: Commands, state: StateMachine, groups: SurvivingGroups): void {
+    for (const id of commandsIn(commands, ['decide'])) {
       const { operation, knownApplied } = id
       const others = operation.votes.map(({ group }) => group)
       if ((this.isCommitted(id) ?? participantDecision({ id, others }, groups)) !== false) continue
@@ -111,11 +114,11 @@ export class Decisions {
 
   /**
    * Whether an entry contradicts a known decision, which proves that it and all later entries were
-   * never committed. `state` is the group's state just before the entry.
+   * never committed. `commands` are those of `state`, which is just before the entry.
    */
-  contradicts(body: Uint8Array, state: StateMachine, groups: SurvivingGroups): boolean {
+  contradicts(commands: Commands, state: StateMachine, groups: SurvivingGroups): boolean {
     const seen = new Set<string>()
-    for (const command of commandsIn(body, DECISIONS)) {
+    for (const command of commandsIn(commands, DECISIONS)) {
       const { type } = command.operation
       const name = transactionName(command)
       const record = state.transactions.record(command)
@@ -133,10 +136,10 @@ export class Decisions {
 }
 
 function* commandsIn<Type extends Operation['type']>(
-  body: Uint8Array,
+  commands: Commands,
   types: readonly Type[]
 ): Iterable<CommandOf<Type>> {
-  for (const bytes of decodeBody(body).commands) {
+  for (const bytes of commands) {
     if (types.includes(operationTypeOf(bytes) as Type))
       yield decodeCommand(bytes) as CommandOf<Type>
   }

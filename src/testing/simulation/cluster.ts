@@ -35,6 +35,10 @@ export interface ClusterOptions {
   /** Initial rebalancing settings. Setting them enables membership faults. */
   readonly moves?: FormationOptions['moves']
   readonly partitions: number
+  /** The least number of logs, from cluster version 3 on. Default: one for each partition. */
+  readonly logs?: number | undefined
+  /** Whether faults change `logs`. */
+  readonly changesLogs?: boolean
   readonly clients: number
   readonly limits: Partial<NodeLimits>
   readonly stateLimits?: Partial<StateLimits>
@@ -59,6 +63,7 @@ export class SimulatedCluster {
   readonly replicasMin: number
   /** Whether nodes join, leave and get replaced during the run. */
   readonly isElastic: boolean
+  readonly changesLogs: boolean
   readonly #initialNodes: number
 
   constructor(sim: Simulator, options: ClusterOptions) {
@@ -71,8 +76,9 @@ export class SimulatedCluster {
     this.#initialNodes = expect
     this.replicasMin = options.replicasMin ?? replicas
     this.isElastic = options.moves !== undefined
+    this.changesLogs = options.changesLogs === true
     this.nodes = names.map((name, i) => {
-      const { moves } = options
+      const { moves, logs = partitions } = options
       const neighbours = names.filter((other) => other !== name).map(addressOf)
       return new SimulatedNode(sim, this.network, {
         name,
@@ -81,7 +87,14 @@ export class SimulatedCluster {
         replacementSeeds: neighbours,
         // `listenMs: 0` skips the wait for an existing cluster to dial this node, because none
         // exists.
-        formation: { bootstrap: i === 0, expect, partitions, replicas, moves, listenMs: 0 },
+        formation: {
+          bootstrap: i === 0,
+          expect,
+          partitions,
+          replicas,
+          moves: { ...moves, logs },
+          listenMs: 0
+        },
         limits: options.limits,
         stateLimits: options.stateLimits,
         logger: options.logger,

@@ -3,6 +3,7 @@ import type { StoreId } from '../../base/protocol/ids.ts'
 import { LOG_END_KEY, readRecord } from '../../core/server/data/node-records.ts'
 import { IntegrityCheck } from '../../core/state/integrity-check.ts'
 import { decodeRecord } from '../../core/state/keys.ts'
+import { logPositionOf } from '../../core/state/meta.ts'
 import { DATA_PREFIX } from '../../core/state/row-keys.ts'
 import { RecordReader } from '../../core/storage/log/log-records.ts'
 import {
@@ -136,17 +137,20 @@ export function storeProblem({ name, server, store, disk }: SimulatedNode): stri
           )
         }
       }
-      found.set(group, check.finish().index)
+      found.set(group, logPositionOf(check.finish()).index)
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
       return `${name}, group ${group}: ${error.message}`
     }
   }
   const logged = log.groups().flatMap(({ group, replica }) => (replica === 0 ? [] : [group]))
-  const left = [...found.keys(), ...logged].find((group) => host.get(group) === undefined)
+  const left =
+    [...found.keys()].find((group) => host.get(group) === undefined) ??
+    logged.find((group) => host.getLog(group) === undefined)
   if (left !== undefined) return `${name} has data of group ${left} but no replica`
-  for (const { group } of host.replicas()) {
-    const [stored, expected] = [found.get(group) ?? 0, flusher.durableIndex(group)]
+  for (const replica of host.logs()) {
+    const { group } = replica
+    const [stored, expected] = [found.get(group) ?? 0, flusher.durableIndex(replica)]
     if (stored !== expected)
       return `${name} stores group ${group} at index ${stored}; expected ${expected}`
   }

@@ -1,7 +1,7 @@
 import { type Operation, operationTypeOf } from '../../base/protocol/command.ts'
 import type { Ready } from '../../core/raft/types.ts'
 import type { ReplicaEvent } from '../../core/replication/ports.ts'
-import type { ReplicaView } from '../../core/replication/replica-view.ts'
+import type { LogView } from '../../core/replication/replica-view.ts'
 import { decodeBody } from '../../core/state/log-entry.ts'
 import type { SimulatedNode } from './node.ts'
 
@@ -34,15 +34,15 @@ export class ProtocolSteps {
     }
   }
 
-  onOpened(node: SimulatedNode, { state }: ReplicaView): void {
-    if (state.applied.index === 0) this.#notify(node, new Set(['blank']))
+  onOpened(node: SimulatedNode, { states }: LogView): void {
+    if (states.applied.index === 0) this.#notify(node, new Set(['blank']))
   }
 
   onEvent(node: SimulatedNode, event: ReplicaEvent): void {
     this.#notify(node, new Set([event]))
   }
 
-  onReady(node: SimulatedNode, { raft }: Pick<ReplicaView, 'raft'>, ready: Ready): void {
+  onReady(node: SimulatedNode, { raft }: Pick<LogView, 'raft'>, ready: Ready): void {
     if (this.#subscribers.size === 0) return
     const steps = raft.isLeader ? appended(ready) : new Set<ProtocolStep | undefined>()
     if (ready.entries.length > 0 && ready.hardState !== undefined) steps.add('term')

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { JOINT_CONSENSUS_SINCE } from '../../../src/base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { Configuration } from '../../../src/core/raft/types.ts'
-import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -17,8 +17,8 @@ import { settle } from '../harness/liveness.ts'
 const PARTITION = 1
 const KEYS = 3
 
-function leaderOf({ nodes }: SimulatedCluster, group: number): Replica | undefined {
-  return nodes.map(({ server }) => server?.host.get(group)).find((replica) => replica?.isLeader)
+function leaderOf({ nodes }: SimulatedCluster, group: number): LogReplica | undefined {
+  return nodes.map(({ server }) => server?.host.logOf(group)).find((replica) => replica?.isLeader)
 }
 
 const nodesOf = (cluster: SimulatedCluster, group: number): readonly SimulatedNode[] =>

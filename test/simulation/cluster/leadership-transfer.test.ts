@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
 import type { ReplyContent } from '../../../src/core/replication/commands.ts'
-import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -33,7 +33,7 @@ function startCluster() {
   return { cluster, leader, follower }
 }
 
-const replicaOn = ({ server }: SimulatedNode) => server?.host.get(GROUP) as Replica
+const replicaOn = ({ server }: SimulatedNode) => server?.host.logOf(GROUP) as LogReplica
 
 /** Makes `count` calls at a steady rate, and returns the longest latency. */
 function slowestOf(cluster: SimulatedCluster, call: CallOperation, count: number): number {

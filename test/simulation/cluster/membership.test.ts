@@ -83,7 +83,7 @@ test('before the upgrade, a damaged replica is replaced on the same node', () =>
   fill(cluster, 20)
   const host = cluster.nodes[0]?.server?.host
   const before = host?.get(3)
-  before?.markDamaged('planted')
+  host?.logOf(3)?.markDamaged('planted')
   cluster.run(30_000)
   const after = host?.get(3)
   expect(after?.id).toBeGreaterThan(before?.id ?? 0)

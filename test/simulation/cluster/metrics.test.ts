@@ -85,7 +85,7 @@ test('no counter decreases across moves, leader changes and snapshots', () => {
   expect(scraper.scrape()).toEqual([])
 
   for (const { server } of cluster.nodes) {
-    for (const replica of server?.host.replicas() ?? []) if (replica.isLeader) replica.stepDown()
+    for (const log of server?.host.logs() ?? []) if (log.isLeader) log.stepDown()
   }
   load(cluster, 1)
   expect(scraper.scrape()).toEqual([])

@@ -8,7 +8,7 @@ import { awaitQuiescence, awaitRecovery } from './liveness.ts'
 import { drawShape } from './shape.ts'
 
 const CHAOS_MS = 20_000
-const PARTITIONS_MAX = 2
+const PARTITIONS_MAX = 4
 const WRITE_EVERY_MS = 100
 
 /**
@@ -21,7 +21,12 @@ export function runMoveSeed(seed: number): SimulatedCluster {
   let shape = drawShape(random)
   while (shape.moves === undefined) shape = drawShape(random)
   const partitions = Math.min(PARTITIONS_MAX, shape.partitions)
-  const cluster = new SimulatedCluster(sim, { ...shape, partitions, clients: 1 })
+  const cluster = new SimulatedCluster(sim, {
+    ...shape,
+    partitions,
+    logs: Math.min(partitions, shape.logs),
+    clients: 1
+  })
   const swarm = new Swarm(cluster)
   const writer = sim.spawn('writer')
   let isWriting = true

@@ -13,6 +13,9 @@ export interface Shape {
   readonly machines?: number
   readonly replicas: number
   readonly partitions: number
+  /** The least number of logs at the start. */
+  readonly logs: number
+  readonly changesLogs: boolean
   readonly clients: number
   readonly limits: Partial<NodeLimits>
   readonly stateLimits: Partial<StateLimits>
@@ -65,6 +68,8 @@ export function drawShape(random: Random): Shape {
     spares: 0,
     replicas: drawWeighted(random, possible),
     partitions: drawWeighted(random, PARTITIONS),
+    logs: 1,
+    changesLogs: false,
     clients: 2 + random.below(4),
     limits: isTiny ? { ...timing, ...drawTiny(random) } : timing,
     stateLimits: isTiny && random.below(2) === 0 ? drawSessions(random) : {},
@@ -73,7 +78,15 @@ export function drawShape(random: Random): Shape {
   }
   const fixed = { ...shape, replicasMin: shape.replicas }
   const drawn = random.below(2) === 0 ? fixed : drawElastic(random, fixed)
-  return drawn.nodes > 3 ? { ...drawn, ...drawDomains(random) } : drawn
+  return drawLogs(random, drawn.nodes > 3 ? { ...drawn, ...drawDomains(random) } : drawn)
+}
+
+/** Few logs commit most transactions in one entry, and many logs in two phases. */
+function drawLogs(random: Random, shape: Shape): Shape {
+  const { partitions, limits } = shape
+  const logs = [1, 1 + random.below(partitions), partitions, partitions][random.below(4)] as number
+  const sizes = random.below(8) === 0 ? { sharedKeysMax: 20 + random.below(100) } : {}
+  return { ...shape, logs, changesLogs: random.below(2) === 0, limits: { ...limits, ...sizes } }
 }
 
 function drawDomains(random: Random): Pick<Shape, 'zones' | 'machines'> {
@@ -161,7 +174,7 @@ function drawWeighted(random: Random, weights: Weights): number {
 
 /** Returns the properties for the summary. `gone` counts absent nodes, `lost` damaged disks. */
 export function factsOf(
-  { nodes, spares, zones, machines, replicas, partitions, isTiny, moves }: Shape,
+  { nodes, spares, zones, machines, replicas, partitions, logs, changesLogs, isTiny, moves }: Shape,
   { gone, lost }: { readonly gone: number; readonly lost: number }
 ): Readonly<Record<string, string>> {
   return {
@@ -171,6 +184,7 @@ export function factsOf(
     machines: String(machines ?? 'one per node'),
     replicas: String(replicas),
     partitions: String(partitions),
+    logs: changesLogs ? 'changing' : logs === partitions ? 'one per partition' : 'shared',
     limits: isTiny ? 'tiny' : 'plain',
     'absent nodes': String(gone),
     'lost disks': String(lost)

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { decodeCommand, encodeCommand } from '../../../src/base/protocol/command.ts'
 import type { Entry, Message, Ready } from '../../../src/core/raft/types.ts'
-import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
 import { decodeBody, encodeBody } from '../../../src/core/state/log-entry.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'
@@ -39,10 +39,20 @@ function startCluster(seed: string): Formed {
   return { cluster, leader, followers: [a, b] }
 }
 
-function replicaOf({ server }: SimulatedNode): Replica {
-  const replica = server?.host.get(1)
+function replicaOf({ server }: SimulatedNode): LogReplica {
+  const replica = server?.host.logOf(1)
   if (replica === undefined) throw new Error('no replica')
   return replica
+}
+
+/** Makes the replica apply other commands than its entries have, and hides any extra results. */
+function patchBodies({ states }: LogReplica, change: (body: Uint8Array) => Uint8Array): void {
+  const apply = states.apply.bind(states)
+  states.apply = (entry, findLog) => {
+    if (entry.kind !== 'command') return apply(entry, findLog)
+    const applied = apply({ ...entry, data: change(entry.data) }, findLog)
+    return { ...applied, results: applied.results.slice(0, decodeBody(entry.data).commands.length) }
+  }
 }
 
 /** Returns whether the mutation succeeded. */
@@ -59,7 +69,7 @@ function request(cluster: SimulatedCluster, type: 'put' | 'increment'): boolean 
   return answered
 }
 
-function patchReady({ raft }: Replica, change: (ready: Ready) => Ready): void {
+function patchReady({ raft }: LogReplica, change: (ready: Ready) => Ready): void {
   const take = raft.ready.bind(raft)
   raft.ready = () => {
     const ready = take()
@@ -168,6 +178,8 @@ test('detects a dropped committed entry', () => {
 
 test('detects an applied entry that differs from the committed one', () => {
   const { cluster, followers } = startCluster('sequence')
+  // Otherwise the comparison of states would fail first.
+  cluster.invariants.markCorrupted(followers[0].name)
   patchReady(replicaOf(followers[0]), (ready) => ({
     ...ready,
     committed: ready.committed.map((entry) => ({ ...entry, data: encodeBody(0, []) }))
@@ -179,7 +191,7 @@ test('detects an entry that is applied out of order', () => {
   const { cluster, followers } = startCluster('skipped')
   const [node] = followers
   const replica = replicaOf(node)
-  const { index } = replica.state.applied
+  const { index } = replica.states.applied
   for (let i = 0; i < 3; i++) expect(request(cluster, 'put')).toBe(true)
   const log = node.server?.services.log
   const last = replica.raft.commit
@@ -195,18 +207,14 @@ test('detects an entry that is applied out of order', () => {
 
 test('detects a diverged state', () => {
   const { cluster, followers } = startCluster('digest')
-  const { state } = replicaOf(followers[0])
-  const apply = state.apply.bind(state)
-  state.apply = (index, term, body) => apply(index, term, withValue(body, 'rot'))
+  patchBodies(replicaOf(followers[0]), (body) => withValue(body, 'rot'))
   expect(() => request(cluster, 'put')).toThrow(/the state of replica \d+ at \d+ is/)
 })
 
 test('ignores a state that is marked as corrupted', () => {
   const { cluster, followers } = startCluster('distrust')
   cluster.invariants.markCorrupted(followers[0].name)
-  const { state } = replicaOf(followers[0])
-  const apply = state.apply.bind(state)
-  state.apply = (index, term, body) => apply(index, term, withValue(body, 'rot'))
+  patchBodies(replicaOf(followers[0]), (body) => withValue(body, 'rot'))
   expect(request(cluster, 'put')).toBe(true)
 })
 
@@ -234,17 +242,14 @@ test('detects a committed entry that a majority has lost', () => {
 test('detects a command that all replicas apply twice', () => {
   const { cluster } = startCluster('twice')
   for (const node of cluster.nodes) {
-    const { state } = replicaOf(node)
-    const apply = state.apply.bind(state)
-    state.apply = (index, term, body) => {
+    patchBodies(replicaOf(node), (body) => {
       const { time, commands } = decodeBody(body)
       const renamed = commands.map((bytes) => {
         const command = decodeCommand(bytes)
         return encodeCommand({ ...command, seq: command.seq + 1_000 })
       })
-      const answers = apply(index, term, encodeBody(time, [...commands, ...renamed]))
-      return answers.slice(0, commands.length)
-    }
+      return encodeBody(time, [...commands, ...renamed])
+    })
   }
   expect(() => request(cluster, 'increment')).toThrow(/count = 14 at index \d+, but .* add up to 7/)
 })
@@ -263,7 +268,7 @@ test('detects uncommitted and non-monotonic answers', () => {
   const { cluster } = startCluster('answers')
   const { answers } = cluster.invariants
   const { now } = cluster.sim
-  const applied = Math.max(...cluster.nodes.map((node) => replicaOf(node).state.applied.index))
+  const applied = Math.max(...cluster.nodes.map((node) => replicaOf(node).states.applied.index))
   const result = {
     session: 'a',
     kind: 'get',

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { Member } from '../../../src/base/protocol/cluster-map.ts'
 import { encodeConfiguration } from '../../../src/core/raft/codec.ts'
 import { enterJoint, votersOf } from '../../../src/core/raft/configuration.ts'
-import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -13,7 +13,7 @@ import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 interface Fixture {
   readonly cluster: SimulatedCluster
   readonly leader: SimulatedNode
-  readonly replica: Replica
+  readonly replica: LogReplica
 }
 
 function setUp(seed: string): Fixture {
@@ -27,8 +27,8 @@ function setUp(seed: string): Fixture {
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   cluster.run(1_000)
-  const leader = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
-  const replica = leader?.server?.host.get(1)
+  const leader = cluster.nodes.find(({ server }) => server?.host.logOf(1)?.isLeader)
+  const replica = leader?.server?.host.logOf(1)
   if (leader === undefined || replica === undefined) throw new Error('there is no leader')
   return { cluster, leader, replica }
 }

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -22,6 +23,8 @@ function startCluster(seed: string): { cluster: SimulatedCluster; leader: Simula
   if (leader === undefined) throw new Error('no leader')
   return { cluster, leader }
 }
+
+const logOf = ({ server }: SimulatedNode) => server?.host.logOf(1) as LogReplica
 
 function replicaOf({ server }: SimulatedNode): Replica {
   const replica = server?.host.get(1)
@@ -58,7 +61,7 @@ function confirm({ nodes, invariants }: SimulatedCluster, node: SimulatedNode): 
   for (const other of nodes) {
     const { id: to } = replicaOf(other)
     const request = { group, from: id, to, term: raft.currentTerm }
-    if (other !== node) invariants.observerOf(other).onConfirm(replicaOf(other), request)
+    if (other !== node) invariants.observerOf(other).onConfirm(logOf(other), request)
   }
 }
 
@@ -90,11 +93,11 @@ test('accepts a confirmed read after its leader stepped down', () => {
   const read = unconfirmedRead(cluster, leader)
   const { term } = replicaOf(leader).raft.status
   confirm(cluster, leader)
-  replicaOf(leader).stepDown()
+  logOf(leader).stepDown()
   const isLater = (): boolean => replicaOf(leader).raft.currentTerm > term
   for (let i = 0; i < 20 && !isLater(); i++) {
     cluster.runTo(10_000, () => cluster.isHealthy)
-    for (const node of cluster.nodes) replicaOf(node).stepDown()
+    for (const node of cluster.nodes) logOf(node).stepDown()
   }
   expect(isLater()).toBe(true)
   expect(read).not.toThrow()
@@ -118,7 +121,7 @@ test('detects a leader that ignores a hung disk', () => {
   if (host === undefined) throw new Error('no host')
   leader.disk.hangSyncs()
   host.tick = () => {
-    for (const replica of host.replicas()) replica.tick()
+    for (const log of host.logs()) log.tick()
   }
   const operation = { type: 'put', key: utf8('key'), value: utf8('value') } as const
   cluster.clients[0]?.call({ kind: 'mutate', operation }, 1_000, () => {})
@@ -144,5 +147,5 @@ test('detects entries applied before they are durable', () => {
   const entry = { index, term: replica.raft.currentTerm, kind: 'empty', data: utf8('') } as const
   const nothing = { messages: [], messagesAfterPersist: [], snapshotsNeeded: [], entries: [] }
   const ready = { ...nothing, reset: undefined, hardState: undefined, committed: [entry] }
-  expect(() => observer.onReady(replica, ready)).toThrow(/applies entry \d+ of term \d+/)
+  expect(() => observer.onReady(logOf(leader), ready)).toThrow(/applies entry \d+ of term \d+/)
 })

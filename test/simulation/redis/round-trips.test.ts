@@ -39,7 +39,7 @@ test('a sender confirms neither a deposed leader nor one that has not committed 
     cluster.network.clog(leader.name, name, 5_000)
   }
   cluster.run(20)
-  for (const follower of followers) follower.leaderGone()
+  for (const { server } of others) server?.host.logOf(a.group)?.leaderGone()
   for (let steps = 0; steps < 10_000 && !a.isLeader && !b.isLeader; steps++) cluster.run(0.1)
   const [successor, voter] = a.isLeader ? [a, b] : [b, a]
   expect([successor.isLeader, confirms(voter, successor)]).toEqual([true, false])

@@ -26,12 +26,12 @@ test('expired reads are dropped at the next tick', () => {
   const isOver = (): boolean => ++checks > 0
   const ended = (): void => expect.unreachable('an expired read must not complete')
   leader.server?.host.readIndex.request(replica, { run: ended, fail: ended, isExpired: isOver })
-  replica.waits.untilApplied(replica.state.applied.index + 1, {
+  replica.log.waits.untilApplied(replica.log.states.applied.index + 1, {
     run: ended,
     fail: ended,
     isExpired: isOver
   })
-  replica.waits.untilCommitted({ run: ended, fail: ended, isExpired: isOver })
+  replica.log.waits.untilCommitted({ run: ended, fail: ended, isExpired: isOver })
   cluster.run(150)
   expect(checks).toBe(3)
   cluster.run(10_000)

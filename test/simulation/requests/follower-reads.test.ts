@@ -262,7 +262,7 @@ test('a damaged replica answers no read', () => {
   // Wait until the followers have the commit index.
   cluster.run(300)
   const node = followerOf(cluster)
-  node?.server?.host.get(GROUP)?.markDamaged('planted')
+  node?.server?.host.logOf(GROUP)?.markDamaged('planted')
   for (const consistency of ['eventual', 'session', 'strong'] as const) {
     expect(readAt(cluster, node, consistency).answer).toMatchObject({ code: 'not_leader' })
   }

@@ -17,7 +17,7 @@ const leaderOf = ({ nodes }: SimulatedCluster) =>
 
 const CHANGES = {
   transfer(cluster: SimulatedCluster): void {
-    const replica = leaderOf(cluster)?.server?.host.get(1)
+    const replica = leaderOf(cluster)?.server?.host.logOf(1)
     const next = replica?.raft.configuration.members.find((one) => one.replica !== replica.id)
     if (next !== undefined) replica?.transfer(next.replica)
   },

@@ -48,20 +48,15 @@ function put(cluster: SimulatedCluster, value: string): boolean {
 /** Simulates non-deterministic apply: the replica stores `value` for every put. */
 function corrupt(cluster: SimulatedCluster, at: number, value: string): void {
   const node = cluster.nodes[at]
-  const state = node?.server?.host.get(1)?.state
-  if (node === undefined || state === undefined) throw new Error('the node has no replica')
+  const states = node?.server?.host.logOf(1)?.states
+  if (node === undefined || states === undefined) throw new Error('the node has no replica')
   cluster.invariants.markCorrupted(node.name)
-  const apply = state.apply.bind(state)
-  state.apply = (index, term, body) => {
-    const { time, commands } = decodeBody(body)
-    return apply(
-      index,
-      term,
-      encodeBody(
-        time,
-        commands.map((one) => withValue(one, value))
-      )
-    )
+  const apply = states.apply.bind(states)
+  states.apply = (entry, findLog) => {
+    if (entry.kind !== 'command') return apply(entry, findLog)
+    const { time, commands } = decodeBody(entry.data)
+    const changed = commands.map((one) => withValue(one, value))
+    return apply({ ...entry, data: encodeBody(time, changed) }, findLog)
   }
 }
 
@@ -105,7 +100,7 @@ test('a damaged preferred leader never leads again, even after a restart', () =>
   cluster.run(10_000)
   const at = cluster.nodes.findIndex(({ server }) => server?.host.get(1)?.isLeader)
   const node = cluster.nodes[at]
-  const corrupted = node?.server?.host.get(1)
+  const corrupted = node?.server?.host.logOf(1)
   expect(node?.name).toBe(corrupted?.locations.placement.members[0]?.node)
   expect(put(cluster, 'a')).toBe(true)
   corrupt(cluster, at, 'rot')
@@ -119,7 +114,7 @@ test('a damaged preferred leader never leads again, even after a restart', () =>
   while (cluster.sim.now < until) {
     expect(read(cluster)).toBe('c')
     const replica = node?.server?.host.get(1)
-    const hasSnapshot = (node?.server?.services.snapshots.counts.received ?? 0) > 0
+    const hasSnapshot = (node?.server?.services.incoming.counts.received ?? 0) > 0
     if (!hasSnapshot) expect(replica?.isLeader).toBe(false)
   }
   // The rebuilt replica may lead.

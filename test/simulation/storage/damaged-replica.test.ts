@@ -65,7 +65,7 @@ function expectRebuilt(cluster: SimulatedCluster, nodes: SimulatedNode[], group 
     const replica = replicaOn(node, group)
     const members = replica?.raft.configuration.members ?? []
     const isVoter = members.some((one) => one.voter && one.replica === replica?.id)
-    const hasSnapshot = (node.server?.services.snapshots.counts.received ?? 0) > 0
+    const hasSnapshot = (node.server?.services.incoming.counts.received ?? 0) > 0
     return isVoter && replica?.isReadable === true && hasSnapshot
   }
   expect(cluster.runTo(40_000, () => nodes.every(isRebuilt))).toBe(true)
@@ -243,7 +243,7 @@ test('a leader finds a missing row in its snapshot before it completes the trans
   awaitResult(cluster, (done) => leader.store.write([{ key, value: undefined }], () => done(true)))
   behind.boot()
   expectRebuilt(cluster, [leader])
-  expect(behind.server?.services.snapshots.counts.received).toBe(1)
+  expect(behind.server?.services.incoming.counts.received).toBe(1)
 })
 
 test.each([1, 3])(
@@ -325,7 +325,7 @@ function startSlowRepair(seed: string, more: Partial<ClusterOptions> = {}) {
   cluster.run(1_500)
   const [leader, [damaged]] = [leaderOf(cluster), followersOf(cluster) as [SimulatedNode]]
   damaged.server?.services.damaged.mark(GROUP, 'planted')
-  const isReceiving = () => damaged.server?.services.snapshots.inProgress.receiving === 1
+  const isReceiving = () => damaged.server?.services.incoming.receiving === 1
   expect(cluster.runTo(10_000, isReceiving)).toBe(true)
   return { cluster, leader, damaged }
 }
@@ -354,7 +354,7 @@ test.each(scaled([3], [0, 1, 2, 3, 5, 8, 50, 100, 105]))(
   'a power cut %i ms after the copy is complete does not end a rebuild',
   (ms) => {
     const { cluster, damaged } = startSlowRepair(`installs ${ms}`)
-    const isInstalling = (): boolean => replicaOn(damaged)?.installing === true
+    const isInstalling = (): boolean => replicaOn(damaged)?.log.installing === true
     expect(cluster.sim.runWhile(cluster.sim.now + 20_000, isInstalling)).toBe(true)
     cluster.run(ms)
     damaged.kill()

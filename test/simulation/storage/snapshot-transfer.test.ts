@@ -34,7 +34,7 @@ function slowlyMoving(seed: string): SimulatedCluster {
 }
 
 const receiving = ({ nodes }: SimulatedCluster): number =>
-  nodes[3]?.server?.services.snapshots.inProgress.receiving ?? 0
+  nodes[3]?.server?.services.incoming.receiving ?? 0
 
 function sent({ nodes }: SimulatedCluster): { readonly sent: number; readonly failed: number } {
   const all = nodes.flatMap(({ server }) => server?.services.snapshots.counts ?? [])
@@ -92,10 +92,10 @@ test('a receiver with a hung disk does not block transfers to other nodes', () =
   sound?.kill()
   fill(cluster, 400)
   hung?.boot()
-  const receives = (): boolean => hung?.server?.services.snapshots.inProgress.receiving !== 0
+  const receives = (): boolean => hung?.server?.services.incoming.receiving !== 0
   expect(cluster.runTo(10_000, receives)).toBe(true)
   hung?.disk.hangSyncs()
   sound?.boot()
-  const isWhole = (): boolean => sound?.server?.services.snapshots.counts.received === 8
+  const isWhole = (): boolean => sound?.server?.services.incoming.counts.received === 8
   expect(cluster.runTo(8_000, isWhole)).toBe(true)
 })

@@ -1,15 +1,11 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
-import type { Entry } from '../../../src/core/raft/types.ts'
-import type { ReplicaView } from '../../../src/core/replication/replica-view.ts'
 import { loadSavedState, NO_ROWS } from '../../../src/core/state/meta.ts'
 import type { Table } from '../../../src/core/state/rows.ts'
 import { type StateLimits, StateMachine } from '../../../src/core/state/state-machine.ts'
+import type { Shadows } from '../../../src/testing/simulation/invariants/shadow-logs.ts'
 import { type ExpectedKey, textOf } from '../checkers/scans.ts'
-
-/** The initial snapshot of every group; see open-replicas.ts. */
-const FIRST = { index: 1, term: 1 } as const
 
 /** The state of a key from `index` on. */
 interface Version {
@@ -40,7 +36,7 @@ class PlainTable implements Table {
  * Tracks the state of some keys at every log index. Applies each entry to a separate state machine,
  * without the write-back cache, the store or snapshots.
  */
-export class KeyModel {
+export class KeyModel implements Shadows {
   readonly #groups = new Map<GroupId, Group>()
 
   /** `limits` must equal those of the nodes, because they affect the results of commands. */
@@ -50,21 +46,17 @@ export class KeyModel {
       const own = keys.filter((key) => partitionOf(utf8(key), partitions) === partition)
       const saved = loadSavedState(undefined, NO_ROWS)
       const state = new StateMachine({ group, table: new PlainTable(), limits }, saved)
-      state.begin(FIRST, new Uint8Array(0))
       this.#groups.set(group, { state, versions: new Map(own.map((key) => [key, []])) })
     }
   }
 
-  applied({ group }: ReplicaView, entries: readonly Entry[]): void {
-    const known = this.#groups.get(group)
-    if (known === undefined) return
-    const { state, versions } = known
-    for (const { index, term, kind, data } of entries) {
-      if (index !== state.applied.index + 1) continue
-      if (kind === 'command') state.apply(index, term, data)
-      else state.skip(index, term)
-      for (const [key, list] of versions) note(list, index, truthOf(state, key))
-    }
+  create(group: GroupId): StateMachine {
+    return (this.#groups.get(group) as Group).state
+  }
+
+  onAdvanced(state: StateMachine): void {
+    for (const [key, list] of this.#groups.get(state.group)?.versions ?? [])
+      note(list, state.applied.index, truthOf(state, key))
   }
 
   /** Some replica must have applied `index`. */

@@ -53,7 +53,7 @@ export class ScanWorkload implements Workload {
     const { partitions, stateLimits } = deps.shape
     this.#partitions = partitions
     this.#model = new KeyModel(RANGED, partitions, stateLimits)
-    cluster.invariants.subscribe((replica, entries) => this.#model.applied(replica, entries))
+    cluster.invariants.addShadows(this.#model)
   }
 
   get calls(): number {

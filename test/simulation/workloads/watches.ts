@@ -54,7 +54,7 @@ export class WatchWorkload {
     { random, process }: { readonly random: Random; readonly process: Process }
   ) {
     const changes = new ChangeInvariants(cluster.stateLimits)
-    cluster.invariants.changes = changes
+    cluster.invariants.addShadows(changes)
     const count = 1 + random.below(WATCHES_MAX)
     this.#watches = Array.from({ length: count }, (_, i) => {
       const own = random.fork(`watch-${i}`)

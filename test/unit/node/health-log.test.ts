@@ -53,7 +53,7 @@ test('the old and the new leader both log a leader change', () => {
   fixture.run(2)
   const [first] = fixture.logged.cluster.nodes
   const before = fixture.logs.map((log) => log.lines.length)
-  const led = [...(first?.server?.host.replicas() ?? [])].filter(({ isLeader }) => isLeader)
+  const led = [...(first?.server?.host.logs() ?? [])].filter(({ isLeader }) => isLeader)
   expect(led.length).toBeGreaterThan(0)
   for (const replica of led) replica.stepDown()
   fixture.run(10)

@@ -28,12 +28,13 @@ export const MUTABLE_SETTINGS = {
     'How long a node may be unreachable, in ms, before its replicas are rebuilt on other nodes.',
     'milliseconds'
   ),
-  movesMax: setting('movesMax', 'The maximum number of partitions that move at the same time.'),
+  movesMax: setting('movesMax', 'The maximum number of logs that move at the same time.'),
   moveBytesPerSecond: setting(
     'moveBytesPerSecond',
     'The maximum rate at which each node sends snapshots, in bytes per second.',
     'bytes per second'
-  )
+  ),
+  logs: setting('logs', 'The least number of Raft logs that the partitions share.')
 } satisfies Record<SettingName, object>
 
 function setting(name: SettingName, description: string, unit?: string) {
@@ -42,6 +43,8 @@ function setting(name: SettingName, description: string, unit?: string) {
   const schema = { type: 'integer', minimum, maximum, title, description } as const
   return schema as typeof schema & Schema<number>
 }
+
+const log = described(integer, 'Partitions with the same number share one Raft log.')
 
 export const SETTINGS = object({
   partitions: integer,
@@ -141,7 +144,7 @@ export const STATUS = object(
       'The number of partition moves, including a move of the system group.'
     ),
     system: object(group, groupOptions),
-    partitions: list(object({ partition: integer, ...group }, groupOptions))
+    partitions: list(object({ partition: integer, log, ...group }, groupOptions))
   },
   {
     upgradeTo: described(

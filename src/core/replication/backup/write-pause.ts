@@ -29,9 +29,13 @@ export class WritePause {
     this.#budgetAt = now()
   }
 
+  get isActive(): boolean {
+    return this.#deadlines.size > 0
+  }
+
   /** Returns true if the command will be passed to `mutate` after the pause. */
   defer({ type }: Operation, bytes: Uint8Array, responder: Responder): boolean {
-    if (this.#deadlines.size === 0 || type === 'backup') return false
+    if (!this.isActive || type === 'backup' || type === 'change-log') return false
     this.#deferred.push({ bytes, responder })
     return true
   }

@@ -1,15 +1,13 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
-import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { equalBytes } from '../../../base/protocol/bytes.ts'
 import {
   decodeStatePage,
   type SnapshotChunk,
   type StateEntry
 } from '../../../base/protocol/node-messages.ts'
-import { decodeConfiguration } from '../../raft/codec.ts'
-import type { SnapshotMetadata } from '../../raft/types.ts'
-import { IntegrityCheck } from '../../state/integrity-check.ts'
 import type { SnapshotWriter } from '../../storage/cache/write-back-cache.ts'
+import type { Manifest } from './manifest.ts'
+import { SnapshotCheck } from './manifest.ts'
 
 interface ReceiverDeps {
   /** Reports that every chunk below `next` is durable. */
@@ -22,12 +20,12 @@ interface ReceiverDeps {
 }
 
 /**
- * Writes an incoming snapshot to the store as a separate copy of the group's state (a new
- * generation). The state in use is not touched.
+ * Writes an incoming snapshot to the store as a separate copy of each partition (a new
+ * generation). The states in use are not touched.
  */
 export class SnapshotReceiver {
   readonly first: SnapshotChunk
-  readonly metadata: SnapshotMetadata
+  readonly manifest: Manifest
   /** Monotonic ms. */
   lastChunkAt = 0
   readonly #writer: SnapshotWriter
@@ -40,17 +38,17 @@ export class SnapshotReceiver {
   #hasLastChunk = false
   #complete = false
   #ended = false
-  readonly #check = new IntegrityCheck()
-  #previousKey: Uint8Array | undefined
+  readonly #check: SnapshotCheck
 
   constructor(
     first: SnapshotChunk,
-    metadata: SnapshotMetadata,
+    manifest: Manifest,
     writer: SnapshotWriter,
     deps: ReceiverDeps
   ) {
     this.first = { ...first, metadata: first.metadata.slice() }
-    this.metadata = metadata
+    this.manifest = manifest
+    this.#check = new SnapshotCheck(first.group, manifest)
     this.#writer = writer
     this.#deps = deps
   }
@@ -71,9 +69,9 @@ export class SnapshotReceiver {
     this.#writer.abort()
   }
 
-  /** Replaces the state with the snapshot, which must be complete. */
-  finish(done: Parameters<SnapshotWriter['finish']>[1]): void {
-    this.#writer.finish([], done)
+  /** Replaces the states with the snapshot, which must be complete. */
+  finish(...[dropped, done]: Parameters<SnapshotWriter['finish']>): void {
+    this.#writer.finish(dropped, done)
   }
 
   /**
@@ -89,7 +87,7 @@ export class SnapshotReceiver {
     const { last } = chunk
     const entries = decodeStatePage(chunk.page)
     this.#receivedChunks++
-    if (!this.#verify(entries, last)) {
+    if (this.#check.add(entries, last) !== undefined) {
       this.abort()
       this.#deps.onDamaged()
       return
@@ -121,25 +119,5 @@ export class SnapshotReceiver {
       this.#deps.acknowledge(receivedChunks)
       if (this.#receivedChunks > receivedChunks) this.#write()
     })
-  }
-
-  /** Checks key order, hashes and log position, so that a sender's disk damage cannot spread. */
-  #verify(entries: readonly StateEntry[], last: boolean): boolean {
-    try {
-      for (const [key, value] of entries) {
-        const previousKey = this.#previousKey
-        if (previousKey !== undefined && compareBytes(previousKey, key) >= 0) return false
-        this.#previousKey = key
-        this.#check.add(key, value)
-      }
-      if (!last) return true
-      const { index, term, configuration } = this.#check.finish()
-      decodeConfiguration(configuration)
-      const isComplete = this.first.group !== SYSTEM_GROUP || this.#check.hasClusterMap
-      return isComplete && index === this.metadata.index && term === this.metadata.term
-    } catch (error) {
-      if (error instanceof Malformed) return false
-      throw error
-    }
   }
 }

@@ -8,12 +8,12 @@ import {
   type SnapshotReply,
   type StateEntry
 } from '../../../base/protocol/node-messages.ts'
-import { encodeSnapshotMetadata } from '../../raft/codec.ts'
-import type { SnapshotMetadata, Term } from '../../raft/types.ts'
+import type { Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import { IntegrityCheck } from '../../state/integrity-check.ts'
 import type { GroupView } from '../../storage/cache/write-back-cache.ts'
-import type { Replica } from '../replica.ts'
+import type { LogReplica } from '../log-replica.ts'
+import type { Manifest } from './manifest.ts'
+import { encodeManifest, SnapshotCheck } from './manifest.ts'
 
 const NOTHING = new Uint8Array(0)
 const RESEND_MS = 1_000
@@ -64,11 +64,11 @@ interface SenderDeps {
 }
 
 interface SenderOptions {
-  readonly replica: Replica
+  readonly replica: LogReplica
   readonly to: ReplicaId
   readonly node: NodeId
   readonly transfer: number
-  readonly metadata: SnapshotMetadata
+  readonly manifest: Manifest
   readonly view: GroupView
 }
 
@@ -84,13 +84,13 @@ interface RateLimiterOptions {
   readonly bytesPerSecond: () => number
 }
 
-/** Streams one group's flushed state to one follower, using a sliding window. */
+/** Streams one log's flushed state to one follower, using a sliding window. */
 export class SnapshotSender {
   readonly options: SenderOptions
   readonly #deps: SenderDeps
   readonly #term: Term
   readonly #metadata: Uint8Array
-  readonly #check = new IntegrityCheck()
+  readonly #check: SnapshotCheck
   #unacknowledged: Chunk[] = []
   #unacknowledgedBytes = 0
   #sequence = 0
@@ -113,7 +113,8 @@ export class SnapshotSender {
     this.options = options
     this.#deps = deps
     this.#term = options.replica.raft.status.term
-    this.#metadata = encodeSnapshotMetadata(options.metadata)
+    this.#metadata = encodeManifest(options.manifest)
+    this.#check = new SnapshotCheck(options.replica.group, options.manifest)
     this.#lastReplyAt = deps.now()
     this.#sentAt = this.#lastReplyAt
     this.#fill()
@@ -148,7 +149,7 @@ export class SnapshotSender {
     if (status.role !== 'leader' || status.term !== this.#term) {
       probe('replication: a leader steps down while it sends a snapshot')
       this.#end(false)
-    } else if (this.options.metadata.index + 1 < status.firstIndex) {
+    } else if (this.options.manifest.index + 1 < status.firstIndex) {
       // The entries after the snapshot are gone, so the follower would need a second snapshot.
       probe('replication: the log is truncated past a snapshot in transfer')
       this.#end(false)
@@ -267,7 +268,7 @@ export class SnapshotSender {
    * sending a snapshot that the follower refuses.
    */
   #findDamage(entries: readonly StateEntry[]): StateDamaged | undefined {
-    const problem = this.#check.addPage(entries)
+    const problem = this.#check.add(entries, entries.length === 0)
     return problem && new StateDamaged(this.options.replica.group, problem.message)
   }
 

@@ -27,9 +27,6 @@ export class LeaderTable {
   leaderOf(group: GroupId, replica: Replica | undefined): NodeId | undefined {
     const entry = this.#leaders.get(group)
     if (replica === undefined) return entry?.node
-    return (
-      replica.leaderNode ??
-      (replica.raft.status.term <= (entry?.term ?? 0) ? entry?.node : undefined)
-    )
+    return replica.leaderNode ?? (replica.term <= (entry?.term ?? 0) ? entry?.node : undefined)
   }
 }

@@ -1,7 +1,7 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { ReplicaId } from '../../../base/protocol/ids.ts'
-import type { Replica } from '../../replication/replica.ts'
+import type { LogReplica } from '../../replication/log-replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import type { PeerLinks } from './peer-links.ts'
@@ -33,7 +33,7 @@ export class LeaderBalancer {
   readonly #clock: Clock
   readonly #linkedSince = new Map<string, number>()
   /** When each replica was last seen to follow its preferred leader. */
-  readonly #followedAt = new WeakMap<Replica, number>()
+  readonly #followedAt = new WeakMap<LogReplica, number>()
 
   constructor({ detector, host, peerLinks }: BalancerDeps, clock: Clock) {
     this.#detector = detector
@@ -51,13 +51,13 @@ export class LeaderBalancer {
       if (!linked.has(peer)) this.#linkedSince.delete(peer)
     for (const peer of linked) if (!this.#linkedSince.has(peer)) this.#linkedSince.set(peer, now)
     let remaining = TRANSFERS_MAX
-    for (const replica of this.#host.replicas()) {
+    for (const replica of this.#host.logs()) {
       if (followsPreferred(replica)) this.#followedAt.set(replica, now)
       else if (remaining > 0 && this.#transferToPreferred(replica, now)) remaining--
     }
   }
 
-  #transferToPreferred(replica: Replica, now: number): boolean {
+  #transferToPreferred(replica: LogReplica, now: number): boolean {
     if (!replica.isLeader || replica.pinnedTerm === replica.raft.currentTerm) return false
     const { raft, locations } = replica
     const [first] = locations.placement.members
@@ -77,14 +77,14 @@ export class LeaderBalancer {
   }
 }
 
-function canTakeOver(leader: Replica, successor: ReplicaId): boolean {
+function canTakeOver(leader: LogReplica, successor: ReplicaId): boolean {
   const { status } = leader.raft
   const progress = leader.raft.progress(successor)
   if (status.transferring || !status.committedInTerm || progress === undefined) return false
   return progress.recentActive && progress.match >= status.commit && !isSendingSnapshot(leader)
 }
 
-function followsPreferred({ isLeader, leaderNode, locations }: Replica): boolean {
+function followsPreferred({ isLeader, leaderNode, locations }: LogReplica): boolean {
   return !isLeader && leaderNode === locations.placement.members[0]?.node
 }
 
@@ -92,7 +92,7 @@ function followsPreferred({ isLeader, leaderNode, locations }: Replica): boolean
  * Whether the leader is sending a snapshot. After a leadership transfer, the new leader would have
  * to send it again.
  */
-function isSendingSnapshot({ raft }: Replica): boolean {
+function isSendingSnapshot({ raft }: LogReplica): boolean {
   return raft.configuration.members.some(({ replica }) => {
     const progress = raft.progress(replica)
     return progress?.state === 'snapshot' && progress.recentActive
@@ -132,7 +132,7 @@ export class LeaderEvictor {
   /** Returns whether any transfer is in progress. */
   transferAll(): boolean {
     let isPending = false
-    for (const replica of this.#host.replicas()) {
+    for (const replica of this.#host.logs()) {
       isPending ||= replica.awaitsNewLeader
       if (!replica.isLeader) continue
       const transferee = this.#chooseTransferee(replica)
@@ -143,7 +143,7 @@ export class LeaderEvictor {
     return isPending
   }
 
-  #chooseTransferee(replica: Replica): ReplicaId | undefined {
+  #chooseTransferee(replica: LogReplica): ReplicaId | undefined {
     let best: { readonly id: ReplicaId; readonly match: number } | undefined
     for (const { replica: id, node, voter } of replica.raft.status.configuration.members) {
       if (!voter || id === replica.id || !this.#peerLinks.mayLead(node, replica.group)) continue

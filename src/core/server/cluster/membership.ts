@@ -10,6 +10,7 @@ import {
   isNodeRecord,
   type NodeRecord
 } from '../../../base/protocol/cluster-map.ts'
+import { SHARED_LOGS_SINCE } from '../../../base/protocol/formats.ts'
 import {
   decodeHello,
   type Hello,
@@ -25,6 +26,7 @@ import {
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import type { Link, PeerId, Transport } from '../../../base/transport/transport.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
+import { withSharedLogs } from '../../placement/log-planner.ts'
 import { initialPlacement } from '../../placement/planner.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
 import type { Identity } from '../data/identity.ts'
@@ -355,7 +357,12 @@ export function createBootstrapMap(
   const clusterId = newClusterId(wallMs, random.bytes(16))
   const versions = { epoch: 1, clusterVersion: version }
   const firstReplicas = nextReplica - 1
-  return { clusterId, ...versions, settings, nodes, placements, firstReplicas, nextReplica }
+  const { logs, ...common } = settings
+  const map = { clusterId, ...versions, nodes, placements, firstReplicas, nextReplica }
+  return withSharedLogs({
+    ...map,
+    settings: version < SHARED_LOGS_SINCE || logs === undefined ? common : settings
+  })
 }
 
 /**

@@ -3,12 +3,20 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { ClusterMap, GroupMove, Member } from '../../../base/protocol/cluster-map.ts'
 import type { PlacementChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { changingLogs } from '../../../base/protocol/log-placement.ts'
 import { STATUS_MOVES_MAX } from '../../../base/protocol/node-messages.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
+import type { CallOutcome } from '../../../client/routing/types.ts'
+import type { LogChangerDeps } from '../../placement/log-changer.ts'
+import { LogChanger } from '../../placement/log-changer.ts'
+import type { SharingLimits } from '../../placement/log-sizes.ts'
+import { LogSizes } from '../../placement/log-sizes.ts'
 import { MembershipChanger } from '../../placement/membership-change.ts'
 import { PlacementDriver } from '../../placement/placement-driver.ts'
 import type { Configuration, Term } from '../../raft/types.ts'
+import { leaderCommand } from '../../replication/commands.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { ReplicaServices } from '../data/replica-services.ts'
 
 const DECIDE_MS = 1_000
 /**
@@ -40,7 +48,8 @@ interface PlacementLoopDeps {
   readonly isWorking: (node: NodeId) => boolean
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
-  readonly sentBytes: (group: GroupId) => number
+  readonly services: Pick<ReplicaServices, 'snapshots' | 'flusher' | 'cache'>
+  readonly limits: SharingLimits
   /** Sends this node's status to the leader of the system group now. */
   readonly reportToDriver: () => void
 }
@@ -70,6 +79,9 @@ export class PlacementLoop {
   readonly #deps: PlacementLoopDeps
   readonly #membershipChanger: MembershipChanger
   readonly #driver = new PlacementDriver()
+  readonly #logChanger: LogChanger
+  readonly #logSizes: LogSizes
+  #measureAt = 0
   #decideAt = 0
   /** The number of groups waiting to move, as of the last decision. */
   #waiting = 0
@@ -80,14 +92,19 @@ export class PlacementLoop {
   constructor(deps: PlacementLoopDeps) {
     this.#deps = deps
     this.#membershipChanger = new MembershipChanger(deps)
+    const logDeps = { ...deps, ...deps.services, send: this.#send }
+    this.#logChanger = new LogChanger(logDeps)
+    this.#logSizes = new LogSizes(logDeps)
   }
 
   get report(): LeaderReport {
     const led: [GroupId, number][] = []
-    for (const { group, isLeader, raft } of this.#deps.host.replicas()) {
-      if (isLeader) led.push([group, raft.currentTerm])
+    for (const replica of this.#deps.host.replicas()) {
+      // Until it is current, a leader may be yet to learn that the partition has left its log.
+      const { isCurrent, states } = replica.log
+      if (isCurrent && states.release === undefined) led.push([replica.group, replica.term])
     }
-    const { moving } = this.#membershipChanger
+    const moving = this.#membershipChanger.moving.flatMap((log) => [...log.replicas()])
     return {
       epoch: this.#deps.map()?.epoch ?? 0,
       led,
@@ -96,7 +113,7 @@ export class PlacementLoop {
         return {
           group,
           members: reportedMembers(raft.configuration),
-          sentBytes: this.#deps.sentBytes(group)
+          sentBytes: this.#deps.services.snapshots.sentBytes(group)
         }
       }),
       waiting: this.#waiting
@@ -109,7 +126,9 @@ export class PlacementLoop {
     moveTracker.onReport(self, this.report)
     return {
       waiting: this.#driver.pendingMoves(map),
-      isSettled: map.placements.every(({ group }) => moveTracker.isSettled(group, map.epoch))
+      isSettled:
+        !this.#driver.changesLogs(map) &&
+        map.placements.every(({ group }) => moveTracker.isSettled(group, map.epoch))
     }
   }
 
@@ -118,6 +137,10 @@ export class PlacementLoop {
     const map = latest()
     if (map === undefined) return
     this.#advanceMoves(STEPS_PER_TICK)
+    if (now >= this.#measureAt) {
+      this.#measureAt = now + DECIDE_MS
+      this.#logSizes.tick(map, now)
+    }
     if (host.get(SYSTEM_GROUP)?.raft.committedInTerm !== true) {
       this.#driver.reset()
       this.#waiting = 0
@@ -125,12 +148,19 @@ export class PlacementLoop {
     }
     this.#driver.observeNodes({ map, now, isWorking })
     const sinceChangeMs = now - this.#proposedAt
-    const isMoving = this.#waiting > 0 && sinceChangeMs < SMALL_MOVE_MS_MAX
+    const isMoving =
+      (this.#waiting > 0 || changingLogs(map).size > 0) && sinceChangeMs < SMALL_MOVE_MS_MAX
     const isDue = now >= this.#decideAt || (isMoving && sinceChangeMs >= AFTER_CHANGE_MS)
     if (!isDue || this.#isProposing) return
     this.#decideAt = now + DECIDE_MS
     moveTracker.onReport(self, this.report)
     this.#decide(map, now)
+  }
+
+  /** Returns whether this node takes part in a split or a merge. */
+  advanceLogChanges(): boolean {
+    const map = this.#deps.map()
+    return map !== undefined && !this.#deps.host.isStopped && this.#logChanger.advance(map)
   }
 
   /**
@@ -142,13 +172,14 @@ export class PlacementLoop {
     const map = this.#deps.map()
     if (host.isStopped || map === undefined) return
     const moving = this.#membershipChanger.tick(map).map(({ group }) => group)
+    const changesLogs = this.advanceLogChanges()
     const summary = `${map.epoch} ${moving}`
     if (summary !== this.#reported.summary) {
       this.#reported = { summary, at: clock.monotonic() }
       reportToDriver()
     }
     const isRecent = clock.monotonic() - this.#reported.at < SMALL_MOVE_MS_MAX
-    if (moving.length > 0 && isRecent && steps > 1) {
+    if ((moving.length > 0 || changesLogs) && isRecent && steps > 1) {
       timers.after(STEP_MS, () => this.#advanceMoves(steps - 1))
     }
   }
@@ -167,12 +198,25 @@ export class PlacementLoop {
   #propose(change: PlacementChange): void {
     this.#isProposing = true
     this.#proposedAt = this.#deps.clock.monotonic()
-    const operation = { type: 'change-cluster', change } as const
-    const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
-    this.#deps.localClient.call(call, { timeoutMs: TIMEOUT_MS, trace: 'steward' }, (outcome) => {
+    this.#send(SYSTEM_GROUP, { type: 'change-cluster', change }, (result) => {
       this.#isProposing = false
-      if (!outcome.ok) probe('server: a placement change fails')
+      if (result === undefined) probe('server: a placement change fails')
     })
+  }
+
+  readonly #send: LogChangerDeps['send'] = (group, operation, done) => {
+    const { localClient } = this.#deps
+    const options = { timeoutMs: TIMEOUT_MS, trace: 'steward' }
+    const onOutcome = (outcome: CallOutcome<'mutate' | 'forward'>) =>
+      done(outcome.ok ? outcome.result : undefined)
+    if (operation.type === 'change-cluster')
+      localClient.call({ kind: 'mutate', group, operation }, options, onOutcome)
+    else
+      localClient.call(
+        { kind: 'forward', group, command: leaderCommand(operation) },
+        { ...options, admitted: true },
+        onOutcome
+      )
   }
 }
 

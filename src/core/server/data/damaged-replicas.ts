@@ -1,7 +1,7 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { REPAIR_IN_PLACE_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
-import type { Replica } from '../../replication/replica.ts'
+import type { LogReplica } from '../../replication/log-replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { Snapshots } from '../../replication/snapshots/snapshots.ts'
 import { StateDamaged } from '../../state/damage.ts'
@@ -15,7 +15,7 @@ const TIMEOUTS_BEFORE_CAMPAIGN = 5
 const REPAIR_CHECK_MS = 1_000
 
 export interface DamageDeps {
-  /** The groups whose replicas are recorded on disk as damaged. */
+  /** The logs whose replicas are recorded on disk as damaged. */
   readonly markedGroups: () => readonly GroupId[]
   readonly saveMarks: (groups: readonly GroupId[]) => void
   /** Ends the replica's requests, and tells the other nodes. */
@@ -56,14 +56,16 @@ export class DamagedReplicas {
   }
 
   /**
-   * May be called in the middle of any read or entry. Stops the node if no other replica exists.
+   * Marks the whole log of the partition, even in the middle of a read or entry. Stops the node if
+   * no other replica exists.
    */
   mark(group: GroupId, reason: string): void {
     const { host, cache, logger, timers } = this.#deps
-    const replica = host.get(group)
+    const replica = host.logOf(group)
     if (replica === undefined || replica.damage !== undefined || host.isStopped) return
     replica.markDamaged(reason)
-    cache.abandon(group)
+    const groups = Array.from(replica.replicas(), (one) => one.group)
+    for (const one of groups) cache.abandon(one)
     if (isOnlyVoter(replica)) {
       const advice =
         'No other replica can repair it. If a restart fails too, restore a backup into a new ' +
@@ -74,10 +76,11 @@ export class DamagedReplicas {
     }
     probe('server: takes a damaged replica out of service')
     logger.log('error', 'replica damaged', { reason })
-    if (!this.isMarked(group)) this.#deps.saveMarks([...this.#deps.markedGroups(), group])
+    if (!this.isMarked(replica.group))
+      this.#deps.saveMarks([...this.#deps.markedGroups(), replica.group])
     timers.soon(() => {
       if (host.isStopped) return
-      this.#deps.onMarked(group)
+      for (const one of groups) this.#deps.onMarked(one)
       replica.waits.failAll()
     })
   }
@@ -91,18 +94,18 @@ export class DamagedReplicas {
 
   tick(now: number): void {
     for (const group of this.#deps.markedGroups()) {
-      const replica = this.#deps.host.get(group)
+      const replica = this.#deps.host.getLog(group)
       if (replica?.damage !== undefined) this.#handOverLog(replica)
     }
     if (now < this.#repairCheckAt) return
     this.#repairCheckAt = now + REPAIR_CHECK_MS
-    for (const replica of this.#deps.host.replicas()) {
+    for (const replica of this.#deps.host.logs()) {
       if (replica.isLeader && replica.clusterVersion >= REPAIR_IN_PLACE_SINCE)
         this.#repairFollowers(replica)
     }
   }
 
-  #repairFollowers(leader: Replica): void {
+  #repairFollowers(leader: LogReplica): void {
     const snapshots = this.#deps.snapshots()
     for (const { replica, node } of leader.raft.configuration.members) {
       if (!this.#deps.isDamaged(node, leader.group)) continue
@@ -114,7 +117,7 @@ export class DamagedReplicas {
    * If only damaged replicas have the latest entries, no intact one can win an election. A damaged
    * one then leads just long enough to copy those entries and transfer its leadership.
    */
-  #handOverLog(replica: Replica): void {
+  #handOverLog(replica: LogReplica): void {
     const { raft, group, id } = replica
     const { mayLead, limits } = this.#deps
     const successor = raft.configuration.members.find(
@@ -129,7 +132,7 @@ export class DamagedReplicas {
   }
 }
 
-function isOnlyVoter({ id, raft }: Replica): boolean {
+function isOnlyVoter({ id, raft }: LogReplica): boolean {
   const voters = raft.configuration.members.filter(({ voter }) => voter)
   return voters.length === 1 && voters[0]?.replica === id
 }

@@ -1,17 +1,9 @@
 import { panic } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { isError } from '../../../base/platform/errors.ts'
 import type { Random } from '../../../base/platform/random.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap, Placement } from '../../../base/protocol/cluster-map.ts'
-import {
-  type GroupId,
-  groupName,
-  type NodeId,
-  type ReplicaId,
-  SYSTEM_GROUP
-} from '../../../base/protocol/ids.ts'
-import { decodeConfiguration, encodeConfiguration } from '../../raft/codec.ts'
+import { type GroupId, groupName, type NodeId, type ReplicaId } from '../../../base/protocol/ids.ts'
+import { decodeConfiguration } from '../../raft/codec.ts'
 import { Raft } from '../../raft/raft.ts'
 import type {
   HardState,
@@ -23,18 +15,15 @@ import type {
   Term
 } from '../../raft/types.ts'
 import type { Flusher } from '../../replication/flusher.ts'
-import { Replica } from '../../replication/replica.ts'
+import { LogReplica } from '../../replication/log-replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import { isPreferred } from '../../replication/replica-locations.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import { loadSavedState, type StoredRows } from '../../state/meta.ts'
-import { LOCK_PREFIX, META_KEY, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../state/row-keys.ts'
-import type { Row, Table } from '../../state/rows.ts'
-import {
-  type StateLimits,
-  StateMachine,
-  type StateMachineOptions
-} from '../../state/state-machine.ts'
+import type { LogLayout } from '../../state/log-layout.ts'
+import { LogState } from '../../state/log-state.ts'
+import { loadSavedState } from '../../state/meta.ts'
+import type { Table } from '../../state/rows.ts'
+import { type StateLimits, StateMachine } from '../../state/state-machine.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { REPLACE_NODE } from '../../storage/errors.ts'
 import type { NodeLog, RecoveredGroup } from '../../storage/log/log.ts'
@@ -43,10 +32,17 @@ import type { NodeLimits } from '../limits.ts'
 import type { DamagedReplicas } from './damaged-replicas.ts'
 import { UnusableData } from './identity.ts'
 import type { StateVerifier } from './state-verifier.ts'
+import type { StateDeps } from './stored-states.ts'
+import {
+  INITIAL_POSITION,
+  initialGuests,
+  initializeStates,
+  openEach,
+  openGuests,
+  openState
+} from './stored-states.ts'
 
-/** All initial members start a group at this position, so their logs match from the start. */
-export const INITIAL_POSITION = { index: 1, term: 1 } as const
-/** How many replicas are opened at once. Each holds up to 1 MiB of its state in memory. */
+/** How many logs are opened at once. Each holds up to 1 MiB of its state in memory. */
 const CONCURRENT_OPENS_MAX = 8
 const INITIAL_HARD_STATE: HardState = { term: 1, vote: 0 }
 const NO_ROWS: Table = {
@@ -69,11 +65,14 @@ export interface OpenDeps {
   readonly isOnlyNode: boolean
 }
 
+export type ReplicaFactoryDeps = Pick<OpenDeps, 'host' | 'log' | 'random' | 'limits' | 'isOnlyNode'>
+
 interface ReplicaParts {
   readonly placement: Placement
   readonly id: ReplicaId
   readonly start: RaftStart
-  readonly state: StateMachine
+  readonly states: LogState
+  readonly parent?: LogReplica
 }
 
 export type ReplicaSpec = {
@@ -132,9 +131,9 @@ function addReplica(
 ): void {
   const { host, damaged, fatal, isClosed } = deps
   const { group } = spec.placement
-  const open = (state: StateMachine): void => {
+  const add = (states: LogState): void => {
     try {
-      host.add(openReplica(deps, spec, state))
+      host.add(openReplica(deps, spec, states))
     } catch (error) {
       if (!(error instanceof UnusableData)) throw error
       fatal(error)
@@ -147,19 +146,58 @@ function addReplica(
     damaged.mark(group, reason)
     if (!isClosed()) done()
   }
+  let hasFailed = false
   const onFault = (fault: Error): void => {
+    if (hasFailed) return
+    hasFailed = true
     if (!(fault instanceof StateDamaged)) fatal(fault)
     else if (spec.origin === 'log') openDamaged(spec.known, fault.message)
     else fatal(new UnusableData(`${fault.message}, and its log is missing. ${REPLACE_NODE}`))
   }
-  const onVerified = (damage: StateDamaged | undefined): void => {
-    if (isClosed()) return
-    if (damage !== undefined) onFault(damage)
-    else openState({ ...deps, fatal: onFault }, group, open)
-  }
   if (spec.origin === 'log' && damaged.isMarked(group)) {
     openDamaged(spec.known, `the replica of ${groupName(group)} on this node is marked as damaged`)
-  } else deps.verifier.beforeOpen(group, onVerified, fatal)
+  } else
+    openVerified({ ...deps, fatal: onFault, isClosed: () => hasFailed || isClosed() }, spec, add)
+}
+
+function openVerified(
+  deps: OpenDeps & StateDeps,
+  spec: ReplicaSpec,
+  done: (states: LogState) => void
+): void {
+  const { verifier, fatal, isClosed } = deps
+  const open = (group: GroupId, opened: (state: StateMachine) => void): void => {
+    const onVerified = (damage: StateDamaged | undefined): void => {
+      if (isClosed()) return
+      if (damage !== undefined) fatal(damage)
+      else openState(deps, group, opened)
+    }
+    verifier.beforeOpen(group, onVerified, fatal)
+  }
+  open(spec.placement.group, (host) => {
+    const isNew = host.applied.index === 0
+    if (!isNew && spec.origin !== 'log') return fatal(missingLog(host.group))
+    const isInitial =
+      spec.origin === 'log'
+        ? spec.known.start.snapshot.index === INITIAL_POSITION.index
+        : spec.origin === 'bootstrap'
+    if (!isNew || !isInitial) return openGuests(host, open, fatal, done)
+    // The log still has every entry, if the node stopped before its first flush.
+    if (spec.origin === 'log') probe('server: recovers a group that was never flushed')
+    const map = deps.bootstrapMap()
+    openEach(initialGuests(map, host.group), open, (guests) => {
+      const used = guests.find(({ applied }) => applied.index > 0)
+      if (used !== undefined) fatal(missingLog(used.group))
+      else done(initializeStates(map, host, guests))
+    })
+  })
+}
+
+function missingLog(group: GroupId): UnusableData {
+  return new UnusableData(
+    `the log of ${groupName(group)} is missing but its state exists, so part of the data ` +
+      'directory was lost. Start with an empty data directory to rejoin'
+  )
 }
 
 /** A damaged replica needs only its log. Its state stays empty, since it applies no entries. */
@@ -167,71 +205,55 @@ function replicaWithoutState(
   deps: OpenDeps,
   { placement, id }: ReplicaSpec,
   { start }: RecoveredGroup
-): Replica {
+): LogReplica {
   probe('server: opens a damaged replica')
   const options = { group: placement.group, table: NO_ROWS, limits: deps.stateLimits }
   const saved = loadSavedState(undefined, { sessions: [], transactions: [], locks: [] })
-  const state = new StateMachine(options, saved)
+  const states = new LogState(new StateMachine(options, saved))
   const applied = start.snapshot.index
-  return createReplica(deps, { placement, id, start: { ...start, applied }, state })
+  return createReplica(deps, { placement, id, start: { ...start, applied }, states })
 }
 
-export function openState(
-  deps: Pick<OpenDeps, 'cache' | 'stateLimits' | 'fatal'> & { readonly isClosed: () => boolean },
-  group: GroupId,
-  done: (state: StateMachine) => void
-): void {
-  const options = { group, table: deps.cache.table(group), limits: deps.stateLimits }
-  const scan = (prefix: Uint8Array, next: (rows: readonly Row[]) => void): void => {
-    deps.cache.scan(group, prefix, (fault, rows) => {
-      if (deps.isClosed()) return
-      if (fault === undefined) next(rows)
-      else deps.fatal(fault)
-    })
-  }
-  scan(SESSION_PREFIX, (sessions) => {
-    scan(TRANSACTION_PREFIX, (transactions) => {
-      scan(LOCK_PREFIX, (locks) => {
-        const state = readState(options, { sessions, transactions, locks })
-        if (isError(state)) deps.fatal(state)
-        else done(state)
-      })
-    })
-  })
-}
-
-function readState(
-  { group, table, limits }: StateMachineOptions,
-  rows: StoredRows
-): StateMachine | StateDamaged {
-  try {
-    const saved = loadSavedState(table.get(META_KEY), rows)
-    return new StateMachine({ group, table, limits }, saved)
-  } catch (error) {
-    if (error instanceof StateDamaged) return error
-    if (!(error instanceof Malformed)) throw error
-    return new StateDamaged(group, error.message)
-  }
-}
-
-function openReplica(deps: OpenDeps, spec: ReplicaSpec, state: StateMachine): Replica {
+function openReplica(deps: OpenDeps, spec: ReplicaSpec, states: LogState): LogReplica {
   const { placement, id } = spec
-  if (spec.origin === 'log') return recoverReplica(deps, spec, spec.known, state)
   const { group } = placement
-  if (state.applied.index > 0) {
-    throw new UnusableData(
-      `the log of ${groupName(group)} is missing but its state exists, so part of the data ` +
-        'directory was lost. Start with an empty data directory to rejoin'
-    )
+  if (spec.origin === 'log') {
+    const start = recoveredStart(deps, spec.known, states)
+    const log = createReplica(deps, { placement, id, start, states })
+    if (deps.cache.isStored(group)) deps.flusher.setDurable(log, states.applied)
+    return log
   }
   const isInitialMember = spec.origin === 'bootstrap'
   const hardState = isInitialMember ? INITIAL_HARD_STATE : NO_HARD_STATE
   const snapshot = isInitialMember ? initialSnapshot(deps, group) : NO_SNAPSHOT
   deps.log.create(group, id, snapshot, hardState)
-  if (isInitialMember) initializeState(deps, group, state, snapshot)
-  const stable = { entries: deps.log.entries.bind(deps.log, group) }
-  return createReplica(deps, { placement, id, start: startAt(snapshot, hardState, stable), state })
+  const start = startAt(snapshot, hardState, stableLog(deps.log, group))
+  return createReplica(deps, { placement, id, start, states })
 }
+
+/** Where a log that a split has created begins. */
+export function startOfSplit({ applied }: Pick<LogLayout, 'applied'>, configuration: Uint8Array) {
+  const snapshot = { ...applied, configuration: decodeConfiguration(configuration) }
+  return { snapshot, hardState: { term: applied.term, vote: 0 } }
+}
+
+/** Creates the dormant replica `id` of a log that `parent` has split off. */
+export function splitReplica(
+  deps: ReplicaFactoryDeps,
+  parent: LogReplica,
+  states: LogState,
+  id: ReplicaId
+): LogReplica {
+  const { group } = states
+  const { snapshot, hardState } = startOfSplit(states, states.host.configuration)
+  const placement = { group, members: snapshot.configuration.members }
+  const start = startAt(snapshot, hardState, stableLog(deps.log, group))
+  return createReplica(deps, { placement, id, start, states, parent })
+}
+
+const stableLog = (log: NodeLog, group: GroupId): StableLog => ({
+  entries: log.entries.bind(log, group)
+})
 
 /**
  * The point from which a new group starts. Its members come from the cluster's first map, even if a
@@ -242,47 +264,30 @@ function initialSnapshot({ bootstrapMap }: OpenDeps, group: GroupId): SnapshotMe
   return { ...INITIAL_POSITION, configuration: { members: placement?.members ?? [] } }
 }
 
-function recoverReplica(
-  deps: OpenDeps,
-  { placement, id }: ReplicaSpec,
-  { start }: RecoveredGroup,
-  state: StateMachine
-): Replica {
-  const { applied } = state
-  deps.flusher.setDurable(placement.group, applied)
-  if (applied.index === 0 && start.snapshot.index === INITIAL_POSITION.index) {
-    // The node stopped before the group's first flush, so the log still has every entry.
-    probe('server: recovers a group that was never flushed')
-    initializeState(deps, placement.group, state, start.snapshot)
-    return createReplica(deps, { placement, id, start: { ...start, applied: 1 }, state })
-  }
+function recoveredStart(
+  { log }: OpenDeps,
+  { group, start }: RecoveredGroup,
+  states: LogState
+): RaftStart {
+  const { applied } = states
   if (applied.index < start.snapshot.index) {
     throw new UnusableData(
-      `the state of ${groupName(placement.group)} is older than its log, so part of the data ` +
+      `the state of ${groupName(group)} is older than its log, so part of the data ` +
         'directory was lost or restored from a copy. Start with an empty data directory to rejoin'
     )
   }
-  if (termAt(start, applied.index) === applied.term) {
-    return createReplica(deps, {
-      placement,
-      id,
-      start: { ...start, applied: applied.index },
-      state
-    })
-  }
+  if (termAt(start, applied.index) === applied.term) return { ...start, applied: applied.index }
   // The node crashed after installing a snapshot but before resetting the log. The log's entries do
   // not match the snapshot and are discarded.
   probe('server: recovers a snapshot that the log does not record')
-  const snapshot = { ...applied, configuration: decodeConfiguration(state.configuration) }
-  deps.log.reset(placement.group, snapshot)
-  const { stable } = start
+  const snapshot = { ...applied, configuration: decodeConfiguration(states.host.configuration) }
+  log.reset(group, snapshot)
   let { hardState } = start
   if (hardState.term < snapshot.term) {
     hardState = { term: snapshot.term, vote: 0 }
-    deps.log.setHardState(placement.group, hardState)
+    log.setHardState(group, hardState)
   }
-  const reset = startAt(snapshot, hardState, stable)
-  return createReplica(deps, { placement, id, start: reset, state })
+  return startAt(snapshot, hardState, start.stable)
 }
 
 function startAt(snapshot: SnapshotMetadata, hardState: HardState, stable: StableLog): RaftStart {
@@ -309,17 +314,8 @@ export function termAt(
   return term
 }
 
-export function initializeState(
-  deps: Pick<OpenDeps, 'bootstrapMap'>,
-  group: GroupId,
-  state: StateMachine,
-  snapshot: SnapshotMetadata
-): void {
-  if (group === SYSTEM_GROUP) state.seedClusterMap(deps.bootstrapMap())
-  state.begin(INITIAL_POSITION, encodeConfiguration(snapshot.configuration))
-}
-
-function createReplica(deps: OpenDeps, { placement, id, start, state }: ReplicaParts): Replica {
+function createReplica(deps: ReplicaFactoryDeps, { start, ...parts }: ReplicaParts): LogReplica {
+  const { placement, id } = parts
   const { limits, random, host } = deps
   const options: RaftOptions = {
     group: placement.group,
@@ -335,7 +331,7 @@ function createReplica(deps: OpenDeps, { placement, id, start, state }: ReplicaP
     preferred: isPreferred(placement, id),
     isOnlyNode: deps.isOnlyNode
   }
-  return new Replica({ placement, id }, new Raft(options, start), state, host)
+  return new LogReplica({ ...parts, raft: new Raft(options, start) }, host)
 }
 
 /**
@@ -349,7 +345,9 @@ export function replicasToOpen(
   const recovered = new Map(groups.map((group) => [group.group, group]))
   const first = new Map(bootstrapMap?.placements.map((placement) => [placement.group, placement]))
   const localReplicaId = (placement: Placement | undefined): ReplicaId =>
-    placement?.members.find((member) => member.node === self)?.replica ?? 0
+    (placement?.log === undefined &&
+      placement?.members.find((member) => member.node === self)?.replica) ||
+    0
   return map.placements.flatMap((placement): readonly ReplicaSpec[] => {
     const known = recovered.get(placement.group)
     if (known !== undefined && known.replica !== 0) {

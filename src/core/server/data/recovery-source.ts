@@ -7,9 +7,10 @@ import { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { RecoveredGroup } from '../../storage/log/log.ts'
 import { readOnlyDisk } from '../../storage/log/log-recovery.ts'
 import { NODE_LIMITS } from '../limits.ts'
-import { type Identity, readIdentity, readMap, UnusableData } from './identity.ts'
+import { type Identity, readBootstrapMap, readIdentity, readMap, UnusableData } from './identity.ts'
 import { termAt } from './open-replicas.ts'
 import { openVerifiedLog } from './replica-services.ts'
+import { INITIAL_POSITION, initialGuests, storedMeta } from './stored-states.ts'
 
 export interface SurvivingNode {
   /** The log, identity and maps. They are only read. */
@@ -29,9 +30,13 @@ export interface RecoverySource {
   readonly cache: WriteBackCache
 }
 
-export interface StoredReplica
-  extends Pick<RecoverySource, 'disk' | 'cache'>,
-    Pick<RecoveredGroup, 'group' | 'start'> {
+/** A partition on a surviving disk. */
+export interface StoredReplica extends Pick<RecoverySource, 'disk' | 'cache'> {
+  readonly group: GroupId
+  /** The log that holds it. One that a split has just created has no record, and so no entries. */
+  readonly log: RecoveredGroup | undefined
+  /** Orders the replicas of a partition: the higher, the more it has. */
+  readonly rank: readonly number[]
   /** A consistency check had found that this replica differs from the others. */
   readonly differed: boolean
 }
@@ -66,22 +71,58 @@ function readMemberIdentity(disk: Disk): Identity {
 }
 
 /**
- * Returns the replicas of `group`, best first. Consistent replicas come before damaged ones. Within
- * each kind, the most up-to-date log comes first.
+ * Returns the replicas of each partition, best first. Consistent replicas come before damaged ones.
+ * Within each kind, the log that has seen the latest split or merge comes first, and then the most
+ * up-to-date one.
  */
-export function replicasOf(group: GroupId, sources: readonly RecoverySource[]): StoredReplica[] {
-  const replicas = sources.flatMap(({ disk, cache, logs, identity }) => {
-    const known = logs.get(group)
-    if (known === undefined || known.replica === 0) return []
-    return { disk, cache, group, start: known.start, differed: identity.damaged.includes(group) }
-  })
-  const lastTerm = ({ start }: StoredReplica): number => termAt(start, start.lastIndex)
-  return replicas.sort(
-    (a, b) =>
-      Number(a.differed) - Number(b.differed) ||
-      lastTerm(b) - lastTerm(a) ||
-      b.start.lastIndex - a.start.lastIndex
+export function replicasOf(
+  map: ClusterMap,
+  sources: readonly RecoverySource[]
+): ReadonlyMap<GroupId, readonly StoredReplica[]> {
+  const replicas = sources.flatMap((source) =>
+    map.placements.flatMap(({ group }) => hostedBy(group, source))
   )
+  const held = new Set(replicas.map(({ group }) => group))
+  // A guest whose host is unreadable is recovered as it was flushed.
+  for (const { disk, cache } of sources) {
+    for (const { group } of map.placements) {
+      if (!held.has(group) && cache.isStored(group) && storedMeta(cache, group)?.role === 'guest')
+        replicas.push({ disk, cache, group, log: undefined, rank: [], differed: false })
+    }
+  }
+  const compare = (a: StoredReplica, b: StoredReplica): number =>
+    Number(a.differed) - Number(b.differed) ||
+    (a.rank.map((own, i) => (b.rank[i] ?? 0) - own).find((one) => one !== 0) ?? 0)
+  return Map.groupBy(replicas.sort(compare), ({ group }) => group)
+}
+
+/** The partitions of the log `host`, if the node has it. */
+function hostedBy(host: GroupId, { disk, cache, logs, identity }: RecoverySource): StoredReplica[] {
+  const known = logs.get(host)
+  const role = cache.isStored(host) ? storedMeta(cache, host)?.role : undefined
+  if (role === 'guest') return []
+  const isNew = role !== undefined && role.createdAt === role.applied.index
+  const isCurrent =
+    known !== undefined &&
+    known.replica !== 0 &&
+    !(isNew && known.start.snapshot.term !== role.applied.term)
+  if (!isCurrent && !isNew) return []
+  const log = isCurrent ? known : undefined
+  const isInitial = !cache.isStored(host) && log?.start.snapshot.index === INITIAL_POSITION.index
+  const guests = isInitial
+    ? initialGuests(bootstrapMapOn(disk), host)
+    : (role?.guests.map(({ group }) => group) ?? [])
+  const last = log?.start.lastIndex ?? 0
+  const rank = [role?.epoch ?? 0, log === undefined ? 0 : termAt(log.start, last), last]
+  const differed = identity.damaged.includes(host)
+  return [host, ...guests].map((group) => ({ disk, cache, group, log, rank, differed }))
+}
+
+export function bootstrapMapOn(disk: Disk): ClusterMap {
+  const map = readBootstrapMap(disk)
+  if (map === undefined)
+    throw new UnusableData('log/founding-map is missing from the data directory')
+  return map
 }
 
 /** Copies the replica's rows into `target`, replacing any rows of that group. */

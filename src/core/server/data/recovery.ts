@@ -2,7 +2,6 @@ import { assert } from '../../../base/platform/assert.ts'
 import type { Disk, DiskFault } from '../../../base/platform/disk.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { StateWrite } from '../../../base/platform/state-store.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster-map.ts'
 import {
   type ClusterId,
@@ -15,17 +14,16 @@ import {
 import { LOG_NUMBER_MAX, NUMBERS_PER_CLUSTER } from '../../../base/protocol/limits.ts'
 import { initialPlacement } from '../../placement/planner.ts'
 import { encodeConfiguration } from '../../raft/codec.ts'
-import type { Entry, Index, Term } from '../../raft/types.ts'
+import type { Index, Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import { clusterVersionIn } from '../../state/log-entry.ts'
 import type { StateLimits, StateMachine } from '../../state/state-machine.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { openLog } from '../../storage/log/log.ts'
-import { Decisions, type ResolutionCounts, resolveAll } from '../../two-phase-commit/recovery.ts'
+import { type ResolutionCounts, resolveAll } from '../../two-phase-commit/recovery.ts'
 import { FaultGuard } from '../fault-guard.ts'
-import { type Identity, readBootstrapMap, saveIdentity, saveMap, UnusableData } from './identity.ts'
+import { type Identity, saveIdentity, saveMap, UnusableData } from './identity.ts'
+import { LogReplay } from './log-replay.ts'
 import { incarnationKey, LOG_END_KEY, recordWrite } from './node-records.ts'
-import { INITIAL_POSITION, initializeState, openState, termAt } from './open-replicas.ts'
 import {
   copyRows,
   openSource,
@@ -35,6 +33,7 @@ import {
   type SurvivingNode
 } from './recovery-source.ts'
 import { verifyState } from './state-verifier.ts'
+import { INITIAL_POSITION, openState } from './stored-states.ts'
 
 /** The new cluster reuses the surviving node's store. */
 interface RecoveryDeps extends SurvivingNode {
@@ -68,7 +67,6 @@ export interface Recovery {
 }
 
 const UNFLUSHED_BYTES_MAX = 32 * 1024 * 1024
-const READ_BYTES = 1024 * 1024
 
 const NO_REPLICA = 'this disk has no replica of the partition'
 const NO_STATE = 'its replica on this disk had not received its state yet'
@@ -118,9 +116,7 @@ class ClusterRecovery {
   readonly #survivors = new Map<GroupId, Survivor>()
   readonly #empty = new Map<GroupId, StateMachine>()
   readonly #partitions: RecoveredPartition[] = []
-  readonly #decisions = new Decisions()
-  /** The highest version found in the logs; the map on disk may predate an upgrade. */
-  #clusterVersion = 1
+  readonly #replicas: ReadonlyMap<GroupId, readonly StoredReplica[]>
 
   constructor(deps: RecoveryDeps, fatal: (fault: Error) => void) {
     const own = openSource(deps, fatal)
@@ -130,13 +126,14 @@ class ClusterRecovery {
     this.#cache = own.cache
     this.#sources = [own, ...(deps.siblings ?? []).map((node) => openSource(node, fatal))]
     this.#map = this.#sources.map(({ map }) => map).reduce((a, b) => (b.epoch > a.epoch ? b : a))
+    this.#replicas = replicasOf(this.#map, this.#sources)
   }
 
   run(done: Done): void {
     const groups = this.#map.placements.map(({ group }) => group)
     this.#cache.storedGroups((fault, stored) => {
       if (fault !== undefined) this.#fatal(fault)
-      else this.#openAll(groups, new Set(stored), () => this.#collectDecisions(done))
+      else this.#openAll(groups, new Set(stored), () => this.#replay(done))
     })
   }
 
@@ -151,7 +148,7 @@ class ClusterRecovery {
       if (replica === undefined) this.#resetGroup(group, reason, stored.has(group), next)
       else this.#adopt(replica, (problem) => tryEach(others, problem), next)
     }
-    tryEach(replicasOf(group, this.#sources), NO_REPLICA)
+    tryEach(this.#replicas.get(group) ?? [], NO_REPLICA)
   }
 
   /**
@@ -164,7 +161,11 @@ class ClusterRecovery {
       this.#fatal(new UnusableData(`cannot copy ${groupName(replica.group)}: ${reason}`))
     this.#open(replica, onLost, (state) => {
       if (replica.cache === cache) {
-        this.#survivors.set(replica.group, { ...replica, state, committed: state.applied.index })
+        this.#survivors.set(replica.group, {
+          ...replica,
+          state,
+          committed: Math.max(1, state.applied.index)
+        })
         done()
         return
       }
@@ -176,7 +177,7 @@ class ClusterRecovery {
   }
 
   #open(
-    { group, start, disk, cache }: StoredReplica,
+    { group, log, cache }: StoredReplica,
     onLost: (reason: string) => void,
     done: (state: StateMachine) => void
   ): void {
@@ -188,11 +189,11 @@ class ClusterRecovery {
     }
     const onOpened = (state: StateMachine): void => {
       const { index } = state.applied
-      if (index === 0 && start.snapshot.index === 0) onLost(NO_STATE)
-      else if (index === 0 && start.snapshot.index === INITIAL_POSITION.index) {
-        initializeState({ bootstrapMap: () => bootstrapMapOn(disk) }, group, state, start.snapshot)
-        done(state)
-      } else if (index < start.snapshot.index) onLost(STATE_TOO_OLD)
+      const from = log?.start.snapshot.index ?? 0
+      const position = typeof state.role === 'object' ? state.role.applied.index : index
+      if (index === 0 && from === 0) onLost(NO_STATE)
+      else if (index === 0 && from === INITIAL_POSITION.index) done(state)
+      else if (state.role !== 'guest' && position < from) onLost(STATE_TOO_OLD)
       else done(state)
     }
     const deps = { cache, fatal: onFault }
@@ -219,7 +220,7 @@ class ClusterRecovery {
       })
     }
     if (!isStored) open()
-    else this.#cache.drop(group, (fault) => (fault === undefined ? open() : this.#fatal(fault)))
+    else this.#cache.drop([group], (fault) => (fault === undefined ? open() : this.#fatal(fault)))
   }
 
   #addResult(group: GroupId, result: Omit<RecoveredPartition, 'partition' | 'differed'>): void {
@@ -228,68 +229,30 @@ class ClusterRecovery {
     this.#partitions.push({ partition: partitionOfGroup(group), differed, ...result })
   }
 
-  /**
-   * Collects the transaction decisions of all groups before applying entries. A decision in one
-   * group's log can prove that the last entries of another group's log were never committed.
-   */
-  #collectDecisions(done: Done): void {
-    for (const { start, committed } of this.#survivors.values()) {
-      for (const { index, kind, data } of entriesAfter(start, start.snapshot.index)) {
-        if (kind !== 'command') continue
-        this.#decisions.add(data, index <= committed)
-        this.#clusterVersion = Math.max(this.#clusterVersion, clusterVersionIn(data))
+  #replay(done: Done): void {
+    const replay = new LogReplay([...this.#survivors.values()])
+    const next = (): void => {
+      while (this.#cache.dirtyBytes <= UNFLUSHED_BYTES_MAX) {
+        if (!replay.step()) return this.#resolve(replay, done)
       }
+      this.#flush(next)
     }
-    this.#apply([...this.#survivors], () => this.#resolve(done))
+    next()
   }
 
-  #apply(groups: (readonly [GroupId, Survivor])[], done: () => void): void {
-    for (let next = groups.shift(); next !== undefined; next = groups.shift()) {
-      const [group, { state, start, committed }] = next
-      // Apply the log only if its term at `committed` matches the state. Otherwise the log is left
-      // over from before a snapshot was installed.
-      if (termAt(start, committed) === state.applied.term) this.#applyLog(group, state, start)
+  #resolve(replay: LogReplay, done: Done): void {
+    for (const [group, { state, committed }] of this.#survivors) {
       const { keyCount: keys, time, applied } = state
       this.#addResult(group, { lost: undefined, keys, committed, applied: applied.index, time })
-      if (this.#cache.dirtyBytes > UNFLUSHED_BYTES_MAX) {
-        this.#flush(() => this.#apply(groups, done))
-        return
-      }
     }
-    done()
-  }
-
-  #applyLog(group: GroupId, state: StateMachine, start: Survivor['start']): void {
-    const states = this.#states()
-    for (const { index, term, kind, data } of entriesAfter(start, state.applied.index)) {
-      try {
-        if (kind !== 'command') state.skip(index, term)
-        else if (this.#decisions.contradicts(data, state, states)) return
-        else {
-          this.#decisions.abortBeforeDecide(data, state, states)
-          state.apply(index, term, data)
-        }
-      } catch (cause) {
-        if (!(cause instanceof Malformed)) throw cause
-        const message = `entry ${index} of ${groupName(group)} cannot be read (${cause.message})`
-        throw new UnusableData(message, { cause })
-      }
-    }
-  }
-
-  #states(): ReadonlyMap<GroupId, StateMachine> {
-    return new Map([...this.#survivors].map(([group, { state }]) => [group, state]))
-  }
-
-  #resolve(done: Done): void {
-    const transactions = resolveAll(this.#states(), this.#decisions)
+    const transactions = resolveAll(replay.states, replay.decisions)
     const known = this.#survivors.get(SYSTEM_GROUP)?.state.clusterMap()
     if (known !== undefined && known.epoch > this.#map.epoch) this.#map = known
     const before = this.#identity.clusterId
     const node = this.#newNode()
     // The new map gets the highest version seen and a purely random cluster id. Without a timestamp
     // in its id, the cluster is never mistaken for a newer duplicate of another; see `isYounger`.
-    const clusterVersion = Math.max(this.#map.clusterVersion, this.#clusterVersion)
+    const clusterVersion = Math.max(this.#map.clusterVersion, replay.clusterVersion)
     const latest = { ...this.#map, clusterVersion }
     const map = singleNodeMap(latest, node, hex(this.#deps.random.bytes(16)))
     this.#partitions.sort((a, b) => a.partition - b.partition)
@@ -316,6 +279,7 @@ class ClusterRecovery {
       index = Math.max(index, start.lastIndex)
       term = Math.max(term, start.hardState.term)
     }
+    for (const { state } of this.#survivors.values()) term = Math.max(term, state.applied.term)
     const next = (Math.floor(index / NUMBERS_PER_CLUSTER) + 1) * NUMBERS_PER_CLUSTER
     if (next >= LOG_NUMBER_MAX) {
       throw new UnusableData(
@@ -341,8 +305,6 @@ class ClusterRecovery {
       const system = group === SYSTEM_GROUP ? { map } : {}
       state.restart({ applied: start, counter: start.index, configuration, ...system })
       const snapshot = { ...start, configuration: { members } }
-      // Flush the new index and counter even if no row has changed.
-      this.#cache.table(group).touch()
       log.create(group, member.replica, snapshot, { term: start.term, vote: 0 })
     }
     const { clusterId } = map
@@ -371,23 +333,14 @@ class ClusterRecovery {
   }
 
   #flush(done: () => void, records: readonly StateWrite[] = []): void {
-    const prepare = (group: GroupId): void => {
-      const state = this.#survivors.get(group)?.state ?? this.#empty.get(group)
-      state?.prepareFlush()
-    }
+    for (const { state } of this.#survivors.values()) state.prepareFlush()
+    for (const state of this.#empty.values()) state.prepareFlush()
     const onWritten = (fault: DiskFault | undefined): void => {
       if (fault === undefined) done()
       else this.#fatal(fault)
     }
-    this.#cache.flush(prepare, onWritten, records)
+    this.#cache.flush(onWritten, records)
   }
-}
-
-function bootstrapMapOn(disk: Disk): ClusterMap {
-  const map = readBootstrapMap(disk)
-  if (map === undefined)
-    throw new UnusableData('log/founding-map is missing from the data directory')
-  return map
 }
 
 function closeAll([source, ...rest]: readonly RecoverySource[], done: () => void): void {
@@ -401,13 +354,3 @@ function singleNodeMap(before: ClusterMap, node: NodeRecord, clusterId: ClusterI
   const replicas = { firstReplicas: nextReplica - 1, nextReplica }
   return { ...before, clusterId, epoch: epoch + 1, nodes: [node], placements, ...replicas }
 }
-
-function* entriesAfter({ stable, lastIndex }: Survivor['start'], index: Index): Iterable<Entry> {
-  for (let next = index + 1; next <= lastIndex; ) {
-    const entries = stable.entries(next, lastIndex + 1, READ_BYTES)
-    yield* entries
-    next += entries.length
-  }
-}
-
-/** Describes why a group is lost, without the usual advice to rejoin the cluster. */

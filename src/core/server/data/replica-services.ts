@@ -9,12 +9,15 @@ import { BackupReads } from '../../replication/backup/reads.ts'
 import { ConsistencyCheck } from '../../replication/consistency-check.ts'
 import type { DiskSpace } from '../../replication/disk-space.ts'
 import { Flusher } from '../../replication/flusher.ts'
+import type { LogListener } from '../../replication/replica-host.ts'
 import {
   type HostOptions,
   ReplicaHost,
   type TransactionDeps
 } from '../../replication/replica-host.ts'
 import { Scans } from '../../replication/scans.ts'
+import type { PartitionOwners } from '../../replication/snapshots/incoming-snapshots.ts'
+import { IncomingSnapshots } from '../../replication/snapshots/incoming-snapshots.ts'
 import { Snapshots } from '../../replication/snapshots/snapshots.ts'
 import { StalenessRounds } from '../../replication/staleness.ts'
 import { ENDED_BACKUPS } from '../../replication/sweeping/ended-backups.ts'
@@ -36,9 +39,9 @@ import { type DamageDeps, DamagedReplicas } from './damaged-replicas.ts'
 import { type Identity, UnusableData } from './identity.ts'
 import { NodeRecords } from './node-record-source.ts'
 import { LOG_END_KEY, readRecord } from './node-records.ts'
-import { openState } from './open-replicas.ts'
 import { SavedHistories } from './saved-histories.ts'
 import { StateVerifier } from './state-verifier.ts'
+import { openStates } from './stored-states.ts'
 
 const SWEEP_JOBS = [EXPIRED_KEYS, UNREFERENCED_PAGES, ENDED_BACKUPS]
 
@@ -48,6 +51,7 @@ export interface ReplicaServices {
   readonly host: ReplicaHost
   readonly flusher: Flusher
   readonly snapshots: Snapshots
+  readonly incoming: IncomingSnapshots
   readonly scans: Scans
   readonly backupReads: BackupReads
   readonly verifier: StateVerifier
@@ -71,6 +75,7 @@ interface ReplicaServicesDeps extends DamageDeps {
   readonly startQueued: () => boolean
   readonly map: () => ClusterMap | undefined
   readonly isClosed: () => boolean
+  readonly localReplicas: () => LogListener & PartitionOwners
 }
 
 function openCache(
@@ -95,15 +100,15 @@ export function openReplicaServices(
   identity: Identity,
   deps: ReplicaServicesDeps
 ): ReplicaServices {
-  const { transport, clock, limits } = options
-  const { fatal, relays, diskMonitor } = deps
-  const isLinked = relays.isConnected.bind(relays)
+  const { transport } = options
+  const { diskMonitor } = deps
   const onFault = (fault: Error): void => damaged.onFault(fault)
   const log = openVerifiedLog(options, identity)
   const cache = openCache(options, deps, onFault)
   const host = createHost(options, deps, {
     log,
-    snapshotsNeeded: (replica, to) => snapshots.request(replica, to)
+    snapshotsNeeded: (replica, to) => snapshots.request(replica, to),
+    onDamage: onFault
   })
   const damaged: DamagedReplicas = new DamagedReplicas({
     ...options,
@@ -112,17 +117,16 @@ export function openReplicaServices(
     cache,
     snapshots: () => snapshots
   })
-  const nodeRecords = new NodeRecords({ ...deps, clock, log })
-  const stateBytes = (): number => cache.storedBytes
-  const flushDeps = { clock, fatal, isLinked, nodeRecords, stateBytes }
-  const flusher = new Flusher(host, cache, { ...limits, ...flushDeps })
-  const snapshots: Snapshots = createSnapshots({ host, cache, flusher, damaged }, options, deps)
+  const flusher = createFlusher(host, cache, options, deps)
+  const transfers = createSnapshots({ host, cache, flusher, damaged }, options, deps)
+  const snapshots: Snapshots = transfers.snapshots
   const staleness = createStalenessTracker(host, options, deps)
   const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, { host, cache, onFault }))
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     cache.tick(now, diskMonitor.level)
     snapshots.tick()
+    transfers.incoming.tick(now)
     staleness.tick(now)
     damaged.tick(now)
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
@@ -138,13 +142,30 @@ export function openReplicaServices(
   const histories = new SavedHistories({ ...options, host, map: deps.map })
   const checks = { verifier, consistencyCheck, damaged }
   const readers = { scans, backupReads, staleness, histories }
-  return { log, cache, host, flusher, snapshots, ...readers, ...checks, tick }
+  return { log, cache, host, flusher, ...transfers, ...readers, ...checks, tick }
+}
+
+function createFlusher(
+  host: ReplicaHost,
+  cache: WriteBackCache,
+  { clock, limits }: NodeDeps,
+  deps: ReplicaServicesDeps
+): Flusher {
+  return new Flusher(host, cache, {
+    ...limits,
+    clock,
+    fatal: deps.fatal,
+    isLinked: (node) => deps.relays.isConnected(node),
+    nodeRecords: new NodeRecords({ ...deps, clock, log: host.log }),
+    stateBytes: () => cache.storedBytes,
+    onFlushed: () => deps.localReplicas().settle()
+  })
 }
 
 function createHost(
   { transport, clock, timers, limits, observer }: NodeDeps,
   deps: ReplicaServicesDeps,
-  parts: Pick<HostOptions, 'log' | 'snapshotsNeeded'>
+  parts: Pick<HostOptions, 'log' | 'snapshotsNeeded' | 'onDamage'>
 ): ReplicaHost {
   return new ReplicaHost({
     ...parts,
@@ -155,6 +176,7 @@ function createHost(
     diskSpace: deps.diskMonitor,
     outbox: new MessageBatcher(deps.relays, deps.bootNonce),
     fatal: deps.fatal,
+    logListener: deps.localReplicas,
     observer,
     admitQueued: deps.startQueued,
     transactions: deps.transactions,
@@ -190,20 +212,28 @@ function createSnapshots(
     damaged
   }: Pick<ReplicaServices, 'host' | 'cache' | 'flusher' | 'damaged'>,
   { clock, timers, limits, stateLimits }: NodeDeps,
-  { fatal, relays, map, isClosed }: ReplicaServicesDeps
-): Snapshots {
-  return new Snapshots(host, cache, flusher, {
+  { fatal, relays, map, isClosed, localReplicas }: ReplicaServicesDeps
+): Pick<ReplicaServices, 'snapshots' | 'incoming'> {
+  const incoming = new IncomingSnapshots({
+    host,
+    cache,
+    flusher,
+    owners: localReplicas,
+    sendReply: (node, parts) => relays.send(node, parts),
+    openStates: (group, opened) =>
+      openStates({ cache, stateLimits, fatal, isClosed }, group, opened),
+    fatal
+  })
+  const snapshots = new Snapshots(host, cache, flusher, {
     clock,
     timers,
     bytesPerSecond: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,
     send: (node, parts) => relays.send(node, parts, 'bulk'),
-    sendReply: (node, parts) => relays.send(node, parts),
     isLinked: (node) => relays.isConnected(node),
-    openState: (group, opened) => openState({ cache, stateLimits, fatal, isClosed }, group, opened),
     onReadFault: (fault) => damaged.onFault(fault),
-    fatal,
     limits
   })
+  return { snapshots, incoming }
 }
 
 function createStalenessTracker(

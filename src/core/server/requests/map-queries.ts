@@ -2,7 +2,9 @@ import { assert } from '../../../base/platform/assert.ts'
 import {
   type ClusterMap,
   type ClusterView,
-  encodeClusterView
+  encodeClusterMap,
+  encodeClusterView,
+  mapFor
 } from '../../../base/protocol/cluster-map.ts'
 import { encodePlacementStatus } from '../../../base/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -28,8 +30,8 @@ interface Node {
 export interface MapQueries {
   /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
   view(from: PeerId, principal: string): Uint8Array | undefined
-  /** Returns the system group's map and sends it to all nodes. This node must lead that group. */
-  latestMap(): ClusterMap
+  /** Returns the system group's map, encoded for `from`. This node must lead that group. */
+  latestMap(from: PeerId): Uint8Array
   /** Returns the PlacementStatus encoded for `from`. This node must lead the system group. */
   placementStatus(from: PeerId): Uint8Array
 }
@@ -46,7 +48,7 @@ export function mapQueries(node: Node, publishMap: () => void): MapQueries {
     return map
   }
   return {
-    latestMap,
+    latestMap: (from) => encodeClusterMap(mapFor(node.versions.of(from) ?? 1, latestMap())),
     view: (from, principal) => {
       const view = node.view()
       if (view === undefined) return undefined

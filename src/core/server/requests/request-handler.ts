@@ -2,7 +2,7 @@ import { unreachable } from '../../../base/platform/assert.ts'
 import type { Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { TransientMap } from '../../../base/platform/transient-map.ts'
-import { type ClusterMap, encodeClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { operationTypeOf, sessionOf } from '../../../base/protocol/command.ts'
 import {
   isOlderVersion,
@@ -454,7 +454,7 @@ export class RequestHandler implements RequestTracker {
     replica.leaderReads.confirm(responder, () => {
       const body =
         responder.request.kind === 'policy'
-          ? encodeClusterMap(this.#deps.latestMap())
+          ? this.#deps.latestMap(responder.from)
           : this.#deps.placementStatus(responder.from)
       responder.respond(ok(replica.state.applied.index, body))
     })

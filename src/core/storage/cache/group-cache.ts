@@ -60,7 +60,6 @@ export class GroupCache implements Table {
    * The last key that a lookup did not find in the store. Must be reset whenever the store changes.
    */
   #missingKey: Uint8Array | undefined
-  #touched = false
   /** Whether the group's stored state is being replaced or dropped. */
   #switching = false
   /** Whether the changes must never be flushed. Ends when the state is replaced or dropped. */
@@ -94,12 +93,16 @@ export class GroupCache implements Table {
     return this.#prefix
   }
 
+  get isStored(): boolean {
+    return this.#live
+  }
+
   get dirtyBytes(): number {
     return this.#dirtyBytes
   }
 
   get dirty(): boolean {
-    return !this.#switching && !this.#isAbandoned && (this.#touched || this.#dirty.length > 0)
+    return !this.#switching && !this.#isAbandoned && this.#dirty.length > 0
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
@@ -150,11 +153,6 @@ export class GroupCache implements Table {
     return found
   }
 
-  touch(): void {
-    this.#touched = true
-    this.#onDirty()
-  }
-
   /** Starts a flush by appending the changes to `batch`. */
   freeze(batch: StateWrite[]): void {
     assert(this.#flushing === undefined, 'a flush is already in progress')
@@ -164,7 +162,6 @@ export class GroupCache implements Table {
     this.#dirtyBytes = 0
     this.#flushNumber++
     this.#missingKey = undefined
-    this.#touched = false
     if (!this.#live) {
       this.#live = true
       batch.push(this.pointerWrite({ generation: this.#generation, live: true }))
@@ -231,7 +228,6 @@ export class GroupCache implements Table {
     this.#missingKey = undefined
     this.#storedKeys.clear()
     this.keyOrder.clear()
-    this.#touched = false
     this.#switching = false
     this.#isAbandoned = false
   }

@@ -1,7 +1,13 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Disk, DiskFault } from '../../../base/platform/disk.ts'
-import type { PageEntry, StateStore, StateWrite } from '../../../base/platform/state-store.ts'
+import type {
+  KeyRange,
+  PageEntry,
+  StateStore,
+  StateWrite
+} from '../../../base/platform/state-store.ts'
+import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
@@ -9,6 +15,7 @@ import type { Table } from '../../state/rows.ts'
 import { CompactionScheduler } from '../compaction/scheduler.ts'
 import { LargeRowSizes } from '../compaction/stale-data.ts'
 import { StoreNewer } from '../errors.ts'
+import type { Pointer } from '../store-keys.ts'
 import {
   decodePointer,
   groupOfPointerKey,
@@ -62,13 +69,10 @@ export interface WriteBackCacheOptions {
   readonly version?: number
 }
 
-/** A group's access to the cache. It stays valid when a snapshot replaces the state. */
-export interface GroupTable extends Table {
-  /** Includes the group in the next flush even without writes, to persist its applied index. */
-  touch(): void
-}
+/** In the rows of several groups, this entry ends those of one group. No row has an empty key. */
+export const NEXT_GROUP: StateEntry = [new Uint8Array(0), new Uint8Array(0)]
 
-/** A group's durable state at one moment. Later flushes are not visible. */
+/** The durable state of groups at one moment. Later flushes are not visible. */
 export interface GroupView {
   /**
    * Reads up to `limit` entries (about 1 MiB) after the key `after`, which must not decrease from
@@ -88,12 +92,17 @@ export interface SnapshotWriter {
   /** Calls may overlap. The entries are durable when `done` is called. */
   put(entries: readonly StateEntry[], done: Done): void
   /**
-   * Atomically replaces the group's state with the written entries and `extra`. The group's table
-   * must not be changed until `done` is called.
+   * Atomically replaces the states of the groups with the written entries, and empties the groups
+   * in `dropped`. Their tables must not be changed until `done` is called.
    */
-  finish(extra: readonly StateEntry[], done: Done): void
+  finish(dropped: readonly GroupId[], done: Done): void
   /** Discards the snapshot. The entries written so far are deleted in the background. */
   abort(): void
+}
+
+/** One generation of a group's state. */
+interface Copy extends Pointer {
+  readonly target: GroupCache
 }
 
 const KEY_ORDER_BYTES = 4 * 1024 * 1024
@@ -189,8 +198,13 @@ export class WriteBackCache {
     return [...this.#groups.values()].some((group) => group.receiving)
   }
 
-  table(group: GroupId): GroupTable {
+  /** The table stays valid when a snapshot replaces the group's state. */
+  table(group: GroupId): Table {
     return this.#group(group)
+  }
+
+  isStored(group: GroupId): boolean {
+    return this.#group(group).isStored
   }
 
   storedGroups(done: (fault: DiskFault | undefined, groups: readonly GroupId[]) => void): void {
@@ -214,21 +228,12 @@ export class WriteBackCache {
   }
 
   /**
-   * Writes all changes and `nodeRecords` as one synced batch. First calls `prepare` for each dirty
-   * group; any writes that `prepare` makes join the batch. Flushes must not overlap. If there is
+   * Writes all changes and `nodeRecords` as one synced batch. Flushes must not overlap. If there is
    * nothing to write, `done` is called synchronously.
    */
-  flush(
-    prepare: (group: GroupId) => void,
-    done: Done,
-    nodeRecords: readonly StateWrite[] = []
-  ): void {
+  flush(done: Done, nodeRecords: readonly StateWrite[] = []): void {
     assert(!this.#flushing, 'a flush is already in progress')
-    const frozen: GroupCache[] = []
-    for (const group of this.dirtyGroups) {
-      prepare(group)
-      frozen.push(this.#group(group))
-    }
+    const frozen = this.dirtyGroups.map((group) => this.#group(group))
     this.#dirty.clear()
     const batch: StateWrite[] = [...nodeRecords]
     for (const group of frozen) group.freeze(batch)
@@ -245,15 +250,27 @@ export class WriteBackCache {
     })
   }
 
-  /** During a flush, the view shows the state either before or after it, never a mixture. */
-  snapshot(group: GroupId): GroupView {
-    const { prefix } = this.#group(group)
-    const range = prefixRange(prefix)
-    const view = this.#store.view(range)
+  /**
+   * `groups` must be in ascending order. During a flush, the view shows the state either before or
+   * after it, never a mixture.
+   */
+  snapshot(...groups: readonly GroupId[]): GroupView {
+    const ranges = groups.map((group) => prefixRange(this.#group(group).prefix))
+    const { lt } = ranges.at(-1) as KeyRange
+    const view = this.#store.view({ gte: (ranges[0] as KeyRange).gte, lt })
+    let at = 0
     return {
       page: (after, limit, done) => {
-        const rest = after === undefined ? range : rangeAfter(range, stateKey(prefix, after))
-        view.page(rest, limit, (fault, entries) => done(fault, entries.map(withSubKey)))
+        const own = ranges[at] as KeyRange
+        const range = { gte: own.gte, lt }
+        const rest = after?.length ? rangeAfter(range, stateKey(own.gte, after)) : range
+        view.page(rest, limit, (fault, found) => {
+          const isLast = at === ranges.length - 1
+          const entries = isLast ? found : found.filter(([key]) => compareBytes(key, own.lt) < 0)
+          const hasEnded = !isLast && (entries.length < found.length || found.length === 0)
+          if (hasEnded) at++
+          done(fault, [...entries.map(withSubKey), ...(hasEnded && !fault ? [NEXT_GROUP] : [])])
+        })
       },
       release: () => view.release()
     }
@@ -299,42 +316,53 @@ export class WriteBackCache {
   }
 
   /** A group can receive only one snapshot at a time. */
-  receive(group: GroupId): SnapshotWriter {
-    const target = this.#group(group)
-    assert(!target.receiving, `group ${group} is already receiving a snapshot`)
-    target.receiving = true
-    const generation = target.nextGeneration()
-    const prefix = statePrefix(group, generation)
-    const marker = { key: staleMarkerKey(group, generation), value: Uint8Array.of() }
-    const writes = (entries: readonly StateEntry[]): StateWrite[] =>
-      entries.map(([key, value]) => ({ key: stateKey(prefix, key), value }))
+  receive(...groups: readonly GroupId[]): SnapshotWriter {
+    const copies = groups.map((group): Copy => {
+      const target = this.#group(group)
+      assert(!target.receiving, `group ${group} is already receiving a snapshot`)
+      target.receiving = true
+      return { target, generation: target.nextGeneration(), live: true }
+    })
+    let at = 0
     let ended = false
     return {
       put: (entries, done) => {
         assert(!ended, 'the snapshot writer is closed')
-        this.#write([marker, ...writes(entries)], done)
+        const batch = [staleMarker(copies[at] as Copy)]
+        let prefix = prefixOf(copies[at] as Copy)
+        for (const [key, value] of entries) {
+          if (key.length > 0) batch.push({ key: stateKey(prefix, key), value })
+          else {
+            batch.push(staleMarker(copies[++at] as Copy))
+            prefix = prefixOf(copies[at] as Copy)
+          }
+        }
+        this.#write(batch, done)
       },
-      finish: (extra, done) => {
+      finish: (dropped, done) => {
         assert(!ended, 'the snapshot writer is closed')
         ended = true
-        this.#switch(target, { generation, live: true }, writes(extra), (fault) => {
-          target.receiving = false
+        this.#switch([...copies, ...dropped.map((group) => this.#emptyCopy(group))], (fault) => {
+          for (const { target } of copies) target.receiving = false
           done(fault)
         })
       },
       abort: () => {
-        if (ended) return
+        if (!ended) this.#discard(copies)
         ended = true
-        target.receiving = false
-        probe('storage: a partial snapshot is discarded')
-        // Start the cleanup after this write. Writes run in order, so all of the snapshot's puts
-        // have finished by then.
-        this.#write([marker], (fault) => {
-          if (fault === undefined) this.#cleaner.add(group, generation)
-          else this.#onFault(fault)
-        })
       }
     }
+  }
+
+  #discard(copies: readonly Copy[]): void {
+    probe('storage: a partial snapshot is discarded')
+    for (const { target } of copies) target.receiving = false
+    // Start the cleanup after this write. Writes run in order, so all of the snapshot's puts have
+    // finished by then.
+    this.#write(copies.map(staleMarker), (fault) => {
+      if (fault !== undefined) this.#onFault(fault)
+      else for (const { target, generation } of copies) this.#cleaner.add(target.group, generation)
+    })
   }
 
   /** Flushes no more changes of `group` until its state is replaced or dropped. */
@@ -343,11 +371,18 @@ export class WriteBackCache {
     this.#dirty.delete(group)
   }
 
-  /** Durably empties `group`. Its records are deleted in the background. */
-  drop(group: GroupId, done: Done): void {
-    const from = this.#group(group)
-    assert(!from.receiving, `cannot drop group ${group} while it receives a snapshot`)
-    this.#switch(from, { generation: from.nextGeneration(), live: false }, [], done)
+  /** Durably empties `groups`. Their records are deleted in the background. */
+  drop(groups: readonly GroupId[], done: Done): void {
+    this.#switch(
+      groups.map((group) => this.#emptyCopy(group)),
+      done
+    )
+  }
+
+  #emptyCopy(group: GroupId): Copy {
+    const target = this.#group(group)
+    assert(!target.receiving, `cannot drop group ${group} while it receives a snapshot`)
+    return { target, generation: target.nextGeneration(), live: false }
   }
 
   /**
@@ -390,27 +425,20 @@ export class WriteBackCache {
     return found
   }
 
-  /**
-   * Atomically makes `to` the group's current copy of its state, and marks the old copy as stale.
-   */
-  #switch(
-    group: GroupCache,
-    to: { generation: number; live: boolean },
-    writes: StateWrite[],
-    done: Done
-  ): void {
-    const before = group.generation
-    group.beginSwitch()
-    this.#dirty.delete(group.group)
-    writes.push(
-      group.pointerWrite(to),
-      { key: staleMarkerKey(group.group, to.generation), value: undefined },
-      { key: staleMarkerKey(group.group, before), value: Uint8Array.of() }
-    )
+  /** Atomically makes `copies` the current ones, and marks the old copies as stale. */
+  #switch(copies: readonly Copy[], done: Done): void {
+    const old = copies.map(({ target }) => ({ target, generation: target.generation, live: false }))
+    const writes = old.map(staleMarker)
+    for (const copy of copies) {
+      const { target } = copy
+      target.beginSwitch()
+      this.#dirty.delete(target.group)
+      writes.push(target.pointerWrite(copy), { key: staleMarker(copy).key, value: undefined })
+    }
     this.#write(writes, (fault) => {
       if (fault === undefined) {
-        group.finishSwitch(to.generation, to.live)
-        this.#cleaner.add(group.group, before)
+        for (const { target, generation, live } of copies) target.finishSwitch(generation, live)
+        for (const { target, generation } of old) this.#cleaner.add(target.group, generation)
       }
       done(fault)
     })
@@ -426,3 +454,9 @@ export class WriteBackCache {
 }
 
 const withSubKey = ([key, value]: PageEntry): StateEntry => [subKeyOf(key), value]
+
+const prefixOf = ({ target, generation }: Copy): Uint8Array => statePrefix(target.group, generation)
+
+function staleMarker({ target, generation }: Copy): StateWrite {
+  return { key: staleMarkerKey(target.group, generation), value: Uint8Array.of() }
+}

@@ -42,6 +42,8 @@ export interface NodeLog {
   readonly segmentCount: number
   readonly newestSegmentBytes: number
   groups(): readonly RecoveredGroup[]
+  /** The lowest replica id with which the group may be created, now or after a tombstone. */
+  firstUnusedReplica(group: GroupId): ReplicaId
   /** Starts a group's log at an initial configuration or a received snapshot. */
   create(group: GroupId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void
   /** Appends consecutive entries, replacing any existing entries from the first index on. */
@@ -167,6 +169,11 @@ class SegmentedLog implements NodeLog {
         }
       }
     }))
+  }
+
+  firstUnusedReplica(group: GroupId): ReplicaId {
+    const { replica = 0, minReplica = 0 } = this.#groups.get(group) ?? {}
+    return Math.max(replica + 1, minReplica)
   }
 
   create(

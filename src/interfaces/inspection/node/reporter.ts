@@ -2,6 +2,7 @@ import type { NodeId } from '../../../base/protocol/ids.ts'
 import { RELEASE } from '../../../base/protocol/inspection/release.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import type { LogView } from '../../../core/replication/replica-view.ts'
 import type { ReporterDeps } from '../ports.ts'
 import {
   decodeJson,
@@ -132,7 +133,7 @@ export class Reporter {
       diskUsed: Number.isFinite(diskUsed) ? diskUsed : null,
       roundTripMs: this.#roundTrips.read(),
       counts: traffic.latest,
-      lag: followerLag(host.replicas()),
+      lag: followerLag(host.logs()),
       events: events.events.added,
       slow: requests.slow.added
     }
@@ -144,7 +145,7 @@ export class Reporter {
    */
   #lead({ group, node }: Queries['lead']): boolean {
     const { host, self, mayLead } = this.#deps
-    const replica = host.get(group)
+    const replica = host.logOf(group)
     if (replica === undefined) return false
     const { raft, isLeader, mayServe } = replica
     if (node === self) replica.pinnedTerm = raft.currentTerm + (isLeader ? 0 : 1)
@@ -168,7 +169,7 @@ function respondWith(responder: Responder, report: Uint8Array): void {
   )
 }
 
-function followerLag(replicas: Iterable<Replica>): Readonly<Record<NodeId, number>> {
+function followerLag(replicas: Iterable<LogView>): Readonly<Record<NodeId, number>> {
   const lag: Record<NodeId, number> = {}
   for (const { raft } of replicas) {
     if (!raft.isLeader) continue

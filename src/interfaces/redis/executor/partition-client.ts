@@ -169,7 +169,7 @@ export class PartitionClient {
       reservedBytes: this.#clusterVersion() >= REPLY_RESERVATIONS_SINCE ? reservedBytes : undefined
     }
     const local = this.#replicas.get(group)
-    const confirmation = local && { replica: local.id, term: local.raft.currentTerm }
+    const confirmation = local && { replica: local.log.id, term: local.log.raft.currentTerm }
     const operation = programOperation(group, program, isReadOnly, confirmation)
     this.#context.call(operation, this.#options, (outcome) => {
       const answer = decodeAnswer(outcome, decodeOutcomes)

@@ -31,6 +31,7 @@ export const MOVE_STEPS: readonly ProtocolStep[] = [
   'members-committed',
   'leave'
 ]
+const LOG_STEPS: readonly ProtocolStep[] = ['change-log', 'change-log', 'merge', 'transact']
 const ARMED_MS: DurationRange = [300, 4_000]
 const INJECTIONS_MAX = 3
 /** The delay from the step to the fault. Meanwhile the step's log entry may be synced and sent. */
@@ -45,7 +46,9 @@ export function injectStepFault(context: FaultContext, fault: StepFault): void {
   const { cluster, random, later } = context
   let left = 1 + random.below(INJECTIONS_MAX)
   const isOfMove = cluster.isElastic && random.below(2) === 0
-  const disarm = cluster.steps.subscribe(pick(random, isOfMove ? MOVE_STEPS : STEPS), (node) => {
+  const isOfLog = cluster.changesLogs && random.below(2) === 0
+  const steps = isOfLog ? LOG_STEPS : isOfMove ? MOVE_STEPS : STEPS
+  const disarm = cluster.steps.subscribe(pick(random, steps), (node) => {
     if (--left <= 0) disarm()
     const { process } = node
     // Inject half of the faults immediately, before the step can become durable.

@@ -38,8 +38,8 @@ export class Redundancy {
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster
     this.#process = cluster.sim.spawn('redundancy')
-    cluster.invariants.subscribe(({ group, state }) => {
-      if (group === SYSTEM_GROUP) this.#observe(state.clusterMap())
+    cluster.invariants.subscribe(({ group, states }) => {
+      if (group === SYSTEM_GROUP) this.#observe(states.host.clusterMap())
     })
     this.#observe(newestMap(cluster))
     this.#poll()

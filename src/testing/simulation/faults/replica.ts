@@ -1,5 +1,5 @@
 import { unreachable } from '../../../base/platform/assert.ts'
-import type { Replica } from '../../../core/replication/replica.ts'
+import type { LogReplica } from '../../../core/replication/log-replica.ts'
 import type { NodeServer } from '../../../core/server/node.ts'
 import type { SimulatedNode } from '../node.ts'
 import { type DurationRange, type FaultContext, pick } from './fault.ts'
@@ -26,7 +26,7 @@ export function injectReplicaFault(context: FaultContext, fault: ReplicaFault): 
   const { server, process } = node
   if (server === undefined || server.stopping || process?.paused) return
   const { flusher, snapshots } = server.services
-  const replicas = [...server.host.replicas()]
+  const replicas = [...server.host.logs()]
   if (replicas.length === 0) return
   const led = replicas.filter((replica) => replica.isLeader)
   const replica = pick(random, led.length > 0 && fault !== 'false-alarm' ? led : replicas)
@@ -80,18 +80,18 @@ function raceSnapshots({ cluster, random, later }: FaultContext, node: Simulated
 
 function sendSnapshot({ host, services }: NodeServer, to: SimulatedNode): void {
   const { flusher, snapshots } = services
-  if (flusher.busy || snapshots.inProgress.sending > 0) return
-  for (const replica of host.replicas()) {
-    const copy = to.server?.host.get(replica.group)
+  if (flusher.busy || snapshots.sending > 0) return
+  for (const replica of host.logs()) {
+    const copy = to.server?.host.getLog(replica.group)
     if (!replica.isLeader || copy === undefined) continue
-    if (copy.state.applied.index >= replica.state.applied.index) continue
+    if (copy.states.applied.index >= replica.states.applied.index) continue
     flusher.flush(() => snapshots.request(replica, [copy.id]))
     return
   }
 }
 
 function forceElection({ server }: SimulatedNode): boolean {
-  for (const replica of server?.host.replicas() ?? []) {
+  for (const replica of server?.host.logs() ?? []) {
     const { id: to, raft, leaderNode } = replica
     const { leader: from, currentTerm: term } = raft
     if (!replica.installing || leaderNode === undefined) continue
@@ -101,7 +101,7 @@ function forceElection({ server }: SimulatedNode): boolean {
   return false
 }
 
-function othersOf({ id, raft }: Replica): number[] {
+function othersOf({ id, raft }: LogReplica): number[] {
   const others: number[] = []
   for (const { replica } of raft.configuration.members) if (replica !== id) others.push(replica)
   return others

@@ -6,6 +6,7 @@ import type { Process } from '../simulator.ts'
 import { DiskFaults } from './disk.ts'
 import { between, type DurationRange, type FaultContext, pick } from './fault.ts'
 import { injectLeaderFault, LEADER_FAULTS, type LeaderFault } from './leader.ts'
+import { LogFaults } from './logs.ts'
 import { MembershipFaults } from './membership.ts'
 import { drawKnobs, injectNetworkFault, NETWORK_FAULTS, type NetworkFault } from './network.ts'
 import {
@@ -71,6 +72,7 @@ const PAUSE_MS_MAX = 5_000
 export class Swarm {
   readonly disks: DiskFaults
   readonly membership: MembershipFaults
+  readonly logs: LogFaults
   readonly upgrades: Upgrades
   readonly #kinds: readonly Kind[]
   readonly #cluster: SimulatedCluster
@@ -104,6 +106,7 @@ export class Swarm {
     this.#redundancy = new Redundancy(cluster)
     this.disks = new DiskFaults(cluster, this.#redundancy)
     this.membership = new MembershipFaults(cluster, this.#redundancy)
+    this.logs = new LogFaults(cluster)
     this.upgrades = new Upgrades(cluster)
   }
 
@@ -112,13 +115,16 @@ export class Swarm {
   }
 
   get count(): number {
-    return this.#count + this.disks.count + this.membership.count + this.upgrades.count
+    return (
+      this.#count + this.disks.count + this.membership.count + this.logs.count + this.upgrades.count
+    )
   }
 
   start(): void {
     this.#next(between(this.#random, this.#pauseMs))
     this.disks.start()
     this.membership.start()
+    this.logs.start()
     this.upgrades.start()
   }
 
@@ -159,6 +165,7 @@ export class Swarm {
     for (const undo of [...this.#undo]) undo()
     this.disks.stop()
     this.membership.stop()
+    this.logs.stop()
     this.upgrades.stop()
     this.#redundancy.stop()
     const { knobs } = this.#cluster.network

@@ -1,17 +1,24 @@
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import { decodeConfiguration } from '../../../core/raft/codec.ts'
 import type { Entry, Index, Message, Ready } from '../../../core/raft/types.ts'
+import type { PendingRead } from '../../../core/replication/apply-waits.ts'
 import type { ReplicaObserver } from '../../../core/replication/ports.ts'
-import type { ReplicaView } from '../../../core/replication/replica-view.ts'
+import type { LogView, ReplicaView } from '../../../core/replication/replica-view.ts'
+import type { AppliedEntry } from '../../../core/state/log-state.ts'
 import type { SimulatedNode } from '../node.ts'
+import { Violation } from '../violation.ts'
 import { AnswerInvariants } from './answers.ts'
-import type { ChangeInvariants } from './changes.ts'
 import { CommitInvariants } from './commits.ts'
 import { DurabilityInvariants, type NodeStorage } from './durability.ts'
 import { ExactlyOnceInvariants } from './exactly-once.ts'
 import { LockInvariants } from './locks.ts'
+import { LogIds } from './log-ids.ts'
 import { MembershipInvariants } from './members.ts'
+import { PartitionInvariants, partitionEntries } from './partitions.ts'
 import { ProcessInvariants } from './process-behaviour.ts'
 import { ReadInvariants } from './reads.ts'
+import type { Shadows } from './shadow-logs.ts'
+import { ShadowLogs } from './shadow-logs.ts'
 import { TermInvariants } from './terms.ts'
 import { TransactionInvariants } from './transactions.ts'
 
@@ -26,10 +33,11 @@ const DURABILITY_CHECK_MS = 1_000
  * Violation at the first step that breaks an invariant.
  */
 export class Invariants {
-  readonly answers: AnswerInvariants
+  readonly #partitions = new PartitionInvariants()
+  readonly #ids = new LogIds()
+  readonly answers = new AnswerInvariants(this.#partitions)
   readonly exactlyOnce = new ExactlyOnceInvariants()
-  /** Set by the watch workload before any entry is applied. */
-  changes: ChangeInvariants | undefined
+  readonly #shadows: ShadowLogs[] = []
   readonly transactions = new TransactionInvariants()
   readonly #locks = new LockInvariants()
   readonly #terms = new TermInvariants()
@@ -44,7 +52,6 @@ export class Invariants {
 
   constructor() {
     this.#commits = new CommitInvariants(this.#terms)
-    this.answers = new AnswerInvariants(this.#commits)
     this.#reads = new ReadInvariants(this.#terms, this.#commits, this.#members)
   }
 
@@ -56,29 +63,76 @@ export class Invariants {
     this.#listeners.push(listener)
   }
 
+  /** Call before any replica is opened. */
+  addShadows(shadows: Shadows): void {
+    this.#shadows.push(new ShadowLogs(shadows, this.#ids))
+  }
+
   observerOf(node: NodeStorage): ReplicaObserver {
     this.#durability.onOpened(node)
+    const viewOf = (log: LogView): LogView => this.#ids.viewOf(log)
     return {
-      onOpened: (replica) => {
-        this.#commits.onOpened(replica)
-        this.#members.onOpened(node.name, replica, !this.#durability.isLost(node.name))
+      onOpened: (log) => {
+        for (const shadows of this.#shadows) shadows.onOpened(log)
+        this.#commits.onOpened(viewOf(log))
+        this.#members.onOpened(node.name, viewOf(log), !this.#durability.isLost(node.name))
       },
-      onEvent: (replica, event) => {
-        if (event === 'leave') this.#members.onRemoved(replica)
+      onEvent: (log, event) => {
+        const view = viewOf(log)
+        if (event === 'leave' && !this.#ids.isMerged(view.group)) this.#members.onRemoved(view)
+        if (event === 'merge' && !this.#ids.isMerged(view.group))
+          throw new Violation(`group ${log.group}: replica ${log.id} is deleted before its merge`)
       },
-      onReady: (replica, ready) => this.#onReady(node.name, replica, ready),
-      wrapRead: (replica, read) => this.#reads.wrapRead(replica, read),
+      onReady: (log, ready) => this.#onReady(node.name, viewOf(log), ready),
+      wrapRead: (replica, read) =>
+        this.#reads.wrapRead(viewOf(replica.log), this.#checked(replica, read)),
       wrapResolver: (resolver) => this.transactions.wrapResolver(resolver),
-      onConfirm: (replica, request) => this.#reads.onConfirm(replica, request),
-      onSend: (group, message) => this.#onSend(node.name, group, message),
-      onExecuted: (replica, entry, answers) => {
-        const isIntact = !this.#corrupted.has(node.name)
-        this.transactions.onExecuted(replica, entry, { answers, isIntact })
-        this.exactlyOnce.onExecuted(replica, entry, answers)
-        if (isIntact) this.#locks.onExecuted(replica, entry, answers)
-      },
-      onApplied: (replica, entries) => this.#onApplied(node.name, replica, entries)
+      onConfirm: (log, request) => this.#reads.onConfirm(viewOf(log), request),
+      onSend: (group, message) =>
+        this.#onSend(node.name, this.#ids.of(group, message.from), message),
+      onExecuted: (log, entry, applied) => this.#onExecuted(node.name, log, entry, applied),
+      onApplied: (log, entries) => {
+        this.#commits.onApplied(viewOf(log), entries)
+        const isSnapshot = entries.length === 0 && !this.#corrupted.has(node.name)
+        if (isSnapshot)
+          for (const state of log.states.partitions) this.#partitions.checkState(log, state)
+        for (const listener of this.#listeners) listener(log, entries)
+      }
     }
+  }
+
+  /** A strong read must also see what another log has written since the partition left this one. */
+  #checked(replica: ReplicaView, read: PendingRead): PendingRead {
+    const { group } = replica
+    const applied = this.#partitions.lastIndex(group)
+    const run = (): void => {
+      const { index } = replica.state.applied
+      if (index < applied)
+        throw new Violation(
+          `group ${group}: a strong read is served at index ${index}, but index ${applied} ` +
+            `was applied when it arrived`
+        )
+      read.run()
+    }
+    return { run, fail: () => read.fail(), isExpired: (now) => read.isExpired(now) }
+  }
+
+  #onExecuted(node: NodeId, log: LogView, entry: Entry, applied: AppliedEntry): void {
+    const isIntact = !this.#corrupted.has(node)
+    const view = this.#ids.viewOf(log)
+    for (const created of applied.created) {
+      this.#ids.onCreated(created)
+      const [{ replica } = { replica: 0 }] = decodeConfiguration(created.host.configuration).members
+      this.#commits.of(this.#ids.of(created.group, replica), created.applied)
+    }
+    for (const source of applied.adopted) this.#ids.onMerged(source)
+    this.transactions.onExecuted(log.group, entry, { ...applied, isIntact })
+    for (const share of partitionEntries(log, entry, applied)) {
+      this.#partitions.onAdvanced(view, share.replica.state, isIntact)
+      this.exactlyOnce.onExecuted(share, isIntact)
+      if (isIntact) this.#locks.onExecuted(share.replica, share.entry, share.answers)
+    }
+    for (const shadows of this.#shadows) shadows.onExecuted(view.group, entry)
   }
 
   /** Excludes the state of `node` from comparisons, because a test corrupts it on purpose. */
@@ -108,13 +162,13 @@ export class Invariants {
   checkDurable(): void {
     for (const [group, { terms }] of this.#commits.all()) {
       const { last, lastTerm } = terms
-      if (last === 1) continue
+      if (last === terms.base || this.#ids.isMerged(group)) continue
       const configurations = this.#members.activeConfigurations(group)
       this.#durability.checkDurable({ group, index: last, term: lastTerm, configurations })
     }
   }
 
-  #onReady(node: NodeId, replica: ReplicaView, ready: Ready): void {
+  #onReady(node: NodeId, replica: LogView, ready: Ready): void {
     const { group, raft } = replica
     this.#members.onReady(replica, ready)
     const committed = this.#commits.onReady(replica, ready)
@@ -126,7 +180,9 @@ export class Invariants {
     if (committed === 0) return
     const term = terms.at(committed) ?? 0
     const configurations = this.#members.activeConfigurations(group)
-    this.#durability.checkDurable({ group, index: committed, term, configurations })
+    // The members of a merged log delete it, also while others still elect leaders in it.
+    if (!this.#ids.isMerged(group))
+      this.#durability.checkDurable({ group, index: committed, term, configurations })
     this.#members.onCommitted(group, committed, terms)
   }
 
@@ -136,13 +192,5 @@ export class Invariants {
     this.#durability.onSend(node, group, message)
     const isPromise = type === 'append-reply' || type === 'vote-reply' || type === 'vote'
     if (isPromise) this.#members.onPromise(group, from, term)
-  }
-
-  #onApplied(node: NodeId, replica: ReplicaView, entries: readonly Entry[]): void {
-    const isIntact = !this.#corrupted.has(node)
-    this.#commits.onApplied(replica, entries, isIntact)
-    this.exactlyOnce.onApplied(replica, isIntact)
-    this.changes?.onApplied(replica, entries)
-    for (const listener of this.#listeners) listener(replica, entries)
   }
 }

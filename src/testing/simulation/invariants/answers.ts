@@ -2,7 +2,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import type { Index } from '../../../core/raft/types.ts'
 import { Violation } from '../violation.ts'
-import type { CommitInvariants } from './commits.ts'
+import type { PartitionInvariants } from './partitions.ts'
 
 interface ReturnedAnswer {
   readonly session: string
@@ -42,12 +42,12 @@ class AppliedHistory {
  * answers of its session.
  */
 export class AnswerInvariants {
-  readonly #commits: CommitInvariants
+  readonly #partitions: PartitionInvariants
   readonly #global = new AppliedHistory()
   readonly #sessions = new Map<string, AppliedHistory>()
 
-  constructor(commits: CommitInvariants) {
-    this.#commits = commits
+  constructor(partitions: PartitionInvariants) {
+    this.#partitions = partitions
   }
 
   /** Must be called before the client that received the answer sends its next request. */
@@ -56,7 +56,7 @@ export class AnswerInvariants {
     now: number
   ): void {
     const prefix = `${session} observed index ${applied} of group ${group}`
-    const committed = this.#commits.of(group).terms.last
+    const committed = this.#partitions.lastIndex(group)
     if (applied > committed) {
       throw new Violation(
         `${prefix} (${kind}, ${consistency}), but the commit index is only ${committed}`

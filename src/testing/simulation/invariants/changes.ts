@@ -1,13 +1,12 @@
 import { equalBytes, utf8Text } from '../../../base/protocol/bytes.ts'
-import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import type { Entry } from '../../../core/raft/types.ts'
-import type { ReplicaView } from '../../../core/replication/replica-view.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { changedKey, changedRecord, type KeyChange } from '../../../core/state/keys.ts'
 import { loadSavedState } from '../../../core/state/meta.ts'
 import { DATA_PREFIX } from '../../../core/state/row-keys.ts'
 import type { Table } from '../../../core/state/rows.ts'
 import { type StateLimits, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
+import type { Shadows } from './shadow-logs.ts'
 
 interface CommittedChange {
   readonly position: number
@@ -54,7 +53,7 @@ class RecordingTable implements Table {
  * Records all committed key changes as the reference for watches. Also checks that the state
  * machine reports exactly the changes that it writes to its table.
  */
-export class ChangeInvariants {
+export class ChangeInvariants implements Shadows {
   readonly #shadows = new Map<GroupId, Shadow>()
   readonly #limits: Partial<StateLimits> | undefined
 
@@ -72,28 +71,18 @@ export class ChangeInvariants {
     return this.#shadows.keys()
   }
 
-  onApplied({ group }: ReplicaView, entries: readonly Entry[]): void {
-    if (group === SYSTEM_GROUP) return
-    const shadow = this.#shadowOf(group)
-    for (const { index, term, kind, data } of entries) {
-      if (index !== shadow.state.applied.index + 1) continue
-      if (kind === 'command') shadow.state.apply(index, term, data)
-      else shadow.state.skip(index, term)
-      this.#collect(group, shadow)
-    }
+  onAdvanced({ group }: StateMachine): void {
+    this.#collect(group, this.#shadows.get(group) as Shadow)
   }
 
-  #shadowOf(group: GroupId): Shadow {
-    const known = this.#shadows.get(group)
-    if (known !== undefined) return known
+  create(group: GroupId): StateMachine {
     const table = new RecordingTable()
     const options = { group, table, limits: this.#limits }
     const state = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
     const shadow: Shadow = { table, state, changes: [], reported: [] }
     state.listener = (change) => shadow.reported.push(change)
-    state.begin({ index: 1, term: 1 }, new Uint8Array(0))
     this.#shadows.set(group, shadow)
-    return shadow
+    return state
   }
 
   #collect(group: GroupId, shadow: Shadow): void {

@@ -1,7 +1,8 @@
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Entry, Index, Ready, Term } from '../../../core/raft/types.ts'
-import type { ReplicaView } from '../../../core/replication/replica-view.ts'
-import type { StateMachine } from '../../../core/state/state-machine.ts'
+import type { LogView } from '../../../core/replication/replica-view.ts'
+import type { LogPosition } from '../../../core/state/log-layout.ts'
+import type { LogState } from '../../../core/state/log-state.ts'
 import { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'
 import type { TermInvariants } from './terms.ts'
@@ -24,7 +25,7 @@ interface View {
   checked: Index
   leaderTerm: Term
   commitAtElection: Index
-  state: StateMachine
+  state: LogState
   applied: Index
 }
 
@@ -36,8 +37,7 @@ interface View {
 export class CommitInvariants {
   readonly #terms: TermInvariants
   readonly #committed = new Map<GroupId, Committed>()
-  readonly #views = new WeakMap<ReplicaView, View>()
-  readonly #digests = new Map<GroupId, Map<Index, string>>()
+  readonly #views = new WeakMap<LogView, View>()
   #entries = 0
 
   constructor(terms: TermInvariants) {
@@ -52,17 +52,21 @@ export class CommitInvariants {
     return this.#committed
   }
 
-  of(group: GroupId): Committed {
+  /** `first` is where the log begins, if this is the first call for it. */
+  of(group: GroupId, first: LogPosition = FIRST): Committed {
     let found = this.#committed.get(group)
     if (found === undefined) {
-      found = { terms: new TermList(FIRST.index, FIRST.term), commitTerms: [0, 0] }
+      found = {
+        terms: new TermList(first.index, first.term),
+        commitTerms: new Array(first.index + 1).fill(0)
+      }
       this.#committed.set(group, found)
     }
     return found
   }
 
-  onOpened(replica: ReplicaView): void {
-    const { raft, state } = replica
+  onOpened(replica: LogView): void {
+    const { raft, states: state } = replica
     const { firstIndex, lastIndex } = raft.status
     const snapshotIndex = firstIndex - 1
     const snapshotTerm = raft.term(snapshotIndex) ?? 0
@@ -81,7 +85,7 @@ export class CommitInvariants {
   }
 
   /** Returns the group's commit index if this Ready advances it, otherwise 0. */
-  onReady(replica: ReplicaView, { reset, entries }: Ready): Index {
+  onReady(replica: LogView, { reset, entries }: Ready): Index {
     const view = this.#viewOf(replica)
     const { log } = view
     if (reset !== undefined) {
@@ -109,10 +113,10 @@ export class CommitInvariants {
     return this.#recordCommits(replica, view)
   }
 
-  /** Checks that committed entries are applied in order. If `isIntact`, also compares digests. */
-  onApplied(replica: ReplicaView, entries: readonly Entry[], isIntact: boolean): void {
+  /** Checks that committed entries are applied in order. */
+  onApplied(replica: LogView, entries: readonly Entry[]): void {
     const view = this.#viewOf(replica)
-    const { group, id, state } = replica
+    const { group, id, states: state } = replica
     const { terms } = this.of(group)
     if (view.state !== state) {
       // A snapshot replaced the state: continue from its index.
@@ -141,17 +145,16 @@ export class CommitInvariants {
           `${view.applied}`
       )
     }
-    if (isIntact) this.#checkDigest(replica)
   }
 
-  #viewOf(replica: ReplicaView): View {
+  #viewOf(replica: LogView): View {
     const view = this.#views.get(replica)
     if (view === undefined) throw new Violation(`group ${replica.group}: onOpened was not called`)
     return view
   }
 
   /** Checks that a snapshot ends at a committed entry. */
-  #checkSnapshot({ group, id }: ReplicaView, index: Index, term: Term): void {
+  #checkSnapshot({ group, id }: LogView, index: Index, term: Term): void {
     // A joining replica has no snapshot yet.
     if (index === 0 && term === 0) return
     const committed = this.of(group).terms.at(index)
@@ -163,7 +166,7 @@ export class CommitInvariants {
   }
 
   /** Checks that truncating the log at `from` drops no committed entry. */
-  #checkDropped({ group, id }: ReplicaView, { log }: View, from: Index): void {
+  #checkDropped({ group, id }: LogView, { log }: View, from: Index): void {
     const { terms } = this.of(group)
     for (let i = Math.max(from, log.base + 1); i <= Math.min(log.last, terms.last); i++) {
       if (log.at(i) === terms.at(i)) {
@@ -172,7 +175,7 @@ export class CommitInvariants {
     }
   }
 
-  #checkComplete({ group, id, raft }: ReplicaView, { log, leaderTerm }: View): void {
+  #checkComplete({ group, id, raft }: LogView, { log, leaderTerm }: View): void {
     const { terms, commitTerms } = this.of(group)
     for (let i = log.base; i <= terms.last; i++) {
       if ((commitTerms[i] as Term) >= leaderTerm || raft.term(i) === terms.at(i)) continue
@@ -184,7 +187,7 @@ export class CommitInvariants {
     }
   }
 
-  #recordCommits(replica: ReplicaView, view: View): Index {
+  #recordCommits(replica: LogView, view: View): Index {
     const { group, id, raft } = replica
     const { commit, currentTerm } = raft
     const { terms, commitTerms } = this.of(group)
@@ -210,23 +213,6 @@ export class CommitInvariants {
     view.checked = Math.max(view.checked, commit)
     return terms.last > before ? terms.last : 0
   }
-
-  #checkDigest({ group, id, state }: ReplicaView): void {
-    let digests = this.#digests.get(group)
-    if (digests === undefined) {
-      digests = new Map()
-      this.#digests.set(group, digests)
-    }
-    const { index } = state.applied
-    const digest = state.digest()
-    const other = digests.get(index)
-    if (other === undefined) digests.set(index, digest)
-    else if (other !== digest) {
-      throw new Violation(
-        `group ${group}: the state of replica ${id} at ${index} is ${digest}; expected ${other}`
-      )
-    }
-  }
 }
 
 /**
@@ -234,7 +220,7 @@ export class CommitInvariants {
  * 5.4.2).
  */
 function checkCommitTerm(
-  { group, id, raft, state }: ReplicaView,
+  { group, id, raft, states: state }: LogView,
   { commitAtElection, leaderTerm }: View
 ): void {
   const { commit } = raft

@@ -8,7 +8,7 @@ import type {
   SnapshotMetadata,
   Term
 } from '../../../core/raft/types.ts'
-import { decodeMeta } from '../../../core/state/meta.ts'
+import { decodeMeta, logPositionOf } from '../../../core/state/meta.ts'
 import { META_KEY } from '../../../core/state/row-keys.ts'
 import {
   decodePointer,
@@ -21,6 +21,7 @@ import { type DurableGroup, DurableLog } from '../durable-log.ts'
 import { durableValue } from '../durable-values.ts'
 import type { SimulatedStore } from '../state-store.ts'
 import { Violation } from '../violation.ts'
+import { groupOfLog } from './log-ids.ts'
 import { halvesOf } from './majorities.ts'
 
 type Reply = Extract<Message, { type: 'append-reply' }>
@@ -84,7 +85,7 @@ export class DurabilityInvariants {
   /** Checks that an applied entry is durable, so that a flush cannot get ahead of the log. */
   checkApply(name: NodeId, group: GroupId, { index, term }: Entry): void {
     if (this.#lost.has(name)) return
-    const durable = this.#logs.get(name)?.group(group)
+    const durable = this.#logs.get(name)?.group(groupOfLog(group))
     if (hasEntry(durable, index, term)) return
     throw new Violation(
       `group ${group}: ${name} applies entry ${index} of term ${term}, but its disk has ` +
@@ -115,7 +116,9 @@ export class DurabilityInvariants {
    * exempt, and counts as having every entry.
    */
   has(node: NodeId, group: GroupId, { index, term }: Pick<Entry, 'index' | 'term'>): boolean {
-    return this.#lost.has(node) || hasEntry(this.#logs.get(node)?.group(group), index, term)
+    return (
+      this.#lost.has(node) || hasEntry(this.#logs.get(node)?.group(groupOfLog(group)), index, term)
+    )
   }
 
   checkDurable({ group, index, term, configurations }: CommittedEntry): void {
@@ -150,7 +153,7 @@ export class DurabilityInvariants {
       )
     }
     this.#votes.set(key, to)
-    const durable = this.#logs.get(name)?.group(group)?.hardState
+    const durable = this.#logs.get(name)?.group(groupOfLog(group))?.hardState
     if (durable !== undefined) {
       if (durable.term > term || (durable.term === term && durable.vote === to)) return
     }
@@ -162,7 +165,7 @@ export class DurabilityInvariants {
 
   #checkAcknowledgement(name: NodeId, group: GroupId, message: Reply, term: Term): void {
     const { index } = message
-    const durable = this.#logs.get(name)?.group(group)
+    const durable = this.#logs.get(name)?.group(groupOfLog(group))
     if (hasEntry(durable, index, term)) return
     // Accept the reply if the node has reached a later term, whose leader may have overwritten the
     // entry. A majority without the entry then elected that leader, so the reply cannot commit it.
@@ -196,5 +199,8 @@ function storedIndex({ disk, store }: NodeStorage, group: GroupId): Index {
   const { generation, live } = decodePointer(pointer)
   const key = stateKey(statePrefix(group, generation), META_KEY)
   const meta = store.get(key)
-  return live && meta !== undefined ? decodeMeta(durableValue(disk, key, meta)).index : 0
+  if (!live || meta === undefined) return 0
+  const decoded = decodeMeta(durableValue(disk, key, meta))
+  // A log that has been merged needs none of its entries.
+  return decoded.role === 'guest' ? Number.POSITIVE_INFINITY : logPositionOf(decoded).index
 }

@@ -4,10 +4,10 @@ import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../../base/protoc
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { singleWriteOf } from '../../../base/protocol/operations.ts'
 import type { Entry, Index } from '../../../core/raft/types.ts'
-import type { ReplicaView } from '../../../core/replication/replica-view.ts'
 import { decodeBody } from '../../../core/state/log-entry.ts'
 import type { ApplyResult } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
+import type { PartitionEntry } from './partitions.ts'
 
 interface SessionModel {
   ackedUpTo: number
@@ -38,23 +38,14 @@ interface GroupEffects {
  */
 export class ExactlyOnceInvariants {
   readonly #groups = new Map<GroupId, GroupEffects>()
-  /** The keys in the entries that each replica has executed since its last `onApplied`. */
-  readonly #touched = new WeakMap<ReplicaView, Set<string>>()
 
-  onExecuted(replica: ReplicaView, entry: Entry, answers: readonly ApplyResult[]): void {
+  /** Also checks the counters that the entry touched, unless a test corrupted the replica. */
+  onExecuted({ replica, entry, answers }: PartitionEntry, isIntact: boolean): void {
     if (replica.group === SYSTEM_GROUP || entry.kind !== 'command') return
-    const touched = this.#touched.get(replica) ?? new Set()
-    this.#touched.set(replica, touched)
-    this.#run(this.#of(replica.group), entry, { answers, touched })
-  }
-
-  /** Checks the counters that the applied entries touched, unless a test corrupted the replica. */
-  onApplied(replica: ReplicaView, isIntact: boolean): void {
-    const touched = this.#touched.get(replica)
-    this.#touched.delete(replica)
-    if (!isIntact || touched === undefined) return
+    const touched = new Set<string>()
     const effects = this.#of(replica.group)
-    for (const key of touched) {
+    this.#run(effects, entry, { answers, touched })
+    for (const key of isIntact ? touched : []) {
       const counter = effects.counters.get(key)
       if (counter !== undefined) check(replica, counter)
     }
@@ -147,7 +138,7 @@ function batchWritesOf({ operation }: Command): readonly DataOperation[] {
   return operation.type === 'store-batch' ? operation.writes : []
 }
 
-function check({ group, id, state }: ReplicaView, { key, totals }: Counter): void {
+function check({ group, id, state }: PartitionEntry['replica'], { key, totals }: Counter): void {
   const { index } = state.applied
   let at = totals.length - 1
   while (at >= 0 && (totals[at]?.[0] ?? 0) > index) at--

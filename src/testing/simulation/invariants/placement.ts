@@ -1,6 +1,8 @@
 import type { ClusterMap, NodeRecord, Placement } from '../../../base/protocol/cluster-map.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { logOf } from '../../../base/protocol/log-placement.ts'
 import { type PlannedNode, sharesOf } from '../../../core/placement/balancing.ts'
+import { planLogs } from '../../../core/placement/log-planner.ts'
 import { targetOf } from '../../../core/placement/placement-driver.ts'
 import { machinesOf } from '../../../core/placement/planner.ts'
 import { candidateNodes } from '../../../core/state/cluster.ts'
@@ -65,9 +67,10 @@ function runningMembers({ nodes }: SimulatedCluster): readonly SimulatedNode[] {
 
 function misplaced(
   running: readonly SimulatedNode[],
-  { group, members }: Placement,
+  placement: Placement,
   runningIds: ReadonlySet<NodeId>
 ): string | undefined {
+  const { group, members } = placement
   const target = members.map(({ node }) => node).sort()
   if (!target.every((node) => runningIds.has(node))) return undefined
   const holders: NodeId[] = []
@@ -75,7 +78,9 @@ function misplaced(
     const replica = server?.host.get(group)
     if (replica === undefined) continue
     holders.push(name)
-    const { raft } = replica
+    const { raft, log } = replica
+    if (log.group !== logOf(placement))
+      return `${name} has it in log ${log.group}, not ${logOf(placement)}`
     const named = raft.configuration.members.map(({ node, voter }) => (voter ? node : `(${node})`))
     const all = named.sort().join(' ')
     if (all !== target.join(' ')) {
@@ -87,14 +92,9 @@ function misplaced(
 }
 
 function unplanned(map: ClusterMap): string | undefined {
-  const target = targetOf(map, candidateNodes(map.nodes))
-  for (const { group, members } of map.placements) {
-    const placed = members.map(({ node }) => node).join(' ')
-    const planned = target.get(group)?.join(' ')
-    if (placed !== planned)
-      return `group ${group} is placed on ${placed}, but the planner chose ${planned}`
-  }
-  return undefined
+  const { splits, moves, merges } = planLogs(map, targetOf(map, candidateNodes(map.nodes)))
+  const [step] = [...splits, ...moves, ...merges, ...map.placements.filter(({ change }) => change)]
+  return step && `the planner still has this step: ${JSON.stringify(step)}`
 }
 
 /** Describes a node or a machine with too many partitions. The system group does not count. */

@@ -1,8 +1,8 @@
 import type { ReplicaId } from '../../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../../base/protocol/node-messages.ts'
 import type { Configuration, Term } from '../../../core/raft/types.ts'
-import type { PendingRead } from '../../../core/replication/read-index.ts'
-import type { ReplicaView } from '../../../core/replication/replica-view.ts'
+import type { PendingRead } from '../../../core/replication/apply-waits.ts'
+import type { LogView } from '../../../core/replication/replica-view.ts'
 import { Violation } from '../violation.ts'
 import type { CommitInvariants } from './commits.ts'
 import { hasMajorities } from './majorities.ts'
@@ -37,7 +37,7 @@ export class ReadInvariants {
   }
 
   /** Call when `read` arrives. The returned read runs the checks before it is served. */
-  wrapRead(replica: ReplicaView, read: PendingRead): PendingRead {
+  wrapRead(replica: LogView, read: PendingRead): PendingRead {
     const { group } = replica
     // Record the term on arrival, because the leader may step down between confirming the read and
     // serving it.
@@ -49,7 +49,7 @@ export class ReadInvariants {
     const count = this.#members.count(group)
     return {
       run: () => {
-        const { id, raft, state } = replica
+        const { id, raft, states: state } = replica
         if (raft.currentTerm < newest) {
           throw new Violation(
             `group ${group}: replica ${id} serves a strong read in term ${raft.currentTerm}, ` +
@@ -72,7 +72,7 @@ export class ReadInvariants {
     }
   }
 
-  onConfirm({ group, id }: ReplicaView, { term }: ConfirmGroup): void {
+  onConfirm({ group, id }: LogView, { term }: ConfirmGroup): void {
     const key = `${group}/${term}`
     let confirmed = this.#confirmed.get(key)
     if (confirmed === undefined) {
@@ -82,10 +82,7 @@ export class ReadInvariants {
     confirmed.set(id, ++this.#moment)
   }
 
-  #checkConfirmed(
-    { group, id }: ReplicaView,
-    { term, arrivedAt, configurations }: ServedRead
-  ): void {
+  #checkConfirmed({ group, id }: LogView, { term, arrivedAt, configurations }: ServedRead): void {
     const confirmed = this.#confirmed.get(`${group}/${term}`)
     const hasConfirmed = (voter: ReplicaId): boolean =>
       voter === id || (confirmed?.get(voter) ?? 0) > arrivedAt

@@ -30,6 +30,7 @@ type Unchecked =
   | 'sweep'
   | 'sweep-pages'
   | 'evaluate'
+  | 'change-log'
 
 type Decision = 'committed' | 'aborted'
 
@@ -50,6 +51,12 @@ interface ReplicaState {
   readonly state: Pick<StateMachine, 'counter' | 'lookup'>
 }
 
+interface Execution {
+  readonly touched: readonly Pick<StateMachine, 'group' | 'applied' | 'counter' | 'lookup'>[]
+  readonly results: readonly ApplyResult[]
+  readonly isIntact: boolean
+}
+
 /** A command as executed by the first replica that applied it. */
 interface ExecutedCommand {
   readonly replica: ReplicaState
@@ -63,6 +70,8 @@ interface ExecutedCommand {
    * session.
    */
   readonly isFollowed: boolean
+  /** The other partitions that the entry concerns. */
+  readonly replicaOf: (group: GroupId) => ReplicaState | undefined
 }
 
 type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperation, { type: Type }>
@@ -100,25 +109,26 @@ export class TransactionInvariants {
   #isDisabled = false
 
   /** Checks an entry's commands. `isIntact` is false if the replica was corrupted on purpose. */
-  onExecuted(
-    replica: ReplicaState,
-    { index, kind, data }: Entry,
-    { answers, isIntact }: { readonly answers: readonly ApplyResult[]; readonly isIntact: boolean }
-  ): void {
-    const { group, state } = replica
-    const parts = this.#partsOf(group)
-    if (group === SYSTEM_GROUP || index <= parts.checkedIndex) return
-    parts.checkedIndex = index
-    if (!isIntact) this.#isDisabled = true
-    const before = parts.counter
-    parts.counter = state.counter
-    if (this.#isDisabled || kind !== 'command') return
-    const { commands } = decodeBody(data)
-    answers.forEach((answer, i) => {
-      if (answer.type !== 'result') return
+  onExecuted(log: GroupId, { kind, data }: Entry, { touched, results, isIntact }: Execution): void {
+    const fresh = new Map<GroupId, Pick<ExecutedCommand, 'replica' | 'parts' | 'before'>>()
+    for (const state of touched) {
+      const { group } = state
+      const parts = this.#partsOf(group)
+      if (group === SYSTEM_GROUP || state.applied.index <= parts.checkedIndex) continue
+      fresh.set(group, { replica: { group, state }, parts, before: parts.counter })
+      parts.checkedIndex = state.applied.index
+      parts.counter = state.counter
+      if (!isIntact) this.#isDisabled = true
+    }
+    if (fresh.size === 0 || this.#isDisabled || kind !== 'command') return
+    const { commands, groups } = decodeBody(data)
+    results.forEach((answer, i) => {
+      const at = fresh.get(groups?.[i] ?? log)
+      if (answer.type !== 'result' || at === undefined || commands[i]?.length === 0) return
       const command = decodeCommand(commands[i] as Uint8Array)
       const isFollowed = commands.slice(i + 1).some((next) => sessionOf(next) !== command.session)
-      this.#checkStep({ replica, parts, command, result: answer.result, before, isFollowed })
+      const replicaOf = (group: GroupId) => fresh.get(group)?.replica
+      this.#checkStep({ ...at, command, result: answer.result, isFollowed, replicaOf })
     })
   }
 
@@ -215,23 +225,28 @@ export class TransactionInvariants {
     this.#applyParts(this.#of(command), [part])
   }
 
-  #onTransact(
-    { parts, command, result, before }: ExecutedCommand,
-    operation: Of<'transact'>
-  ): void {
+  #onTransact(step: ExecutedCommand, operation: Of<'transact'>): void {
+    const { command, result, before } = step
     const txn = this.#of(command)
-    const [work] = operation.parts
-    if (result.type !== 'transacted' || work === undefined) {
+    if (result.type !== 'transacted') {
       this.#onAnchorResult(txn, result)
       return
     }
-    const part = partOf(work, result.votes[0]?.results ?? [])
-    const isCopy = part.changes.some(({ revision }) => revision <= before)
+    const all = operation.parts.map((work, i) => partOf(work, result.votes[i]?.results ?? []))
+    const isCopy = all[0]?.changes.some(({ revision }) => revision <= before)
     if (isCopy || txn.decision === 'committed') return
     if (txn.decision === 'aborted') fail(txn, 'was committed after it was aborted')
     txn.decision = 'committed'
-    this.#checkFree(parts, txn.name, part)
-    this.#applyParts(txn, [part])
+    for (const [i, { group }] of operation.parts.entries()) {
+      const parts = this.#partsOf(group)
+      const replica = step.replicaOf(group) ?? fail(txn, `is committed without group ${group}`)
+      if (parts.get(txn.name) !== undefined) fail(txn, `is applied twice in group ${group}`)
+      this.#checkFree(parts, txn.name, all[i] as Part)
+      if (i === 0) continue
+      parts.end(txn.name)
+      checkOutcomeStored({ ...step, replica }, txn)
+    }
+    this.#applyParts(txn, all)
   }
 
   #onCreate(step: ExecutedCommand, { others, work }: Of<'create'>): void {

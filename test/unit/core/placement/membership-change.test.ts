@@ -252,7 +252,7 @@ function leaderOf(has: string, wants: string) {
   const locations = { placement: { members: read(wants) } }
   const replica = { group: 1, isLeader: true, clusterVersion: 2, raft, locations }
   const damaged = new Set<string>()
-  const host = { replicas: () => [replica] } as unknown as ReplicaHost
+  const host = { logs: () => [replica] } as unknown as ReplicaHost
   const changer = new MembershipChanger({
     host,
     isDamaged: (node) => damaged.has(node)

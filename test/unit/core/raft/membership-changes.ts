@@ -1,10 +1,8 @@
 import type { Random } from '../../../../src/base/platform/random.ts'
 import type { Member } from '../../../../src/base/protocol/cluster-map.ts'
-import {
-  type LogPosition,
-  mayRemoveReplica
-} from '../../../../src/core/placement/membership-change.ts'
+import { mayRemoveReplica } from '../../../../src/core/placement/membership-change.ts'
 import { enterJoint, leaveJoint } from '../../../../src/core/raft/configuration.ts'
+import type { LogPosition } from '../../../../src/core/state/log-layout.ts'
 import type { Group, Node } from './group.ts'
 import type { InvariantChecker } from './invariants.ts'
 

@@ -12,11 +12,12 @@ type Answer = Parameters<IntentWaits['read']>[2]['answer']
 
 test('a former leader rejects the read of an expired key', () => {
   const replies: ReplyContent[] = []
-  const dirty: unknown[] = []
+  let timeCommits = 0
   let deliver: Answer = () => {}
   const replica = {
     isLeader: true,
     notLeader: () => rejected('not_leader', 'not the leader'),
+    commitTime: () => void timeCommits++,
     clock: { now: () => 1_000 },
     state: {
       time: 1_000,
@@ -31,12 +32,10 @@ test('a former leader rejects the read of an expired key', () => {
       }
     }
   }
-  const reads = new LeaderReads(replica as unknown as Replica, {} as ReadIndex, () =>
-    dirty.push(replica)
-  )
+  const reads = new LeaderReads(replica as unknown as Replica, {} as ReadIndex)
   reads.serve(utf8('k'), { respond: (one) => void replies.push(one), isExpired: () => false })
   replica.isLeader = false
   deliver({ value: utf8('v'), created: 3, revision: 3, expiresAt: 900 })
   expect(replies).toMatchObject([{ code: 'not_leader' }])
-  expect(dirty).toEqual([])
+  expect(timeCommits).toBe(0)
 })

@@ -1,39 +1,54 @@
 import { expect, test } from 'vitest'
+import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
 import type { Responder } from '../../../../src/core/replication/commands.ts'
-import { Proposal } from '../../../../src/core/replication/proposals.ts'
+import { Proposal, type Proposer } from '../../../../src/core/replication/proposals.ts'
+import { decodeBody } from '../../../../src/core/state/log-entry.ts'
 
-function responder(replies: string[], name: string, deadline = Infinity): Responder {
-  return {
-    respond: ({ outcome, applied }) => replies.push(`${name} ${outcome} ${applied}`),
-    isExpired: (now) => now >= deadline
+const BLOCKED = { type: 'blocked', by: { lockedKey: Uint8Array.of(0) } } as const
+const PENDING = { type: 'result', result: { type: 'pending' } } as const
+const DONE = { type: 'result', result: { type: 'done' } } as const
+
+const responder = (deadline = Infinity): Responder => ({
+  respond: () => expect.unreachable('only the proposer replies'),
+  isExpired: (now) => now >= deadline
+})
+
+class Partition implements Proposer {
+  readonly group = 1
+  readonly results: Parameters<Proposer['onResult']>[] = []
+
+  onResult(...result: Parameters<Proposer['onResult']>): void {
+    this.results.push(result)
   }
 }
 
+const commandsOf = (proposal: Proposal): number[][] =>
+  decodeBody(proposal.encode(1_000, PROTOCOL_VERSION, false)).commands.map((bytes) => [...bytes])
+
 test('results reach the right callers after an expired request is dropped', () => {
-  const replies: string[] = []
-  const proposal = new Proposal()
-  proposal.add(Uint8Array.of(1), responder(replies, 'expired', 10))
-  const blocked = responder(replies, 'blocked')
-  proposal.add(Uint8Array.of(2), blocked)
-  proposal.add(Uint8Array.of(3), responder(replies, 'last'))
+  const [partition, proposal] = [new Partition(), new Proposal()]
+  const [blocked, last] = [responder(), responder()]
+  proposal.add(partition, Uint8Array.of(1), responder(10))
+  proposal.add(partition, Uint8Array.of(2), blocked)
+  proposal.add(partition, Uint8Array.of(3), last)
   proposal.dropExpired(10)
-  expect(proposal.commands).toEqual([Uint8Array.of(2), Uint8Array.of(3)])
-  proposal.index = 7
-  const by = { lockedKey: Uint8Array.of(0) }
-  const retries: unknown[] = []
-  const results = [
-    { type: 'blocked', by },
-    { type: 'result', result: { type: 'pending' } }
-  ] as const
-  proposal.complete(results, (...retry) => retries.push(retry))
-  expect(retries).toEqual([[by, Uint8Array.of(2), blocked]])
-  expect(replies).toEqual(['last ok 7'])
+  expect(commandsOf(proposal)).toEqual([[2], [3]])
+  proposal.complete([BLOCKED, PENDING])
+  expect(partition.results).toEqual([
+    [BLOCKED, Uint8Array.of(2), blocked],
+    [PENDING, Uint8Array.of(3), last]
+  ])
 })
 
-test('an empty proposal reports the index of its entry', () => {
-  const replies: string[] = []
-  const proposal = Proposal.empty(responder(replies, 'read'))
-  proposal.index = 7
-  proposal.complete([], () => expect.unreachable())
-  expect(replies).toEqual(['read ok 7'])
+test('a caller that only needs the time gets a result but adds no command', () => {
+  const [partition, proposal] = [new Partition(), new Proposal()]
+  const [read, write] = [responder(), responder()]
+  proposal.add(partition, undefined, read)
+  expect([proposal.isEmpty, commandsOf(proposal)]).toEqual([false, []])
+  proposal.add(partition, Uint8Array.of(1), write)
+  proposal.complete([PENDING])
+  expect(partition.results).toEqual([
+    [PENDING, Uint8Array.of(1), write],
+    [DONE, Uint8Array.of(), read]
+  ])
 })

@@ -3,6 +3,7 @@ import { compareBytes } from '../../../../src/base/protocol/bytes.ts'
 import { encodeStatePage, type StateEntry } from '../../../../src/base/protocol/node-messages.ts'
 import { encodeConfiguration, encodeSnapshotMetadata } from '../../../../src/core/raft/codec.ts'
 import type { SnapshotMetadata } from '../../../../src/core/raft/types.ts'
+import { decodeManifest } from '../../../../src/core/replication/snapshots/manifest.ts'
 import { SnapshotReceiver } from '../../../../src/core/replication/snapshots/snapshot-receiver.ts'
 import type { SnapshotWriter } from '../../../../src/core/storage/cache/write-back-cache.ts'
 import { Runner } from '../state/fixture.ts'
@@ -34,7 +35,7 @@ function receive(
   const encoded = encodeSnapshotMetadata(metadata)
   const header = { group: 1, from: 1, to: 2, term: 1, transfer: 1, metadata: encoded }
   const first = { ...header, sequence: 0, last: pages.length === 1 }
-  const receiver = new SnapshotReceiver(first, metadata, writer, {
+  const receiver = new SnapshotReceiver(first, decodeManifest(1, encoded), writer, {
     acknowledge: (next) => events.push(`ack ${next}`),
     onComplete: () => events.push('complete'),
     onDamaged: () => events.push('damaged'),
@@ -101,7 +102,7 @@ test('a snapshot aborted during its last write does not complete', () => {
     metadata: encodeSnapshotMetadata(METADATA)
   }
   const chunk = { ...header, sequence: 0, last: true }
-  const receiver = new SnapshotReceiver(chunk, METADATA, writer, {
+  const receiver = new SnapshotReceiver(chunk, decodeManifest(1, header.metadata), writer, {
     acknowledge: () => events.push('ack'),
     onComplete: () => events.push('complete'),
     onDamaged: () => events.push('damaged'),

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Replica } from '../../../../src/core/replication/replica.ts'
+import type { LogReplica } from '../../../../src/core/replication/log-replica.ts'
 import {
   RateLimiter,
   SnapshotSender
@@ -13,14 +13,14 @@ const LIMITS = { snapshotWindowBytes: 100, snapshotChunkBytes: 50, snapshotPageE
 const TRANSFER = 7
 
 /** The replica that leads the only partition of a cluster. */
-function leader(): Replica {
+function leader(): LogReplica {
   const shape = { nodes: 3, partitions: 1, replicas: 3, clients: 1, limits: {} }
   const cluster = new SimulatedCluster(new Simulator('sender'), shape)
   cluster.boot()
-  const led = (): Replica | undefined =>
-    cluster.nodes.flatMap(({ server }) => server?.host.get(1) ?? []).find((one) => one.isLeader)
+  const led = (): LogReplica | undefined =>
+    cluster.nodes.flatMap(({ server }) => server?.host.logOf(1) ?? []).find((one) => one.isLeader)
   expect(cluster.runTo(20_000, () => led() !== undefined)).toBe(true)
-  return led() as Replica
+  return led() as LogReplica
 }
 
 function records(): StateEntry[] {
@@ -44,7 +44,7 @@ class Transfer {
   ended: boolean | undefined
   readonly sender: SnapshotSender
 
-  constructor(replica: Replica) {
+  constructor(replica: LogReplica) {
     const all = records()
     const view = {
       page: (
@@ -59,9 +59,10 @@ class Transfer {
     const { id, raft } = replica
     const [other] = raft.configuration.members.filter((member) => member.replica !== id)
     const to = { to: other?.replica ?? 0, node: other?.node ?? '' }
-    const metadata = { index: 5, term: 1, configuration: raft.configuration }
+    const { configuration } = raft
+    const manifest = { index: 5, term: 1, configuration, groups: [1], layout: undefined }
     this.sender = new SnapshotSender(
-      { replica, ...to, transfer: TRANSFER, metadata, view },
+      { replica, ...to, transfer: TRANSFER, manifest, view },
       {
         send: () => {
           this.chunks++

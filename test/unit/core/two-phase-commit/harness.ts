@@ -188,7 +188,7 @@ export class Harness {
     const state = this.group(group)
     const index = state.applied.index + 1
     const [answer] = state.apply(index, this.term, encodeBody(1_000 + this.now, [bytes]))
-    if (answer === undefined || answer.type === 'blocked') return LOST
+    if (answer === undefined || answer.type === 'blocked' || answer.type === 'skipped') return LOST
     return outcomeOf(state, answer)
   }
 

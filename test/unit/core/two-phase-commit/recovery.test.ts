@@ -27,11 +27,13 @@ const COMMIT: Operation = { type: 'commit', term: TERM, votes: [] }
 const ABORT: Operation = { type: 'abort', why: 'ended', knownApplied: 0 }
 const resolve = (committed: boolean): Operation => ({ type: 'resolve', committed })
 
-/** Encodes an entry with one command. All tests use the same transaction id. */
-function entry(operation: Operation): Uint8Array {
+/** All tests use the same transaction id. */
+function command(operation: Operation): Uint8Array {
   const numbers = { session: SESSION, seq: 1, ackedUpTo: 0, knownApplied: 0 }
-  return encodeBody(1_000, [encodeCommand({ ...numbers, operation })])
+  return encodeCommand({ ...numbers, operation })
 }
+
+const entry = (operation: Operation): Uint8Array => encodeBody(1_000, [command(operation)])
 
 /** Builds groups that have applied the given operations. */
 function disk(
@@ -115,13 +117,13 @@ test('a decision that contradicts another group is detected', () => {
   const groups = disk({ 1: [CREATE], 2: [prepare(2), resolve(false)], 3: [prepare(3)] })
   const [anchor] = groups.values()
   if (anchor === undefined) throw new Error('no anchor')
-  expect(NOTHING.contradicts(entry(COMMIT), anchor, groups)).toBe(true)
-  expect(NOTHING.contradicts(entry(ABORT), anchor, groups)).toBe(false)
+  expect(NOTHING.contradicts([command(COMMIT)], anchor, groups)).toBe(true)
+  expect(NOTHING.contradicts([command(ABORT)], anchor, groups)).toBe(false)
   // An unapplied RESOLVE in a log is also enough.
   const alone = disk({ 1: [CREATE] })
   const decisions = new Decisions()
   decisions.add(entry(resolve(false)), false)
-  expect(decisions.contradicts(entry(COMMIT), alone.get(1) ?? anchor, alone)).toBe(true)
+  expect(decisions.contradicts([command(COMMIT)], alone.get(1) ?? anchor, alone)).toBe(true)
   expect(resolveAll(groups, NOTHING)).toEqual({ committed: 0, aborted: 1, incomplete: 0 })
   expect(written(groups)).toEqual([])
 })
@@ -156,7 +158,7 @@ test.each([
 ])('DECIDE at the end of a log %s', (_, participant, expected) => {
   const groups = disk({ 1: [], 2: participant })
   const anchor = groups.get(ANCHOR) as StateMachine
-  NOTHING.abortBeforeDecide(entry(DECIDE), anchor, groups)
+  NOTHING.abortBeforeDecide([command(DECIDE)], anchor, groups)
   anchor.apply(1, TERM, entry(DECIDE))
   resolveAll(groups, NOTHING)
   expect(written(groups)).toEqual(expected)

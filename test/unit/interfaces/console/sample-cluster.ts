@@ -19,13 +19,18 @@ export function sampleCluster(
       state: leader ? 'serving' : 'unavailable'
     }
   }
-  const groups = Array.from({ length: partitions }, (_, i) => ({ partition: i, ...groupAt(i) }))
+  const groups = Array.from({ length: partitions }, (_, i) => ({
+    partition: i,
+    log: i,
+    ...groupAt(i)
+  }))
+  const layout = { partitions, logs: partitions, replicas: 3 }
   const limits = { replaceAfterMs: 300_000, movesMax: 8, moveBytesPerSecond: 2 ** 25 }
   return {
     clusterId: 'sample',
     epoch: 1,
     health: down.length === 0 ? 'healthy' : 'degraded',
-    settings: { partitions, replicas: 3, hash: 'xxh64-0', clusterVersion: 2, ...limits },
+    settings: { ...layout, hash: 'xxh64-0', clusterVersion: 2, ...limits },
     nodes: ids.map((id, i) => ({
       id,
       addresses: [`/dns4/node-${i}.test/tcp/7101/p2p/${id}`],

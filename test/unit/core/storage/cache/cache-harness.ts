@@ -54,8 +54,8 @@ export class CacheHarness {
     return result[0]
   }
 
-  flush(prepare: (group: number) => void = () => {}): DiskFault | undefined {
-    return this.wait((done) => this.cache.flush(prepare, done))
+  flush(): DiskFault | undefined {
+    return this.wait((done) => this.cache.flush(done))
   }
 
   set(group: number, key: string, value: string | undefined): void {

@@ -45,7 +45,7 @@ test('keys are found whether their flush began before, during or after the scan'
   const harness = start('flushes')
   harness.set(1, 'before', '1')
   harness.wait((done) => {
-    harness.cache.flush(() => {}, done)
+    harness.cache.flush(done)
     harness.store.delayMs = 1_000
     lookUpAbsent(harness, MISSES)
     harness.store.delayMs = 0
@@ -65,7 +65,9 @@ test.each([0, 1_000])('a snapshot discards the filter (its scan is %i ms late)',
   lookUpAbsent(harness, MISSES)
   harness.store.delayMs = 0
   harness.run(100)
-  harness.wait((done) => harness.cache.receive(1).finish(asEntries({ received: '1' }), done))
+  const writer = harness.cache.receive(1)
+  writer.put(asEntries({ received: '1' }), () => {})
+  harness.wait((done) => writer.finish([], done))
   harness.run(2_000)
   expect([harness.get(1, 'received'), harness.get(1, 'old0')]).toEqual(['1', undefined])
 })

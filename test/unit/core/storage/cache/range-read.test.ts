@@ -41,12 +41,9 @@ test('a range read shows the state at the time of the call', () => {
         else model.set(key, value)
       } else if (drawn < 14 && !flushing) {
         flushing = true
-        harness.cache.flush(
-          () => {},
-          () => {
-            flushing = false
-          }
-        )
+        harness.cache.flush(() => {
+          flushing = false
+        })
       } else if (drawn < 17) {
         const reverse = random.below(2) === 0
         const low = random.below(KEYS)
@@ -75,10 +72,7 @@ test('a projected read spans several store pages in both directions', () => {
   // Four values fill a page.
   const value = 'v'.repeat(PAGE_BYTES / 4)
   for (let i = 0; i < KEYS; i++) harness.set(1, keyOf(i), value)
-  harness.cache.flush(
-    () => {},
-    () => {}
-  )
+  harness.cache.flush(() => {})
   harness.run(10_000)
   const read = (reverse: boolean, limit: number, isProjected: boolean): RangePage | undefined => {
     const projection = isProjected ? { project: (stored: Uint8Array) => stored.slice(0, 1) } : {}

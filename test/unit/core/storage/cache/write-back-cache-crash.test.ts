@@ -126,25 +126,18 @@ class Run {
   #flush(): void {
     if (this.flushing || this.dirty.size === 0) return
     this.flushing = true
-    const prepared = new Set<number>()
     const planned = structuredClone(this.planned.at(-1) ?? [])
     const dirty = new Set(this.dirty)
-    this.dirty.clear()
+    expect(new Set(this.harness.cache.dirtyGroups)).toEqual(dirty)
     const finished = this.#plan(planned)
     const meta = String(++this.flushes)
-    this.harness.cache.flush(
-      (group) => {
-        prepared.add(group)
-        this.#set(group, 'meta', meta)
-      },
-      () => {
-        finished()
-        this.flushing = false
-      }
-    )
+    for (const group of dirty) this.#set(group, 'meta', meta)
     this.dirty.clear()
-    expect(prepared).toEqual(dirty)
-    for (const group of prepared) planned[group - 1] = structuredClone(at(this.current, group))
+    this.harness.cache.flush(() => {
+      finished()
+      this.flushing = false
+    })
+    for (const group of dirty) planned[group - 1] = structuredClone(at(this.current, group))
   }
 
   #receive(type: 'put' | 'finish' | 'abort', group: number, key: string): void {
@@ -166,12 +159,13 @@ class Run {
       return
     }
     content.meta = 'received'
-    this.#replace(group, content, (done) => receiver.finish(asEntries({ meta: 'received' }), done))
+    receiver.put(asEntries({ meta: 'received' }), () => {})
+    this.#replace(group, content, (done) => receiver.finish([], done))
   }
 
   #drop(group: number): void {
     if (this.switching.has(group) || this.receivers.has(group)) return
-    this.#replace(group, {}, (done) => this.harness.cache.drop(group, done))
+    this.#replace(group, {}, (done) => this.harness.cache.drop([group], done))
   }
 
   #replace(group: number, content: Content, start: (done: () => void) => void): void {

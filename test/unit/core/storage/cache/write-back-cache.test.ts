@@ -45,12 +45,9 @@ test('reads see every write immediately, flushed or not', () => {
     undefined
   ])
   let flushed = false
-  harness.cache.flush(
-    () => {},
-    () => {
-      flushed = true
-    }
-  )
+  harness.cache.flush(() => {
+    flushed = true
+  })
   expect(harness.get(1, 'a')).toBe('1')
   harness.set(1, 'a', undefined)
   expect(harness.get(1, 'a')).toBeUndefined()
@@ -90,22 +87,16 @@ test('a key that never reached the store gets no tombstone', () => {
   expect(flush('changed', undefined)).toBe(1)
 })
 
-test('a flush prepares each dirty group and includes the resulting writes', () => {
-  const harness = new CacheHarness('prepare')
+test('a flush writes each dirty group', () => {
+  const harness = new CacheHarness('dirty')
   harness.set(1, 'a', '1')
   harness.set(3, 'a', '3')
-  harness.cache.table(5).touch?.()
-  expect(harness.cache.dirtyGroups).toEqual([1, 3, 5])
-  const prepared: number[] = []
-  harness.flush((group) => {
-    prepared.push(group)
-    harness.set(group, 'meta', `of ${group}`)
-  })
-  expect(prepared).toEqual([1, 3, 5])
-  harness.crash()
-  expect(harness.scan(1)).toEqual({ a: '1', meta: 'of 1' })
-  expect(harness.scan(5)).toEqual({ meta: 'of 5' })
+  harness.get(5, 'a')
+  expect(harness.cache.dirtyGroups).toEqual([1, 3])
+  harness.flush()
   expect(harness.cache.dirtyGroups).toEqual([])
+  harness.crash()
+  expect([harness.scan(1), harness.scan(3)]).toEqual([{ a: '1' }, { a: '3' }])
 })
 
 test('dirtyBytes tracks writes and is reset by a flush', () => {
@@ -123,12 +114,9 @@ test('dirtyBytes tracks writes and is reset by a flush', () => {
 test('a flush without changes completes synchronously', () => {
   const harness = new CacheHarness('nothing')
   let done = false
-  harness.cache.flush(
-    () => {},
-    () => {
-      done = true
-    }
-  )
+  harness.cache.flush(() => {
+    done = true
+  })
   expect(done).toBe(true)
 })
 
@@ -173,7 +161,8 @@ test('a received snapshot replaces the whole state', () => {
   harness.set(1, 'd', 'lost with the old state')
   expect(harness.scan(1)).toEqual(old)
   expect(harness.get(1, 'c')).toBeUndefined()
-  expect(harness.wait((done) => receiver.finish(asEntries({ meta: '7' }), done))).toBeUndefined()
+  receiver.put(asEntries({ meta: '7' }), () => {})
+  expect(harness.wait((done) => receiver.finish([], done))).toBeUndefined()
   expect(harness.cache.dirtyGroups).toEqual([])
   const now = { b: 'new', c: 'new', meta: '7' }
   expect(harness.scan(1)).toEqual(now)
@@ -219,8 +208,8 @@ test('a snapshot never mixes with the remains of an earlier one', () => {
   harness.wait((done) => truncated.put(asEntries(many), done))
   harness.crash()
   const next = harness.cache.receive(1)
-  harness.wait((done) => next.put(asEntries({ b: '2' }), done))
-  harness.wait((done) => next.finish(asEntries({ meta: '7' }), done))
+  harness.wait((done) => next.put(asEntries({ b: '2', meta: '7' }), done))
+  harness.wait((done) => next.finish([], done))
   expect(harness.scan(1)).toEqual({ b: '2', meta: '7' })
   harness.run(10_000)
   expect(harness.scan(1)).toEqual({ b: '2', meta: '7' })
@@ -235,7 +224,7 @@ test('a dropped group is empty and can be written again', () => {
     harness.wait((done) => harness.cache.storedGroups((_, groups) => done(groups)))
   expect(stored()).toEqual([1, 2])
   harness.set(1, 'b', 'unflushed')
-  expect(harness.wait((done) => harness.cache.drop(1, done))).toBeUndefined()
+  expect(harness.wait((done) => harness.cache.drop([1], done))).toBeUndefined()
   expect([harness.get(1, 'a'), harness.get(1, 'b')]).toEqual([undefined, undefined])
   expect(stored()).toEqual([2])
   harness.run(1000)
@@ -254,14 +243,14 @@ test('after a failed flush, later writes fail but reads still work', () => {
   harness.store.failNextWrite()
   expect(harness.flush()).toBeDefined()
   expect(harness.get(1, 'a')).toBe('1')
-  expect(harness.wait((done) => harness.cache.drop(1, done))).toBeDefined()
+  expect(harness.wait((done) => harness.cache.drop([1], done))).toBeDefined()
 })
 
 test('a failed background write is reported', () => {
   const harness = new CacheHarness('background')
   harness.set(1, 'a', '1')
   harness.flush()
-  harness.wait((done) => harness.cache.drop(1, done))
+  harness.wait((done) => harness.cache.drop([1], done))
   harness.store.failNextWrite()
   harness.run(1000)
   expect(harness.faults).toHaveLength(1)
@@ -305,10 +294,7 @@ test('close waits for a flush in progress', () => {
   const harness = new CacheHarness('close')
   const events: string[] = []
   harness.set(1, 'a', '1')
-  harness.cache.flush(
-    () => {},
-    () => events.push('flushed')
-  )
+  harness.cache.flush(() => events.push('flushed'))
   harness.cache.close(() => events.push('closed'))
   harness.run(1000)
   expect(events).toEqual(['flushed', 'closed'])

@@ -185,7 +185,7 @@ test('the cache reports the size of each stored row that a flush replaces', () =
   }
   expect(replacedBytes(deleteLarge)).toBe(50)
   const drop = (): void => {
-    harness.wait((done) => harness.cache.drop(1, done))
+    harness.wait((done) => harness.cache.drop([1], done))
     harness.run(100)
   }
   expect(replacedBytes(drop)).toBe(2)

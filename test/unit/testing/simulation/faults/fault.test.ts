@@ -159,7 +159,7 @@ test('pauses last up to a minute, and end with the faults', () => {
 
 function moveLeadersTo(nodes: readonly SimulatedNode[], name: string): void {
   for (const { server } of nodes) {
-    for (const replica of server?.host.replicas() ?? []) {
+    for (const replica of server?.host.logs() ?? []) {
       const { members } = replica.locations.placement
       const to = members.find(({ node }) => node === name)?.replica ?? 0
       if (replica.isLeader) replica.transfer(to)

@@ -48,8 +48,8 @@ function run(
   const actual = typeof result === 'function' ? result(number) : result
   const kept: ApplyResult = { type: 'result', result: actual }
   const lookup = (): ApplyResult | undefined => (isKept ? kept : undefined)
-  const state = { counter: number + draws, lookup: lookup as never }
-  invariants.onExecuted({ group, state }, entry, { answers: [kept], isIntact: true })
+  const state = { group, applied: entry, counter: number + draws, lookup: lookup as never }
+  invariants.onExecuted(group, entry, { touched: [state], results: [kept], isIntact: true })
 }
 
 const put = (key: string): DataOperation => ({ type: 'put', key: utf8(key), value: utf8('v') })
@@ -232,10 +232,15 @@ test('accepts commands that consume several revisions, and their duplicates', ()
 })
 
 test('ignores the results of a corrupted replica', () => {
-  const state = { counter: 1, lookup: () => undefined }
+  const state = {
+    group: ANCHOR,
+    applied: { index: 1, term: 1 },
+    counter: 1,
+    lookup: () => undefined
+  }
   const data = encodeBody(0, [])
   const entry = { index: 1, term: 1, kind: 'command', data } as const
-  invariants.onExecuted({ group: ANCHOR, state }, entry, { answers: [], isIntact: false })
+  invariants.onExecuted(ANCHOR, entry, { touched: [state], results: [], isIntact: false })
   counters.set(ANCHOR, 1)
   isKept = false
   run(ANCHOR, ABORT, ABORTED)

@@ -1,0 +1,34 @@
+import type { ClusterMap, Placement } from './cluster-map.ts'
+import { SHARED_LOGS_SINCE } from './formats.ts'
+import type { GroupId } from './ids.ts'
+
+/** A log whose `size` in the cluster map reaches this value is split. */
+export const LOG_SIZE_MAX = 1_000
+const LOGS_DEFAULT = 4_096
+
+/** The least number of logs that the cluster should have. */
+export function logsWanted({ settings, clusterVersion }: ClusterMap): number {
+  const { partitions, logs = LOGS_DEFAULT } = settings
+  return clusterVersion < SHARED_LOGS_SINCE ? partitions : Math.min(logs, partitions)
+}
+
+/** The id of the log that holds the partition. */
+export const logOf = ({ group, log }: Placement): GroupId => log ?? group
+
+export function placementOf({ placements }: ClusterMap, group: GroupId): Placement | undefined {
+  const found = placements[group]
+  return found?.group === group ? found : placements.find((one) => one.group === group)
+}
+
+/** The groups in each log, with the host first. */
+export function groupsByLog({ placements }: ClusterMap): ReadonlyMap<GroupId, readonly GroupId[]> {
+  const logs = new Map<GroupId, GroupId[]>()
+  for (const { group, log } of placements) if (log === undefined) logs.set(group, [group])
+  for (const { group, log } of placements) if (log !== undefined) logs.get(log)?.push(group)
+  return logs
+}
+
+/** The logs that take part in a split or a merge. */
+export function changingLogs({ placements }: ClusterMap): ReadonlySet<GroupId> {
+  return new Set(placements.flatMap(({ group, change }) => (change ? [group, change.log] : [])))
+}

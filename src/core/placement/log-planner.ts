@@ -1,0 +1,189 @@
+import type { ClusterMap, Member, Placement } from '../../base/protocol/cluster-map.ts'
+import type { Merge, PlacementTarget, Split } from '../../base/protocol/cluster-operation.ts'
+import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { groupsByLog, LOG_SIZE_MAX, logsWanted } from '../../base/protocol/log-placement.ts'
+import { withMembersOfHosts } from '../state/cluster-logs.ts'
+
+/** The planned nodes of each group, with the preferred leader first. */
+export type Target = ReadonlyMap<GroupId, readonly NodeId[]>
+
+/** The next steps towards the target. Each log has at most one, except as the target of merges. */
+export interface LogPlan {
+  readonly splits: readonly Split[]
+  /** Logs that need other nodes, or another preferred leader. */
+  readonly moves: readonly PlacementTarget[]
+  readonly merges: readonly Merge[]
+}
+
+interface Log {
+  readonly group: GroupId
+  /** The host comes first. */
+  readonly partitions: readonly GroupId[]
+  readonly nodes: readonly NodeId[]
+  readonly size: number
+}
+
+/**
+ * Lets partitions with the same nodes share a log. To move some of them, it splits them off, moves
+ * their log, and merges that with another on the new nodes. It keeps at least `logsWanted` logs,
+ * and splits any that are too large.
+ */
+export function planLogs(map: ClusterMap, target: Target): LogPlan {
+  const logs = logsOf(map)
+  const splits: Split[] = []
+  const whole: Log[] = []
+  for (const log of logs) {
+    const [, ...parts] = Map.groupBy(log.partitions, (group) =>
+      keyOf(target.get(group) ?? log.nodes)
+    ).values()
+    if (parts.length > 0) splits.push({ log: log.group, parts })
+    else whole.push(log)
+  }
+  const isShared = logs.some(({ partitions }) => partitions.length > 1)
+  const desired = isShared ? withSpreadLeaders(whole, logs, target) : target
+  const moves = [...whole, ...logsOf(map, true)].flatMap(({ group, nodes }) => {
+    const wanted = desired.get(group) ?? target.get(group) ?? nodes
+    return wanted.join() === nodes.join() ? [] : [{ group, nodes: wanted }]
+  })
+  const placed = whole.filter((log) => !moves.some(({ group }) => group === log.group))
+  const missing = logsWanted(map) - logs.length
+  if (splits.length === 0 && placed.length === logs.length)
+    splits.push(...splitsFor(placed, missing))
+  const kept = placed.filter(({ group }) => !splits.some(({ log }) => log === group))
+  const merges = missing < 0 ? mergesFor(kept, kept.length + missing) : []
+  return { splits, moves: moves.sort((a, b) => a.group - b.group), merges }
+}
+
+/** The partitions' logs, or only that of the system group, which is never shared. */
+function logsOf(map: ClusterMap, isSystem = false): readonly Log[] {
+  const groups = isSystem ? undefined : groupsByLog(map)
+  return map.placements.flatMap(({ group, members, log, size = 0 }) => {
+    if (log !== undefined || (group === SYSTEM_GROUP) !== isSystem) return []
+    return {
+      group,
+      partitions: groups?.get(group) ?? [group],
+      nodes: members.map(({ node }) => node),
+      size
+    }
+  })
+}
+
+const keyOf = (nodes: readonly NodeId[]): string => nodes.toSorted().join()
+
+/**
+ * A log keeps its preferred leader, unless another of its nodes would then lead fewer partitions
+ * than that one does now. Each such change evens out the load, so they come to an end.
+ */
+function withSpreadLeaders(whole: readonly Log[], all: readonly Log[], target: Target): Target {
+  const loads = new Map<NodeId | undefined, number>()
+  const loadOf = (node: NodeId): number => loads.get(node) ?? 0
+  const add = (node: NodeId | undefined, count: number) =>
+    loads.set(node, (loads.get(node) ?? 0) + count)
+  for (const { nodes, partitions } of all) add(nodes[0], partitions.length)
+  return new Map(
+    whole.map(({ group, nodes, partitions }) => {
+      const wanted = target.get(group) ?? nodes
+      const ordered = [
+        ...nodes.filter((node) => wanted.includes(node)),
+        ...wanted.filter((node) => !nodes.includes(node))
+      ]
+      add(nodes[0], -partitions.length)
+      const leader = ordered.reduce((best, node) => (loadOf(node) < loadOf(best) ? node : best))
+      add(leader, partitions.length)
+      return [group, [leader, ...ordered.filter((node) => node !== leader)]]
+    })
+  )
+}
+
+/**
+ * Halves the logs that are too large, and creates `missing` more from those with most partitions.
+ */
+function splitsFor(logs: readonly Log[], missing: number): readonly Split[] {
+  const isTooLarge = ({ size, partitions }: Log): boolean =>
+    size >= LOG_SIZE_MAX && partitions.length > 1
+  const counts = logs.map((log) => (isTooLarge(log) ? 2 : 1))
+  const lengths = logs.map(({ partitions }) => partitions.length)
+  distribute(counts, lengths, lengths, logs.length + missing)
+  return logs.flatMap(({ group, partitions }, i) => {
+    const count = counts[i] as number
+    const parts = Map.groupBy(partitions, (_, at) => Math.floor((at * count) / partitions.length))
+    return count === 1 ? [] : [{ log: group, parts: [...parts.values()].slice(1) }]
+  })
+}
+
+/**
+ * Merges logs on the same nodes until about `wanted` are left, with similar numbers of partitions.
+ */
+function mergesFor(logs: readonly Log[], wanted: number): readonly Merge[] {
+  const sorted = logs.toSorted((a, b) => b.partitions.length - a.partitions.length)
+  const classes = [...Map.groupBy(sorted, ({ nodes }) => keyOf(nodes)).values()]
+  const counts = classes.map(() => 1)
+  const weights = classes.map((own) =>
+    own.reduce((sum, { partitions }) => sum + partitions.length, 0)
+  )
+  distribute(
+    counts,
+    weights,
+    classes.map(({ length }) => length),
+    wanted
+  )
+  return classes.flatMap((own, i) => {
+    const kept: { readonly group: GroupId; length: number; size: number }[] = []
+    return own.flatMap(({ group, partitions: { length }, size }) => {
+      // The margin keeps a merged log from being split again soon.
+      const fitting =
+        kept.length < (counts[i] as number)
+          ? []
+          : kept.filter((one) => one.size + size <= LOG_SIZE_MAX / 2)
+      if (fitting.length === 0) {
+        kept.push({ group, length, size })
+        return []
+      }
+      const into = fitting.reduce((a, b) => (b.length < a.length ? b : a))
+      into.length += length
+      into.size += size
+      return { log: group, into: into.group }
+    })
+  })
+}
+
+/** Raises `counts` up to `limits` until they add up to `total`, in proportion to `weights`. */
+function distribute(
+  counts: number[],
+  weights: readonly number[],
+  limits: readonly number[],
+  total: number
+): void {
+  const shareOf = (i: number): number =>
+    (counts[i] as number) < (limits[i] as number)
+      ? (weights[i] as number) / (counts[i] as number)
+      : 0
+  for (let sum = counts.reduce((a, b) => a + b, 0); sum < total; sum++) {
+    let best = 0
+    for (let i = 1; i < counts.length; i++) if (shareOf(i) > shareOf(best)) best = i
+    if (counts.length === 0 || shareOf(best) === 0) return
+    counts[best] = (counts[best] as number) + 1
+  }
+}
+
+/** Gives the first map of a cluster the logs that merges would lead to. */
+export function withSharedLogs(first: ClusterMap): ClusterMap {
+  const target: Target = new Map(
+    first.placements.map(({ group, members }) => [group, members.map(({ node }) => node)])
+  )
+  const hosts = new Map(planLogs(first, target).merges.map(({ log, into }) => [log, into]))
+  if (hosts.size === 0) return first
+  let placements: readonly Placement[] = first.placements.map((one) =>
+    hosts.has(one.group) ? { ...one, log: hosts.get(one.group) } : one
+  )
+  for (;;) {
+    const map = { ...first, placements: withMembersOfHosts(placements) }
+    const orders = new Map(planLogs(map, target).moves.map(({ group, nodes }) => [group, nodes]))
+    if (orders.size === 0) return map
+    placements = placements.map((one) => {
+      const rankOf = ({ node }: Member): number => orders.get(one.group)?.indexOf(node) ?? 0
+      return { ...one, members: one.members.toSorted((a, b) => rankOf(a) - rankOf(b)) }
+    })
+  }
+}

@@ -1,0 +1,303 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import type { SnapshotChunk, SnapshotReply } from '../../../base/protocol/node-messages.ts'
+import { encodeSnapshotReply } from '../../../base/protocol/node-messages.ts'
+import { decodeConfiguration } from '../../raft/codec.ts'
+import type { Index } from '../../raft/types.ts'
+import type { LogState } from '../../state/log-state.ts'
+import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import type { Flusher } from '../flusher.ts'
+import type { LogReplica } from '../log-replica.ts'
+import type { ReplicaHost } from '../replica-host.ts'
+import type { Manifest } from './manifest.ts'
+import { decodeManifest } from './manifest.ts'
+import { SnapshotReceiver } from './snapshot-receiver.ts'
+import { DISCONNECTED_MS_MAX } from './snapshot-sender.ts'
+
+/** A sender that is silent for this long has given up or crashed. */
+const SILENT_MS_MAX = DISCONNECTED_MS_MAX + 30_000
+
+type Chunk = SnapshotChunk & { readonly page: Uint8Array }
+
+/** The node's part in a snapshot that brings partitions of another local log, or of none. */
+export interface PartitionOwners {
+  /** Whether logs are being opened or closed, so that a partition may only seem to have none. */
+  readonly isBusy: boolean
+  /** Closes `source`, whose host the snapshot at `index` of `log` replaces. */
+  onAdopted(log: LogReplica, source: LogReplica, index: Index): void
+  /** Deletes a log if it is known to have been merged, or to have left this node. */
+  removeIfEnded(log: LogReplica): void
+  /** Completes the splits and merges that are flushed, or that damage has made pointless. */
+  settle(): void
+}
+
+interface IncomingDeps {
+  readonly host: ReplicaHost
+  readonly cache: WriteBackCache
+  readonly flusher: Flusher
+  readonly owners: () => PartitionOwners
+  readonly sendReply: (node: NodeId, parts: readonly Uint8Array[]) => void
+  readonly openStates: (group: GroupId, done: (states: LogState) => void) => void
+  readonly fatal: (fault: Error) => void
+}
+
+/**
+ * Receives and installs snapshots. One also repairs a damaged replica, which keeps its log and
+ * votes until the copy is complete.
+ */
+export class IncomingSnapshots {
+  /** `received` counts finished transfers. */
+  readonly counts = { received: 0, receivedBytes: 0 }
+  readonly #deps: IncomingDeps
+  readonly #host: ReplicaHost
+  readonly #receiving = new Map<GroupId, SnapshotReceiver>()
+  #repaired: LogReplica[] = []
+
+  constructor(deps: IncomingDeps) {
+    this.#deps = deps
+    this.#host = deps.host
+  }
+
+  get receiving(): number {
+    return this.#receiving.size
+  }
+
+  /** The partitions of the snapshots that are arriving, or whose states are not yet in use. */
+  get groups(): ReadonlySet<GroupId> {
+    return new Set([...this.#receiving.values()].flatMap(({ manifest }) => manifest.groups))
+  }
+
+  /**
+   * Returns the damaged replicas whose stored state has been replaced since the last call. The
+   * caller must close them at once, and open them again as after a restart.
+   */
+  takeRepaired(): readonly LogReplica[] {
+    const repaired = this.#repaired
+    if (repaired.length > 0) this.#repaired = []
+    for (const { group } of repaired) this.#end(group)
+    return repaired
+  }
+
+  /** Aborts transfers whose sender has gone silent, or whose replica has caught up from the log. */
+  tick(now: number): void {
+    for (const [group, receiver] of this.#receiving) {
+      const log = this.#host.getLog(group)
+      const isUseful = log !== undefined && canUse(log, receiver.manifest.index)
+      if (receiver.isComplete || (isUseful && now - receiver.lastChunkAt < SILENT_MS_MAX)) continue
+      probe('replication: an obsolete incoming snapshot is aborted')
+      this.forget(group)
+    }
+  }
+
+  /**
+   * Aborts the snapshot of a log. Returns false if it is too late, because it is being installed.
+   */
+  forget(group: GroupId): boolean {
+    const receiver = this.#receiving.get(group)
+    if (receiver?.isComplete) return false
+    receiver?.abort()
+    this.#end(group)
+    return true
+  }
+
+  chunk(node: NodeId, chunk: Chunk): void {
+    this.counts.receivedBytes += chunk.page.length
+    const log = this.#host.getLog(chunk.group)
+    if (log === undefined || chunk.to !== log.id || log.isDormant) return
+    if (this.#host.diskSpace.level !== 'ok' && this.forget(chunk.group)) {
+      probe('replication: a snapshot is refused for lack of disk space')
+      this.#reply(node, chunk, 'refused')
+      return
+    }
+    if (chunk.term < log.raft.status.term) {
+      probe('replication: a snapshot of an earlier term is refused')
+      this.#reply(node, chunk, 'refused')
+      return
+    }
+    const known = this.#receiving.get(chunk.group)
+    if (known !== undefined && !known.matches(chunk)) {
+      // The chunk belongs to another transfer. Switch to that one only if the current transfer is
+      // incomplete, this is chunk 0, and its term is not older.
+      if (known.isComplete || chunk.sequence !== 0 || chunk.term < known.first.term) {
+        probe('replication: a chunk of another transfer is ignored')
+        return
+      }
+      probe('replication: a new snapshot replaces an unfinished one')
+      this.forget(chunk.group)
+    }
+    const receiver = this.#receiving.get(chunk.group) ?? this.#receive(node, log, chunk)
+    if (receiver === undefined) return
+    receiver.lastChunkAt = this.#host.clock.monotonic()
+    receiver.receive(chunk)
+  }
+
+  #receive(node: NodeId, log: LogReplica, chunk: SnapshotChunk): SnapshotReceiver | undefined {
+    const manifest = decodeManifest(chunk.group, chunk.metadata.slice())
+    if (manifest.term > chunk.term)
+      throw new Malformed('the snapshot has a higher term than its message')
+    if (!canUse(log, manifest.index)) {
+      probe('replication: a snapshot arrives whose index is already applied')
+      this.#reply(node, chunk, 'done')
+      return undefined
+    }
+    if (chunk.sequence !== 0) probe('replication: a snapshot arrives without its first chunk')
+    if (chunk.sequence !== 0 || !this.#mayReplace(node, log, chunk, manifest)) {
+      this.#reply(node, chunk, 'refused')
+      return undefined
+    }
+    this.#host.observer?.onEvent(log, 'receive')
+    const receiver = new SnapshotReceiver(
+      chunk,
+      manifest,
+      this.#deps.cache.receive(...manifest.groups),
+      {
+        acknowledge: (next) => this.#reply(node, chunk, 'more', next),
+        onComplete: () => this.#install(node, log, receiver),
+        onDamaged: () => {
+          this.#end(chunk.group)
+          this.#reply(node, chunk, 'refused')
+        },
+        onFault: this.#deps.fatal
+      }
+    )
+    this.#receiving.set(chunk.group, receiver)
+    if (log.damage !== undefined)
+      this.#deps.flusher.truncator.pin(incomingPin(chunk.group), chunk.group, manifest.index)
+    return receiver
+  }
+
+  /** Whether the snapshot takes no partition from a log that still needs it. */
+  #mayReplace(node: NodeId, log: LogReplica, chunk: SnapshotChunk, manifest: Manifest): boolean {
+    if (log.damage === undefined && !this.#hasHandedOver(node, log, chunk, manifest)) return false
+    const owners = this.#deps.owners()
+    // Once the transfer has begun, no other log opens or receives its partitions.
+    const isNew = !this.#receiving.has(log.group)
+    const arriving = isNew ? this.groups : new Set<GroupId>()
+    for (const group of manifest.groups) {
+      const holder = this.#host.logOf(group)
+      if (arriving.has(group) || (isNew && holder === undefined && owners.isBusy)) return false
+      if (holder === undefined || holder === log) continue
+      probe('replication: a snapshot has partitions of another log')
+      if (!isMergedInto(holder, log, manifest) || holder.installing) return false
+      if (!manifest.groups.includes(holder.group)) {
+        owners.removeIfEnded(holder)
+        return false
+      }
+    }
+    return true
+  }
+
+  /**
+   * Whether the partitions that have left the log are safe in their new one. If this replica has
+   * the entry of a split, it may be one of the majority that has their data, and must apply it.
+   */
+  #hasHandedOver(
+    node: NodeId,
+    log: LogReplica,
+    { from, to, term }: SnapshotChunk,
+    { layout }: Manifest
+  ): boolean {
+    const { index = 0, term: splitTerm } = layout?.lastSplit ?? {}
+    if (index <= log.states.applied.index || log.raft.term(index) !== splitTerm)
+      return this.#deps.flusher.durableIndex(log) >= log.changedAt
+    probe('replication: a follower applies a split before a snapshot')
+    log.receive(node, { type: 'heartbeat', from, to, term, commit: index })
+    return false
+  }
+
+  #end(group: GroupId): void {
+    this.#receiving.delete(group)
+    this.#deps.flusher.truncator.unpin(incomingPin(group))
+  }
+
+  #install(node: NodeId, log: LogReplica, receiver: SnapshotReceiver): void {
+    const { first, manifest } = receiver
+    const isUseful = this.#host.getLog(log.group) === log && canUse(log, manifest.index)
+    if (!isUseful || !this.#mayReplace(node, log, first, manifest)) {
+      probe('replication: the log overtakes an incoming snapshot')
+      receiver.abort()
+      this.#end(log.group)
+      this.#reply(node, first, isUseful ? 'refused' : 'done')
+      return
+    }
+    this.#host.observer?.onEvent(log, 'install')
+    const owners = this.#deps.owners()
+    owners.settle()
+    const logs = new Set([
+      log,
+      ...manifest.groups.flatMap((group) => this.#host.logOf(group) ?? [])
+    ])
+    const replaced = [...logs].flatMap(({ states }) => states.groups)
+    for (const group of replaced) this.#deps.cache.abandon(group)
+    this.#host.beginInstall(log)
+    for (const source of logs) if (source !== log) owners.onAdopted(log, source, manifest.index)
+    const kept = new Set(manifest.groups)
+    const dropped = replaced.filter((group) => !kept.has(group))
+    // Sync the log first: if startup finds a group only in the store, it reports the log as lost.
+    this.#host.log.commit((failed) => {
+      if (failed !== undefined) this.#deps.fatal(failed)
+      else if (!this.#host.isStopped) {
+        receiver.finish(dropped, (fault) =>
+          fault ? this.#deps.fatal(fault) : this.#onSwitched(node, log, first)
+        )
+      }
+    })
+  }
+
+  #onSwitched(node: NodeId, log: LogReplica, first: SnapshotChunk): void {
+    const onDone = (): void => {
+      this.counts.received++
+      this.#reply(node, first, 'done')
+    }
+    if (log.damage !== undefined) {
+      this.#repaired.push(log)
+      onDone()
+      return
+    }
+    this.#deps.openStates(log.group, (states) => {
+      this.#end(log.group)
+      this.#deps.flusher.setDurable(log, states.applied)
+      this.#deps.owners().settle()
+      const snapshot = {
+        ...states.applied,
+        configuration: decodeConfiguration(states.host.configuration)
+      }
+      this.#host.finishInstall(log, states, {
+        type: 'snapshot-received',
+        from: first.from,
+        term: first.term,
+        snapshot
+      })
+      onDone()
+    })
+  }
+
+  #reply(
+    node: NodeId,
+    { group, from, to, transfer }: SnapshotChunk,
+    outcome: SnapshotReply['outcome'],
+    next = 0
+  ): void {
+    this.#deps.sendReply(
+      node,
+      encodeSnapshotReply({ group, from: to, to: from, transfer, next, outcome })
+    )
+  }
+}
+
+/**
+ * An intact replica needs a snapshot that is ahead of its state. A damaged one can use any that its
+ * log continues, because it applies the later entries again.
+ */
+function canUse({ damage, states, raft }: LogReplica, index: Index): boolean {
+  return damage === undefined ? index > states.applied.index : index + 1 >= raft.status.firstIndex
+}
+
+/** Given that the snapshot of `log` has a partition of `source`: whether that is due to a merge. */
+function isMergedInto({ states }: LogReplica, log: LogReplica, { layout }: Manifest): boolean {
+  return states.release?.target === log.group && (layout?.epoch ?? 0) >= states.epoch
+}
+
+/** The id under which an incoming snapshot pins the log. Outgoing transfers have positive ids. */
+const incomingPin = (group: GroupId): number => -1 - group

@@ -1,0 +1,120 @@
+import { ByteReader, ByteWriter, compareBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { readGroups, writeGroups } from '../../../base/protocol/log-change.ts'
+import {
+  decodeConfiguration,
+  decodeSnapshotMetadata,
+  encodeSnapshotMetadata
+} from '../../raft/codec.ts'
+import type { SnapshotMetadata } from '../../raft/types.ts'
+import { IntegrityCheck } from '../../state/integrity-check.ts'
+import type { Guest, LogLayout } from '../../state/log-layout.ts'
+import { readPosition, writePosition } from '../../state/log-layout.ts'
+import type { Meta } from '../../state/meta.ts'
+import { logPositionOf } from '../../state/meta.ts'
+import type { StateEntry } from '../../storage/cache/write-back-cache.ts'
+
+/** Describes a snapshot. Its rows are those of `groups`, in that order. */
+export interface Manifest extends SnapshotMetadata {
+  /** In ascending order. */
+  readonly groups: readonly GroupId[]
+  readonly layout: Pick<LogLayout, 'epoch' | 'lastSplit'> | undefined
+}
+
+/**
+ * Without a layout, it is just Raft's metadata, whose first byte is never 0. Otherwise: 0 ·
+ * metadata with its length · epoch · lastSplit · count, groups.
+ */
+export function encodeManifest(manifest: Manifest): Uint8Array {
+  const { layout, groups } = manifest
+  const metadata = encodeSnapshotMetadata(manifest)
+  if (layout === undefined) return metadata
+  const writer = new ByteWriter().u8(0).bytes(metadata).varint(layout.epoch)
+  writeGroups(writePosition(writer, layout.lastSplit), groups)
+  return writer.finish()
+}
+
+/** `log` is the id of the snapshot's log. Throws Malformed. */
+export function decodeManifest(log: GroupId, bytes: Uint8Array): Manifest {
+  if (bytes[0] !== 0) return { ...decodeSnapshotMetadata(bytes), groups: [log], layout: undefined }
+  const reader = new ByteReader(bytes.subarray(1))
+  const metadata = decodeSnapshotMetadata(reader.bytes())
+  const layout = { epoch: reader.varint(), lastSplit: readPosition(reader) }
+  const groups = readGroups(reader)
+  reader.end()
+  const isValid = (group: GroupId, i: number): boolean =>
+    group > (groups[i - 1] ?? SYSTEM_GROUP) && group < GROUPS_MAX
+  if (!groups.includes(log) || !groups.every(isValid))
+    throw new Malformed('the snapshot has an invalid list of partitions')
+  return { ...metadata, groups, layout }
+}
+
+/**
+ * Checks the order and the hashes of a snapshot's rows, and that they are the state which its
+ * manifest describes. Both sides use it, so that disk damage cannot spread.
+ */
+export class SnapshotCheck {
+  readonly #log: GroupId
+  readonly #manifest: Manifest
+  readonly #metas = new Map<GroupId, Meta>()
+  #check = new IntegrityCheck()
+  #previousKey: Uint8Array | undefined
+
+  constructor(log: GroupId, manifest: Manifest) {
+    this.#log = log
+    this.#manifest = manifest
+  }
+
+  /** Returns the damage found. */
+  add(entries: readonly StateEntry[], isLast: boolean): Malformed | undefined {
+    try {
+      for (const [key, value] of entries) this.#addRow(key, value)
+      if (isLast) this.#finish()
+      return undefined
+    } catch (error) {
+      if (error instanceof Malformed) return error
+      throw error
+    }
+  }
+
+  #addRow(key: Uint8Array, value: Uint8Array): void {
+    if (key.length === 0) {
+      this.#endGroup()
+      if (this.#metas.size === this.#manifest.groups.length)
+        throw new Malformed('too many partitions')
+      return
+    }
+    if (this.#previousKey !== undefined && compareBytes(this.#previousKey, key) >= 0)
+      throw new Malformed('the rows are out of order')
+    this.#previousKey = key
+    this.#check.add(key, value)
+  }
+
+  #endGroup(): void {
+    const group = this.#manifest.groups[this.#metas.size] as GroupId
+    this.#metas.set(group, this.#check.finish())
+    if (group === SYSTEM_GROUP && !this.#check.hasClusterMap)
+      throw new Malformed('the cluster map is missing')
+    this.#check = new IntegrityCheck()
+    this.#previousKey = undefined
+  }
+
+  #finish(): void {
+    this.#endGroup()
+    const host = this.#metas.get(this.#log)
+    if (host === undefined || host.role === 'guest') throw new Malformed('the host is missing')
+    decodeConfiguration(host.configuration)
+    const { index, term } = logPositionOf(host)
+    if (index !== this.#manifest.index || term !== this.#manifest.term)
+      throw new Malformed('the state is not at the position of the snapshot')
+    const guests = host.role?.guests ?? []
+    const isPresent = (guest: Guest): boolean => {
+      const meta = this.#metas.get(guest.group)
+      return meta?.role === 'guest' && meta.index === guest.index
+    }
+    if (guests.length + 1 !== this.#manifest.groups.length || !guests.every(isPresent))
+      throw new Malformed('the partitions are not those of the log')
+  }
+}

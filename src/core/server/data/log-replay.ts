@@ -1,0 +1,127 @@
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { groupName } from '../../../base/protocol/ids.ts'
+import type { Entry, Index } from '../../raft/types.ts'
+import { StateDamaged } from '../../state/damage.ts'
+import { clusterVersionIn, commandsByGroup } from '../../state/log-entry.ts'
+import { LogState } from '../../state/log-state.ts'
+import type { StateMachine } from '../../state/state-machine.ts'
+import type { RecoveredGroup } from '../../storage/log/log.ts'
+import type { SurvivingGroups } from '../../two-phase-commit/recovery.ts'
+import { Decisions } from '../../two-phase-commit/recovery.ts'
+import { UnusableData } from './identity.ts'
+import { termAt } from './open-replicas.ts'
+import type { StoredReplica } from './recovery-source.ts'
+import { bootstrapMapOn } from './recovery-source.ts'
+import { initializeStates } from './stored-states.ts'
+
+const READ_BYTES = 1024 * 1024
+
+export interface SurvivingPartition extends StoredReplica {
+  readonly state: StateMachine
+}
+
+interface OpenLog {
+  readonly states: LogState
+  readonly entries: Iterator<Entry>
+}
+
+/**
+ * Applies the rest of the logs of a surviving machine, for `recoverCluster`. A command is skipped
+ * if one of its partitions is lost, or was taken from another node of the machine.
+ */
+export class LogReplay {
+  readonly states: SurvivingGroups
+  readonly decisions = new Decisions()
+  /** The highest version found in the logs; the map on disk may predate an upgrade. */
+  clusterVersion = 1
+  readonly #logs = new Map<GroupId, LogState>()
+  readonly #open: OpenLog[] = []
+
+  /**
+   * Collects the transaction decisions of all logs before applying entries. A decision in one log
+   * can prove that the last entries of another were never committed.
+   */
+  constructor(survivors: readonly SurvivingPartition[]) {
+    this.states = new Map(survivors.map(({ group, state }) => [group, state]))
+    for (const [log, own] of Map.groupBy(survivors, (one) => one.log)) {
+      const states = log && statesOf(log.group, own)
+      if (log === undefined || states === undefined) continue
+      const { start } = log
+      const { index: committed, term } = states.applied
+      for (const { index, kind, data } of entriesAfter(start, start.snapshot.index)) {
+        if (kind !== 'command') continue
+        this.decisions.add(data, index <= committed)
+        this.clusterVersion = Math.max(this.clusterVersion, clusterVersionIn(data))
+      }
+      this.#logs.set(log.group, states)
+      // A log whose term does not match the state is left over from before a snapshot.
+      if (termAt(start, committed) === term)
+        this.#open.push({ states, entries: entriesAfter(start, committed) })
+    }
+  }
+
+  /** Applies one entry. Returns false if none is left. Throws UnusableData. */
+  step(): boolean {
+    const [log] = this.#open
+    if (log === undefined) return false
+    const { value: entry } = log.entries.next()
+    if (entry === undefined || !this.#apply(log.states, entry)) this.#open.shift()
+    return true
+  }
+
+  /** Returns false if the rest of the log cannot be applied. */
+  #apply(states: LogState, entry: Entry): boolean {
+    try {
+      for (const [group, commands] of entry.kind === 'command'
+        ? commandsByGroup(states.group, entry.data)
+        : []) {
+        const state = states.get(group)
+        if (state === undefined) continue
+        if (this.decisions.contradicts(commands, state, this.states)) return false
+        this.decisions.abortBeforeDecide(commands, state, this.states)
+      }
+      states.apply(entry, (group) => this.#logs.get(group))
+      return true
+    } catch (cause) {
+      // The source of a merge is lost.
+      if (cause instanceof StateDamaged && cause.group === states.group) return true
+      if (!(cause instanceof Malformed)) throw cause
+      const name = `entry ${entry.index} of ${groupName(states.group)}`
+      throw new UnusableData(`${name} cannot be read (${cause.message})`, { cause })
+    }
+  }
+}
+
+/** Returns undefined if the host is not among `partitions`. */
+function statesOf(log: GroupId, partitions: readonly SurvivingPartition[]): LogState | undefined {
+  const host = partitions.find(({ group }) => group === log)
+  if (host === undefined) return undefined
+  const guests = new Map(
+    partitions.flatMap(({ group, state }) => (group === log ? [] : [[group, state]]))
+  )
+  const { state, disk } = host
+  if (state.applied.index === 0)
+    return initializeStates(bootstrapMapOn(disk), state, [...guests.values()])
+  if (typeof state.role !== 'object') return new LogState(state)
+  const present = state.role.guests.filter(
+    ({ group, index }) => guests.get(group)?.applied.index === index
+  )
+  state.role = { ...state.role, guests: present }
+  return new LogState(
+    state,
+    present.map(({ group }) => guests.get(group) as StateMachine)
+  )
+}
+
+function* entriesAfter(
+  { stable, lastIndex }: RecoveredGroup['start'],
+  index: Index
+): Generator<Entry, undefined> {
+  for (let next = index + 1; next <= lastIndex; ) {
+    const entries = stable.entries(next, lastIndex + 1, READ_BYTES)
+    yield* entries
+    next += entries.length
+  }
+  return undefined
+}

@@ -1,0 +1,339 @@
+import { panic, unreachable } from '../../base/platform/assert.ts'
+import { Malformed } from '../../base/protocol/bytes.ts'
+import type { Command } from '../../base/protocol/command.ts'
+import { decodeCommand } from '../../base/protocol/command.ts'
+import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import { groupName, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import type { LogChange, NewLog } from '../../base/protocol/log-change.ts'
+import type { Part } from '../../base/protocol/transaction.ts'
+import { isRangeCheck } from '../../base/protocol/transaction.ts'
+import { decodeConfiguration, encodeConfiguration } from '../raft/codec.ts'
+import type { Entry, Index, Term } from '../raft/types.ts'
+import { nodeSetOf } from './cluster-logs.ts'
+import { StateDamaged } from './damage.ts'
+import type { EntryBody } from './log-entry.ts'
+import { decodeBody } from './log-entry.ts'
+import type { Guest, LogLayout, LogPosition, Release } from './log-layout.ts'
+import { newLayout } from './log-layout.ts'
+import { commitInOneEntry, SKIPPED } from './one-entry-commit.ts'
+import type { ApplyResult, StateMachine } from './state-machine.ts'
+
+export interface AppliedEntry {
+  /** One for each command. */
+  readonly results: readonly ApplyResult[]
+  /** The partitions whose index has advanced. */
+  readonly touched: readonly StateMachine[]
+  /** The logs that the entry has split off, and those that it has adopted. */
+  readonly created: readonly LogState[]
+  readonly adopted: readonly LogState[]
+}
+
+/** Returns the intact local replica of a log. */
+export type FindLog = (group: GroupId) => LogState | undefined
+
+interface Partition {
+  readonly state: StateMachine
+  readonly termOffset: number
+  /** The last log index that concerned the partition. */
+  touchedAt: Index
+}
+
+/** The entry that is being applied. */
+interface Step {
+  readonly body: EntryBody
+  readonly touched: StateMachine[]
+}
+
+type Moved = Record<'created' | 'adopted', LogState[]>
+
+const NONE = [] as const
+const DONE: ApplyResult = { type: 'result', result: { type: 'done' } }
+const REFUSED: ApplyResult = { type: 'result', result: { type: 'ended', committed: false } }
+const NO_CONFIGURATION = new Uint8Array(0)
+
+/**
+ * The replicated state of one Raft log: its partitions, and the steps by which they leave or enter
+ * it (docs/internals.md). The log has the id of its host, the partition that stores its position
+ * and configuration. The protocol is model-checked in test/model/shared-logs.ts.
+ */
+export class LogState {
+  readonly group: GroupId
+  readonly host: StateMachine
+  readonly #partitions = new Map<GroupId, Partition>()
+  #applied: LogPosition
+  /** Its `applied` and `guests` are renewed only for a flush. */
+  #layout: LogLayout | undefined
+  #time = 0
+
+  /** `guests` must be those of the host's layout. Throws Malformed if they do not match it. */
+  constructor(host: StateMachine, guests: readonly StateMachine[] = NONE) {
+    const { role } = host
+    if (role === 'guest') throw new Malformed('the host of the log is a guest in another')
+    this.group = host.group
+    this.host = host
+    this.#layout = role
+    this.#applied = role?.applied ?? host.applied
+    this.#add(host, 0)
+    for (const [i, { group, index, termOffset }] of (role?.guests ?? NONE).entries()) {
+      const state = guests[i]
+      if (state?.group !== group || state.role !== 'guest' || state.applied.index !== index)
+        throw new Malformed(`${groupName(group)} is not at the index that its log has stored`)
+      this.#add(state, termOffset)
+    }
+  }
+
+  /** Makes a log of partitions that have none, from `layout.applied` on. */
+  static create(
+    layout: LogLayout,
+    host: StateMachine,
+    guests: readonly Omit<Partition, 'touchedAt'>[]
+  ): LogState {
+    for (const { state } of guests) state.role = 'guest'
+    host.role = { ...layout, guests: guests.map(guestOf) }
+    return new LogState(
+      host,
+      guests.map(({ state }) => state)
+    )
+  }
+
+  get applied(): LogPosition {
+    return this.#applied
+  }
+
+  /** The highest time of any partition. */
+  get time(): number {
+    return this.#time
+  }
+
+  get size(): number {
+    return this.#partitions.size
+  }
+
+  /** Undefined if the log has never taken part in a split or a merge, and has only its host. */
+  get layout(): Omit<LogLayout, 'applied' | 'guests'> | undefined {
+    return this.#layout
+  }
+
+  get epoch(): number {
+    return this.#layout?.epoch ?? 0
+  }
+
+  get release(): Release | undefined {
+    return this.#layout?.release
+  }
+
+  get groups(): readonly GroupId[] {
+    return [...this.#partitions.keys()]
+  }
+
+  get partitions(): readonly StateMachine[] {
+    return Array.from(this.#partitions.values(), ({ state }) => state)
+  }
+
+  get(group: GroupId): StateMachine | undefined {
+    return this.#partitions.get(group)?.state
+  }
+
+  /** The partition's term while the log is in `term`. */
+  termOf(group: GroupId, term: Term): Term {
+    return term + (this.#partitions.get(group)?.termOffset ?? 0)
+  }
+
+  /** Prepares all partitions, which must be flushed in one batch. */
+  prepareFlush(): void {
+    const layout = this.#layout
+    if (layout !== undefined && layout.applied !== this.#applied) {
+      const guests = [...this.#partitions.values()].slice(1).map(guestOf)
+      this.#layout = { ...layout, applied: this.#applied, guests }
+      this.host.role = this.#layout
+    }
+    for (const { state } of this.#partitions.values()) state.prepareFlush()
+  }
+
+  /**
+   * Throws Malformed if this version cannot decode the entry; the replica must then stop, or it
+   * would diverge. Leaders therefore validate commands before proposing them. Throws StateDamaged.
+   */
+  apply({ index, term, kind, data }: Entry, findLog: FindLog): AppliedEntry {
+    if (index !== this.#applied.index + 1)
+      panic(`entry ${index} cannot follow ${this.#applied.index}`)
+    if (kind === 'command') return this.#applyCommands({ index, term }, decodeBody(data), findLog)
+    const { host } = this
+    this.#applied = { index, term }
+    if (kind === 'configuration') host.setConfiguration(data, index)
+    // Released partitions stand still, because each member may adopt them at another entry.
+    const touched = this.release === undefined ? [host] : NONE
+    for (const state of touched) state.skip(state.applied.index + 1, term)
+    return { results: NONE, touched, created: NONE, adopted: NONE }
+  }
+
+  #applyCommands(position: LogPosition, body: EntryBody, findLog: FindLog): AppliedEntry {
+    const { groups } = body
+    const commands = body.commands.map((bytes) =>
+      groups && bytes.length === 0 ? undefined : decodeCommand(bytes)
+    )
+    this.#applied = position
+    const step: Step = { body, touched: [] }
+    if (groups === undefined) this.#enter(this.group, step)
+    let hasChanges = false
+    const results = commands.map((command, i) => {
+      if (command?.operation.type !== 'change-log')
+        return this.#run(groups?.[i] ?? this.group, command, step)
+      hasChanges = true
+      return DONE
+    })
+    const { touched } = step
+    for (const state of touched) state.endEntry()
+    if (touched.length > 0) this.#time = Math.max(this.#time, body.time)
+    if (!hasChanges) return { results, touched, created: NONE, adopted: NONE }
+    const moved: Moved = { created: [], adopted: [] }
+    for (const [i, command] of commands.entries()) {
+      if (command?.operation.type === 'change-log' && (groups?.[i] ?? this.group) === this.group)
+        results[i] = this.#change(command.operation, findLog, moved)
+    }
+    return { results, touched, ...moved }
+  }
+
+  /** Returns the partition, advanced to this entry, if the log still writes it. */
+  #enter(group: GroupId, { body, touched }: Step): StateMachine | undefined {
+    const partition = this.#partitions.get(group)
+    if (partition === undefined || this.release !== undefined) return undefined
+    const { state, termOffset } = partition
+    if (partition.touchedAt === this.#applied.index) return state
+    partition.touchedAt = this.#applied.index
+    state.beginEntry(
+      { index: state.applied.index + 1, term: this.#applied.term + termOffset },
+      body
+    )
+    touched.push(state)
+    return state
+  }
+
+  #run(group: GroupId, command: Command | undefined, step: Step): ApplyResult {
+    const state = this.#enter(group, step)
+    if (state === undefined) return SKIPPED
+    if (command === undefined) return DONE
+    const { operation } = command
+    const isShared = step.body.groups !== undefined
+    if (!isShared || operation.type !== 'transact' || operation.parts.length < 2)
+      return state.run(command)
+    if (!this.canCommit(group, operation.parts)) return SKIPPED
+    const states = operation.parts.map((part) => this.#enter(part.group, step) as StateMachine)
+    return commitInOneEntry(command, operation, states)
+  }
+
+  /** Whether one entry can commit a transaction. Ranges are verified between two phases. */
+  canCommit(anchor: GroupId, parts: readonly Part[]): boolean {
+    const isLocal = ({ group, checks }: Part): boolean =>
+      this.#partitions.has(group) && !checks.some(isRangeCheck)
+    return parts[0]?.group === anchor && parts.every(isLocal)
+  }
+
+  /** The result tells the sender of `refuse` whether it may resume. */
+  #change(change: LogChange, findLog: FindLog, moved: Moved): ApplyResult {
+    const before = this.#layout ?? newLayout({ index: 0, term: 0 })
+    const { epoch } = change
+    if (epoch < before.epoch || this.group === SYSTEM_GROUP) return DONE
+    if (before.release !== undefined) {
+      if (change.step === 'resume' && epoch === before.epoch)
+        this.#layout = { ...before, release: undefined }
+      return DONE
+    }
+    const isNew = epoch > before.epoch
+    const layout = isNew ? { ...before, epoch, offers: new Map(), refused: NONE } : before
+    switch (change.step) {
+      case 'split':
+        if (isNew && this.#maySplit(change.logs)) {
+          this.#layout = { ...layout, lastSplit: this.#applied }
+          moved.created.push(...change.logs.map((log) => this.#splitOff(log, epoch)))
+        }
+        return DONE
+      case 'release':
+        if (isNew)
+          this.#layout = { ...layout, release: { ...this.#applied, target: change.target } }
+        return DONE
+      case 'offer':
+        this.#layout = layout
+        if (this.#addOffer(layout, change)) moved.adopted.push(this.#adopt(change.source, findLog))
+        return DONE
+      case 'refuse':
+        if (this.#partitions.has(change.source)) return DONE
+        this.#layout = {
+          ...layout,
+          offers: without(layout.offers, change.source),
+          refused: [...new Set([...layout.refused, change.source])]
+        }
+        return REFUSED
+      case 'resume':
+        return DONE
+      default:
+        return unreachable(change)
+    }
+  }
+
+  /** The voters of the new logs must be those that have the data. */
+  #maySplit(logs: readonly NewLog[]): boolean {
+    const { members, joint } = decodeConfiguration(this.host.configuration)
+    const guests = new Set(this.groups.slice(1))
+    const isValid = (log: NewLog): boolean =>
+      nodeSetOf(log.members) === nodeSetOf(members) &&
+      log.partitions.every((one) => guests.delete(one))
+    return joint === undefined && members.every(({ voter }) => voter) && logs.every(isValid)
+  }
+
+  #splitOff({ partitions, members }: NewLog, epoch: number): LogState {
+    const [host, ...guests] = partitions.map((group) => this.#partitions.get(group)) as [
+      Partition,
+      ...Partition[]
+    ]
+    for (const group of partitions) this.#partitions.delete(group)
+    const { index, term } = this.#applied
+    const layout = {
+      ...newLayout({ index, term: term + host.termOffset }),
+      epoch,
+      createdAt: index
+    }
+    host.state.setConfiguration(encodeConfiguration({ members }), index)
+    const rebased = guests.map(({ state, termOffset }) => ({
+      state,
+      termOffset: Math.max(0, termOffset - host.termOffset)
+    }))
+    return LogState.create(layout, host.state, rebased)
+  }
+
+  /** Returns whether every member has now offered the source. */
+  #addOffer(layout: LogLayout, { source, node }: Extract<LogChange, { step: 'offer' }>): boolean {
+    if (this.#partitions.has(source) || layout.refused.includes(source)) return false
+    const nodes = [...new Set([...(layout.offers.get(source) ?? NONE), node])]
+    const { members } = decodeConfiguration(this.host.configuration)
+    const isComplete = members.every((member) => nodes.includes(member.node))
+    const offers = without(layout.offers, source)
+    this.#layout = { ...layout, offers: isComplete ? offers : offers.set(source, nodes) }
+    return isComplete
+  }
+
+  #adopt(group: GroupId, findLog: FindLog): LogState {
+    const source = findLog(group)
+    if (source?.release?.target !== this.group || source.epoch !== this.epoch)
+      throw new StateDamaged(this.group, `${groupName(group)} is missing for a merge`)
+    source.host.setConfiguration(NO_CONFIGURATION, 0)
+    for (const { state, termOffset } of source.#partitions.values()) {
+      state.role = 'guest'
+      this.#add(state, Math.max(0, source.release.term + termOffset + 1 - this.#applied.term))
+    }
+    return source
+  }
+
+  #add(state: StateMachine, termOffset: number): void {
+    this.#partitions.set(state.group, { state, termOffset, touchedAt: 0 })
+    this.#time = Math.max(this.#time, state.time)
+  }
+}
+
+function guestOf({ state, termOffset }: Omit<Partition, 'touchedAt'>): Guest {
+  return { group: state.group, termOffset, index: state.applied.index }
+}
+
+function without(offers: LogLayout['offers'], source: GroupId): Map<GroupId, readonly NodeId[]> {
+  return new Map([...offers].filter(([group]) => group !== source))
+}

@@ -1,0 +1,65 @@
+import type { Command, Operation } from '../../base/protocol/command.ts'
+import type { Result } from '../../base/protocol/result.ts'
+import type { Part, TransactionId } from '../../base/protocol/transaction.ts'
+import type { CommandContext } from './keys.ts'
+import type { Admission, ApplyResult, StateMachine } from './state-machine.ts'
+import type { Evaluation } from './transactions.ts'
+import { BLOCKED, COMMITTED } from './transactions.ts'
+
+export const SKIPPED: ApplyResult = { type: 'skipped' }
+
+type Transact = Extract<Operation, { readonly type: 'transact' }>
+
+/**
+ * Runs a transaction whose partitions share a log: all parts take effect, or none. `states` has the
+ * partition of each part, within an entry. Another attempt of the same command may be using
+ * two-phase commit (test/model/commit.ts), which has to finish what it has begun.
+ */
+export function commitInOneEntry(
+  command: Command,
+  operation: Transact,
+  states: readonly StateMachine[]
+): ApplyResult {
+  for (const { transactions } of states) {
+    if (transactions.part(command) ?? transactions.record(command)) return SKIPPED
+  }
+  const { session, seq, ackedUpTo } = command
+  const admissions: Admission[] = []
+  for (const [i, state] of states.entries()) {
+    const { knownApplied } = i === 0 ? command : (operation.parts[i] as Part)
+    const admission = state.admit({ session, seq, ackedUpTo, knownApplied })
+    if ('type' in admission) return i === 0 ? admission : SKIPPED
+    admissions.push(admission)
+  }
+  const result = run(command, operation, states, admissions)
+  states[0]?.storeResult(admissions[0] as Admission, seq, result)
+  // Otherwise a late PREPARE of another attempt would prepare its part again, find the anchor
+  // committed, and apply the part twice.
+  for (let i = 1; i < states.length && result.type === 'transacted'; i++)
+    states[i]?.storeResult(admissions[i] as Admission, seq, COMMITTED)
+  return { type: 'result', result }
+}
+
+function run(
+  id: TransactionId,
+  { parts, idempotent }: Transact,
+  states: readonly StateMachine[],
+  admissions: readonly Admission[]
+): Result {
+  const anchor = (states[0] as StateMachine).transactions
+  const contextOf = (i: number): CommandContext => (admissions[i] as Admission).context
+  const before = idempotent && anchor.claim(idempotent, contextOf(0))
+  if (before !== undefined) return 'by' in before ? BLOCKED : before
+  const evaluations: Evaluation[] = []
+  for (const [i, { transactions }] of states.entries()) {
+    const evaluation = transactions.evaluate(parts[i] as Part, contextOf(i))
+    if (typeof evaluation === 'string') return { type: 'aborted', why: evaluation }
+    if ('by' in evaluation) return BLOCKED
+    evaluations.push(evaluation)
+  }
+  const votes = states.map(({ transactions }, i) =>
+    transactions.commitPart(evaluations[i] as Evaluation, contextOf(i))
+  )
+  if (idempotent !== undefined) anchor.storeVotes(id, idempotent, votes)
+  return { type: 'transacted', votes }
+}

@@ -1,0 +1,33 @@
+import { Histogram } from '../../base/platform/metrics.ts'
+import type { Result } from '../../base/protocol/result.ts'
+import { ABORT_REASONS } from '../../base/protocol/result.ts'
+
+/** Counters since the node started. */
+export class TransactionCounts {
+  started = 0
+  committed = 0
+  readonly aborted = new Map<string, number>(ABORT_REASONS.map((reason) => [reason, 0]))
+  recovered = 0
+  /** Those of `started` that ran as one entry of a shared log. */
+  oneEntry = 0
+  /** From the start to the last vote. */
+  readonly preparedMs = new Histogram()
+  /** From the last vote to the commit. */
+  readonly decidedMs = new Histogram()
+  /** From the decision to the last participant's reply. */
+  readonly resolvedMs = new Histogram()
+
+  recordOneEntry(result: Result): void {
+    this.started++
+    this.oneEntry++
+    this.recordDecision(result.type === 'transacted' ? 'committed' : 'aborted', result)
+  }
+
+  recordDecision(decision: 'committed' | 'aborted', result: Result | undefined): void {
+    if (decision === 'committed') this.committed++
+    else {
+      const why = result?.type === 'aborted' ? result.why : 'ended'
+      this.aborted.set(why, (this.aborted.get(why) ?? 0) + 1)
+    }
+  }
+}
