@@ -60,6 +60,9 @@ async function run(sandbox: Sandbox): Promise<number> {
   for (let round = 0; round <= flags.rounds; round++) {
     for (const subject of orderOf(subjects, round)) {
       const result = await measure(subject, round)
+      console.error(
+        `round ${round} of ${flags.rounds}: ${subject.name}, ${digits(result.seconds)} s`
+      )
       if (round > 0) subject.rounds.push(result)
     }
   }
