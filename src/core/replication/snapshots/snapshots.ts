@@ -152,10 +152,14 @@ export class Snapshots {
     return at < 0 ? undefined : this.#queue.splice(at, 1)[0]
   }
 
-  #canSend(replica: LogReplica, node: NodeId): boolean {
+  #canSend(replica: LogReplica, to: ReplicaId, node: NodeId): boolean {
     const index = this.#flusher.durableIndex(replica)
-    // A follower could not repeat a split or a merge that came after its snapshot.
-    const hasLatestLayout = replica.isCurrent && index >= replica.changedAt
+    // A new member could not repeat a merge that came after its snapshot. A leader knows of all
+    // merges once it is current, but may need a lagging voter to get there.
+    const isVoter = replica.raft.configuration.members.some(
+      (one) => one.replica === to && one.voter
+    )
+    const hasLatestLayout = (replica.isCurrent || isVoter) && index >= replica.changedAt
     if (!replica.isLeader || index === 0 || (replica.states.layout && !hasLatestLayout))
       return false
     return this.#options.isLinked(node) && this.#host.diskSpace.levelOf(node) === 'ok'
@@ -163,7 +167,7 @@ export class Snapshots {
 
   #send(replica: LogReplica, to: ReplicaId): void {
     const node = replica.nodeOf(to)
-    if (node === undefined || !this.#canSend(replica, node)) {
+    if (node === undefined || !this.#canSend(replica, to, node)) {
       probe('replication: a requested snapshot cannot be sent')
       replica.onSnapshotSent(to, false, 0)
       return

@@ -1,4 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
+import type { Member } from '../../../base/protocol/cluster-map.ts'
 import { REPAIR_IN_PLACE_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import type { LogReplica } from '../../replication/log-replica.ts'
@@ -120,9 +121,11 @@ export class DamagedReplicas {
   #handOverLog(replica: LogReplica): void {
     const { raft, group, id } = replica
     const { mayLead, limits } = this.#deps
-    const successor = raft.configuration.members.find(
-      (member) => member.voter && member.replica !== id && mayLead(member.node, group)
-    )
+    // A follower that needs a snapshot cannot catch up with a damaged leader.
+    const matchOf = ({ replica: other }: Member): number => raft.progress(other)?.match ?? 0
+    const [successor] = raft.configuration.members
+      .filter((member) => member.voter && member.replica !== id && mayLead(member.node, group))
+      .sort((a, b) => matchOf(b) - matchOf(a))
     if (raft.isLeader) {
       if (successor === undefined) replica.stepDown()
       else if (!raft.transferring) replica.transfer(successor.replica)
