@@ -140,7 +140,21 @@ export async function withListingBudget<T>(
   const output = ResponseOutput.of(target)
   await untilEnd(output, (resolve) => output.whenFirst(resolve))
   const release = await reserve(output, entries * LISTED_ENTRY_BYTES)
-  return await list().finally(release)
+  try {
+    const listed = await list()
+    await awaitOwnTurn()
+    return listed
+  } finally {
+    release()
+  }
+}
+
+let lastTurn: Promise<void> = Promise.resolve()
+
+/** Formatting a listing takes up to 100 ms, so no two share a turn of the event loop. */
+function awaitOwnTurn(): Promise<void> {
+  lastTurn = lastTurn.then(() => new Promise((resolve) => setImmediate(resolve)))
+  return lastTurn
 }
 
 async function reserve(output: ResponseOutput, bytes: number): Promise<Cancel> {
