@@ -40,6 +40,7 @@ test('SCAN in a script returns pages, also in a loop and after its own writes', 
     let cursor = '0'
     do {
       const reply = redis.run(['eval', script, '0', cursor, `${pages}`]) as [string, string[]]
+      expect(reply).toHaveLength(2)
       cursor = reply[0]
       for (const key of reply[1]) found.add(key)
     } while (cursor !== '0')

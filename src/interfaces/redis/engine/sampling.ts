@@ -5,6 +5,9 @@ import type { Keyspace } from './keyspace.ts'
 /** The size limit of a sample with repetitions, which can be larger than the collection itself. */
 const SAMPLE_SIZE_MAX = 1_000_000
 
+/** The cost of one random number, in the units of `Keyspace.charge`. */
+const PICK_UNITS = 128
+
 interface Indexed<T> {
   readonly size: number
   at(position: number): T
@@ -26,6 +29,7 @@ export function parseSample(argv: Argv, option?: string): [count: number, hasOpt
 export function sample<T>(db: Keyspace, from: Indexed<T> | undefined, count: number): T[] {
   if (from === undefined) return []
   const { size } = from
+  db.charge(PICK_UNITS * (count < 0 ? -count : Math.min(count, size)))
   if (count < 0) return Array.from({ length: -count }, () => from.at(db.randomBelow(size)))
   // Robert Floyd's sampling algorithm, which needs one random number per picked element.
   const positions = new Set<number>()

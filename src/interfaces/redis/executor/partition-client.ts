@@ -27,6 +27,10 @@ export const CALL_OPTIONS: RequestOptions = { timeoutMs: 10_000, queues: true }
 const POLL_OPTIONS: RequestOptions = { timeoutMs: POLL_MS + 1_000, admitted: true }
 /** Another `Run` is added to a request only if the request stays below this size. */
 export const REQUEST_BYTES_TARGET = 512 * 1024
+/**
+ * Applying a write with such a reply, decoding it and delivering it each get a turn of their own.
+ */
+const OWN_TURN_BYTES_MIN = 1024 * 1024
 const TEMPORARY_CODES = new Set(['unavailable', 'timeout', 'overloaded', 'contention', 'closed'])
 
 /** Consecutive calls of one connection for one partition. */
@@ -172,20 +176,32 @@ export class PartitionClient {
     const confirmation = local && { replica: local.log.id, term: local.log.raft.currentTerm }
     const operation = programOperation(group, program, isReadOnly, confirmation)
     this.#context.call(operation, this.#options, (outcome) => {
-      const answer = decodeAnswer(outcome, decodeOutcomes)
-      if (!answer.ok) {
-        const failed = completed(failureReply(answer.failure))
-        for (const run of runs) run.onOutcomes(run.calls.map(() => failed))
+      const bytes = 'body' in outcome ? outcome.body.length : 0
+      if (isReadOnly || bytes < OWN_TURN_BYTES_MIN) {
+        this.#deliver(runs, decodeAnswer(outcome, decodeOutcomes), bytes)
         return
       }
-      if ('body' in outcome) this.#noteLargeKeys(runs, answer.value, outcome.body.length)
-      // First notify the runs that the leader did not get to. They are then resubmitted ahead of
-      // the others, so none starves.
-      for (const [at, run] of runs.entries()) if (!answer.value[at]?.length) run.onOutcomes([])
-      for (const [at, outcomes] of answer.value.entries()) {
-        if (outcomes.length > 0) runs[at]?.onOutcomes(outcomes)
-      }
+      const { timers } = this.#context
+      timers.nextTurn(() => {
+        const answer = decodeAnswer(outcome, decodeOutcomes)
+        timers.nextTurn(() => this.#deliver(runs, answer, bytes))
+      })
     })
+  }
+
+  #deliver(runs: readonly Run[], answer: Fallible<Outcomes>, bytes: number): void {
+    if (!answer.ok) {
+      const failed = completed(failureReply(answer.failure))
+      for (const run of runs) run.onOutcomes(run.calls.map(() => failed))
+      return
+    }
+    this.#noteLargeKeys(runs, answer.value, bytes)
+    // First notify the runs that the leader did not get to. They are then resubmitted ahead of the
+    // others, so none starves.
+    for (const [at, run] of runs.entries()) if (!answer.value[at]?.length) run.onOutcomes([])
+    for (const [at, outcomes] of answer.value.entries()) {
+      if (outcomes.length > 0) runs[at]?.onOutcomes(outcomes)
+    }
   }
 }
 

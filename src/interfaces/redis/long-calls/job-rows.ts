@@ -17,7 +17,8 @@ export type Ask = (question: Question) => Answer
 
 /** Bounds the time that the node needs for one answer. */
 const ITEMS_PER_QUESTION_MAX = 1_024
-const READ_AHEAD_PAGES_MAX = 256
+const READ_AHEAD_PAGES_MAX = 1_024
+const READ_AHEAD_PAGES_PER_MISS = 8
 /** The memory of a key in both threads, for comparison with the limit of a reply. */
 const KEY_MEMORY_BYTES = 512
 /** Guessing begins only after questions about single keys have taken this long. */
@@ -81,7 +82,9 @@ export class JobRows implements RowSource {
     const loaded = known as PageMap
     this.#pages.set(storedKey, loaded)
     const hasRoom = this.#pageBytes < this.#bytesMax / 2
-    const readAhead = hasRoom ? Math.min(READ_AHEAD_PAGES_MAX, this.#pageQuestions++) : 0
+    const readAhead = hasRoom
+      ? Math.min(READ_AHEAD_PAGES_MAX, READ_AHEAD_PAGES_PER_MISS * this.#pageQuestions++)
+      : 0
     const pages = [page]
     for (let distance = 1; distance <= readAhead / 2; distance++) {
       for (const near of [page + distance, page - distance])
