@@ -99,6 +99,8 @@ const STORED_REPLY_BYTES_MAX = 1024 * 1024
 /** Every replica checks the reads that a batch lists. The leader checks a longer list alone. */
 const LISTED_READS_MAX = 1_024
 const UNLISTED_ATTEMPTS_MAX = 4
+/** A slow call need not run again for a reply of this size. Few such calls run at a time. */
+const LONG_REPLY_BYTES = 1024 * 1024
 
 const SEQ_REUSED = rejected('invalid_argument', 'the sequence number belongs to another command')
 
@@ -335,7 +337,7 @@ export class WriteQueue {
       rows,
       partitions: this.#layout.partitions,
       seed: this.#deps.random.below(2 ** 32),
-      roomBytes: roomOf(reservedBytes?.[0]),
+      roomBytes: Math.max(LONG_REPLY_BYTES, roomOf(reservedBytes?.[0])),
       readsMax: LISTED_READS_MAX,
       isResp3: undefined
     }
