@@ -196,7 +196,7 @@ test.skipIf(previous === undefined)(
     const [node] = cluster.nodes as [SimulatedNode]
     node.kill(false)
     node.program = old.Node
-    expect(() => node.boot()).toThrow(/format version 3.*this one knows 2/)
+    expect(() => node.boot()).toThrow(/written by a newer version of KeyMesh/)
   }
 )
 

@@ -134,7 +134,6 @@ describe.skipIf(released === undefined)('updates', () => {
     expect(await node.exited()).toBe(0)
     const downgraded = sandbox.start(name, [], environment)
     expect(await downgraded.exited()).toBe(2)
-    expect(downgraded.log).toMatch(`format version 3, written by a newer version`)
-    expect(downgraded.log).toMatch(`this one knows ${version}`)
+    expect(downgraded.log).toMatch('written by a newer version')
   }
 })

@@ -18,6 +18,11 @@ import { checksum } from '../../storage/log/log-records.ts'
 const IDENTITY_FILE = 'identity.json'
 /** Format 2 added the checksum field `check`. */
 const IDENTITY_FORMAT = 2
+/**
+ * Format 3 has the same fields, and marks a directory of cluster version 3. Older builds read this
+ * file first, and so report a newer version instead of a map that they would take for damaged.
+ */
+const UPGRADED_FORMAT = 3
 
 /** The latest known map, from which the node finds its peers after a restart. */
 const MAP_FILE = 'cluster-map'
@@ -86,21 +91,34 @@ export function openIdentity(disk: Disk, nodeId: NodeId, random: Random): Identi
 }
 
 export function saveIdentity(disk: Disk, identity: Identity): Identity {
-  const check = identityChecksum(identity)
-  disk.replace(
-    IDENTITY_FILE,
-    utf8(`${JSON.stringify({ format: IDENTITY_FORMAT, ...identity, check }, null, 2)}\n`)
-  )
+  const isUpgraded = identityFields(disk)?.format === UPGRADED_FORMAT
+  return writeIdentity(disk, identity, isUpgraded ? UPGRADED_FORMAT : IDENTITY_FORMAT)
+}
+
+/** Locks out the builds that do not support the cluster version of `map`. */
+export function markClusterVersion(disk: Disk, { clusterVersion }: ClusterMap): void {
+  if (clusterVersion < UPGRADED_FORMAT || identityFields(disk)?.format === UPGRADED_FORMAT) return
+  const identity = readIdentity(disk)
+  if (identity !== undefined) writeIdentity(disk, identity, UPGRADED_FORMAT)
+}
+
+function identityFields(disk: Disk): Readonly<Record<string, unknown>> | undefined {
+  const size = disk.size(IDENTITY_FILE)
+  return size < 0 ? undefined : parse(utf8Text(disk.read(IDENTITY_FILE, 0, size)) ?? '')
+}
+
+function writeIdentity(disk: Disk, identity: Identity, format: number): Identity {
+  const check = identityChecksum(identity, format)
+  disk.replace(IDENTITY_FILE, utf8(`${JSON.stringify({ format, ...identity, check }, null, 2)}\n`))
   return identity
 }
 
 /** Returns undefined if the file does not exist. Throws UnusableData. */
 export function readIdentity(disk: Disk): Identity | undefined {
-  const size = disk.size(IDENTITY_FILE)
-  if (size < 0) return undefined
-  const fields = parse(utf8Text(disk.read(IDENTITY_FILE, 0, size)) ?? '')
+  const fields = identityFields(disk)
+  if (fields === undefined) return undefined
   const { format, nodeId, storeId, clusterId, bootCount, logBorn, damaged, check } = fields
-  if (typeof format === 'number' && format > IDENTITY_FORMAT) {
+  if (typeof format === 'number' && format > UPGRADED_FORMAT) {
     throw new UnusableData(
       'the data directory was written by a newer version of KeyMesh. Update KeyMesh'
     )
@@ -116,22 +134,17 @@ export function readIdentity(disk: Disk): Identity | undefined {
     throw damagedIdentityError()
   }
   const identity = { nodeId, storeId, clusterId, bootCount, logBorn, damaged }
-  if (format !== 1 && (format !== IDENTITY_FORMAT || check !== identityChecksum(identity)))
+  const hasChecksum = format === IDENTITY_FORMAT || format === UPGRADED_FORMAT
+  if (format !== 1 && (!hasChecksum || check !== identityChecksum(identity, format)))
     throw damagedIdentityError()
   return identity
 }
 
 /** Without the checksum, a flipped bit could lower the boot count. */
-function identityChecksum({
-  nodeId,
-  storeId,
-  clusterId,
-  bootCount,
-  logBorn,
-  damaged
-}: Identity): number {
+function identityChecksum(identity: Identity, format: number): number {
+  const { nodeId, storeId, clusterId, bootCount, logBorn, damaged } = identity
   const fields = [nodeId, storeId, clusterId, bootCount, logBorn, damaged]
-  return checksum(utf8(JSON.stringify(fields)))
+  return checksum(utf8(JSON.stringify(format < UPGRADED_FORMAT ? fields : [...fields, format])))
 }
 
 const damagedIdentityError = (): UnusableData =>
@@ -162,10 +175,12 @@ export function readBootstrapMap(disk: Disk): ClusterMap | undefined {
 }
 
 export function saveMap(disk: Disk, map: ClusterMap): void {
+  markClusterVersion(disk, map)
   disk.replace(MAP_FILE, addChecksum(encodeClusterMap(map)))
 }
 
 export function saveBootstrapMap(disk: Disk, map: ClusterMap): void {
+  markClusterVersion(disk, map)
   disk.replace(BOOTSTRAP_MAP_FILE, addChecksum(encodeClusterMap(map)))
 }
 

@@ -21,7 +21,13 @@ import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { openLog } from '../../storage/log/log.ts'
 import { type ResolutionCounts, resolveAll } from '../../two-phase-commit/recovery.ts'
 import { FaultGuard } from '../fault-guard.ts'
-import { type Identity, saveIdentity, saveMap, UnusableData } from './identity.ts'
+import {
+  type Identity,
+  markClusterVersion,
+  saveIdentity,
+  saveMap,
+  UnusableData
+} from './identity.ts'
 import { LogReplay } from './log-replay.ts'
 import { incarnationKey, LOG_END_KEY, recordWrite } from './node-records.ts'
 import {
@@ -312,6 +318,7 @@ class ClusterRecovery {
     const onFlushed = (): void => {
       saveMap(target, map)
       saveIdentity(target, identity)
+      markClusterVersion(target, map)
       log.close(() => closeAll(this.#sources, done))
     }
     log.commit((fault) => {
