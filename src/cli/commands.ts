@@ -281,7 +281,11 @@ and current), degraded (a node, disk or link has a problem, or replicas lag or
 are missing) or unavailable (a partition has no leader). Exits with 1 if the
 cluster is unavailable, and with 3 if no node responds.`,
   options: options(CLIENT_SETTINGS, [
-    flag('wait', 'wait until the cluster is healthy; exit with 1 once a --timeout flag runs out')
+    flag(
+      'wait',
+      'wait until the cluster is healthy and no logs split or merge; exit with 1 once a ' +
+        '--timeout flag runs out'
+    )
   ]),
   examples: ['keymesh status', 'keymesh status --json', 'keymesh status --wait --timeout 5m'],
   run: async (invocation) => (await import('./cluster/status.ts')).status(invocation)

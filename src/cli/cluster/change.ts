@@ -14,6 +14,7 @@ import {
 import { toPromise } from '../../client/promises.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { clusterStatus, settingsStatus } from '../../core/placement/cluster-status.ts'
+import { hasLogChanges } from '../../core/placement/log-planner.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage, writeStdout } from '../output.ts'
@@ -150,7 +151,9 @@ async function waitForMoves(
   let previousLine = ''
   while (!isDone(placement)) {
     const line =
-      progress.describe(placement, router.clock.monotonic()) || describeUnderReplicated(placement)
+      progress.describe(placement, router.clock.monotonic()) ||
+      describeUnderReplicated(placement) ||
+      (hasLogChanges(placement.view.map) ? 'logs are being split or merged' : '')
     if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
     previousLine = line
     await pause(router.timers, POLL_INTERVAL_MS, signal)

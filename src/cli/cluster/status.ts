@@ -1,6 +1,9 @@
+import type { ClusterView } from '../../base/protocol/cluster-map.ts'
 import type { ClusterStatus } from '../../base/protocol/inspection/api.ts'
+import { changingLogs } from '../../base/protocol/log-placement.ts'
 import { withoutPeerId } from '../../base/transport/transport.ts'
 import { clusterStatus } from '../../core/placement/cluster-status.ts'
+import { hasLogChanges } from '../../core/placement/log-planner.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
 import { pollNow, pollUntil } from './poll.ts'
@@ -49,11 +52,19 @@ const NAME_LENGTH = 8
 const LISTED_LINKS_MAX = 5
 
 export async function status(invocation: Invocation): Promise<CommandResult> {
-  const view = await pollUntil(invocation, (polled) => {
-    const summary = summarize(clusterStatus(polled))
-    return summary.state === 'healthy' ? undefined : describeProblems(summary).join('; ')
-  })
-  return statusResult(summarize(clusterStatus(view)), invocation.values.get('wait') === true)
+  const view = await pollUntil(invocation, obstacleToWait)
+  const waits = invocation.values.get('wait') === true
+  const result = statusResult(summarize(clusterStatus(view)), waits)
+  return waits && obstacleToWait(view) !== undefined ? { ...result, exitCode: EXIT.no } : result
+}
+
+/** `--wait` does not wait for moves, which can take hours, or for the merges that follow them. */
+export function obstacleToWait(view: ClusterView): string | undefined {
+  const summary = summarize(clusterStatus(view))
+  if (summary.state !== 'healthy') return describeProblems(summary).join('; ')
+  const isMoving = summary.moves.running + summary.moves.waiting > 0
+  const isChanging = isMoving ? changingLogs(view.map).size > 0 : hasLogChanges(view.map)
+  return isChanging ? 'logs are being split or merged' : undefined
 }
 
 /** The exit code is 1 if any partition has no leader, or if `needsHealthy` is not met. */

@@ -2,7 +2,12 @@ import type { ClusterMap, Member, Placement } from '../../base/protocol/cluster-
 import type { Merge, PlacementTarget, Split } from '../../base/protocol/cluster-operation.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import { groupsByLog, LOG_SIZE_MAX, logsWanted } from '../../base/protocol/log-placement.ts'
+import {
+  changingLogs,
+  groupsByLog,
+  LOG_SIZE_MAX,
+  logsWanted
+} from '../../base/protocol/log-placement.ts'
 import { withMembersOfHosts } from '../state/cluster-logs.ts'
 
 /** The planned nodes of each group, with the preferred leader first. */
@@ -167,11 +172,19 @@ function distribute(
   }
 }
 
+/** Whether logs are being split or merged, or are yet to be although no partition moves. */
+export function hasLogChanges(map: ClusterMap): boolean {
+  const { splits, merges } = planLogs(map, currentTarget(map))
+  return splits.length + merges.length + changingLogs(map).size > 0
+}
+
+function currentTarget({ placements }: ClusterMap): Target {
+  return new Map(placements.map(({ group, members }) => [group, members.map(({ node }) => node)]))
+}
+
 /** Gives the first map of a cluster the logs that merges would lead to. */
 export function withSharedLogs(first: ClusterMap): ClusterMap {
-  const target: Target = new Map(
-    first.placements.map(({ group, members }) => [group, members.map(({ node }) => node)])
-  )
+  const target = currentTarget(first)
   const hosts = new Map(planLogs(first, target).merges.map(({ log, into }) => [log, into]))
   if (hosts.size === 0) return first
   let placements: readonly Placement[] = first.placements.map((one) =>

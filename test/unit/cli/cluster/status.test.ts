@@ -4,6 +4,7 @@ import { type HealthReport, NO_PROBLEMS } from '../../../../src/base/protocol/he
 import { canStopResult } from '../../../../src/cli/cluster/can-stop.ts'
 import {
   nodesResult,
+  obstacleToWait,
   partitionsResult,
   shortNames,
   statusResult,
@@ -59,6 +60,21 @@ nodes       3 of 3 up
 partitions  2 of 2 have a leader
 replicas    3 per partition
 exit 0`)
+})
+
+test('--wait also waits for the merges and splits that are due or running', () => {
+  const old = view([A, B, C])
+  const unmerged = { ...old.map, clusterVersion: 3 }
+  const withLast = (fields: object) =>
+    unmerged.placements.map((one) => (one.group === 2 ? { ...one, ...fields } : one))
+  const merged = { ...unmerged, placements: withLast({ log: 1 }) }
+  const unsplit = { ...merged, settings: { ...SETTINGS, partitions: 2, logs: 2 } }
+  const splitting = { ...unsplit, placements: withLast({ change: { type: 'split', log: 1 } }) }
+  const waits = (map: ClusterView['map'], waiting = 0): boolean =>
+    obstacleToWait({ ...old, map, waiting }) !== undefined
+  expect([old.map, merged].map((map) => waits(map))).toEqual([false, false])
+  expect([unmerged, unsplit, splitting].map((map) => waits(map))).toEqual([true, true, true])
+  expect([unmerged, splitting].map((map) => waits(map, 1))).toEqual([false, true])
 })
 
 test('status of a cluster that can be upgraded', () => {
