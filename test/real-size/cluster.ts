@@ -81,6 +81,20 @@ export class Cluster {
     await this.#change('PATCH', '/v1/cluster', { moveBytesPerSecond })
   }
 
+  /** False for the build of an older checkout. */
+  async hasSharedLogs(): Promise<boolean> {
+    let status: ClusterStatus | undefined
+    await waitUntil(async () => {
+      status = await this.nodes.status(0)
+      return status === undefined ? 'node 0 reports no status' : undefined
+    })
+    return status?.settings.logs !== undefined
+  }
+
+  async setLogs(logs: number): Promise<void> {
+    await this.#change('PATCH', '/v1/cluster', { logs })
+  }
+
   async drain(node: number): Promise<void> {
     await this.#change('POST', `${await this.#pathOf(node)}/drain`)
   }

@@ -3,6 +3,7 @@ import type { Sandbox } from '../../cluster/sandbox.ts'
 import { seededRandom } from '../../src/base/platform/random.ts'
 import { recount } from '../simulation/files/workload.ts'
 import { TortureCluster } from '../torture/cluster.ts'
+import { drawLogs } from '../torture/faults/logs.ts'
 import { Backups } from './backups.ts'
 import { type Build, loadBuild } from './build.ts'
 import { Cluster } from './cluster.ts'
@@ -73,7 +74,15 @@ async function run(cluster: Cluster, build: Build, options: Options): Promise<vo
   const context = { cluster, load, backups, random: random.fork('faults'), log }
   const steps = isShort ? SHORT_STEPS : longSteps(random.fork('steps'), megabytes)
   const weights = steps.reduce((sum, { weight }) => sum + weight, 0)
+  const logsRandom = random.fork('logs')
+  // The logs split and merge during the step.
+  const changeLogs = async (): Promise<void> => {
+    const logs = drawLogs(logsRandom, cluster.nodes.options.partitions)
+    log(`set logs to ${logs}`)
+    await cluster.setLogs(logs)
+  }
   for (const step of steps) {
+    if (await cluster.hasSharedLogs()) await changeLogs()
     log(step.name)
     await step.run(context, (megabytes * 1e6 * step.weight) / weights)
     // A restore has just read everything.

@@ -205,6 +205,19 @@ export class TortureCluster<N extends Endpoints = Network> {
     }
   }
 
+  /** Requests at least `logs` logs. Returns false if that may not have been stored. */
+  async setLogs(logs: number): Promise<boolean> {
+    const [node = 0] = this.alive
+    try {
+      const answer = await this.#request(node, '/v1/cluster', 'PATCH', { logs })
+      await answer.text()
+      return answer.ok
+    } catch {
+      // The node is down or too slow.
+      return false
+    }
+  }
+
   /** Returns the metrics text of `node`, or undefined if the request fails. */
   async metrics(node: number): Promise<string | undefined> {
     try {
@@ -312,9 +325,10 @@ export class TortureCluster<N extends Endpoints = Network> {
     return [...bootstrapArgs, '--partitions', String(partitions)]
   }
 
-  async #request(node: number, path: string, method = 'GET'): Promise<Response> {
+  async #request(node: number, path: string, method = 'GET', json?: object): Promise<Response> {
     const signal = AbortSignal.timeout(2_000)
     const headers = { authorization: `Bearer ${TOKEN}` }
-    return await fetch(`${this.url(node)}${path}`, { method, headers, signal })
+    const body = json === undefined ? null : JSON.stringify(json)
+    return await fetch(`${this.url(node)}${path}`, { method, headers, signal, body })
   }
 }

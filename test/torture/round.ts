@@ -6,6 +6,7 @@ import { byKey, checkLinearizable } from '../simulation/checkers/register/linear
 import type { Caller } from './callers.ts'
 import type { TortureCluster } from './cluster.ts'
 import type { Fault } from './faults/fault.ts'
+import { withLogChanges } from './faults/logs.ts'
 import { waitForCleanup } from './transaction-cleanup.ts'
 import type { State } from './transactors.ts'
 import { type History, Workload } from './workloads/workload.ts'
@@ -60,7 +61,8 @@ export async function runRound(round: Round, fault: Fault): Promise<RoundReport>
     anomalies.push(`fewer than ${calls} calls succeeded in ${CALLS_MS_MAX} ms ${when}`)
   }
   await expectProgress('before the fault', CALLS_BEFORE)
-  anomalies.push(...(await fault.inject({ cluster, workload, random, msMax, log })))
+  const context = { cluster, workload, random, msMax, log }
+  anomalies.push(...(await withLogChanges(context, () => fault.inject(context))))
   cluster.heal()
   const startedAt = performance.now()
   const problem = await cluster.waitUntilHealthy()
