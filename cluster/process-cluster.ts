@@ -1,5 +1,9 @@
+import { execFile } from 'node:child_process'
 import { join } from 'node:path'
+import process from 'node:process'
 import { setTimeout as wait } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
 import type { ClusterStatus } from '../src/base/protocol/inspection/api.ts'
 import { NodeProcess, waitForLeaders } from './nodes.ts'
 import { freePorts } from './ports.ts'
@@ -24,6 +28,8 @@ export interface ClusterOptions {
   readonly nodes?: number
   /** Default: 3, or the number of nodes if that is smaller. */
   readonly replicas?: number
+  /** The least number of Raft logs. Default: that of the product. */
+  readonly logs?: number
   /** The cluster's subdirectory in the directory of its owner. */
   readonly name?: string
   readonly portsOf?: (node: number) => Ports
@@ -35,6 +41,7 @@ export interface ClusterOptions {
   readonly readyMsMax?: number
 }
 
+const PROGRAM = fileURLToPath(new URL('../bin/keymesh.js', import.meta.url))
 const READY_MS_MAX = 60_000
 const BALANCED_MS_MAX = 120_000
 const POLL_MS = 50
@@ -88,10 +95,21 @@ export class ProcessCluster {
 
   /** Bootstraps the cluster at node 0. Resolves when all nodes know a leader of each partition. */
   async start(): Promise<this> {
-    const { replicas = Math.min(3, this.#size), partitions } = this.#options
+    const { replicas = Math.min(3, this.#size), partitions, logs } = this.#options
     const formation = ['--expect', this.#size, '--replicas', replicas, '--partitions', partitions]
     await this.#startAll(['--bootstrap', ...formation.map(String)])
+    if (logs !== undefined) await this.setLogs(logs)
     return this
+  }
+
+  /** Runs `keymesh cluster set logs --wait`. */
+  async setLogs(logs: number): Promise<void> {
+    const seeds = this.seeds.flatMap((seed) => ['--seed', seed])
+    const args = ['cluster', 'set', 'logs', String(logs), '--wait', '--timeout', '60s', ...seeds]
+    const env = { ...process.env, ...this.#options.environment }
+    await promisify(execFile)(process.execPath, [this.#options.program ?? PROGRAM, ...args], {
+      env
+    })
   }
 
   /** Starts one more node, and returns its id as soon as it listens. */

@@ -1,6 +1,7 @@
 import { randomInt } from 'node:crypto'
 import { setImmediate } from 'node:timers'
 import { invalid } from '../base/protocol/errors.ts'
+import { LOGS_DEFAULT } from '../base/protocol/log-placement.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
 import { runtimeOf } from '../client/runtime.ts'
 import type { SimulateOptions, Simulation, SimulationReport, SimulationResult } from './api.ts'
@@ -73,7 +74,11 @@ class Run {
     const scheduler = this.#scheduler
     const { seed, nodes, replicas, partitions, faults, timeout, timeLimit } = this.#settings
     const shape = { nodes, replicas, partitions, clients: 0, limits: {}, checksInvariants: false }
-    const simulated = new SimulatedCluster(sim, { ...shape, knobs: { retransmits: true } })
+    const simulated = new SimulatedCluster(sim, {
+      ...shape,
+      logs: LOGS_DEFAULT,
+      knobs: { retransmits: true }
+    })
     const main = sim.spawn('program')
     const injector = sim.spawn('faults')
     const timers = scheduler.timersOf(main)

@@ -4,7 +4,7 @@ import type { GroupId } from './ids.ts'
 
 /** A log whose `size` in the cluster map reaches this value is split. */
 export const LOG_SIZE_MAX = 1_000
-const LOGS_DEFAULT = 4_096
+export const LOGS_DEFAULT = 1
 
 /** The least number of logs that the cluster should have. */
 export function logsWanted({ settings, clusterVersion }: ClusterMap): number {

@@ -249,6 +249,7 @@ test('status, nodes and partitions describe a one-node cluster', async () => {
     [0, 1, 2, 3].map((partition) => {
       return {
         partition,
+        log: 0,
         leader: id,
         replicas: [{ node: id, voter: true }],
         liveReplicas: 1,

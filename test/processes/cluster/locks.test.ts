@@ -186,7 +186,7 @@ test('`keymesh lock` runs a command and returns its exit code', async () => {
   const { token } = (await http(0, 'GET /v1/locks/cli')).json
   expect([run.code, run.stdout.toString()]).toEqual([7, `cli:${token}\n`])
   const missing = await keymesh('lock', 'cli', '--', 'no-such-command')
-  expect([missing.code, missing.stderr]).toEqual([
+  expect([missing.code, missing.stderr.replace(WAITING_NOTICE, '')]).toEqual([
     127,
     'keymesh: cannot run no-such-command: not found\n'
   ])

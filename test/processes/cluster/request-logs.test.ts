@@ -17,7 +17,9 @@ const sandbox = new NodeSandbox()
 let cluster: ProcessCluster
 
 beforeAll(async () => {
-  cluster = await sandbox.cluster({ partitions: 16, args: ['--slow-ms', String(SLOW_MS)] }).start()
+  cluster = await sandbox
+    .cluster({ partitions: 16, logs: 3, args: ['--slow-ms', String(SLOW_MS)] })
+    .start()
 })
 afterAll(() => sandbox[Symbol.asyncDispose]())
 

@@ -4,7 +4,8 @@ import { scaled } from '../../scale.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox } from '../harness.ts'
 
-// Tests transactions over HTTP and the command line on a three-node cluster.
+// Tests transactions over HTTP and the command line on a three-node cluster. With three logs,
+// some commit in one entry and the others in two phases.
 
 const ACCOUNTS = Array.from({ length: 12 }, (_, i) => `account:${i}`)
 const START = 100
@@ -16,7 +17,7 @@ const sandbox = new NodeSandbox()
 let cluster: ProcessCluster
 
 beforeAll(async () => {
-  cluster = await sandbox.cluster({ partitions: 8 }).start()
+  cluster = await sandbox.cluster({ partitions: 8, logs: 3 }).start()
 }, TEST_MS_MAX)
 afterAll(() => sandbox[Symbol.asyncDispose]())
 

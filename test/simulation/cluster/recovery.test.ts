@@ -215,7 +215,7 @@ test('partitions missing from the disk start empty, and recovery can repeat', ()
 })
 
 test('drops a corrupt partition and keeps a diverged one', () => {
-  const fixture = new RecoveryFixture('damaged')
+  const fixture = new RecoveryFixture('damaged', 3, PARTITIONS)
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)
   for (let i = 0; i < 20; i++) expect(fixture.put(old, `k${i}`, 'value')).toBeGreaterThan(0)
@@ -263,6 +263,11 @@ test('rejects the disk of a non-member and a damaged log, with the reason', () =
   expect(refused(1)).toMatch(/is damaged at byte/)
   expect(disk.image()).toEqual(before)
   expect(refused(2)).toBe('recovered')
+})
+
+test.each([1, 2])('recovery keeps transactions atomic with %i shared logs', (logs) => {
+  for (let i = 0; i < (IS_LONG ? 5 : 1); i++)
+    expect([i, ...runTrial(`shared ${i}`, logs).faults]).toEqual([i])
 })
 
 test('recovery keeps complete transactions atomic and leaves no intents', () => {

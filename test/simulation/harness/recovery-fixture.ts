@@ -22,7 +22,7 @@ export class RecoveryFixture {
   readonly ends: string[] = []
   #clients = 0
 
-  constructor(seed: string, replicas = 3) {
+  constructor(seed: string, replicas = 3, logs?: number) {
     this.sim = new Simulator(seed)
     this.network = new SimulatedNetwork(this.sim)
     this.nodes = NAMES.map((name, i) => {
@@ -30,7 +30,13 @@ export class RecoveryFixture {
         name,
         seeds: i === 0 ? [] : [addressOf('node1')],
         replacementSeeds: NAMES.filter((other) => other !== name).map(addressOf),
-        formation: { bootstrap: i === 0, expect: 3, partitions: PARTITIONS, replicas },
+        formation: {
+          bootstrap: i === 0,
+          expect: 3,
+          partitions: PARTITIONS,
+          replicas,
+          moves: { logs }
+        },
         limits: {},
         onFatal: (_, fault) => void this.ends.push(`${name}: ${fault.message}`)
       })

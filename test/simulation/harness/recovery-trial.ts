@@ -1,7 +1,9 @@
 import type { Disk } from '../../../src/base/platform/disk.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { logOf } from '../../../src/base/protocol/log-placement.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { readMap } from '../../../src/core/server/data/identity.ts'
 import type { Recovery } from '../../../src/core/server/data/recovery.ts'
 import { openLog } from '../../../src/core/storage/log/log.ts'
 import { readOnlyDisk } from '../../../src/core/storage/log/log-recovery.ts'
@@ -29,10 +31,10 @@ export interface Trial {
   readonly faults: readonly string[]
 }
 
-/** Returns the log entries of each group as one string. */
+/** Returns the entries in the log of each group as one string. */
 function logsOf(disk: Disk): ReadonlyMap<GroupId, string> {
   const log = openLog(readOnlyDisk(disk))
-  return new Map(
+  const texts = new Map(
     log.groups().flatMap(({ group, replica, start: { snapshot, lastIndex, stable } }) => {
       if (replica === 0 || lastIndex === snapshot.index) return []
       const entries = stable.entries(snapshot.index + 1, lastIndex + 1, Number.POSITIVE_INFINITY)
@@ -40,11 +42,13 @@ function logsOf(disk: Disk): ReadonlyMap<GroupId, string> {
       return [[group, text] as const]
     })
   )
+  const placements = readMap(disk)?.placements ?? []
+  return new Map(placements.map((one) => [one.group, texts.get(logOf(one)) ?? '']))
 }
 
 /** Kills all nodes during writes and recovers from the disk of one. */
-export function runTrial(seed: string): Trial {
-  const fixture = new RecoveryFixture(seed)
+export function runTrial(seed: string, logCount = PARTITIONS): Trial {
+  const fixture = new RecoveryFixture(seed, 3, logCount)
   const random = fixture.sim.random.fork('trial')
   fixture.boot(1, 2, 3)
   const clients = [fixture.client(1, 2, 3), fixture.client(3, 2, 1)]

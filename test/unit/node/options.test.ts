@@ -18,6 +18,7 @@ test('by default a node listens on loopback and does not bootstrap', () => {
     http: { host: '127.0.0.1', port: 8101 },
     httpToken: undefined,
     zone: '',
+    redisScriptMs: 5_000,
     slowMs: 1_000,
     clusterKey: undefined
   })
