@@ -77,10 +77,11 @@ groups:
           summary: "the 99th percentile of log syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshElections
-        expr: increase(keymesh_raft_elections_total[10m]) > 3 * keymesh_groups
+        # Older nodes lack keymesh_logs, and have one log per group.
+        expr: increase(keymesh_raft_elections_total[10m]) > 3 * (keymesh_logs or keymesh_groups)
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} started more than three elections per Raft group in ten minutes"
+          summary: "{{ $labels.instance }} started more than three elections per Raft log in ten minutes"
 
       - alert: KeyMeshFollowerBehind
         expr: max by (job, peer) (keymesh_raft_follower_lag_max_entries) > 10000

@@ -35,6 +35,8 @@ export interface Summary {
   readonly partitions: {
     readonly total: number
     readonly withLeader: number
+    /** The number of Raft logs that they share; absent if each has its own. */
+    readonly logs?: number
     /** The number of under-replicated partitions. */
     readonly degraded: number
     /** The number of partitions with a replica that is not current; absent if there are none. */
@@ -98,6 +100,9 @@ function formatSummary(summary: Summary): readonly string[] {
     `nodes       ${nodes.up} of ${nodes.total} up${nodeProblems}`,
     ...(links.length === 0 ? [] : [`no link     ${links.join('; ')}`]),
     `partitions  ${partitions.withLeader} of ${partitions.total} have a leader`,
+    ...(partitions.logs === undefined
+      ? []
+      : [`logs        ${partitions.logs}; the partitions of a log have the same leader`]),
     `replicas    ${replicas} per partition${tooFewNodes}`,
     ...(upgradeTo === undefined
       ? []
@@ -179,6 +184,7 @@ export function nodesResult(status: ClusterStatus): CommandResult {
 export function partitionsResult(status: ClusterStatus): CommandResult {
   const name = shortNodeNames(status)
   const states = new Map(status.nodes.map(({ id, state }) => [id, state]))
+  const isShared = status.partitions.some(({ partition, log }) => log !== partition)
   const replicasOf = ({ replicas, moving, lagging }: Partition): string => {
     const labels = replicas.map(({ node, voter }) => {
       const state = states.get(node) ?? 'gone'
@@ -200,7 +206,8 @@ export function partitionsResult(status: ClusterStatus): CommandResult {
           { header: 'PARTITION', cell: ({ partition }) => partition },
           { header: 'STATE', cell: ({ state }) => state },
           { header: 'LEADER', cell: ({ leader }) => (leader === null ? '' : name(leader)) },
-          { header: 'REPLICAS', cell: replicasOf }
+          { header: 'REPLICAS', cell: replicasOf },
+          ...(isShared ? [{ header: 'LOG', cell: ({ log }: Partition) => log }] : [])
         ],
         status.partitions
       ),
@@ -223,6 +230,7 @@ export function summarize(status: ClusterStatus): Summary {
   )
   const laggingNodes = [...new Set(groups.flatMap((group) => group.lagging ?? []))]
   const lagging = partitions.filter((partition) => partition.lagging !== undefined).length
+  const logs = new Set(partitions.map(({ log }) => log)).size
   const withoutRoom = nodes.filter(({ disk }) => disk !== 'ok').map(({ id }) => id)
   const withoutLeader = partitions
     .filter(({ leader }) => leader === null)
@@ -246,6 +254,7 @@ export function summarize(status: ClusterStatus): Summary {
     partitions: {
       total: partitions.length,
       withLeader: partitions.length - withoutLeader.length,
+      ...(logs < partitions.length && { logs }),
       degraded,
       ...(lagging > 0 && { lagging }),
       withoutLeader

@@ -158,19 +158,24 @@ const STORAGE_METRICS: readonly Metric<MetricsSource>[] = [
 const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   counter(
     'keymesh_transactions_started_total',
-    'Multi-partition transactions that this node started to coordinate.',
+    'Multi-partition transactions that this node started, in one entry or two phases.',
     ({ server }) => server.transactions.coordinator.counts.started
   ),
   counter(
     'keymesh_transactions_committed_total',
-    'Multi-partition transactions that this node committed as coordinator.',
+    'Multi-partition transactions that this node committed.',
     ({ server }) => server.transactions.coordinator.counts.committed
+  ),
+  counter(
+    'keymesh_transactions_one_entry_total',
+    'Multi-partition transactions that this node committed without two-phase commit.',
+    ({ server }) => server.transactions.coordinator.counts.oneEntry
   ),
   labelled(
     'counter',
     {
       name: 'keymesh_transactions_aborted_total',
-      help: 'Multi-partition transactions that this node aborted as coordinator, by reason.',
+      help: 'Multi-partition transactions that this node aborted, by reason.',
       labels: ['reason']
     },
     ({ server }) => samplesOf(Object.fromEntries(server.transactions.coordinator.counts.aborted))
@@ -187,14 +192,14 @@ const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_transactions_running',
-    'Transactions that this node is coordinating.',
+    'Two-phase commits that this node is coordinating.',
     ({ server }) => server.transactions.coordinator.running
   ),
   labelled(
     'timing',
     {
       name: 'keymesh_transaction_duration_seconds',
-      help: 'Duration of the prepare, decide and resolve phases of coordinated transactions.',
+      help: 'Duration of the prepare, decide and resolve steps of two-phase commits.',
       labels: ['phase']
     },
     ({ server }) => {

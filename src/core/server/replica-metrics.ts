@@ -39,7 +39,7 @@ const applyLag = perLog(({ raft, states }) => raft.status.commit - states.applie
 export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   replicaSum(
     'keymesh_groups',
-    'Raft groups (partitions and the system group) with a replica on this node.',
+    'Groups (partitions and the system group) with a replica on this node.',
     () => 1
   ),
   replicaSum(
@@ -47,7 +47,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'Raft logs with a replica on this node; partitions share them.',
     perLog(() => 1)
   ),
-  replicaSum('keymesh_groups_led', 'Raft groups that this node leads.', ({ raft }) =>
+  replicaSum('keymesh_groups_led', 'Groups that this node leads, which may be all.', ({ raft }) =>
     Number(raft.status.role === 'leader')
   ),
   replicaSum(
@@ -139,7 +139,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'gauge',
     {
       name: 'keymesh_raft_follower_lag_max_entries',
-      help: 'Largest lag of a peer, in log entries, among the Raft groups that this node leads.',
+      help: 'Largest lag of a peer, in log entries, among the Raft logs that this node leads.',
       labels: ['peer']
     },
     ({ server }) => samplesOf(Object.fromEntries(followerLags(server.host)))

@@ -8,7 +8,7 @@ export class TransactionCounts {
   committed = 0
   readonly aborted = new Map<string, number>(ABORT_REASONS.map((reason) => [reason, 0]))
   recovered = 0
-  /** Those of `started` that ran as one entry of a shared log. */
+  /** Those of `committed` that were one entry of a shared log. */
   oneEntry = 0
   /** From the start to the last vote. */
   readonly preparedMs = new Histogram()
@@ -19,7 +19,7 @@ export class TransactionCounts {
 
   recordOneEntry(result: Result): void {
     this.started++
-    this.oneEntry++
+    if (result.type === 'transacted') this.oneEntry++
     this.recordDecision(result.type === 'transacted' ? 'committed' : 'aborted', result)
   }
 

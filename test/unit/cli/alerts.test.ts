@@ -147,10 +147,11 @@ const CASES: Readonly<Record<string, Case>> = {
   KeyMeshElections: {
     series: {
       [`keymesh_raft_elections_total{${OF}}`]: '17x5 117x80',
-      [`keymesh_groups{${OF}}`]: '17x80'
+      [`keymesh_groups{${OF}}`]: '65x80',
+      [`keymesh_logs{${OF}}`]: '2x80'
     },
     labels: NODE,
-    summary: 'a started more than three elections per Raft group in ten minutes',
+    summary: 'a started more than three elections per Raft log in ten minutes',
     at: '2m'
   },
   KeyMeshFollowerBehind: {

@@ -5,6 +5,9 @@ import { type Closable, Dialog } from '../components/dialog.tsx'
 import { Problem } from '../components/layout.tsx'
 import { useSession } from '../connection/session.ts'
 
+import { othersInLog } from '../overview/map-layout.ts'
+import { plural } from '../text/format.ts'
+
 interface LeaderDialogProps extends Closable {
   readonly cluster: ClusterStatus
   readonly partition: number
@@ -15,6 +18,7 @@ export function LeaderDialog({ cluster, partition, onClose }: LeaderDialogProps)
   const [text, setText] = useState(String(partition))
   const [chosen, choose] = useState('')
   const group = cluster.partitions.find((each) => String(each.partition) === text.trim())
+  const others = group ? othersInLog(cluster.partitions, group) : 0
   const followers = cluster.nodes
     .filter(({ id, state, reachable }) => reachable && state === 'up' && id !== group?.leader)
     .filter(({ id }) => group?.replicas.some(({ node, voter }) => voter && node === id))
@@ -43,7 +47,9 @@ export function LeaderDialog({ cluster, partition, onClose }: LeaderDialogProps)
       {group?.leader && (
         <p>
           {nameOf(group.leader)} leads it now. No data moves. Its requests wait during the handover,
-          usually for less than a second.
+          usually for less than a second.{' '}
+          {others > 0 &&
+            `Its log has ${plural(others, 'other partition')}, whose leader changes too.`}
         </p>
       )}
       {node === '' && <Problem message={problem} />}

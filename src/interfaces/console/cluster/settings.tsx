@@ -29,7 +29,13 @@ const SETTINGS = [
     note: 'Keep it longer than a reboot',
     ...TIME
   },
-  { name: 'movesMax', label: 'Concurrent moves', note: 'Partitions that move at once', ...COUNT },
+  {
+    name: 'logs',
+    label: 'Raft logs, at least',
+    note: 'Fewer make writes cheaper, more spread the leaders',
+    ...COUNT
+  },
+  { name: 'movesMax', label: 'Concurrent moves', note: 'Logs that move at once', ...COUNT },
   { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per second, for each node', ...SIZE }
 ] as const
 

@@ -1,5 +1,7 @@
 import type { ClusterStatus, NodeStatus } from '../../../base/protocol/inspection/api.ts'
 
+import { count } from '../text/format.ts'
+
 export type Partition = ClusterStatus['partitions'][number]
 
 const COLUMNS_MAX = 64
@@ -23,7 +25,7 @@ export const ROLE_ORDER = Object.keys(ROLES) as readonly Role[]
 
 /**
  * Groups the partitions into columns. They are sorted by preferred rather than current leader, so
- * that elections do not reorder the columns.
+ * that elections do not reorder the columns, and then by log.
  */
 export function columnsOf(
   partitions: readonly Partition[],
@@ -32,9 +34,23 @@ export function columnsOf(
   const rows = new Map<string | undefined, number>(nodes.map(({ id }, i) => [id, i]))
   const rowOf = ({ moving, replicas }: Partition): number =>
     rows.get(moving?.to[0] ?? replicas[0]?.node) ?? 0
-  const sorted = partitions.toSorted((a, b) => rowOf(a) - rowOf(b))
+  const sorted = partitions.toSorted((a, b) => rowOf(a) - rowOf(b) || a.log - b.log)
   const width = Math.ceil(sorted.length / COLUMNS_MAX)
   return [...Map.groupBy(sorted, (_, i) => Math.floor(i / width)).values()]
+}
+
+/** Explains why partitions have the same leader. Undefined if each has its own log. */
+export function sharingOf(partitions: readonly Partition[]): string | undefined {
+  const logs = new Set(partitions.map(({ log }) => log)).size
+  if (logs === partitions.length) return undefined
+  return logs === 1
+    ? 'all partitions share one Raft log, so one node leads them'
+    : `the partitions share ${count(logs)} Raft logs, each with one leader`
+}
+
+/** The number of other partitions in the same log. */
+export function othersInLog(partitions: readonly Partition[], { log }: Partition): number {
+  return partitions.filter((other) => other.log === log).length - 1
 }
 
 export function cellOf(

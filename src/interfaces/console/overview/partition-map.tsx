@@ -9,7 +9,16 @@ import { useLoad, useSession } from '../connection/session.ts'
 import { locate } from '../keys/records.ts'
 import { unescapeBytes } from '../text/bytes.ts'
 import { list, plural, rate, size } from '../text/format.ts'
-import { cellOf, columnsOf, type Partition, ROLE_ORDER, ROLES, type Role } from './map-layout.ts'
+import {
+  cellOf,
+  columnsOf,
+  othersInLog,
+  type Partition,
+  ROLE_ORDER,
+  ROLES,
+  type Role,
+  sharingOf
+} from './map-layout.ts'
 import { LoadRow, NodeRows } from './map-rows.tsx'
 
 const FACTS = {
@@ -52,6 +61,7 @@ export function PartitionMap({ cluster }: { cluster: ClusterStatus }) {
   return (
     <Section
       title="Where the data is"
+      note={sharingOf(cluster.partitions)}
       action={<Search label="Locate a key" value={key} onValue={setKey} />}
     >
       <Problem message={found.error} />
@@ -98,6 +108,7 @@ function Selection({ cluster, selected }: { cluster: ClusterStatus; selected: Pa
   const { partition, leader, replicas, liveReplicas, moving } = selected
   const requests = live.load?.requests[partition]
   const bytes = live.load?.bytes[partition]
+  const others = othersInLog(cluster.partitions, selected)
   return (
     <div class="map-selection">
       <output>
@@ -110,6 +121,11 @@ function Selection({ cluster, selected }: { cluster: ClusterStatus; selected: Pa
       >
         {liveReplicas} of {plural(replicas.length, 'replica')}
       </span>
+      {others > 0 && (
+        <span>
+          in log {selected.log} with {plural(others, 'other')}
+        </span>
+      )}
       {moving && (
         <span>
           moving to {list(moving.to.map(nameOf))}; {size(moving.sentBytes)} sent

@@ -187,7 +187,8 @@ export const INSPECTION_API = {
     path: '/v1/cluster/partitions/{partition}/leader',
     summary: 'Make another replica the leader of a partition',
     description:
-      'No data moves. The node leads until the next election. The request is safe to retry.',
+      'No data moves. The node leads all partitions of the same log until the next election. ' +
+      'The request is safe to retry.',
     query: { timeout },
     headers: {},
     body: {

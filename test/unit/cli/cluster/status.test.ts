@@ -77,6 +77,21 @@ test('--wait also waits for the merges and splits that are due or running', () =
   expect([unmerged, splitting].map((map) => waits(map, 1))).toEqual([false, true])
 })
 
+test('the status and the partitions show a shared log', () => {
+  const own = view([A, B, B])
+  const placements = own.map.placements.map((one) => (one.group === 2 ? { ...one, log: 1 } : one))
+  const shared = { ...own, map: { ...own.map, placements } }
+  expect(statusText(shared)).toContain(
+    '\nlogs        1; the partitions of a log have the same leader\n'
+  )
+  expect(summarize(clusterStatus(shared)).partitions.logs).toBe(1)
+  expect(`\n${partitionsResult(clusterStatus(shared)).plain()}\n`).toBe(`
+PARTITION  STATE    LEADER    REPLICAS                    LOG
+        0  serving  BBBB2222  AAAA1111 BBBB2222 CCCC3333    0
+        1  serving  BBBB2222  AAAA1111 BBBB2222 CCCC3333    0
+`)
+})
+
 test('status of a cluster that can be upgraded', () => {
   const versions = new Map([A, B, C].map((id) => [id, 2]))
   expect(statusText({ ...view([A, B, C]), versions }).split('\n')[5]).toBe(

@@ -2,7 +2,12 @@ import { expect, test } from 'vitest'
 import type { ClusterStatus, NodeStatus } from '../../../../src/base/protocol/inspection/api.ts'
 import { nodeNames } from '../../../../src/interfaces/console/cluster/nodes.ts'
 import { healthOf } from '../../../../src/interfaces/console/overview/health.ts'
-import { cellOf, columnsOf } from '../../../../src/interfaces/console/overview/map-layout.ts'
+import {
+  cellOf,
+  columnsOf,
+  othersInLog,
+  sharingOf
+} from '../../../../src/interfaces/console/overview/map-layout.ts'
 import { sampleCluster } from './sample-cluster.ts'
 
 test.each([
@@ -46,4 +51,18 @@ test('a failure moves no column, and a cell for several replicas shows the worst
   expect(numbers(columns)).toEqual(numbers(columnsOf(healthy.partitions, healthy.nodes)))
   const cells = [0, 1, 2, 3].map((first) => cellOf(columns[0] ?? [], failed.nodes.slice(first)))
   expect(cells).toEqual(['missing', 'leads', 'follows', undefined])
+})
+
+test('the map keeps the partitions of a log together, and says why they have one leader', () => {
+  const { partitions, nodes } = sampleCluster(1, 4)
+  const sharedBy = (logs: number) =>
+    partitions.map((one) => ({ ...one, log: one.partition % logs }))
+  const order = columnsOf(sharedBy(2), nodes).flat()
+  expect(order.map(({ partition }) => partition)).toEqual([0, 2, 1, 3])
+  expect(order.map((one) => othersInLog(order, one))).toEqual([1, 1, 1, 1])
+  expect([1, 2, 4].map((logs) => sharingOf(sharedBy(logs)))).toEqual([
+    'all partitions share one Raft log, so one node leads them',
+    'the partitions share 2 Raft logs, each with one leader',
+    undefined
+  ])
 })
