@@ -3,6 +3,7 @@ import { BACKUP_MUTANTS } from './backups.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { INSPECTION_MUTANTS } from './inspection.ts'
 import { LOCK_MUTANTS } from './locks.ts'
+import { LOG_MUTANTS } from './logs.ts'
 import { MQTT_MUTANTS } from './mqtt.ts'
 import type { Mutant } from './mutant.ts'
 import { PLACEMENT_MUTANTS } from './placement.ts'
@@ -40,6 +41,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MQTT_MUTANTS,
   ...INSPECTION_MUTANTS,
   ...LOCK_MUTANTS,
+  ...LOG_MUTANTS,
   ...ROUND_MUTANTS,
   ...WATCH_MUTANTS
 ].sort((a, b) => numberOf(a) - numberOf(b))

@@ -72,6 +72,8 @@ export class LocalReplicas implements LogListener, PartitionOwners {
 
   onSplit(log: LogReplica, states: LogState): void {
     this.#handover.onSplit(log, states)
+    // A node that applies a split late may already have the map in which the new log has ended.
+    if ((this.#map?.epoch ?? 0) > states.epoch) this.#updatePlacements()
   }
 
   onReleased(): void {
@@ -361,10 +363,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     const arriving = incoming.groups
     if (groups.some((one) => arriving.has(one))) return
     probe('server: removes a replica')
-    host.observer?.onEvent(
-      replica,
-      this.#isMerged(replica) || replica.states.release ? 'merge' : 'leave'
-    )
+    host.observer?.onEvent(replica, this.#isMerged(replica) ? 'merge' : 'leave')
     for (const one of groups) cache.abandon(one)
     this.#close(replica, 'the replica was removed from its partition')
     log.tombstone(group, id + 1)

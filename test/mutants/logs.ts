@@ -1,0 +1,146 @@
+import type { Mutant } from './mutant.ts'
+
+const CHANGES = 'test/simulation/logs/changes.test.ts'
+const REPAIRS = 'test/simulation/logs/repairs.test.ts'
+const REQUESTS = 'test/simulation/logs/requests.test.ts'
+
+export const LOG_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M1700',
+    detectedBy: REQUESTS,
+    description: 'a transaction in one entry leaves no result at its other participants',
+    edits: [
+      {
+        file: 'src/core/state/one-entry-commit.ts',
+        from: "i < states.length && result.type === 'transacted'",
+        to: 'i < 0'
+      }
+    ]
+  },
+  {
+    id: 'M1701',
+    detectedBy: CHANGES,
+    description: 'a member offers a release that it has not flushed',
+    edits: [
+      {
+        file: 'src/core/placement/log-changer.ts',
+        from: ' && flusher.durableIndex(log) >= release.index',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M1702',
+    detectedBy: CHANGES,
+    description: 'the source of a merge resumes without a refusal',
+    edits: [
+      {
+        file: 'src/core/placement/log-changer.ts',
+        from: '      isRefused: false',
+        to: '      isRefused: true'
+      }
+    ]
+  },
+  {
+    id: 'M1703',
+    detectedBy: REQUESTS,
+    description: 'a strong read is served after its partition has left the log',
+    edits: [
+      {
+        file: 'src/core/replication/read-index.ts',
+        from: 'this.#replica.moves === this.#moves',
+        to: 'this.#replica.moves >= this.#moves'
+      }
+    ]
+  },
+  {
+    id: 'M1704',
+    detectedBy: CHANGES,
+    description: 'a new log takes part in Raft before its split is flushed',
+    edits: [
+      {
+        file: 'src/core/replication/log-replica.ts',
+        from: 'if (message.to !== this.id || this.#isDormant) return',
+        to: 'if (message.to !== this.id) return'
+      }
+    ]
+  },
+  {
+    id: 'M1705',
+    detectedBy: REQUESTS,
+    description: 'a transaction in one entry ignores the backup pause of a participant',
+    edits: [{ file: 'src/core/replication/replica.ts', from: 'writePause.isActive || ', to: '' }]
+  },
+  {
+    id: 'M1706',
+    detectedBy: REPAIRS,
+    description: 'a follower installs a snapshot in place of a split that it has',
+    edits: [
+      {
+        file: 'src/core/replication/snapshots/incoming-snapshots.ts',
+        from: 'index <= log.states.applied.index || log.raft.term(index) !== splitTerm',
+        to: 'index >= 0'
+      }
+    ]
+  },
+  {
+    id: 'M1707',
+    detectedBy: REPAIRS,
+    description: 'a released replica is kept although its target has refused it',
+    edits: [
+      {
+        file: 'src/core/server/data/local-replicas.ts',
+        from: 'target.states.layout?.refused.includes(log.group)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M1708',
+    detectedBy: REPAIRS,
+    description: 'a snapshot deletes a log because of an outdated release',
+    edits: [
+      {
+        file: 'src/core/server/data/local-replicas.ts',
+        from: 'if (this.#isMerged(log) || this.#confirmedRemovals.has(log)) this.#remove(log)',
+        to: 'this.#remove(log)'
+      }
+    ]
+  },
+  {
+    id: 'M1709',
+    detectedBy: REPAIRS,
+    description: 'a restart takes a damaged new log for a merged one',
+    edits: [
+      {
+        file: 'src/core/server/data/log-handover.ts',
+        from: "(role === 'guest' && guests.has(group))",
+        to: "role === 'guest'"
+      }
+    ]
+  },
+  {
+    id: 'M1710',
+    detectedBy: REPAIRS,
+    description: 'a read outlives the snapshot that takes its partition away',
+    edits: [
+      {
+        file: 'src/core/replication/log-replica.ts',
+        from: '      replica.moves++\n      this.#replicas.delete(group)',
+        to: '      this.#replicas.delete(group)'
+      }
+    ]
+  },
+  {
+    id: 'M1711',
+    detectedBy: REPAIRS,
+    description: 'a log from a late split does not learn its placement',
+    edits: [
+      {
+        file: 'src/core/server/data/local-replicas.ts',
+        from: '(this.#map?.epoch ?? 0) > states.epoch',
+        to: 'false'
+      }
+    ]
+  }
+]

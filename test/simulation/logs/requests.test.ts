@@ -1,0 +1,97 @@
+import { expect, test } from 'vitest'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
+import type { GroupId } from '../../../src/base/protocol/ids.ts'
+import { type Result, readResult } from '../../../src/base/protocol/result.ts'
+import { readWhole } from '../../../src/core/replication/commands.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import { keyIn, LogsFixture, releasedOn, serverOf } from './fixture.ts'
+
+// Goal: transactions, backups and strong reads keep their guarantees in a shared log.
+
+const replicaOf = (fixture: LogsFixture, group: GroupId): Replica =>
+  serverOf(fixture.leaderOf(group)).host.get(group) as Replica
+
+/** A key with the tag of a key in `group`. */
+const counterIn = (group: GroupId): Uint8Array => utf8(`{${utf8Text(keyIn(group))}}n`)
+const workIn = (group: GroupId) => ({
+  checks: [],
+  writes: [{ type: 'increment', key: counterIn(group), by: 1 } as const]
+})
+const transact = (): Operation => ({
+  type: 'transact',
+  inOrder: false,
+  parts: [1, 2].map((group) => ({ group, knownApplied: 1, ...workIn(group) }))
+})
+
+/** Sends a command to the leader, and returns its result if it has one within 200 ms. */
+function send(fixture: LogsFixture, group: GroupId, seq: number, operation: Operation) {
+  const reply: { result?: Result } = {}
+  const command = { session: 'a'.repeat(32), seq, ackedUpTo: 0, knownApplied: 1, operation }
+  replicaOf(fixture, group).mutate(encodeCommand(command), {
+    respond: ({ body }) => {
+      reply.result = readWhole(body, readResult)
+    },
+    isExpired: () => false
+  })
+  fixture.cluster.run(200)
+  return reply
+}
+
+const countersOf = (fixture: LogsFixture) =>
+  [1, 2].map((group) => {
+    const record = replicaOf(fixture, group).state.read(counterIn(group))
+    return record && utf8Text(record.value)
+  })
+
+test('a transaction is one entry, and a late PREPARE of it applies nothing', () => {
+  const fixture = new LogsFixture('late prepare', 1)
+  const { raft } = replicaOf(fixture, 1)
+  const { lastIndex } = raft.status
+  expect(send(fixture, 1, 1, transact()).result?.type).toBe('transacted')
+  expect(raft.status.lastIndex).toBe(lastIndex + 1)
+  const { counts } = serverOf(fixture.leaderOf(1)).transactions.coordinator
+  expect(counts).toMatchObject({ started: 1, committed: 1, oneEntry: 1 })
+  fixture.setLogs(4)
+  fixture.expectLogs(4)
+  const prepare = { type: 'prepare', anchor: 1, anchorKnownApplied: 1, work: workIn(2) } as const
+  expect(send(fixture, 2, 1, prepare).result).toEqual({ type: 'ended', committed: true })
+  expect(send(fixture, 1, 1, transact()).result?.type).toBe('transacted')
+  fixture.cluster.run(5_000)
+  expect(countersOf(fixture)).toEqual(['1', '1'])
+})
+
+test('a transaction waits for the backup pause of a participant other than its anchor', () => {
+  const fixture = new LogsFixture('backup pause', 1)
+  const backup = { type: 'backup', id: 'b'.repeat(32), prefix: utf8(''), pauseMs: 2_000 } as const
+  send(fixture, 2, 1, { ...backup, step: 'begin' })
+  const transaction = send(fixture, 1, 2, transact())
+  expect(countersOf(fixture)).toEqual([undefined, undefined])
+  send(fixture, 2, 3, { ...backup, step: 'confirm' })
+  expect(transaction.result?.type).toBe('transacted')
+  expect(countersOf(fixture)).toEqual(['1', '1'])
+})
+
+test('a strong read that is confirmed by a log is not served after its release', () => {
+  const fixture = new LogsFixture('read', 2)
+  const source = fixture.logs[1]?.[0] as GroupId
+  const leader = fixture.leaderOf(source)
+  const replica = replicaOf(fixture, source)
+  const { commit } = replica.raft
+  // The followers commit the release before the leader has synced and applied it.
+  leader.disk.syncDelayMs = 100
+  fixture.setLogs(1)
+  fixture.stopWhen(() => replica.raft.commit > commit)
+  expect(replica.mayServe).toBe(true)
+  const ends: string[] = []
+  serverOf(leader).host.readIndex.request(replica, {
+    run: () => ends.push('served'),
+    fail: () => ends.push('redirected'),
+    isExpired: () => false
+  })
+  fixture.stopWhen(() => ends.length > 0)
+  expect(releasedOn(leader)?.group).toBe(source)
+  expect(ends).toEqual(['redirected'])
+  leader.disk.syncDelayMs = 0
+  fixture.expectLogs(1)
+})
