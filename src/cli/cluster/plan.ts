@@ -57,7 +57,7 @@ export function planResult(planned: ClusterPlan, { settings }: ClusterMap): Comm
     partitionMoves.length === 0
       ? 'no partitions would move'
       : `${partitionMoves.length} of ${settings.partitions} partitions would move, ` +
-        `${settings.movesMax} at a time; replicas to copy: ${copies}`
+        `in up to ${settings.movesMax} logs at a time; replicas to copy: ${copies}`
   const columns = [
     { header: 'NODE', cell: ({ id }: (typeof nodes)[number]) => name(id) },
     { header: 'REPLICAS', cell: ({ now }: (typeof nodes)[number]) => now },

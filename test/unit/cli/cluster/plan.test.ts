@@ -69,7 +69,7 @@ test('the table counts the copies that have to be made', () => {
   const plan = computePlan(at, [{ type: 'remove', node: 'a' }])
   if ('code' in plan) throw new Error(plan.message)
   expect(`\n${planResult(plan, at.view.map).plain()}\n`).toBe(`
-2 of 2 partitions would move, 8 at a time; replicas to copy: 2
+2 of 2 partitions would move, in up to 8 logs at a time; replicas to copy: 2
 NODE  REPLICAS  LATER
 a            2      0
 b            2      2
