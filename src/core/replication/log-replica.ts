@@ -1,6 +1,7 @@
 import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Placement } from '../../base/protocol/cluster-map.ts'
+import type { Command } from '../../base/protocol/command.ts'
 import { type GroupId, groupName, type NodeId, type ReplicaId } from '../../base/protocol/ids.ts'
 import type { LogChange } from '../../base/protocol/log-change.ts'
 import type { Raft } from '../raft/raft.ts'
@@ -268,10 +269,15 @@ export class LogReplica implements ReplicaLog {
     this.#afterStep()
   }
 
-  add(proposer: Proposer, command: Uint8Array | undefined, responder: Responder): Proposal {
+  add(
+    proposer: Proposer,
+    command: Uint8Array | undefined,
+    responder: Responder,
+    decoded?: Command
+  ): Proposal {
     this.#nextProposal ??= new Proposal()
     const proposal = this.#nextProposal
-    proposal.add(proposer, command, responder)
+    proposal.add(proposer, command, responder, decoded)
     if (proposal.bytes >= ENTRY_BYTES_MAX) this.#proposeCommands()
     this.#deps.markDirty(this)
     return proposal

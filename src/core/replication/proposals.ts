@@ -1,6 +1,8 @@
+import type { Command } from '../../base/protocol/command.ts'
+import { decodeCommand } from '../../base/protocol/command.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { Index, Term } from '../raft/types.ts'
-import { encodeBody, encodeSharedBody } from '../state/log-entry.ts'
+import { encodeBody, encodeSharedBody, keepCommands } from '../state/log-entry.ts'
 import { SKIPPED } from '../state/one-entry-commit.ts'
 import type { ApplyResult } from '../state/state-machine.ts'
 import type { ReplyContent, Responder } from './commands.ts'
@@ -17,6 +19,7 @@ export interface Proposer {
 interface Item {
   readonly proposer: Proposer
   readonly command: Uint8Array
+  readonly decoded: Command | undefined
   readonly responder: Responder
 }
 
@@ -41,9 +44,16 @@ export class Proposal {
     return this.#items.length + this.#timeItems.length === 0
   }
 
-  add(proposer: Proposer, command: Uint8Array | undefined, responder: Responder): void {
-    if (command === undefined) this.#timeItems.push({ proposer, command: NO_COMMAND, responder })
-    else this.#items.push({ proposer, command, responder })
+  add(
+    proposer: Proposer,
+    command: Uint8Array | undefined,
+    responder: Responder,
+    decoded?: Command
+  ): void {
+    if (command === undefined)
+      this.#timeItems.push({ proposer, command: NO_COMMAND, decoded, responder })
+    else
+      this.#items.push({ proposer, command, decoded: decoded ?? decodeCommand(command), responder })
     this.bytes += command?.length ?? 0
   }
 
@@ -53,18 +63,17 @@ export class Proposal {
   }
 
   encode(time: number, clusterVersion: number, isShared: boolean): Uint8Array {
-    if (!isShared)
-      return encodeBody(
-        time,
-        this.#items.map(({ command }) => command),
-        clusterVersion
-      )
-    const items = this.#all
-    return encodeSharedBody(
-      time,
-      items.map(({ proposer }) => proposer.group),
-      items.map(({ command }) => command)
+    const items = isShared ? this.#all : this.#items
+    const commands = items.map(({ command }) => command)
+    const groups = isShared ? items.map(({ proposer }) => proposer.group) : undefined
+    const bytes = groups
+      ? encodeSharedBody(time, groups, commands)
+      : encodeBody(time, commands, clusterVersion)
+    keepCommands(
+      bytes,
+      items.map(({ decoded }) => decoded)
     )
+    return bytes
   }
 
   /** Sends the replies of the applied entry. `results` has one element per encoded command. */

@@ -57,7 +57,12 @@ export interface ReplicaLog extends LogView {
   readonly isStatePartial: boolean
   get(group: GroupId): Replica | undefined
   /** Adds a command to the next entry, or with `undefined` only asks for the entry's time. */
-  add(proposer: Proposer, command: Uint8Array | undefined, responder: Responder): Proposal
+  add(
+    proposer: Proposer,
+    command: Uint8Array | undefined,
+    responder: Responder,
+    decoded?: Command
+  ): Proposal
 }
 
 export interface ReplicaDeps {
@@ -273,7 +278,7 @@ export class Replica implements ReplicaView, Proposer {
   }
 
   #accept(command: Command, bytes: Uint8Array, responder: Responder): void {
-    const proposal = this.log.add(this, bytes, responder)
+    const proposal = this.log.add(this, bytes, responder, command)
     if (command.operation.type !== 'resolve') this.lastWrite = proposal
     this.writePause.onProposed(command.operation)
     for (const write of this.lockWaits.takeUnblocked(command)) {
@@ -306,7 +311,7 @@ export class Replica implements ReplicaView, Proposer {
       return true
     }
     for (const { intentWaits } of participants) intentWaits.onWrite()
-    const proposal = this.log.add(this.#oneEntryProposer, bytes, responder)
+    const proposal = this.log.add(this.#oneEntryProposer, bytes, responder, command)
     for (const replica of participants) replica.lastWrite = proposal
     for (const [i, { lockSets }] of participants.entries()) lockSets.onCommit(parts[i] as Part)
     return true

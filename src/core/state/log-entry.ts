@@ -1,4 +1,5 @@
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
+import type { Command } from '../../base/protocol/command.ts'
 import { decodeCommand } from '../../base/protocol/command.ts'
 import {
   ATTRIBUTES_SINCE,
@@ -33,8 +34,11 @@ export interface EntryBody {
 
 /** The last cluster version that changed how entries are applied. */
 const VERSION_MAX = REPLY_RESERVATIONS_SINCE
+/** The commands of the entries that this node has checked or proposed, until it applies them. */
+const DECODED = new WeakMap<Uint8Array, readonly (Command | undefined)[]>()
 /** This bit of the version byte marks an entry of a shared log. */
 const SHARED = 0x80
+const SPARE_BYTES_MAX = 1_024
 
 /**
  * Layout: version (u8), time (varint), count (varint), then each command after its length. The
@@ -52,9 +56,12 @@ export function encodeBody(
   writer.u8(Math.min(clusterVersion, VERSION_MAX))
   writer.varint(time).varint(commands.length)
   for (const command of commands) writer.bytes(command)
-  // Copy out of the writer's shared buffer: an entry can stay in memory for hours, and would keep
-  // that whole buffer alive.
-  return writer.finish().slice()
+  return detached(writer.finish())
+}
+
+/** An entry can stay in memory for hours, and must not keep a writer's shared buffer alive. */
+function detached(bytes: Uint8Array): Uint8Array {
+  return bytes.buffer.byteLength > bytes.length + SPARE_BYTES_MAX ? bytes.slice() : bytes
 }
 
 /** Like `encodeBody`, with the partition of each command (varint) before its length. */
@@ -71,7 +78,7 @@ export function encodeSharedBody(
     .varint(commands.length)
   for (let i = 0; i < commands.length; i++)
     writer.varint(groups[i] as GroupId).bytes(commands[i] as Uint8Array)
-  return writer.finish().slice()
+  return detached(writer.finish())
 }
 
 /** Throws Malformed. The commands are views into `bytes`. */
@@ -102,15 +109,32 @@ export const clusterVersionIn = (bytes: Uint8Array): number => (bytes[0] ?? 1) &
  * not apply it.
  */
 export function checkEntry(bytes: Uint8Array, version = PROTOCOL_VERSION): void {
-  const { commands, groups } = decodeBody(bytes)
+  const body = decodeBody(bytes)
   if (clusterVersionIn(bytes) > version)
     throw new Malformed(`version ${version} does not support the format of the entry`)
-  for (const command of commands) {
-    if (groups !== undefined && command.length === 0) continue
-    const { operation } = decodeCommand(command)
-    if (isOlderVersion(version) && commandSince(operation) > version)
-      throw new Malformed(`version ${version} does not support this ${operation.type} command`)
+  const commands = takeCommands(bytes, body)
+  for (const command of isOlderVersion(version) ? commands : []) {
+    if (command !== undefined && commandSince(command.operation) > version)
+      throw new Malformed(
+        `version ${version} does not support this ${command.operation.type} command`
+      )
   }
+  keepCommands(bytes, commands)
+}
+
+/** Spares `takeCommands` from decoding the entry's commands again. */
+export function keepCommands(bytes: Uint8Array, commands: readonly (Command | undefined)[]): void {
+  DECODED.set(bytes, commands)
+}
+
+/** The decoded commands of an entry, with undefined for each empty one. Throws Malformed. */
+export function takeCommands(
+  bytes: Uint8Array,
+  { commands, groups }: EntryBody
+): readonly (Command | undefined)[] {
+  const known = DECODED.get(bytes)
+  if (known !== undefined && DECODED.delete(bytes)) return known
+  return commands.map((one) => (groups && one.length === 0 ? undefined : decodeCommand(one)))
 }
 
 /** The commands of an entry of the log `host`, by partition. Throws Malformed. */

@@ -1,7 +1,6 @@
 import { panic, unreachable } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import type { Command } from '../../base/protocol/command.ts'
-import { decodeCommand } from '../../base/protocol/command.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import { groupName, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { LogChange, NewLog } from '../../base/protocol/log-change.ts'
@@ -12,7 +11,7 @@ import type { Entry, Index, Term } from '../raft/types.ts'
 import { nodeSetOf } from './cluster-logs.ts'
 import { StateDamaged } from './damage.ts'
 import type { EntryBody } from './log-entry.ts'
-import { decodeBody } from './log-entry.ts'
+import { decodeBody, takeCommands } from './log-entry.ts'
 import type { Guest, LogLayout, LogPosition, Release } from './log-layout.ts'
 import { newLayout } from './log-layout.ts'
 import { commitInOneEntry, SKIPPED } from './one-entry-commit.ts'
@@ -157,7 +156,7 @@ export class LogState {
   apply({ index, term, kind, data }: Entry, findLog: FindLog): AppliedEntry {
     if (index !== this.#applied.index + 1)
       panic(`entry ${index} cannot follow ${this.#applied.index}`)
-    if (kind === 'command') return this.#applyCommands({ index, term }, decodeBody(data), findLog)
+    if (kind === 'command') return this.#applyCommands({ index, term }, data, findLog)
     const { host } = this
     this.#applied = { index, term }
     if (kind === 'configuration') host.setConfiguration(data, index)
@@ -167,11 +166,10 @@ export class LogState {
     return { results: NONE, touched, created: NONE, adopted: NONE }
   }
 
-  #applyCommands(position: LogPosition, body: EntryBody, findLog: FindLog): AppliedEntry {
+  #applyCommands(position: LogPosition, data: Uint8Array, findLog: FindLog): AppliedEntry {
+    const body = decodeBody(data)
     const { groups } = body
-    const commands = body.commands.map((bytes) =>
-      groups && bytes.length === 0 ? undefined : decodeCommand(bytes)
-    )
+    const commands = takeCommands(data, body)
     this.#applied = position
     const step: Step = { body, touched: [] }
     if (groups === undefined) this.#enter(this.group, step)

@@ -8,6 +8,14 @@ const BLOCKED = { type: 'blocked', by: { lockedKey: Uint8Array.of(0) } } as cons
 const PENDING = { type: 'result', result: { type: 'pending' } } as const
 const DONE = { type: 'result', result: { type: 'done' } } as const
 
+const TICK = {
+  session: '0'.repeat(32),
+  seq: 1,
+  ackedUpTo: 0,
+  knownApplied: 0,
+  operation: { type: 'tick' }
+} as const
+
 const responder = (deadline = Infinity): Responder => ({
   respond: () => expect.unreachable('only the proposer replies'),
   isExpired: (now) => now >= deadline
@@ -28,9 +36,9 @@ const commandsOf = (proposal: Proposal): number[][] =>
 test('results reach the right callers after an expired request is dropped', () => {
   const [partition, proposal] = [new Partition(), new Proposal()]
   const [blocked, last] = [responder(), responder()]
-  proposal.add(partition, Uint8Array.of(1), responder(10))
-  proposal.add(partition, Uint8Array.of(2), blocked)
-  proposal.add(partition, Uint8Array.of(3), last)
+  proposal.add(partition, Uint8Array.of(1), responder(10), TICK)
+  proposal.add(partition, Uint8Array.of(2), blocked, TICK)
+  proposal.add(partition, Uint8Array.of(3), last, TICK)
   proposal.dropExpired(10)
   expect(commandsOf(proposal)).toEqual([[2], [3]])
   proposal.complete([BLOCKED, PENDING])
@@ -45,7 +53,7 @@ test('a caller that only needs the time gets a result but adds no command', () =
   const [read, write] = [responder(), responder()]
   proposal.add(partition, undefined, read)
   expect([proposal.isEmpty, commandsOf(proposal)]).toEqual([false, []])
-  proposal.add(partition, Uint8Array.of(1), write)
+  proposal.add(partition, Uint8Array.of(1), write, TICK)
   proposal.complete([PENDING])
   expect(partition.results).toEqual([
     [PENDING, Uint8Array.of(1), write],
