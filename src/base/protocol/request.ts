@@ -70,6 +70,8 @@ export const REQUESTS = {
   'merged-scan': { ...NODE, tag: 24, since: 3, limit: 'scans' },
   /** Query → its report (interfaces/inspection/queries.ts). */
   inspect: { ...NODE, tag: 17, since: 2, sender: 'node' },
+  /** Step[] → StepReply[], for the partitions of one log. Each step is admitted by itself. */
+  steps: { ...REPLICA, tag: 29, since: 3, sender: 'node' },
   /** LockSetRequest → LockSetStatus or nothing, from the leader. */
   'lock-set': { ...REPLICA, tag: 28, since: 3, isLongPoll: true }
 } as const satisfies Record<string, RequestRule>

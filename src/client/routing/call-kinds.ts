@@ -10,6 +10,7 @@ import { encodeMergedScan } from '../../base/protocol/merged-scan.ts'
 import { keyOf } from '../../base/protocol/operations.ts'
 import type { Reply, RequestKind } from '../../base/protocol/request.ts'
 import { encodeScan } from '../../base/protocol/scan.ts'
+import { decodeStepReplies, encodeSteps } from '../../base/protocol/step-batch.ts'
 import { writeTransactionId } from '../../base/protocol/transaction.ts'
 import { decodePosition, decodeWatchResponse } from '../../base/protocol/watch.ts'
 import { type Call, type CallRule, consistencyOf, type GroupRoute, NO_NODES } from './call.ts'
@@ -77,6 +78,12 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
     target: ownGroup,
     encode: ({ command }) => command,
     decode: decoded('forward', (body) => ({ result: decodeResult(body) }))
+  },
+  steps: {
+    ...read('steps'),
+    target: ownGroup,
+    encode: ({ steps }) => encodeSteps(steps),
+    decode: decoded('steps', (body) => ({ replies: decodeStepReplies(body) }))
   },
   outcome: {
     ...read('outcome'),

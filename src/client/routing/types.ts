@@ -27,9 +27,11 @@ import type {
   StoredTransactionResult
 } from '../../base/protocol/result.ts'
 import type { ScanPage, ScanRequest } from '../../base/protocol/scan.ts'
+import type { decodeStepReplies } from '../../base/protocol/step-batch.ts'
 import type { TransactionRef, WorkCheck } from '../../base/protocol/transaction.ts'
 import type { WatchPage } from '../../base/protocol/watch.ts'
 import type { Transport } from '../../base/transport/transport.ts'
+import type { Step } from '../../base/protocol/step-batch.ts'
 
 /** The state of one group that a session has seen. Its reads must not return older data. */
 export interface MinApplied {
@@ -96,6 +98,7 @@ export type CallOperation =
     }
   /** A two-phase commit command, already encoded under the client's session. */
   | { readonly kind: 'forward'; readonly group: GroupId; readonly command: Uint8Array }
+  | { readonly kind: 'steps'; readonly group: GroupId; readonly steps: readonly Step[] }
   | { readonly kind: 'outcome'; readonly of: TransactionRef }
   /** All lock entries of the operation must belong to one group. */
   | { readonly kind: 'mutate-lock'; readonly operation: LockOperation }
@@ -171,6 +174,7 @@ export interface CallResults {
   /** `Stored` only if the call is `idempotent`. */
   transact: Transacted | Stored
   forward: Served<'forward'> & { readonly result: Result }
+  steps: Served<'steps'> & { readonly replies: ReturnType<typeof decodeStepReplies> }
   outcome: Served<'outcome'> & { readonly result: Result }
   'mutate-lock': Served<'mutate-lock'> & { readonly result: LockResult }
   'lock-view': Served<'lock-view'> & { readonly view: LockView }

@@ -102,6 +102,7 @@ export function actionOfCall(call: CallOperation): Action {
       return lockAction(call.kind, 'other', [call])
     case 'view':
     case 'forward':
+    case 'steps':
     case 'inspect':
     case 'await-keys':
       return NODES_ONLY

@@ -64,9 +64,6 @@ const BALANCE_MS = 1_100
 const LOCAL_CALLS_GRACE_MS = 1_500
 const CONSISTENCY_CHECK_MS = 10_000
 
-/** How long readiness waits for the first elections, which are slow if many nodes start at once. */
-const ELECTIONS_MS_MAX = 30_000
-
 /**
  * Creates the components of a node, connects them and runs the periodic tick. All I/O goes through
  * NodeDeps, so the node is deterministic and the simulator runs it unchanged.
@@ -154,7 +151,10 @@ export class NodeServer implements NodeComponents {
     this.#messages = new MessageHandler(this, this.#bootNonce)
     const isClosed = (): boolean => this.#isClosed
     const call = callsUntilClosed(isClosed, () => this.localClient)
-    this.transactions = new TransactionService(clock, options.limits, call)
+    this.transactions = new TransactionService(
+      { clock, timers, call, map: () => membership.map },
+      options.limits
+    )
     this.services = this.#createServices(identity)
     membership.recordBoot(this.#bootNonce, this.services.log, diskMonitor)
     this.health = new NodeHealth(this, options)
@@ -569,21 +569,6 @@ export class NodeServer implements NodeComponents {
     if (isPermanentFault(fault)) this.deps.store.verification?.revoke()
     this.deps.fatal(fault, isPermanentFault(fault) ? 2 : 1)
   }
-}
-
-/**
- * Returns a not-ready reason while some replicas have never seen a leader. After ELECTIONS_MS_MAX,
- * one replica that has seen a leader is enough: the other groups have probably lost their majority.
- */
-function leaderlessReason(logs: Iterable<LogReplica>, openMs: number): string | undefined {
-  let led = 0
-  let leaderless = 0
-  for (const { hasSeenLeader, damage, states } of logs) {
-    if (hasSeenLeader) led++
-    else if (damage === undefined) leaderless += states.size
-  }
-  if (leaderless === 0 || (led > 0 && openMs > ELECTIONS_MS_MAX)) return undefined
-  return `${leaderless} partitions are waiting for their first leader`
 }
 
 /**

@@ -34,6 +34,8 @@ import {
   type OutcomeCallback
 } from '../two-phase-commit/coordinator.ts'
 import { Resolver } from '../two-phase-commit/resolver.ts'
+import type { StepBatchDeps } from './step-batches.ts'
+import { StepBatches } from './step-batches.ts'
 
 const STATUS_TIMEOUT_MS = 2_000
 /**
@@ -73,13 +75,16 @@ export class TransactionService implements TransactionDeps {
   readonly #anchors = new WeakMap<Replica, ReplicaAnchor>()
   #orphanCheckAt = 0
 
-  constructor(clock: Clock, timeouts: TransactionTimeouts, call: RequestRouter['call']) {
+  constructor(node: StepBatchDeps, timeouts: TransactionTimeouts) {
+    const { clock, call } = node
     const sender = createCommandSender(call, timeouts.stepMsMax)
+    const batches = new StepBatches(sender, node)
     this.#clock = clock
     this.pushAfterMs = timeouts.waitedForMsMax
     this.#partAgeMsMax = timeouts.partAgeMsMax
     const deps: CoordinatorDeps = {
-      ...sender,
+      send: (group, command, timeoutMs, done) =>
+        batches.send(group, command, Math.min(timeoutMs, timeouts.stepMsMax), done),
       unthrottled: createCommandSender(call, timeouts.stepMsMax, true),
       verifyRanges: (checks, done) =>
         verifyRanges({ call, clock, deadline: clock.monotonic() + VERIFY_TIMEOUT_MS }, checks, done)

@@ -34,6 +34,7 @@ import { runUnlessDamaged } from '../../state/damage.ts'
 import type { Caller } from '../cluster/peer-links.ts'
 import { TransferWaits } from '../cluster/transfer-waits.ts'
 import type { Feature } from '../feature.ts'
+import { serveSteps } from '../step-batches.ts'
 import { ActiveRequest, type RequestTracker, type Respond } from './active-request.ts'
 import {
   AdmissionLimiter,
@@ -389,6 +390,11 @@ export class RequestHandler implements RequestTracker {
         return this.#get(replica, request, active)
       case 'basis':
         return active.respond(ok(replica.state.applied.index, EMPTY))
+      case 'steps':
+        if (!replica.mayServe) return active.respond(replica.notLeader())
+        return serveSteps(request, active, (step, respond) =>
+          this.handle(active.from, step, respond)
+        )
       case 'outcome':
         return this.#outcome(replica, body, active)
       case 'scan':

@@ -13,9 +13,14 @@ import { Harness, transfer } from '../two-phase-commit/harness.ts'
 const clock = { monotonic: () => 0, wall: () => 0 }
 const REF = { session: 'a'.repeat(32), seq: 1, anchor: 2, knownApplied: 0 }
 
+function serviceWith(call: RequestRouter['call']): TransactionService {
+  const { timers } = new Simulator('transactions').spawn('node')
+  return new TransactionService({ clock, timers, call, map: () => undefined }, NODE_LIMITS)
+}
+
 function statusFor(outcome: CallOutcome): TransactionStatus | undefined {
   let status: TransactionStatus | undefined
-  const node = new TransactionService(clock, NODE_LIMITS, (operation, _, done) => {
+  const node = serviceWith((operation, _, done) => {
     expect(operation).toMatchObject({ kind: 'outcome', of: REF })
     ;(done as OnOutcome)(outcome)
     return () => {}
@@ -48,7 +53,7 @@ test('a failed status query means unknown', () => {
 test('a late copy of a forgotten transaction is not reported as pending', () => {
   const harness = new Harness()
   harness.canDecide = true
-  const node = new TransactionService(clock, NODE_LIMITS, () => () => {})
+  const node = serviceWith(() => () => {})
   const anchor = { group: 1, state: harness.group(1) }
   const command = transfer(1, [1, 2])
   expect(node.outcome(anchor, command)).toEqual({ type: 'gone' })

@@ -1,0 +1,140 @@
+import type { Request } from '../../base/protocol/request.ts'
+import type { Clock, Timers } from '../../base/platform/clock.ts'
+import { probe } from '../../base/platform/code-probe.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { operationTypeOf } from '../../base/protocol/command.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import { logOf, placementOf } from '../../base/protocol/log-placement.ts'
+import { REQUESTS } from '../../base/protocol/request.ts'
+import type { StepReply } from '../../base/protocol/step-batch.ts'
+import { decodeSteps, encodeStepReplies, STEPS_MAX } from '../../base/protocol/step-batch.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
+import type { Responder } from '../replication/commands.ts'
+import { decodeOrReject, ok } from '../replication/commands.ts'
+import type { Step } from '../../base/protocol/step-batch.ts'
+import type { CommandSender, OutcomeCallback } from '../two-phase-commit/coordinator.ts'
+import type { Respond } from './requests/active-request.ts'
+
+/** A larger command gains nothing from a batch. */
+const COMMAND_BYTES_MAX = 4 * 1024
+
+export interface StepBatchDeps {
+  readonly call: RequestRouter['call']
+  readonly clock: Clock
+  readonly timers: Timers
+  readonly map: () => ClusterMap | undefined
+}
+
+interface PendingStep extends Step {
+  readonly deadline: number
+  readonly done: OutcomeCallback
+}
+
+/**
+ * Sends the PREPAREs of one turn to each log in one request, and likewise the RESOLVEs. They go
+ * apart, because a leader may delay a RESOLVE. Both are idempotent, so a step that its batch leaves
+ * without a result is simply sent again alone, with the usual retries.
+ */
+export class StepBatches implements CommandSender {
+  readonly #single: CommandSender
+  readonly #deps: StepBatchDeps
+  readonly #pending = {
+    resolve: new Map<GroupId, PendingStep[]>(),
+    prepare: new Map<GroupId, PendingStep[]>()
+  }
+  #isScheduled = false
+
+  constructor(single: CommandSender, deps: StepBatchDeps) {
+    this.#single = single
+    this.#deps = deps
+  }
+
+  send(group: GroupId, command: Uint8Array, timeoutMs: number, done: OutcomeCallback): void {
+    const type = operationTypeOf(command)
+    const map = this.#deps.map()
+    const placement =
+      map && map.clusterVersion >= REQUESTS.steps.since ? placementOf(map, group) : undefined
+    if (
+      placement === undefined ||
+      command.length > COMMAND_BYTES_MAX ||
+      (type !== 'prepare' && type !== 'resolve')
+    ) {
+      this.#single.send(group, command, timeoutMs, done)
+      return
+    }
+    const steps = this.#pending[type].get(logOf(placement))
+    const step = { group, command, deadline: this.#deps.clock.monotonic() + timeoutMs, done }
+    if (steps === undefined) this.#pending[type].set(logOf(placement), [step])
+    else steps.push(step)
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    this.#deps.timers.soon(this.#flush)
+  }
+
+  /** RESOLVEs go first, because a PREPARE may need the keys that they release. */
+  readonly #flush = (): void => {
+    this.#isScheduled = false
+    for (const pending of [this.#pending.resolve, this.#pending.prepare]) {
+      const batches = [...pending]
+      pending.clear()
+      for (const [log, steps] of batches) {
+        for (let from = 0; from < steps.length; from += STEPS_MAX)
+          this.#sendBatch(log, steps.slice(from, from + STEPS_MAX))
+      }
+    }
+  }
+
+  #sendBatch(group: GroupId, steps: readonly PendingStep[]): void {
+    const first = steps[0] as PendingStep
+    if (steps.length === 1) {
+      this.#sendAlone(first)
+      return
+    }
+    this.#deps.call(
+      { kind: 'steps', group, steps },
+      { timeoutMs: this.#timeLeft(first), admitted: true },
+      (outcome) => {
+        for (const [i, step] of steps.entries()) {
+          const reply = outcome.ok ? outcome.replies[i] : undefined
+          if (reply !== undefined) step.done({ type: 'result', ...reply })
+          else if (!outcome.ok) step.done({ type: 'unknown' })
+          else {
+            probe('server: a step of a batch is sent again alone')
+            this.#sendAlone(step)
+          }
+        }
+      }
+    )
+  }
+
+  #sendAlone(step: PendingStep): void {
+    this.#single.send(step.group, step.command, this.#timeLeft(step), step.done)
+  }
+
+  #timeLeft({ deadline }: PendingStep): number {
+    return Math.max(1, Math.ceil(deadline - this.#deps.clock.monotonic()))
+  }
+}
+
+/** Serves a `steps` request. `handle` runs one step as a request of its own. */
+export function serveSteps(
+  request: Request,
+  responder: Responder,
+  handle: (step: Request, respond: Respond) => void
+): void {
+  const steps = decodeOrReject(request.body, decodeSteps, responder)
+  if (steps === undefined) return
+  const replies: StepReply[] = steps.map(() => undefined)
+  let remaining = steps.length
+  for (const [i, { group, command }] of steps.entries()) {
+    // The ids of requests on a link are positive.
+    const id = -(request.id * STEPS_MAX + i)
+    handle(
+      { ...request, id, kind: 'mutate', group, body: command },
+      ({ outcome, applied, body }) => {
+        if (outcome === 'ok') replies[i] = { applied, result: body }
+        if (--remaining === 0) responder.respond(ok(0, encodeStepReplies(replies)))
+      }
+    )
+  }
+}
