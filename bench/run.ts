@@ -27,6 +27,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   compare: { about: 'this build against another commit' },
   peers: { about: 'KeyMesh against etcd, ZooKeeper, NATS and Redis' },
+  logs: { about: 'one, three and 64 Raft logs against etcd, from one caller to 1,024' },
   values: { about: 'puts of 64 KiB and the bytes that they write to disk, against etcd' },
   redis: { about: 'the Redis interface against Redis and the client' },
   scan: { about: 'long scans, and the memory of the nodes' },

@@ -18,6 +18,7 @@ export interface BuildCluster {
   target(api: Api): Promise<Target>
   /** Writes every key once, so that reads find a value. */
   fill(): Promise<void>
+  setLogs(logs: number): Promise<void>
 }
 
 /** The share of `--warm-puts` sent over HTTP, once the client has warmed up the layers below it. */
@@ -28,8 +29,10 @@ export async function startBuild(
   { name, program, client }: NamedBuild,
   { keys, valueBytes, partitions }: Options
 ): Promise<BuildCluster> {
-  const { nodes, seeds, urls } = await startKeyMesh(sandbox, NODES, partitions, program)
+  const cluster = await startKeyMesh(sandbox, NODES, partitions, program)
+  const { nodes, seeds, urls } = cluster
   return {
+    setLogs: (logs) => cluster.setLogs(logs),
     async target(api) {
       const [script, targets] = api === 'client' ? [CLIENT, seeds] : [HTTP, urls]
       const settings: Settings = { api: 'keymesh', targets, client, keys, valueBytes, partitions }

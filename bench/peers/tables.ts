@@ -15,7 +15,7 @@ const COMPARISONS: readonly Comparison[] = [
   ['HTTP puts on a new cluster, after a pause', 'put', AFTER_PAUSE, 'etcd', AT_ONCE],
   ['client puts', 'put', 'client', 'etcd', '`etcd3`'],
   ['client gets', 'get', 'client', 'NATS KV', '`@nats-io/kv`'],
-  ['transactions over two partitions', 'txn', 'client', 'etcd', '`etcd3`'],
+  ['transactions over two partitions of one log', 'txn', 'client', 'etcd', '`etcd3`'],
   ['transactions in one partition', 'tagged', 'client', 'etcd', '`etcd3`'],
   ['contended transactions', 'rmw', 'client', 'etcd', '`etcd3`']
 ]

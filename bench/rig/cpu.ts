@@ -12,6 +12,12 @@ export function cpuMicros(pid: number): number | undefined {
   return (Number(fields[11]) + Number(fields[12])) * MICROS_PER_TICK
 }
 
+/** The CPU time of a process's main thread. Needs Linux. */
+export function mainThreadMicros(pid: number): number {
+  const fields = statFields(`${pid}/task/${pid}`)
+  return (Number(fields[11]) + Number(fields[12])) * MICROS_PER_TICK
+}
+
 /** Resident memory of a process in bytes; undefined outside Linux. */
 export function residentBytes(pid: number): number | undefined {
   if (platform !== 'linux') return undefined
@@ -25,7 +31,7 @@ export function writtenBytes(pid: number): number | undefined {
 }
 
 /** The fields after the program name, which may itself contain spaces and parentheses. */
-function statFields(pid: number): string[] {
+function statFields(pid: number | string): string[] {
   const text = readFileSync(`/proc/${pid}/stat`, 'utf8')
   return text.slice(text.lastIndexOf(') ') + 2).split(' ')
 }

@@ -27,11 +27,10 @@ import type {
   StoredTransactionResult
 } from '../../base/protocol/result.ts'
 import type { ScanPage, ScanRequest } from '../../base/protocol/scan.ts'
-import type { decodeStepReplies } from '../../base/protocol/step-batch.ts'
+import type { decodeStepReplies, Step } from '../../base/protocol/step-batch.ts'
 import type { TransactionRef, WorkCheck } from '../../base/protocol/transaction.ts'
 import type { WatchPage } from '../../base/protocol/watch.ts'
 import type { Transport } from '../../base/transport/transport.ts'
-import type { Step } from '../../base/protocol/step-batch.ts'
 
 /** The state of one group that a session has seen. Its reads must not return older data. */
 export interface MinApplied {

@@ -1,3 +1,5 @@
+import type { LogReplica } from '../../replication/log-replica.ts'
+
 /** How long readiness waits for the first elections, which are slow if many nodes start at once. */
 const ELECTIONS_MS_MAX = 30_000
 
@@ -15,4 +17,3 @@ export function leaderlessReason(logs: Iterable<LogReplica>, openMs: number): st
   if (leaderless === 0 || (led > 0 && openMs > ELECTIONS_MS_MAX)) return undefined
   return `${leaderless} partitions are waiting for their first leader`
 }
-

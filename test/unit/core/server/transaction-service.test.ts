@@ -2,10 +2,12 @@ import { expect, test } from 'vitest'
 import { encodeCommand } from '../../../../src/base/protocol/command.ts'
 import { failure } from '../../../../src/base/protocol/errors.ts'
 import type { Result } from '../../../../src/base/protocol/result.ts'
+import type { RequestRouter } from '../../../../src/client/routing/request-router.ts'
 import type { CallOutcome, OnOutcome } from '../../../../src/client/routing/types.ts'
 import type { TransactionStatus } from '../../../../src/core/replication/intent-waits.ts'
 import { NODE_LIMITS } from '../../../../src/core/server/limits.ts'
 import { TransactionService } from '../../../../src/core/server/transaction-service.ts'
+import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
 import { Harness, transfer } from '../two-phase-commit/harness.ts'
 
 // Goal: a transaction's status is `unknown` unless its anchor gives a definite answer.
