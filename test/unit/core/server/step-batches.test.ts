@@ -1,0 +1,126 @@
+import { expect, test } from 'vitest'
+import type { ClusterMap } from '../../../../src/base/protocol/cluster-map.ts'
+import { encodeCommand } from '../../../../src/base/protocol/command.ts'
+import { failure } from '../../../../src/base/protocol/errors.ts'
+import type { Request } from '../../../../src/base/protocol/request.ts'
+import {
+  decodeStepReplies,
+  encodeSteps,
+  type Step
+} from '../../../../src/base/protocol/step-batch.ts'
+import type { CallOperation, CallOutcome } from '../../../../src/client/routing/types.ts'
+import {
+  type ReplyContent,
+  rejected,
+  resultReply
+} from '../../../../src/core/replication/commands.ts'
+import {
+  type StepBatchDeps,
+  StepBatches,
+  serveSteps
+} from '../../../../src/core/server/step-batches.ts'
+import {
+  type CommandOutcome,
+  decisionCommand
+} from '../../../../src/core/two-phase-commit/coordinator.ts'
+import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
+
+const ID = { session: 'a'.repeat(32), seq: 1 }
+const RESOLVE = decisionCommand(ID, { type: 'resolve', committed: true })
+const work = { checks: [], writes: [{ type: 'delete', key: Uint8Array.of(1) }] } as const
+const PREPARE = encodeCommand({
+  ...ID,
+  ackedUpTo: 0,
+  knownApplied: 0,
+  operation: { type: 'prepare', anchor: 9, anchorKnownApplied: 0, work }
+})
+const ENDED = { type: 'ended', committed: true } as const
+
+/** Partitions 1 and 2 share a log, and 3 has its own. Sends `steps` in one turn. */
+function send(steps: readonly Step[], clusterVersion = 3) {
+  const sim = new Simulator('steps')
+  const { clock, timers } = sim.spawn('node')
+  const placements = [{ group: 0 }, { group: 1 }, { group: 2, log: 1 }, { group: 3 }]
+  const map = { clusterVersion, placements } as unknown as ClusterMap
+  const calls: { operation: CallOperation; done: (outcome: CallOutcome) => void }[] = []
+  const alone: number[] = []
+  const outcomes: CommandOutcome[] = []
+  const call = ((operation: CallOperation, _: unknown, done: (outcome: CallOutcome) => void) => {
+    calls.push({ operation, done })
+    return () => {}
+  }) as StepBatchDeps['call']
+  const batches = new StepBatches(
+    { send: (group) => alone.push(group) },
+    { call, clock, timers, map: () => map }
+  )
+  for (const { group, command } of steps)
+    batches.send(group, command, 1_000, (one) => outcomes.push(one))
+  sim.runUntil(1)
+  return { calls, alone, outcomes }
+}
+
+const stepsOf = (command: Uint8Array, ...groups: number[]) =>
+  groups.map((group) => ({ group, command }))
+
+test('a turn sends one request of RESOLVEs and one of PREPAREs to each log', () => {
+  const { calls, alone } = send([...stepsOf(PREPARE, 1, 3, 2), ...stepsOf(RESOLVE, 2, 1)])
+  expect(calls.map(({ operation }) => operation)).toMatchObject([
+    { kind: 'steps', group: 1, steps: stepsOf(RESOLVE, 2, 1) },
+    { kind: 'steps', group: 1, steps: stepsOf(PREPARE, 1, 2) }
+  ])
+  expect(alone).toEqual([3])
+})
+
+test('an older cluster gets each step alone', () => {
+  expect(send(stepsOf(RESOLVE, 1, 2), 2)).toMatchObject({ calls: [], alone: [1, 2] })
+})
+
+test('a step without a result is sent again alone', () => {
+  const { calls, alone, outcomes } = send(stepsOf(RESOLVE, 1, 2))
+  calls[0]?.done({
+    ok: true,
+    kind: 'steps',
+    group: 1,
+    applied: 0,
+    replies: [{ applied: 7, result: ENDED }, undefined]
+  })
+  expect(outcomes).toEqual([{ type: 'result', applied: 7, result: ENDED }])
+  expect(alone).toEqual([2])
+})
+
+test('the steps of a failed request may have run', () => {
+  const { calls, outcomes } = send(stepsOf(PREPARE, 1, 2))
+  calls[0]?.done({ ok: false, failure: failure('timeout', 'late') })
+  expect(outcomes).toEqual([{ type: 'unknown' }, { type: 'unknown' }])
+})
+
+function serve(steps: readonly Step[]) {
+  const replies: ReplyContent[] = []
+  const handled: ((reply: ReplyContent) => void)[] = []
+  const responder = {
+    respond: (reply: ReplyContent) => replies.push(reply),
+    isExpired: () => false
+  }
+  serveSteps({ id: 1, body: encodeSteps(steps) } as Request, responder, (_, respond) =>
+    handled.push(respond)
+  )
+  return { replies, handled }
+}
+
+test('a leader replies when all steps have ended, in their order', () => {
+  const { replies, handled } = serve(stepsOf(RESOLVE, 1, 2))
+  handled[1]?.(resultReply(7, ENDED))
+  expect(replies).toEqual([])
+  handled[0]?.(rejected('overloaded', 'busy'))
+  expect(replies.map(({ body }) => decodeStepReplies(body))).toEqual([
+    [undefined, { applied: 7, result: ENDED }]
+  ])
+})
+
+test('a batch cannot carry other commands', () => {
+  const { replies, handled } = serve(
+    stepsOf(decisionCommand(ID, { type: 'commit', term: 1, votes: [] }), 1)
+  )
+  expect(handled).toEqual([])
+  expect(replies).toMatchObject([{ code: 'invalid_argument' }])
+})
