@@ -36,12 +36,12 @@ export interface ClusterOptions {
   /** Further arguments of `keymesh start`. */
   readonly args?: readonly string[]
   readonly environment?: Readonly<Record<string, string>>
-  /** The `bin/keymesh.js` of another build. */
+  /** The file URL of another build's `bin/keymesh.js`. */
   readonly program?: string
   readonly readyMsMax?: number
 }
 
-const PROGRAM = fileURLToPath(new URL('../bin/keymesh.js', import.meta.url))
+const PROGRAM = new URL('../bin/keymesh.js', import.meta.url).href
 const READY_MS_MAX = 60_000
 const BALANCED_MS_MAX = 120_000
 const POLL_MS = 50
@@ -107,9 +107,13 @@ export class ProcessCluster {
     const seeds = this.seeds.flatMap((seed) => ['--seed', seed])
     const args = ['cluster', 'set', 'logs', String(logs), '--wait', '--timeout', '60s', ...seeds]
     const env = { ...process.env, ...this.#options.environment }
-    await promisify(execFile)(process.execPath, [this.#options.program ?? PROGRAM, ...args], {
-      env
-    })
+    await promisify(execFile)(
+      process.execPath,
+      [fileURLToPath(this.#options.program ?? PROGRAM), ...args],
+      {
+        env
+      }
+    )
   }
 
   /** Starts one more node, and returns its id as soon as it listens. */

@@ -29,7 +29,10 @@ export async function startBuild(
   { name, program, client }: NamedBuild,
   { keys, valueBytes, partitions }: Options
 ): Promise<BuildCluster> {
-  const cluster = await startKeyMesh(sandbox, NODES, partitions, program)
+  const cluster = await startKeyMesh(sandbox, NODES, partitions, {
+    program,
+    name: name.replace(/\W/g, '-')
+  })
   const { nodes, seeds, urls } = cluster
   return {
     setLogs: (logs) => cluster.setLogs(logs),

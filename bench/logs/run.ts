@@ -35,6 +35,7 @@ interface Result extends Sample {
 }
 
 const LOADS: readonly Load[] = ['put', 'txn']
+const SINGLE_WARM_SHARE = 0.1
 const ETCD_WARM_SHARE = 0.03
 const LOGS_FLAGS = {
   ...FLAGS,
@@ -97,6 +98,8 @@ async function openTargets(sandbox: Sandbox, options: LogsOptions): Promise<Targ
     await cluster.setLogs(logs)
     const target = await cluster.target('client')
     await warmUp(target, LOADS, options.warmPuts, options)
+    // With one log, the code that runs once per entry has hardly run yet.
+    await warmUp(target, LOADS, options.warmPuts * SINGLE_WARM_SHARE, { ...options, inFlight: 1 })
     targets.push(target)
   }
   if (PEERS.etcd.version() === undefined) return targets

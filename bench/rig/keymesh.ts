@@ -1,5 +1,6 @@
 import type { KeyMesh } from 'keymesh'
 import { UserError } from '../../cluster/arguments.ts'
+import type { ClusterOptions } from '../../cluster/process-cluster.ts'
 import { fixedPorts, ProcessCluster } from '../../cluster/process-cluster.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 
@@ -21,14 +22,20 @@ export const CURRENT_BUILD = buildAt(new URL('../../', import.meta.url))
 const READY_MS_MAX = 180_000
 const FILLING = 128
 
-/** Starts empty nodes on free loopback ports. `program` is the `bin/keymesh.js` to run. */
+/** Starts empty nodes on free loopback ports. */
 export function startKeyMesh(
   sandbox: Sandbox,
   nodes: number,
   partitions: number,
-  program = CURRENT_BUILD.program
+  other: Pick<ClusterOptions, 'program' | 'name'> = {}
 ): Promise<ProcessCluster> {
-  const options = { nodes, partitions, program, readyMsMax: READY_MS_MAX }
+  const options = {
+    nodes,
+    partitions,
+    program: CURRENT_BUILD.program,
+    readyMsMax: READY_MS_MAX,
+    ...other
+  }
   return new ProcessCluster(sandbox, options).start()
 }
 
