@@ -63,6 +63,7 @@ export class LogState {
   /** Its `applied` and `guests` are renewed only for a flush. */
   #layout: LogLayout | undefined
   #time = 0
+  #isHostLost = false
 
   /** `guests` must be those of the host's layout. Throws Malformed if they do not match it. */
   constructor(host: StateMachine, guests: readonly StateMachine[] = NONE) {
@@ -133,6 +134,15 @@ export class LogState {
     return this.#partitions.get(group)?.state
   }
 
+  /** For a recovery whose host has only its meta record: skips the commands that concern it. */
+  loseHost(): void {
+    this.#isHostLost = true
+  }
+
+  #writes(group: GroupId): boolean {
+    return this.#partitions.has(group) && !(this.#isHostLost && group === this.group)
+  }
+
   /** The partition's term while the log is in `term`. */
   termOf(group: GroupId, term: Term): Term {
     return term + (this.#partitions.get(group)?.termOffset ?? 0)
@@ -196,6 +206,7 @@ export class LogState {
   #enter(group: GroupId, { body, touched }: Step): StateMachine | undefined {
     const partition = this.#partitions.get(group)
     if (partition === undefined || this.release !== undefined) return undefined
+    if (this.#isHostLost && group === this.group) return undefined
     const { state, termOffset } = partition
     if (partition.touchedAt === this.#applied.index) return state
     partition.touchedAt = this.#applied.index
@@ -223,7 +234,7 @@ export class LogState {
   /** Whether one entry can commit a transaction. Ranges are verified between two phases. */
   canCommit(anchor: GroupId, parts: readonly Part[]): boolean {
     const isLocal = ({ group, checks }: Part): boolean =>
-      this.#partitions.has(group) && !checks.some(isRangeCheck)
+      this.#writes(group) && !checks.some(isRangeCheck)
     return parts[0]?.group === anchor && parts.every(isLocal)
   }
 

@@ -242,6 +242,37 @@ test('drops a corrupt partition and keeps a diverged one', () => {
   expect(fixture.put(client, 'k1', 'new')).toBeGreaterThan(NUMBERS_PER_CLUSTER)
 })
 
+test.each([1, 2])('a shared log is replayed although its group %i is corrupt', (corrupt) => {
+  const fixture = new RecoveryFixture('damaged and shared')
+  fixture.boot(1, 2, 3)
+  const old = fixture.client(1, 2, 3)
+  const keys = Array.from({ length: 20 }, (_, i) => `k${i}`)
+  const isLost = (key: string): boolean =>
+    groupOfPartition(partitionOf(utf8(key), PARTITIONS)) === corrupt
+  for (const key of keys) expect(fixture.put(old, key, 'flushed')).toBeGreaterThan(0)
+  fixture.run(3_000)
+  for (const key of keys) expect(fixture.put(old, key, 'logged')).toBeGreaterThan(0)
+  const writes = keys.map((key) => ({ type: 'put', key: utf8(key), value: utf8('all') }) as const)
+  expect(fixture.call(old, { kind: 'transact', checks: [], writes, inOrder: false }).ok).toBe(true)
+  fixture.run(30)
+  for (const node of fixture.nodes) node.kill()
+  const { store } = fixture.node(1)
+  const random = fixture.sim.random.fork('rot')
+  store.attach(fixture.sim.spawn('rot'))
+  store.crash(random)
+  const isData = (key: Uint8Array): boolean =>
+    groupOfStateKey(key) === corrupt && /k\d+$/.test(Buffer.from(key).toString('latin1'))
+  expect(store.damageTable(random, ['value'], isData)).toBe(true)
+  const { partitions, transactions } = recover(fixture, 1)
+  expect(partitions.flatMap(({ lost }, i) => (lost ? [i + 1] : []))).toEqual([corrupt])
+  fixture.boot(1)
+  const client = fixture.client(1)
+  expect(keys.map((key) => fixture.get(client, key))).toEqual(
+    keys.map((key) => (isLost(key) ? undefined : 'logged'))
+  )
+  expect(transactions.incomplete).toBe(1)
+})
+
 test('rejects the disk of a non-member and a damaged log, with the reason', () => {
   const fixture = new RecoveryFixture('refused')
   const refused = (number: number): string => {

@@ -1,11 +1,15 @@
+import { panic } from '../../../base/platform/assert.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
+import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
 import type { Entry, Index } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { clusterVersionIn, commandsByGroup } from '../../state/log-entry.ts'
 import { LogState } from '../../state/log-state.ts'
-import type { StateMachine } from '../../state/state-machine.ts'
+import { logPositionOf } from '../../state/meta.ts'
+import type { Table } from '../../state/rows.ts'
+import { StateMachine } from '../../state/state-machine.ts'
 import type { RecoveredGroup } from '../../storage/log/log.ts'
 import type { SurvivingGroups } from '../../two-phase-commit/recovery.ts'
 import { Decisions } from '../../two-phase-commit/recovery.ts'
@@ -16,6 +20,7 @@ import { bootstrapMapOn } from './recovery-source.ts'
 import { initializeStates } from './stored-states.ts'
 
 const READ_BYTES = 1024 * 1024
+const NO_ROWS: Table = { get: () => undefined, set: () => panic('a lost host was written') }
 
 export interface SurvivingPartition extends StoredReplica {
   readonly state: StateMachine
@@ -35,6 +40,8 @@ export class LogReplay {
   readonly decisions = new Decisions()
   /** The highest version found in the logs; the map on disk may predate an upgrade. */
   clusterVersion = 1
+  /** The transactions that were skipped for a lost partition, but also concern a surviving one. */
+  skippedTransactions = 0
   readonly #logs = new Map<GroupId, LogState>()
   readonly #open: OpenLog[] = []
 
@@ -45,7 +52,7 @@ export class LogReplay {
   constructor(survivors: readonly SurvivingPartition[]) {
     this.states = new Map(survivors.map(({ group, state }) => [group, state]))
     for (const [log, own] of Map.groupBy(survivors, (one) => one.log)) {
-      const states = log && statesOf(log.group, own)
+      const states = log && statesOf(log, own)
       if (log === undefined || states === undefined) continue
       const { start } = log
       const { index: committed, term } = states.applied
@@ -76,8 +83,9 @@ export class LogReplay {
       for (const [group, commands] of entry.kind === 'command'
         ? commandsByGroup(states.group, entry.data)
         : []) {
+        this.#countSkipped(commands)
         const state = states.get(group)
-        if (state === undefined) continue
+        if (state === undefined || state !== this.states.get(group)) continue
         if (this.decisions.contradicts(commands, state, this.states)) return false
         this.decisions.abortBeforeDecide(commands, state, this.states)
       }
@@ -91,18 +99,38 @@ export class LogReplay {
       throw new UnusableData(`${name} cannot be read (${cause.message})`, { cause })
     }
   }
+
+  #countSkipped(commands: readonly Uint8Array[]): void {
+    for (const bytes of commands.filter((one) => operationTypeOf(one) === 'transact')) {
+      const { operation } = decodeCommand(bytes)
+      const parts = operation.type === 'transact' ? operation.parts : []
+      const kept = parts.filter(({ group }) => this.states.has(group)).length
+      if (kept > 0 && kept < parts.length) this.skippedTransactions++
+    }
+  }
 }
 
-/** Returns undefined if the host is not among `partitions`. */
-function statesOf(log: GroupId, partitions: readonly SurvivingPartition[]): LogState | undefined {
+/** Returns undefined if the log cannot be applied to `partitions`. */
+function statesOf(
+  { group: log, start }: RecoveredGroup,
+  partitions: readonly SurvivingPartition[]
+): LogState | undefined {
   const host = partitions.find(({ group }) => group === log)
-  if (host === undefined) return undefined
   const guests = new Map(
     partitions.flatMap(({ group, state }) => (group === log ? [] : [[group, state]]))
   )
-  const { state, disk } = host
-  if (state.applied.index === 0)
-    return initializeStates(bootstrapMapOn(disk), state, [...guests.values()])
+  if (host?.state.applied.index === 0)
+    return initializeStates(bootstrapMapOn(host.disk), host.state, [...guests.values()])
+  if (host !== undefined) return withGuests(host.state, guests)
+  const meta = partitions[0]?.hostMeta
+  if (meta === undefined || logPositionOf(meta).index < start.snapshot.index) return undefined
+  const saved = { meta, dataHash: meta.dataHash, sessions: [], transactions: [], locks: [] }
+  const states = withGuests(new StateMachine({ group: log, table: NO_ROWS }, saved), guests)
+  states.loseHost()
+  return states
+}
+
+function withGuests(state: StateMachine, guests: ReadonlyMap<GroupId, StateMachine>): LogState {
   if (typeof state.role !== 'object') return new LogState(state)
   const present = state.role.guests.filter(
     ({ group, index }) => guests.get(group)?.applied.index === index

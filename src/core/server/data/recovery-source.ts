@@ -3,6 +3,7 @@ import type { StateStore } from '../../../base/platform/state-store.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { isIntactRow } from '../../state/keys.ts'
+import type { Meta } from '../../state/meta.ts'
 import { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { RecoveredGroup } from '../../storage/log/log.ts'
 import { readOnlyDisk } from '../../storage/log/log-recovery.ts'
@@ -35,6 +36,8 @@ export interface StoredReplica extends Pick<RecoverySource, 'disk' | 'cache'> {
   readonly group: GroupId
   /** The log that holds it. One that a split has just created has no record, and so no entries. */
   readonly log: RecoveredGroup | undefined
+  /** The meta record of the log's host, which has the position of the log. */
+  readonly hostMeta?: Meta | undefined
   /** Orders the replicas of a partition: the higher, the more it has. */
   readonly rank: readonly number[]
   /** A consistency check had found that this replica differs from the others. */
@@ -99,7 +102,8 @@ export function replicasOf(
 /** The partitions of the log `host`, if the node has it. */
 function hostedBy(host: GroupId, { disk, cache, logs, identity }: RecoverySource): StoredReplica[] {
   const known = logs.get(host)
-  const role = cache.isStored(host) ? storedMeta(cache, host)?.role : undefined
+  const hostMeta = cache.isStored(host) ? storedMeta(cache, host) : undefined
+  const role = hostMeta?.role
   if (role === 'guest') return []
   const isNew = role !== undefined && role.createdAt === role.applied.index
   const isCurrent =
@@ -115,7 +119,7 @@ function hostedBy(host: GroupId, { disk, cache, logs, identity }: RecoverySource
   const last = log?.start.lastIndex ?? 0
   const rank = [role?.epoch ?? 0, log === undefined ? 0 : termAt(log.start, last), last]
   const differed = identity.damaged.includes(host)
-  return [host, ...guests].map((group) => ({ disk, cache, group, log, rank, differed }))
+  return [host, ...guests].map((group) => ({ disk, cache, group, log, hostMeta, rank, differed }))
 }
 
 export function bootstrapMapOn(disk: Disk): ClusterMap {

@@ -251,7 +251,8 @@ class ClusterRecovery {
       const { keyCount: keys, time, applied } = state
       this.#addResult(group, { lost: undefined, keys, committed, applied: applied.index, time })
     }
-    const transactions = resolveAll(replay.states, replay.decisions)
+    const counts = resolveAll(replay.states, replay.decisions)
+    const transactions = { ...counts, incomplete: counts.incomplete + replay.skippedTransactions }
     const known = this.#survivors.get(SYSTEM_GROUP)?.state.clusterMap()
     if (known !== undefined && known.epoch > this.#map.epoch) this.#map = known
     const before = this.#identity.clusterId
