@@ -152,8 +152,8 @@ async function waitForMoves(
   while (!isDone(placement)) {
     const line =
       progress.describe(placement, router.clock.monotonic()) ||
-      describeUnderReplicated(placement) ||
-      (hasLogChanges(placement.view.map) ? 'logs are being split or merged' : '')
+      (hasLogChanges(placement.view.map) ? 'logs are being split or merged' : '') ||
+      describeUnderReplicated(placement)
     if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
     previousLine = line
     await pause(router.timers, POLL_INTERVAL_MS, signal)

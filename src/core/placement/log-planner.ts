@@ -47,12 +47,19 @@ export function planLogs(map: ClusterMap, target: Target): LogPlan {
   }
   const isShared = logs.some(({ partitions }) => partitions.length > 1)
   const desired = isShared ? withSpreadLeaders(whole, logs, target) : target
-  const moves = [...whole, ...logsOf(map, true)].flatMap(({ group, nodes }) => {
+  const changes = [...whole, ...logsOf(map, true)].flatMap(({ group, nodes }) => {
     const wanted = desired.get(group) ?? target.get(group) ?? nodes
     return wanted.join() === nodes.join() ? [] : [{ group, nodes: wanted }]
   })
-  const placed = whole.filter((log) => !moves.some(({ group }) => group === log.group))
   const missing = logsWanted(map) - logs.length
+  const staying = whole.filter(
+    ({ group, nodes }) => keyOf(target.get(group) ?? nodes) === keyOf(nodes)
+  )
+  // Another leader would delay a merge, and each merge changes which leaders are best.
+  const isMerging = missing < 0 && mergesFor(staying, staying.length + missing).length > 0
+  const deferred = new Set(isMerging ? staying.map(({ group }) => group) : [])
+  const moves = changes.filter(({ group }) => !deferred.has(group))
+  const placed = whole.filter((log) => !moves.some(({ group }) => group === log.group))
   if (splits.length === 0 && placed.length === logs.length)
     splits.push(...splitsFor(placed, missing))
   const kept = placed.filter(({ group }) => !splits.some(({ log }) => log === group))

@@ -48,6 +48,8 @@ const FIRST_MERGE_MS = 3_000
 /** A merge pauses writes, so the wait after one that was refused doubles, within these bounds. */
 const MERGE_AGAIN_MS_MIN = 2_000
 const MERGE_AGAIN_MS_MAX = 600_000
+/** Writes pause until every member has flushed, so a node that returns may first catch up. */
+const MERGE_AFTER_RETURN_MS = 5_000
 const MERGES_MAX = 256
 
 /**
@@ -56,6 +58,8 @@ const MERGES_MAX = 256
  */
 export class PlacementDriver {
   readonly #unreachableSince = new Map<NodeId, number>()
+  /** When each node was last seen not working. */
+  readonly #unreachableAt = new Map<NodeId, number>()
   #observedAt = 0
   #target: { readonly cacheKey: string; readonly groups: Target } | undefined
   /** The nodes that the latest move of each group added. */
@@ -70,6 +74,7 @@ export class PlacementDriver {
   /** Called on loss of leadership, because the observations will be outdated by the next term. */
   reset(): void {
     this.#unreachableSince.clear()
+    this.#unreachableAt.clear()
     this.#addedNodes.clear()
     this.#damaged.clear()
     this.#merges.clear()
@@ -94,6 +99,7 @@ export class PlacementDriver {
     if (now - this.#observedAt > OBSERVATION_GAP_MS_MAX) this.#unreachableSince.clear()
     this.#observedAt = now
     for (const { id } of map.nodes) {
+      if (!isWorking(id)) this.#unreachableAt.set(id, now)
       if (isWorking(id)) this.#unreachableSince.delete(id)
       else if (!this.#unreachableSince.has(id)) this.#unreachableSince.set(id, now)
     }
@@ -216,7 +222,11 @@ export class PlacementDriver {
     const changing = changingLogs(map)
     const isIdle = (log: GroupId): boolean => isSettled(log) === true && !changing.has(log)
     const splits = plan.splits.filter(({ log }) => isIdle(log))
-    const mayMerge = (log: GroupId): boolean => isIdle(log) && hasHealthyMembers(health, log)
+    const isWorking = (node: NodeId): boolean =>
+      health.isWorking(node) &&
+      now - (this.#unreachableAt.get(node) ?? Number.NEGATIVE_INFINITY) >= MERGE_AFTER_RETURN_MS
+    const mayMerge = (log: GroupId): boolean =>
+      isIdle(log) && hasHealthyMembers({ ...health, isWorking }, log)
     const isDue = (log: GroupId): boolean =>
       now >= (this.#merges.get(log)?.at ?? (this.#sharesSince ?? now) + FIRST_MERGE_MS)
     const merges = plan.merges

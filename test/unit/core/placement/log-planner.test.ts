@@ -61,6 +61,17 @@ test('shared logs get different preferred leaders', () => {
   expect(hosts.map(({ members }) => members[0]?.node).sort()).toEqual(['a', 'b', 'c'])
 })
 
+test('leaders are spread only after the merges', () => {
+  const shared = withSharedLogs(mapOf(new Array<string>(6).fill('abc'), 3))
+  const placements = shared.placements.map((one) => ({
+    ...one,
+    members: one.members.toSorted((a, b) => (a.node < b.node ? -1 : 1))
+  }))
+  const uneven = { ...shared, placements }
+  expect(plan(uneven).moves).toHaveLength(2)
+  expect(plan(withLogs(uneven, 1))).toMatchObject({ moves: [], merges: { length: 2 } })
+})
+
 test('partitions that need other nodes are split off before anything moves', () => {
   const map = withSharedLogs(mapOf(FOUR, 1))
   const target = new Map(targetOf(map)).set(2, [...'abd']).set(4, [...'dba'])

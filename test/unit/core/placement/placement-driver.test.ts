@@ -66,3 +66,18 @@ test.each([
   const now = map.settings.replaceAfterMs
   expect(driver.decide({ ...health, map, now, isWorking })?.type).toBe(type)
 })
+
+test('a merge waits until a node that has returned has had time to catch up', () => {
+  const all = ['a', 'b', 'c']
+  const nodes = all.map((id) => nodeRecord(id))
+  const map = clusterMap(nodes, [all, all, all], { clusterVersion: 3 })
+  const driver = new PlacementDriver()
+  const health = { map, isSettled: () => true, isDamaged: () => false, hasDiskSpace: () => true }
+  let now = 0
+  for (; now < 30_000; now += 500) {
+    const isWorking = (node: string): boolean => node !== 'c' || now > 10_000
+    driver.observeNodes({ map, now, isWorking })
+    if (driver.decide({ ...health, now, isWorking })?.type === 'begin-log-changes') break
+  }
+  expect(now).toBe(15_000)
+})
