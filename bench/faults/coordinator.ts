@@ -61,7 +61,9 @@ const VALUE = new Uint8Array(100).fill(0x61)
 
 /** Kills coordinators under a light load of transactions, and writes to the keys they held. */
 export async function coordinator(sandbox: Sandbox, options: Options): Promise<Coordinator> {
-  const cluster = await startRestartable(sandbox, 'coordinator', options)
+  // A transaction within one log has no coordinator.
+  const shape = { ...options, logs: options.partitions }
+  const cluster = await startRestartable(sandbox, 'coordinator', shape)
   const load = new TransactionLoad(await openClient(cluster.seeds), options.partitions)
   // A separate client writes after the kill, so it knows nothing of the transactions in flight.
   const kv = await openClient(cluster.seeds)

@@ -54,7 +54,7 @@ export async function failover(sandbox: Sandbox, options: Options): Promise<Fail
   const kills: Kill[] = []
   for (let i = 0; i < options.kills; i++) {
     await wait(CALM_MS)
-    const kill = await killOne({ cluster, kv, keys, load }, i % options.nodes)
+    const kill = await killOne({ cluster, kv, keys, load }, await leaderFrom(cluster, i))
     kills.push(kill)
     const { node, ledPartitions, ms } = kill
     const times = `median ${at(ms, 0.5).toFixed(0)} ms, worst ${(ms.at(-1) ?? 0).toFixed(0)} ms`
@@ -68,6 +68,14 @@ export async function failover(sandbox: Sandbox, options: Options): Promise<Fail
     ...summary(kills),
     load: { outage: phase(load.outage), back: phase(load.back) }
   }
+}
+
+/** The first node that leads a partition, counting from `start`. With one log, only one does. */
+async function leaderFrom(cluster: ProcessCluster, start: number): Promise<number> {
+  const { length } = cluster.nodes
+  for (let i = start; i < start + length; i++)
+    if ((await cluster.ledBy(i % length)).length > 0) return i % length
+  throw new UserError('no node leads a partition')
 }
 
 /** One caller for each partition. */

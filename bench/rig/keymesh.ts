@@ -43,10 +43,12 @@ export function startKeyMesh(
 export async function startRestartable(
   sandbox: Sandbox,
   name: string,
-  { nodes, partitions }: { readonly nodes: number; readonly partitions: number }
+  shape: { readonly nodes: number; readonly partitions: number; readonly logs?: number }
 ): Promise<ProcessCluster> {
+  const { nodes, partitions, logs } = shape
   const portsOf = await fixedPorts(nodes)
-  const cluster = await new ProcessCluster(sandbox, { name, nodes, partitions, portsOf }).start()
+  const options = { name, nodes, partitions, portsOf, ...(logs !== undefined && { logs }) }
+  const cluster = await new ProcessCluster(sandbox, options).start()
   if (await cluster.waitUntilBalanced(0)) return cluster
   throw new UserError('the leaders did not become balanced')
 }
