@@ -30,8 +30,15 @@ export const STATE_MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/core/state/log-state.ts',
-        from: 'decodeBody(data), findLog)',
-        to: '{ ...decodeBody(data), time: Math.max(decodeBody(data).time, now) }, findLog)'
+        from: '{ index, term }, data, findLog)',
+        to: '{ index, term }, data, findLog, now)'
+      },
+      {
+        file: 'src/core/state/log-state.ts',
+        from: 'findLog: FindLog): AppliedEntry {\n    const body = decodeBody(data)',
+        to:
+          'findLog: FindLog, now = 0): AppliedEntry {\n' +
+          '    const body = { ...decodeBody(data), time: Math.max(decodeBody(data).time, now) }'
       }
     ]
   },
