@@ -3,6 +3,8 @@ import { pick } from '../../../src/testing/simulation/faults/fault.ts'
 import { newestMap } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 
+const CHECK_MS = 500
+
 /** In one run of four, some clients can reach only one node, their relay, until the end. */
 export class Firewalls {
   readonly #cluster: SimulatedCluster
@@ -17,10 +19,22 @@ export class Firewalls {
   }
 
   /**
-   * Lets each client whose relay has failed for good, or is leaving, reach one more node. The
-   * client has to find out by itself which of them works.
+   * From now on, lets each client whose relay has failed for good, or is leaving, reach one more
+   * node. The client has to find out by itself which of them works.
    */
   replaceLostRelays(): void {
+    const { sim } = this.#cluster
+    if (this.#relays.size === 0) return
+    const process = sim.spawn('firewalls')
+    // A removal that was requested during the faults may take effect much later.
+    const check = (): void => {
+      this.#replace()
+      sim.schedule(process, CHECK_MS, 'check the relays', check)
+    }
+    check()
+  }
+
+  #replace(): void {
     const { nodes = [] } = newestMap(this.#cluster) ?? {}
     const staying = this.#cluster.intactNodes.filter(
       ({ name }) => !nodes.some(({ id, state }) => id === name && state.startsWith('remov'))

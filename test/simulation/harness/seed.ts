@@ -252,7 +252,6 @@ class SeedScenario {
     if (links.below(2) === 0) breakLinks(cluster, links)
     this.#firewalls.replaceLostRelays()
     awaitRecovery(cluster, limits)
-    this.#firewalls.replaceLostRelays()
     this.#working = false
     this.#increments?.stop()
     this.#transfers?.stop()
