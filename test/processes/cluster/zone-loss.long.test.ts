@@ -41,6 +41,8 @@ beforeAll(async () => {
   urls = await Promise.all([b.ready(READY_MS_MAX), c.ready(READY_MS_MAX)])
   const addresses = await Promise.all(zone.map((node) => node.listening()))
   ids = addresses.map((address) => address.slice(address.lastIndexOf('/') + 1))
+  // Only a leader that is drained hands over, so each node must lead a log.
+  await cluster('set', 'logs', '16', '--wait')
 })
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
