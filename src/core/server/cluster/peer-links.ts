@@ -32,6 +32,12 @@ interface Target {
   isSuspect: boolean
   /** The peer accepted the last link, so it is redialled without back-off when the link closes. */
   isAccepted: boolean
+  /**
+   * The redial that follows a closed link, which is repeated once if its connection breaks. The
+   * kernel may close the listening socket of an exiting process after its connections. Until then,
+   * it accepts connections, only to reset them.
+   */
+  redial: DialState | undefined
 }
 
 /**
@@ -148,7 +154,8 @@ export class PeerLinks {
     const known = this.#targets.get(node)
     if (known !== undefined && sameAddresses(known.addresses, addresses)) return
     const dials = addresses.map((address) => newDialState([address]))
-    this.#targets.set(node, { addresses, dials, isSuspect: false, isAccepted: false })
+    const state = { isSuspect: false, isAccepted: false, redial: undefined }
+    this.#targets.set(node, { addresses, dials, ...state })
   }
 
   removeTarget(node: PeerId): void {
@@ -167,6 +174,7 @@ export class PeerLinks {
     if (target !== undefined) {
       target.isSuspect = false
       target.isAccepted = false
+      target.redial = undefined
       for (const dial of target.dials) dial.pending = undefined
     }
     const dials = [...this.#targets.values()].flatMap((other) => other.dials)
@@ -210,8 +218,9 @@ export class PeerLinks {
     // Redial only the last used address now. Another address, such as loopback, may refuse the
     // connection even though the peer is running.
     const first = target.dials.find(({ addresses }) => addresses[0] === address) ?? target.dials[0]
+    target.redial = target.isAccepted ? first : undefined
     for (const dial of target.dials) {
-      if (target.isAccepted && dial === first) this.#dial(dial, now)
+      if (dial === target.redial) this.#dial(dial, now)
       else this.#backOff(dial, now, BACKOFF_MS_MAX)
     }
   }
@@ -229,6 +238,13 @@ export class PeerLinks {
     for (const [peer, target] of this.#targets) {
       const dial = target.dials.find(({ pending }) => pending === address)
       if (dial === undefined) continue
+      if (dial === target.redial) {
+        target.redial = undefined
+        if (failure === 'unreachable') {
+          this.#dial(dial, now)
+          continue
+        }
+      }
       this.#backOff(dial, now, UNREACHABLE_BACKOFF_MS_MAX)
       if (failure === 'refused' && target.isSuspect && !this.#links.has(peer)) {
         target.isSuspect = false

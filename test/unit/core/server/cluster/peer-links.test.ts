@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { DialFailure, Transport } from '../../../../../src/base/transport/transport.ts'
+import type { DialFailure, Link, Transport } from '../../../../../src/base/transport/transport.ts'
 import { PeerLinks } from '../../../../../src/core/server/cluster/peer-links.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 
@@ -14,6 +14,7 @@ const TICK_MS = 100
 /** Other dials fail immediately with `failure`. */
 function createPeerLinks(seeds: readonly string[], failure: DialFailure) {
   const dials: { readonly address: string; readonly at: number }[] = []
+  const exited: string[] = []
   let now = 0
   const transport: Transport = {
     self: 'b',
@@ -29,7 +30,7 @@ function createPeerLinks(seeds: readonly string[], failure: DialFailure) {
   const peerLinks = new PeerLinks(transport, {
     seeds,
     random: new Simulator('mesh').random,
-    onProcessExit: () => {},
+    onProcessExit: (peer) => void exited.push(peer),
     isEligible: () => true,
     verifiesSeeds: () => true
   })
@@ -42,7 +43,7 @@ function createPeerLinks(seeds: readonly string[], failure: DialFailure) {
       }
     }
   }
-  return { peerLinks, dials, run }
+  return { peerLinks, dials, exited, run }
 }
 
 test('recognizes its own address as a seed even if the dial fails', () => {
@@ -70,4 +71,32 @@ test('a silent address does not delay dials to the other addresses', () => {
   const times = dials.filter(({ address }) => address === OTHER).map(({ at }) => at)
   const gaps = [...times, 60_000].map((at, i) => at - (times[i - 1] ?? 0))
   expect(Math.max(...gaps)).toBeLessThan(1_000)
+})
+
+/** The link to member `a` has just closed, and the redial is in progress. */
+function afterLinkClosed() {
+  const created = createPeerLinks([], 'refused')
+  const { peerLinks } = created
+  peerLinks.addTarget({ node: 'a', addresses: [OTHER] })
+  peerLinks.onLinkUp({ peer: 'a', role: 'node', address: OTHER } as Link)
+  peerLinks.markAccepted('a')
+  peerLinks.onLinkDown('a', 0)
+  return created
+}
+
+test('notices an exit without a back-off if the exiting process resets the redial', () => {
+  const { peerLinks, dials, exited } = afterLinkClosed()
+  peerLinks.onDialFailed(OTHER, 'unreachable', 0)
+  expect(dials).toHaveLength(2)
+  expect(exited).toEqual([])
+  peerLinks.onDialFailed(OTHER, 'refused', 0)
+  expect(exited).toEqual(['a'])
+})
+
+test('backs off if the repeated redial breaks too', () => {
+  const { peerLinks, dials, exited } = afterLinkClosed()
+  peerLinks.onDialFailed(OTHER, 'unreachable', 0)
+  peerLinks.onDialFailed(OTHER, 'unreachable', 0)
+  expect(dials).toHaveLength(2)
+  expect(exited).toEqual([])
 })
