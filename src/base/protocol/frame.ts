@@ -13,6 +13,7 @@ export const FRAME = {
   confirmReply: 6,
   map: 7,
   status: 8,
+  /** This kind and the next are reserved. */
   form: 9,
   formReply: 10,
   snapshot: 11,
@@ -24,12 +25,17 @@ export const FRAME = {
   removalQuery: 17,
   removalReply: 18,
   relay: 19,
+  /** Body: published messages and queries for every node, or their answers. */
   redis: 24,
   clock: 30,
   clockReply: 31,
   nodeRelay: 32,
   health: 33,
   envelope: 34,
+  /**
+   * Sent twice a second, only in an envelope. Body: the sender's hello. Its other envelopes count
+   * only once this is accepted.
+   */
   hello: 35,
   bootQuery: 36,
   bootReply: 37

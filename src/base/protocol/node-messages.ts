@@ -180,6 +180,10 @@ export interface Status {
   readonly peers: readonly KnownPeer[]
 }
 
+/**
+ * Head: [kind, epoch, wall, durableSequence, [group, term, …], ineligible, moving, moves, waiting,
+ * disk (0 ok, 1 low, 2 full), peers]. From version 2 on, time and isKnown (0, 1) follow.
+ */
 export function encodeStatus(status: Status): Parts {
   const { epoch, wall, durableSequence, led, ineligible, moving, waiting } = status
   const known = status.peers.map(({ node, addresses }) => [node, addresses])
@@ -252,6 +256,10 @@ export interface SnapshotChunk {
   readonly metadata: Uint8Array
 }
 
+/**
+ * Head: [kind, group, from, to, term, transfer, sequence, last, metadata length]. The metadata
+ * precedes `body`.
+ */
 export function encodeSnapshotChunk(chunk: SnapshotChunk, body: Uint8Array): Parts {
   const { group, from, to, term, transfer, sequence, last, metadata } = chunk
   const head = [FRAME.snapshot, group, from, to, term, transfer, sequence, last, metadata.length]
@@ -289,6 +297,7 @@ export interface SnapshotReply {
 
 const OUTCOMES = ['more', 'done', 'refused'] as const
 
+/** Head: [kind, group, from, to, transfer, next, index in OUTCOMES] */
 export function encodeSnapshotReply(reply: SnapshotReply): Parts {
   const { group, from, to, transfer, next, outcome } = reply
   const head = [FRAME.snapshotReply, group, from, to, transfer, next, OUTCOMES.indexOf(outcome)]

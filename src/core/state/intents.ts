@@ -352,6 +352,7 @@ function encodeHold(hold: Hold): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
+/** Layout: kind u8 · start · 0, or 1 and the end. It needs cluster version 2. */
 function encodeRange(span: KeySpan): Uint8Array {
   return stateSlab.copy(writeSpan(new ByteWriter(64).u8(RANGE), span).finish())
 }

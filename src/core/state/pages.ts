@@ -13,6 +13,8 @@ import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.
 import { PAGE_PREFIX, UNREFERENCED_PREFIX } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
+// Each row of a page set begins with its hash (2 × u32). The owner's key, a page or MARKER follows.
+
 const SET_KEY_BYTES = 17
 const PAGE_KEY_BYTES = SET_KEY_BYTES + 8
 const NO_BYTES = new Uint8Array(0)

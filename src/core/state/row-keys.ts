@@ -13,7 +13,7 @@ import type { TransactionId } from '../../base/protocol/transaction.ts'
  *   'c'                    the cluster map, only in the system group (cluster.ts)
  *   's' + 16 bytes         a session (sessions.ts)
  *   'k' + key              a user key (keys.ts)
- *   'e' + u64 + key        the expiry time of a user key (keys.ts)
+ *   'e' + u64 + key        the expiry time of a user key; the row is empty (keys.ts)
  *   'i' + key              an idempotency key (idempotency-keys.ts)
  *   'q'                    the bounds of the eviction queue of idempotency keys
  *   'q' + u64              a slot of that queue

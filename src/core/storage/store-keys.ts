@@ -5,7 +5,7 @@ import { keyAfter } from '../../base/protocol/scan.ts'
 import { transientSlab } from '../../base/protocol/slab.ts'
 
 /*
- * Keys of the state store. Integers are big-endian, so that they sort numerically.
+ * Keys of the state store. Integers are big-endian u32, so that they sort numerically.
  *
  *   00 'v'                       the cluster version, which determines the formats in use
  *   00 'p' group                 pointer: generation u32, then 01 if live or 00 if dropped

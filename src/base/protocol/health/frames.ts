@@ -33,7 +33,10 @@ export interface Route {
   readonly bootNonce: number
 }
 
-/** Head: [kind, from, to, bootNonce]. Returns undefined if `frame` is too large for a body. */
+/**
+ * Head: [kind, from, to, bootNonce]. `frame` is the body, and must not be a request, reply or map.
+ * Returns undefined if it is too large.
+ */
 export function encodeEnvelope({ from, to, bootNonce }: Route, frame: Parts): Parts | undefined {
   if (frame.reduce((sum, { length }) => sum + length, 0) > FRAME_BODY_BYTES_MAX) return undefined
   return encodeFrame([FRAME.envelope, from, to, bootNonce], frame)
@@ -54,6 +57,7 @@ interface BootReply extends BootQuery {
   readonly seen: readonly (Boot & { readonly storeId: StoreId })[]
 }
 
+/** Head: [kind, sender's boot nonce, round] */
 export function encodeBootQuery({ nonce, round }: BootQuery): Parts {
   return encodeFrame([FRAME.bootQuery, nonce, round])
 }
@@ -63,6 +67,7 @@ export function decodeBootQuery(head: Frame['head']): BootQuery {
   return { nonce: asNumber(nonce), round: asNumber(round) }
 }
 
+/** Head: [kind, nonce, round, [[storeId, bootCount, bootNonce, durableSequence], …]] */
 export function encodeBootReply({ nonce, round, seen }: BootReply): Parts {
   const rows = seen.map((it) => [it.storeId, it.bootCount, it.bootNonce, it.durableSequence])
   return encodeFrame([FRAME.bootReply, nonce, round, rows])

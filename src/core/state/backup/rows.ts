@@ -104,6 +104,10 @@ export function savedKey(position: number, original: Uint8Array): Uint8Array {
 
 export const originalKey = (saved: Uint8Array): Uint8Array => saved.subarray(SAVED_HEAD_BYTES)
 
+/**
+ * Layout, after the row's hash: flags u8 · [the row at the cut] · [tag of a prepared transaction ·
+ * [the row that it writes]].
+ */
 export function encodeSavedRow(row: SavedRow): Uint8Array {
   const writer = new ByteWriter((row.stored?.length ?? 0) + (row.intent?.next?.length ?? 0) + 48)
   writeVersions(writer, row, (_, version) => writer.bytes(version))
@@ -129,6 +133,10 @@ export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
   }
 }
 
+/**
+ * Layout, after the row's hash: version u8 · lists of the open backups, the last 16 restores, and
+ * the page sets that are being restored.
+ */
 function encodeRegistry({ backups, restores, staged }: Registry): Uint8Array {
   const writer = new ByteWriter().u8(VERSION).varint(backups.length)
   for (const backup of backups) {

@@ -34,13 +34,18 @@ export const RECORD_VERSION = 1
 export const RecordKind = {
   /** Starts every segment and holds the state of all groups except their entries. */
   checkpoint: 1,
+  /** A new replica. */
   create: 2,
+  /** Appends entries, replacing any from the first index on. */
   entries: 3,
   hardState: 4,
+  /** A snapshot replaces all entries. */
   reset: 5,
+  /** The state is durable up to this index, and those entries are dropped. */
   compact: 6,
+  /** No replica with an id below `minReplica` may return. */
   tombstone: 7,
-  /** Entries copied unchanged from an earlier record. The copies replace the originals. */
+  /** Unchanged copies that replace earlier entries, so that their segment can be deleted. */
   moved: 8
 } as const
 
@@ -219,6 +224,8 @@ export class RecordBuffer {
  *
  *   0             8       12
  *   | first index | count | count times: | term u64 | kind u8 | length u32 | data ... |
+ *
+ * An entry's kind is 0 for a command, 1 for a configuration and 2 if it is empty.
  *
  * The others are varints (`base/protocol/bytes.ts`):
  *
