@@ -31,10 +31,12 @@ const METRICS = [
 ]
 /** The help of arguments and options that the synopsis or the top of the page already explains. */
 const EXPLAINED =
-  /^the name of the \w+$|^the key, | as unpadded base64url|^print results and errors/
+  /^the (name|id) of the [\w ]+$|^the key, |^the new value$| as unpadded base64|^print results and/
 
 /** The pages that describe these commands. The reference shows their summary and links there. */
 const PAGES: Readonly<Record<string, string>> = {
+  start: 'operations.md#starting-a-node',
+  status: 'operations.md#health',
   backup: 'backup.md#backing-up',
   restore: 'backup.md#restoring',
   export: 'backup.md#export-and-import',
@@ -77,10 +79,7 @@ const CAUSES: Readonly<Partial<Record<Code, string>>> = {
 
 export const GENERATORS: Readonly<Record<string, () => string>> = {
   calls: () => formatList(Object.values(API).map(callItem)),
-  commands: () =>
-    [...Map.groupBy(COMMANDS, ({ name }) => name.replace(/ .*/, ''))]
-      .map(([family, commands]) => formatFamily(family, commands))
-      .join('\n\n'),
+  commands: formatCommands,
   errors: () =>
     formatTable(
       ['code', 'HTTP status', 'retryable', 'cause and action'],
@@ -112,24 +111,45 @@ function callItem({ method, path, summary, query }: Endpoint): Item {
   return { term: code(`${method} ${path}`), text: summary + parameters }
 }
 
-/** Omits "on this node", which the page says once for all metrics. */
+/** Omits what the page says once for all metrics: the node, and the values of a boolean. */
 function metricItem({ name, type, labels, help }: (typeof METRICS)[number]): Item {
   const series = code(labels.length > 0 ? `${name}{${labels.join(',')}}` : name)
   const term = type === 'histogram' ? `${series} (histogram)` : series
-  return { term, text: help.replace(' on this node', '') }
+  return { term, text: help.replace(/ (on|of) this node(?!')| \(1\),? or not \(0\)/g, '') }
+}
+
+/** Explains an option once at the top if it has the same help in several families. */
+function formatCommands(): string {
+  const families = [...Map.groupBy(COMMANDS, ({ name }) => name.replace(/ .*/, ''))]
+  const options = families.map(([, commands]) =>
+    commands.flatMap(itemsOf).filter(({ flag }) => flag)
+  )
+  const common = [...Map.groupBy(options.flat(), ({ flag }) => flag).values()]
+    .filter((uses) => new Set(uses.map(({ text }) => text)).size === 1)
+    .flatMap((uses) => uses.slice(0, 1))
+    .filter((item) => options.filter((items) => includes(items, item)).length > 1)
+    .filter(({ text }) => !EXPLAINED.test(text))
+  const sections = families.map(([family, commands]) => formatFamily(family, commands, common))
+  return [formatList(common), ...sections].join('\n\n')
 }
 
 /** Formats the commands that begin with `family`, and explains the options that they share once. */
-function formatFamily(family: string, commands: readonly CliCommand[]): string {
+function formatFamily(
+  family: string,
+  commands: readonly CliCommand[],
+  common: readonly Item[]
+): string {
   const page = PAGES[family]
   const uses = Map.groupBy(commands.flatMap(itemsOf), (item) => formatList([item]))
   const shared = [...uses.values()]
     .flatMap((items) => items.slice(1, 2))
-    .filter(({ text }) => !EXPLAINED.test(text))
+    .filter((item) => !EXPLAINED.test(item.text) && !includes(common, item))
   return [
     `### keymesh ${family}`,
     ...(page === undefined ? [] : [`See [${page.split('#')[0]}](${page}).`]),
-    ...commands.map((command) => formatCommand(command, page !== undefined, shared)),
+    ...commands.map((command) =>
+      formatCommand(command, page !== undefined, [...common, ...shared])
+    ),
     ...(shared.length > 0 ? ['These commands share:', formatList(shared)] : [])
   ].join('\n\n')
 }
@@ -138,9 +158,7 @@ function formatFamily(family: string, commands: readonly CliCommand[]): string {
 function formatCommand(command: CliCommand, isBrief: boolean, shared: readonly Item[]): string {
   const { name, args, summary, description } = command
   const items = itemsOf(command)
-  const own = items.filter(
-    (item) => !EXPLAINED.test(item.text) && !shared.some((other) => equal(item, other))
-  )
+  const own = items.filter((item) => !EXPLAINED.test(item.text) && !includes(shared, item))
   const flags = items.filter((item) => !own.includes(item)).flatMap(({ flag }) => flag ?? [])
   const synopsis = [name, ...args.map(([argument]) => argument), ...flags.map((f) => `[${f}]`)]
   // Indented lines of a description have two columns: syntax and meaning.
@@ -162,8 +180,8 @@ function itemsOf({ kind, args, options }: CliCommand): Item[] {
   ]
 }
 
-function equal(a: Item, b: Item): boolean {
-  return a.term === b.term && a.text === b.text
+function includes(items: readonly Item[], item: Item): boolean {
+  return items.some(({ term, text }) => term === item.term && text === item.text)
 }
 
 function formatRedisCommands(): string {
