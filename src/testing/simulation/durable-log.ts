@@ -1,4 +1,4 @@
-import type { GroupId } from '../../base/protocol/ids.ts'
+import type { GroupId, ReplicaId } from '../../base/protocol/ids.ts'
 import { decodeSnapshotMetadata } from '../../core/raft/codec.ts'
 import type { HardState, Index, SnapshotMetadata, Term } from '../../core/raft/types.ts'
 import {
@@ -18,9 +18,12 @@ import { Violation } from './violation.ts'
 
 /** The Raft state of a group that survives the loss of all unsynced data. */
 export interface DurableGroup {
+  readonly replica: ReplicaId
   hardState: HardState
   readonly log: TermList
 }
+
+type OnCompact = (group: GroupId, snapshot: SnapshotMetadata, replica: ReplicaId) => void
 
 const NAME = /^log-(\d{12})\.segment$/
 
@@ -30,7 +33,7 @@ const NAME = /^log-(\d{12})\.segment$/
  */
 export class DurableLog {
   readonly #disk: SimulatedDisk
-  readonly #onCompact: (group: GroupId, snapshot: SnapshotMetadata) => void
+  readonly #onCompact: OnCompact
   /** Compactions that have not been passed to `onCompact` yet. */
   readonly #snapshots = new Map<GroupId, SnapshotMetadata>()
   #groups = new Map<GroupId, DurableGroup>()
@@ -40,19 +43,21 @@ export class DurableLog {
   #sequence = 0
 
   /** `onCompact` is called when a snapshot has replaced log entries. */
-  constructor(
-    disk: SimulatedDisk,
-    onCompact: (group: GroupId, snapshot: SnapshotMetadata) => void
-  ) {
+  constructor(disk: SimulatedDisk, onCompact: OnCompact) {
     this.#disk = disk
     this.#onCompact = onCompact
   }
 
   group(group: GroupId): DurableGroup | undefined {
+    return this.groups().get(group)
+  }
+
+  groups(): ReadonlyMap<GroupId, DurableGroup> {
     this.#advance()
-    for (const [compact, snapshot] of this.#snapshots) this.#onCompact(compact, snapshot)
+    for (const [compact, snapshot] of this.#snapshots)
+      this.#onCompact(compact, snapshot, this.#groups.get(compact)?.replica ?? 0)
     this.#snapshots.clear()
-    return this.#groups.get(group)
+    return this.#groups
   }
 
   #advance(): void {
@@ -100,8 +105,12 @@ export class DurableLog {
         this.#checkpoint(payload)
         return
       case RecordKind.create: {
-        const { snapshot, hardState } = decodeCreate(payload)
-        this.#groups.set(group, { hardState, log: new TermList(snapshot.index, snapshot.term) })
+        const { replica, snapshot, hardState } = decodeCreate(payload)
+        this.#groups.set(group, {
+          replica,
+          hardState,
+          log: new TermList(snapshot.index, snapshot.term)
+        })
         return
       }
       case RecordKind.tombstone:
@@ -142,7 +151,7 @@ export class DurableLog {
       else {
         const log = new TermList(snapshot.index, snapshot.term)
         log.pad(last)
-        this.#groups.set(group, { hardState, log })
+        this.#groups.set(group, { replica, hardState, log })
       }
     }
   }
@@ -157,7 +166,7 @@ export class DurableLog {
   #of(group: GroupId): DurableGroup {
     const found = this.#groups.get(group)
     if (found !== undefined) return found
-    const created = { hardState: NO_HARD_STATE, log: new TermList(0, 0) }
+    const created = { replica: 0, hardState: NO_HARD_STATE, log: new TermList(0, 0) }
     this.#groups.set(group, created)
     return created
   }

@@ -69,6 +69,7 @@ export class SimulatedStore implements StateStore {
   #process: Process | undefined
   #isClosed = false
   #content: Content = { values: new Map(), order: [] }
+  #version = 0
   #shared = false
   #writing: readonly StateWrite[] | undefined
   /**
@@ -114,6 +115,11 @@ export class SimulatedStore implements StateStore {
   /** The last process that saw a write fail. That process must exit. */
   get failedProcess(): Process | undefined {
     return this.#failed
+  }
+
+  /** Rises whenever the data changes. */
+  get version(): number {
+    return this.#version
   }
 
   /** Returns the entries in `range` synchronously, for use by checks. */
@@ -193,6 +199,7 @@ export class SimulatedStore implements StateStore {
   /** Replaces all data with `image`. No process may be attached. */
   restore(image: StoreImage): void {
     assert(this.#process === undefined, 'cannot restore an image into an open store')
+    this.#version++
     this.#content = { values: new Map(image), order: undefined }
     this.#shared = false
     this.#wals = [[]]
@@ -318,6 +325,7 @@ export class SimulatedStore implements StateStore {
   }
 
   #apply(batch: readonly StateWrite[]): void {
+    this.#version++
     if (this.#shared) this.#content = { ...this.#content, values: new Map(this.#content.values) }
     this.#shared = false
     const { values } = this.#content

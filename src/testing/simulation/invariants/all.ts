@@ -1,6 +1,6 @@
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import { decodeConfiguration } from '../../../core/raft/codec.ts'
-import type { Entry, Index, Message, Ready } from '../../../core/raft/types.ts'
+import type { Entry, Index, Message, Ready, Term } from '../../../core/raft/types.ts'
 import type { PendingRead } from '../../../core/replication/apply-waits.ts'
 import type { ReplicaObserver } from '../../../core/replication/ports.ts'
 import type { LogView, ReplicaView } from '../../../core/replication/replica-view.ts'
@@ -11,6 +11,7 @@ import { AnswerInvariants } from './answers.ts'
 import { CommitInvariants } from './commits.ts'
 import { DurabilityInvariants, type NodeStorage } from './durability.ts'
 import { ExactlyOnceInvariants } from './exactly-once.ts'
+import { HandoverInvariants } from './handovers.ts'
 import { LockInvariants } from './locks.ts'
 import { LogIds } from './log-ids.ts'
 import { MembershipInvariants } from './members.ts'
@@ -42,7 +43,8 @@ export class Invariants {
   readonly #locks = new LockInvariants()
   readonly #terms = new TermInvariants()
   readonly #commits: CommitInvariants
-  readonly #durability = new DurabilityInvariants()
+  readonly #durability = new DurabilityInvariants(this.#ids)
+  readonly #handovers = new HandoverInvariants(this.#durability)
   readonly #members = new MembershipInvariants(this.#durability)
   readonly #reads: ReadInvariants
   readonly #behaviour = new ProcessInvariants()
@@ -120,12 +122,19 @@ export class Invariants {
   #onExecuted(node: NodeId, log: LogView, entry: Entry, applied: AppliedEntry): void {
     const isIntact = !this.#corrupted.has(node)
     const view = this.#ids.viewOf(log)
+    this.#commits.onExecuted(view, entry)
     for (const created of applied.created) {
       this.#ids.onCreated(created)
       const [{ replica } = { replica: 0 }] = decodeConfiguration(created.host.configuration).members
-      this.#commits.of(this.#ids.of(created.group, replica), created.applied)
+      const to = this.#ids.of(created.group, replica)
+      this.#commits.of(to, created.applied)
+      this.#handovers.onSplit(view.group, entry, to, created)
     }
-    for (const source of applied.adopted) this.#ids.onMerged(source)
+    for (const source of applied.adopted) {
+      this.#ids.onMerged(source)
+      this.#handovers.onAdopted(view.group, entry, source)
+      this.#handovers.check(view.group, this.#members.activeConfigurations(view.group))
+    }
     this.transactions.onExecuted(log.group, entry, { ...applied, isIntact })
     for (const share of partitionEntries(log, entry, applied)) {
       this.#partitions.onAdvanced(view, share.replica.state, isIntact)
@@ -162,10 +171,16 @@ export class Invariants {
   checkDurable(): void {
     for (const [group, { terms }] of this.#commits.all()) {
       const { last, lastTerm } = terms
-      if (last === terms.base || this.#ids.isMerged(group)) continue
-      const configurations = this.#members.activeConfigurations(group)
-      this.#durability.checkDurable({ group, index: last, term: lastTerm, configurations })
+      if (last > terms.base) this.#checkDurable(group, last, lastTerm)
     }
+  }
+
+  /** The members of a merged log delete it. Its data is then checked with the log that has it. */
+  #checkDurable(group: GroupId, index: Index, term: Term): void {
+    const configurations = this.#members.activeConfigurations(group)
+    if (this.#ids.isMerged(group)) return
+    this.#durability.checkDurable({ group, index, term, configurations })
+    this.#handovers.check(group, configurations)
   }
 
   #onReady(node: NodeId, replica: LogView, ready: Ready): void {
@@ -178,11 +193,7 @@ export class Invariants {
     const last = ready.committed.at(-1)
     if (last !== undefined) this.#durability.checkApply(node, group, last)
     if (committed === 0) return
-    const term = terms.at(committed) ?? 0
-    const configurations = this.#members.activeConfigurations(group)
-    // The members of a merged log delete it, also while others still elect leaders in it.
-    if (!this.#ids.isMerged(group))
-      this.#durability.checkDurable({ group, index: committed, term, configurations })
+    this.#checkDurable(group, committed, terms.at(committed) ?? 0)
     this.#members.onCommitted(group, committed, terms)
   }
 

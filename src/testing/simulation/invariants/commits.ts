@@ -113,6 +113,15 @@ export class CommitInvariants {
     return this.#recordCommits(replica, view)
   }
 
+  /** Call before the entry's results are used, because they bound the indexes of answers. */
+  onExecuted({ group, id }: LogView, { index }: Entry): void {
+    const { last } = this.of(group).terms
+    if (index <= last) return
+    throw new Violation(
+      `group ${group}: replica ${id} applies entry ${index}, but the commit index is only ${last}`
+    )
+  }
+
   /** Checks that committed entries are applied in order. */
   onApplied(replica: LogView, entries: readonly Entry[]): void {
     const view = this.#viewOf(replica)

@@ -8,21 +8,15 @@ import type {
   SnapshotMetadata,
   Term
 } from '../../../core/raft/types.ts'
-import { decodeMeta, logPositionOf } from '../../../core/state/meta.ts'
-import { META_KEY } from '../../../core/state/row-keys.ts'
-import {
-  decodePointer,
-  pointerKey,
-  stateKey,
-  statePrefix
-} from '../../../core/storage/store-keys.ts'
+import type { LogPosition } from '../../../core/state/log-layout.ts'
+import { logPositionOf } from '../../../core/state/meta.ts'
 import type { SimulatedDisk } from '../disk.ts'
 import { type DurableGroup, DurableLog } from '../durable-log.ts'
-import { durableValue } from '../durable-values.ts'
+import { DurableStates } from '../durable-states.ts'
 import type { SimulatedStore } from '../state-store.ts'
 import { Violation } from '../violation.ts'
-import { groupOfLog } from './log-ids.ts'
-import { halvesOf } from './majorities.ts'
+import { groupOfLog, LogIds } from './log-ids.ts'
+import { shortfallOf } from './majorities.ts'
 
 type Reply = Extract<Message, { type: 'append-reply' }>
 
@@ -47,17 +41,24 @@ interface CommittedEntry {
  */
 export class DurabilityInvariants {
   readonly #logs = new Map<NodeId, DurableLog>()
+  readonly #states = new Map<NodeId, DurableStates>()
+  readonly #ids: LogIds
   readonly #votes = new Map<string, ReplicaId>()
   /** The term of the last entry that each append reply acknowledges. */
   readonly #acknowledgedTerms = new WeakMap<Message, Term>()
   /** Nodes with a damaged or replaced disk, which are exempt from the checks. */
   readonly #lost = new Set<NodeId>()
 
+  constructor(ids = new LogIds()) {
+    this.#ids = ids
+  }
+
   /** Call after a restart or a disk replacement, so that the log is read again. */
   onOpened({ name, disk, store }: NodeStorage): void {
-    const onCompact = (group: GroupId, snapshot: SnapshotMetadata): void => {
-      if (!this.#lost.has(name)) checkCompaction({ name, disk, store }, group, snapshot)
+    const onCompact = (group: GroupId, snapshot: SnapshotMetadata, replica: ReplicaId): void => {
+      if (!this.#lost.has(name)) this.#checkCompaction(name, this.#ids.of(group, replica), snapshot)
     }
+    this.#states.set(name, new DurableStates(disk, store))
     this.#logs.set(name, new DurableLog(disk, onCompact))
   }
 
@@ -85,7 +86,7 @@ export class DurabilityInvariants {
   /** Checks that an applied entry is durable, so that a flush cannot get ahead of the log. */
   checkApply(name: NodeId, group: GroupId, { index, term }: Entry): void {
     if (this.#lost.has(name)) return
-    const durable = this.#logs.get(name)?.group(groupOfLog(group))
+    const durable = this.#durable(name, group)
     if (hasEntry(durable, index, term)) return
     throw new Violation(
       `group ${group}: ${name} applies entry ${index} of term ${term}, but its disk has ` +
@@ -116,26 +117,60 @@ export class DurabilityInvariants {
    * exempt, and counts as having every entry.
    */
   has(node: NodeId, group: GroupId, { index, term }: Pick<Entry, 'index' | 'term'>): boolean {
-    return (
-      this.#lost.has(node) || hasEntry(this.#logs.get(node)?.group(groupOfLog(group)), index, term)
-    )
+    return this.#lost.has(node) || hasEntry(this.#durable(node, group), index, term)
   }
 
   checkDurable({ group, index, term, configurations }: CommittedEntry): void {
-    const shortfalls = configurations.map((configuration) => {
-      for (const voters of halvesOf(configuration)) {
-        const without = voters.filter(({ node }) => !this.has(node, group, { index, term }))
-        const have = voters.length - without.length
-        if (2 * have > voters.length) continue
-        const names = without.map(({ node }) => node).join(', ')
-        return `only ${have} of ${voters.length} voters have it on disk (missing on ${names})`
-      }
-      return undefined
-    })
-    if (shortfalls.includes(undefined)) return
+    const shortfall = shortfallOf(configurations, (node) => this.has(node, group, { index, term }))
+    if (shortfall === undefined) return
     const entry = `the committed entry ${index} of term ${term}`
+    throw new Violation(`group ${group}: ${entry} is not durable on a majority: ${shortfall}`)
+  }
+
+  /** The stored index of a partition, or 0 if no log would open it after a power loss. */
+  partitionIndex(node: NodeId, group: GroupId): Index {
+    const states = this.#states.get(node)
+    const meta = states?.meta(group)
+    if (states === undefined || meta === undefined) return 0
+    const logs = this.#logs.get(node)?.groups()
+    const isOpened = (host: GroupId): boolean => {
+      const role = states.meta(host)?.role
+      // Startup adds the record of a log that a split has just created.
+      const isNew = typeof role === 'object' && role.createdAt === role.applied.index
+      return isNew || logs?.has(host) === true
+    }
+    const host = meta.role === 'guest' ? states.hostOf(group) : group
+    return host !== undefined && isOpened(host) ? meta.index : 0
+  }
+
+  /** Whether `node` would apply the entry after a power loss. */
+  replays(node: NodeId, group: GroupId, { index, term }: LogPosition): boolean {
+    const isLogged = this.#durable(node, group)?.log.at(index) === term
+    return isLogged && this.#flushedIndex(node, group) < index
+  }
+
+  /** The node may still have an earlier log with the same id, or already a later one. */
+  #durable(node: NodeId, group: GroupId): DurableGroup | undefined {
+    const id = groupOfLog(group)
+    const durable = this.#logs.get(node)?.group(id)
+    return durable && this.#ids.of(id, durable.replica) === group ? durable : undefined
+  }
+
+  #flushedIndex(node: NodeId, group: GroupId): Index {
+    const meta = this.#states.get(node)?.meta(groupOfLog(group))
+    return meta === undefined || meta.role === 'guest' ? 0 : logPositionOf(meta).index
+  }
+
+  /** Checks that the log is not compacted beyond the index that was flushed to the store. */
+  #checkCompaction(node: NodeId, group: GroupId, snapshot: SnapshotMetadata): void {
+    const stored = this.#flushedIndex(node, group)
+    if (stored >= snapshot.index) return
+    // The store has gone on to the adoption, after which the log needs none of its entries.
+    const isGuest = this.#states.get(node)?.meta(groupOfLog(group))?.role === 'guest'
+    if (isGuest && this.#ids.isMerged(group)) return
     throw new Violation(
-      `group ${group}: ${entry} is not durable on a majority: ${shortfalls.join('; ')}`
+      `group ${group}: ${node} compacted its log to ${snapshot.index}, but its store is ` +
+        `flushed only up to index ${stored}`
     )
   }
 
@@ -153,7 +188,7 @@ export class DurabilityInvariants {
       )
     }
     this.#votes.set(key, to)
-    const durable = this.#logs.get(name)?.group(groupOfLog(group))?.hardState
+    const durable = this.#durable(name, group)?.hardState
     if (durable !== undefined) {
       if (durable.term > term || (durable.term === term && durable.vote === to)) return
     }
@@ -165,7 +200,7 @@ export class DurabilityInvariants {
 
   #checkAcknowledgement(name: NodeId, group: GroupId, message: Reply, term: Term): void {
     const { index } = message
-    const durable = this.#logs.get(name)?.group(groupOfLog(group))
+    const durable = this.#durable(name, group)
     if (hasEntry(durable, index, term)) return
     // Accept the reply if the node has reached a later term, whose leader may have overwritten the
     // entry. A majority without the entry then elected that leader, so the reply cannot commit it.
@@ -181,26 +216,4 @@ function hasEntry(durable: DurableGroup | undefined, index: Index, term: Term): 
   if (durable === undefined) return false
   const { log } = durable
   return index < log.base || log.at(index) === term
-}
-
-/** Checks that the log is not compacted beyond the index that was flushed to the store. */
-function checkCompaction(node: NodeStorage, group: GroupId, snapshot: SnapshotMetadata): void {
-  const stored = storedIndex(node, group)
-  if (stored >= snapshot.index) return
-  throw new Violation(
-    `group ${group}: ${node.name} compacted its log to ${snapshot.index}, but its store is ` +
-      `flushed only up to index ${stored}`
-  )
-}
-
-function storedIndex({ disk, store }: NodeStorage, group: GroupId): Index {
-  const pointer = store.get(pointerKey(group))
-  if (pointer === undefined) return 0
-  const { generation, live } = decodePointer(pointer)
-  const key = stateKey(statePrefix(group, generation), META_KEY)
-  const meta = store.get(key)
-  if (!live || meta === undefined) return 0
-  const decoded = decodeMeta(durableValue(disk, key, meta))
-  // A log that has been merged needs none of its entries.
-  return decoded.role === 'guest' ? Number.POSITIVE_INFINITY : logPositionOf(decoded).index
 }

@@ -1,4 +1,5 @@
 import type { Member } from '../../../base/protocol/cluster-map.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Configuration } from '../../../core/raft/types.ts'
 
 // The invariants count for themselves, so that they detect a fault in the quorum functions of Raft.
@@ -16,4 +17,22 @@ export function hasMajorities(
   holds: (voter: Member) => boolean
 ): boolean {
   return halvesOf(configuration).every((half) => 2 * half.filter(holds).length > half.length)
+}
+
+/** Returns undefined if a majority of one of the configurations has something on disk. */
+export function shortfallOf(
+  configurations: readonly Configuration[],
+  has: (node: NodeId) => boolean
+): string | undefined {
+  const shortfalls = configurations.map((configuration) => {
+    for (const voters of halvesOf(configuration)) {
+      const without = voters.filter(({ node }) => !has(node))
+      const have = voters.length - without.length
+      if (2 * have > voters.length) continue
+      const names = without.map(({ node }) => node).join(', ')
+      return `only ${have} of ${voters.length} voters have it on disk (missing on ${names})`
+    }
+    return undefined
+  })
+  return shortfalls.includes(undefined) ? undefined : shortfalls.join('; ')
 }

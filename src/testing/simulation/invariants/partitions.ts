@@ -88,7 +88,7 @@ interface Version {
 export class PartitionInvariants {
   readonly #versions = new Map<GroupId, Version[]>()
 
-  /** The highest index that any replica has applied. */
+  /** The highest index that any replica has applied, which is never above the commit index. */
   lastIndex(group: GroupId): Index {
     return Math.max(1, (this.#versions.get(group)?.length ?? 0) - 1)
   }

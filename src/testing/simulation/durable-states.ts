@@ -1,0 +1,65 @@
+import type { GroupId } from '../../base/protocol/ids.ts'
+import { decodeMeta, type Meta } from '../../core/state/meta.ts'
+import { META_KEY } from '../../core/state/row-keys.ts'
+import {
+  decodePointer,
+  groupOfPointerKey,
+  POINTERS,
+  pointerKey,
+  stateKey,
+  statePrefix
+} from '../../core/storage/store-keys.ts'
+import type { SimulatedDisk } from './disk.ts'
+import { durableValue } from './durable-values.ts'
+import type { SimulatedStore } from './state-store.ts'
+
+/** The meta records that a node would find after the worst possible power loss. */
+export class DurableStates {
+  readonly #disk: SimulatedDisk
+  readonly #store: SimulatedStore
+  readonly #metas = new Map<GroupId, Meta | undefined>()
+  #hosts: Map<GroupId, GroupId> | undefined
+  #version = -1
+
+  constructor(disk: SimulatedDisk, store: SimulatedStore) {
+    this.#disk = disk
+    this.#store = store
+  }
+
+  meta(group: GroupId): Meta | undefined {
+    this.#forgetIfChanged()
+    if (!this.#metas.has(group)) this.#metas.set(group, this.#read(group))
+    return this.#metas.get(group)
+  }
+
+  /** The stored host that lists the partition as its guest, at its stored index. */
+  hostOf(guest: GroupId): GroupId | undefined {
+    this.#forgetIfChanged()
+    this.#hosts ??= new Map(
+      this.#store.all(POINTERS).flatMap(([key]) => {
+        const host = groupOfPointerKey(key)
+        const role = this.meta(host)?.role
+        return (typeof role === 'object' ? role.guests : [])
+          .filter(({ group, index }) => this.meta(group)?.index === index)
+          .map(({ group }) => [group, host] as const)
+      })
+    )
+    return this.#hosts.get(guest)
+  }
+
+  #forgetIfChanged(): void {
+    if (this.#version === this.#store.version) return
+    this.#version = this.#store.version
+    this.#metas.clear()
+    this.#hosts = undefined
+  }
+
+  #read(group: GroupId): Meta | undefined {
+    const pointer = this.#store.get(pointerKey(group))
+    if (pointer === undefined) return undefined
+    const { generation, live } = decodePointer(pointer)
+    const key = stateKey(statePrefix(group, generation), META_KEY)
+    const row = live ? this.#store.get(key) : undefined
+    return row && decodeMeta(durableValue(this.#disk, key, row))
+  }
+}
