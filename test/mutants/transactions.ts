@@ -57,7 +57,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a transaction whose record is gone is treated as aborted',
     edits: [
       {
-        file: 'src/core/server/transaction-service.ts',
+        file: 'src/core/two-phase-commit/transaction-service.ts',
         from: "return result.type === 'gone' ? 'unknown' : (decisionOf(result) ?? 'unknown')",
         to: "return decisionOf(result) ?? 'unknown'"
       }
@@ -331,11 +331,11 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M116',
-    detectedBy: 'test/unit/core/server/transaction-service.test.ts',
+    detectedBy: 'test/unit/core/two-phase-commit/transaction-service.test.ts',
     description: 'a late copy of a forgotten transaction is reported as pending',
     edits: [
       {
-        file: 'src/core/server/transaction-service.ts',
+        file: 'src/core/two-phase-commit/transaction-service.ts',
         from: 'state.transactions.mayHaveForgotten(id, at) ? outcome : ',
         to: ''
       }

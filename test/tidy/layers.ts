@@ -19,7 +19,8 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['auth', 'raft'],
     ['state'],
     ['storage'],
-    ['replication', 'two-phase-commit'],
+    ['replication'],
+    ['two-phase-commit'],
     ['placement'],
     ['server']
   ],

@@ -1,22 +1,17 @@
 import { probe } from '../../base/platform/code-probe.ts'
-import { type Command, decodeCommand, type Operation } from '../../base/protocol/command.ts'
+import type { Operation } from '../../base/protocol/command.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import { groupName } from '../../base/protocol/ids.ts'
 import { partsOf } from '../../base/protocol/operations.ts'
 import type { AnchoredTransaction } from '../../base/protocol/transaction.ts'
 import type { Intent, PreparedPart } from '../state/intents.ts'
 import type { KeyRecord } from '../state/keys.ts'
 import { keyText, transactionName } from '../state/row-keys.ts'
 import type { Blocker } from '../state/transactions.ts'
-import {
-  isTwoPhase,
-  keepsWaiting,
-  type ReplyContent,
-  type Responder,
-  rejected
-} from './commands.ts'
+import { isTwoPhase, type ReplyContent, type Responder, rejected } from './commands.ts'
+import type { Blockage, HeldRequest, HeldRequests } from './held-requests.ts'
 import type { ReplicaView } from './replica-view.ts'
 import { RangeReservations } from './reservations.ts'
+import type { Write } from './write.ts'
 
 /**
  * `unknown` means that the group that decides the transaction has no record of it or did not reply.
@@ -39,37 +34,6 @@ interface IntentConflict {
   readonly old: KeyRecord | undefined
 }
 
-interface BlockedRequest {
-  readonly responder: Responder
-  resume(): void
-}
-
-interface BlockingTransaction {
-  readonly ref: AnchoredTransaction
-  readonly since: number
-  waiting: BlockedRequest[]
-  /**
-   * The keys (as `keyText`) of writes that have waited too often. New read locks on these keys are
-   * refused.
-   */
-  readonly reserved: Set<string>
-}
-
-/** How many requests wait for something, and how long the first has waited. */
-export interface Blockage {
-  readonly blocked: number
-  readonly blockedMs: number
-}
-
-export function blockageOf(
-  queue: { readonly since: number; readonly waiting: readonly unknown[] } | undefined,
-  now: number
-): Blockage {
-  return { blocked: queue?.waiting.length ?? 0, blockedMs: now - (queue?.since ?? now) }
-}
-
-/** The maximum number of requests per group that wait for transactions. */
-const WAITING_MAX = 10_000
 /**
  * A group counts as busy after this many commands in one tick: another command will probably arrive
  * soon.
@@ -80,7 +44,8 @@ const BUSY_COMMANDS_MIN = 3
  * refused.
  */
 const STARVED_AFTER_WAITS = 8
-const RETRY_LATER = { waitMs: 100 } as const
+
+type IntentReplica = Pick<ReplicaView, 'group' | 'isLeader' | 'state' | 'held'>
 
 /**
  * Requests of one group that are blocked by an intent, a prepared transaction's pending write. A
@@ -89,42 +54,39 @@ const RETRY_LATER = { waitMs: 100 } as const
  * group defers RESOLVE until the next command or tick, to save a log entry.
  */
 export class IntentWaits {
-  readonly #replica: Pick<ReplicaView, 'group' | 'isLeader' | 'state'>
+  readonly #replica: IntentReplica
   readonly #resolver: IntentResolver
   readonly #now: () => number
-  readonly #blocking = new Map<string, BlockingTransaction>()
-  #count = 0
+  readonly #held: HeldRequests
   /** The decisions from RESOLVE commands that have arrived but are not applied yet. */
   readonly #decisions = new WeakMap<PreparedPart, TransactionStatus>()
   readonly #ranges = new RangeReservations()
   readonly #waitCounts = new WeakMap<Responder, number>()
-  #deferred: (() => void)[] = []
   #commandsInTick = 0
   #isBusy = false
 
-  constructor(
-    replica: Pick<ReplicaView, 'group' | 'isLeader' | 'state'>,
-    resolver: IntentResolver,
-    now: () => number
-  ) {
+  constructor(replica: IntentReplica, resolver: IntentResolver, now: () => number) {
     this.#replica = replica
+    this.#held = replica.held
     this.#resolver = resolver
     this.#now = now
   }
 
   get count(): number {
-    return this.#count
+    return this.#held.count('transactions')
   }
 
   blockedBy(ref: AnchoredTransaction): Blockage {
-    return blockageOf(this.#blocking.get(transactionName(ref)), this.#now())
+    return this.#held.blockage('transactions', transactionName(ref))
   }
 
   /**
-   * Call before proposing each command. Returns true for a RESOLVE that the caller should pass to
-   * `defer`. Any other command, except a two-phase `transact`, first submits the deferred RESOLVEs.
+   * Call before proposing each command. Returns true if it is a RESOLVE that waits for the next
+   * log entry, which it does only once. Any other command, except a two-phase `transact`, first
+   * submits the deferred RESOLVEs.
    */
-  onCommand(command: Command): boolean {
+  defers(write: Write): boolean {
+    const { command } = write
     const { operation } = command
     if (operation.type !== 'resolve') {
       if (!isTwoPhase(command)) this.onWrite()
@@ -134,22 +96,16 @@ export class IntentWaits {
     const part = transactions.part(command)
     if (part === undefined || this.#decisions.has(part)) return false
     this.#decisions.set(part, operation.committed ? 'committed' : 'aborted')
-    return this.#isBusy && this.#count === 0 && !locks.hasPessimisticLocks
+    if (!this.#isBusy || this.count > 0 || locks.hasPessimisticLocks) return false
+    probe('replication: a RESOLVE waits for the next entry')
+    this.#held.hold('entry', '', undefined, write)
+    return true
   }
 
   /** Submits the deferred RESOLVEs, because the command that comes next may rely on them. */
   onWrite(): void {
     this.#commandsInTick++
-    this.#submitDeferred()
-  }
-
-  /**
-   * Delays a RESOLVE until the next log entry. `submit` must then resubmit the command, which is
-   * not deferred again.
-   */
-  defer(submit: () => void): void {
-    probe('replication: a RESOLVE waits for the next entry')
-    this.#deferred.push(submit)
+    this.#held.release('entry')
   }
 
   /**
@@ -168,31 +124,14 @@ export class IntentWaits {
     return this.#decisions.has(part)
   }
 
-  #submitDeferred(): void {
-    if (this.#deferred.length === 0) return
-    const deferred = this.#deferred
-    this.#deferred = []
-    for (const submit of deferred) submit()
-  }
-
   /** Calls `resume` once the transaction is resolved, unless the request has ended by then. */
   wait(ref: AnchoredTransaction, responder: Responder, resume: () => void): void {
-    if (this.#count >= WAITING_MAX) {
-      const message =
-        `${groupName(this.#replica.group)} has reached its limit of ${WAITING_MAX} requests ` +
-        'that wait for transactions'
-      responder.respond(rejected('overloaded', message, RETRY_LATER))
-      return
-    }
-    const name = transactionName(ref)
-    let blocking = this.#blocking.get(name)
-    if (blocking === undefined) {
-      blocking = { ref, since: this.#now(), waiting: [], reserved: new Set() }
-      this.#blocking.set(name, blocking)
-    }
-    blocking.waiting.push({ responder, resume })
-    this.#count++
-    this.#submitDeferred()
+    this.#hold(ref, { responder, resume })
+  }
+
+  #hold(ref: AnchoredTransaction, request: HeldRequest): void {
+    this.#held.hold('transactions', transactionName(ref), { ref, reserved: new Set() }, request)
+    this.#held.release('entry')
   }
 
   /**
@@ -200,22 +139,22 @@ export class IntentWaits {
    * then rejects new readers. Otherwise overlapping transactions could keep a key read-locked
    * forever.
    */
-  waitToWrite(
-    ref: AnchoredTransaction,
-    command: Uint8Array,
-    responder: Responder,
-    resume: () => void
-  ): void {
+  waitToWrite(ref: AnchoredTransaction, write: Write): void {
+    const { command, responder } = write
     this.#waitCounts.set(responder, (this.#waitCounts.get(responder) ?? 0) + 1)
-    this.wait(ref, responder, resume)
+    this.#hold(ref, write)
     if (!this.#isStarved(responder)) return
-    const reserved = this.#blocking.get(transactionName(ref))?.reserved
-    const written = partsOf(decodeCommand(command).operation).flatMap(({ writes }) => writes)
+    const reserved = this.#blocking.get(transactionName(ref))?.cause.reserved
+    const written = partsOf(command.operation).flatMap(({ writes }) => writes)
     for (const { key } of written) reserved?.add(keyText(key))
   }
 
+  get #blocking() {
+    return this.#held.queues('transactions')
+  }
+
   readonly #reservedKeys = (): readonly string[] =>
-    [...this.#blocking.values()].flatMap(({ reserved }) => [...reserved])
+    [...this.#blocking.values()].flatMap(({ cause }) => [...cause.reserved])
 
   #isStarved(responder: Responder): boolean {
     return (this.#waitCounts.get(responder) ?? 0) >= STARVED_AFTER_WAITS
@@ -233,7 +172,8 @@ export class IntentWaits {
     }
     if (operation.type !== 'prepare') return undefined
     const { checks, writes } = operation.work
-    for (const { reserved } of this.#blocking.values()) {
+    for (const { cause } of this.#blocking.values()) {
+      const { reserved } = cause
       if (reserved.size === 0) continue
       const isReserved = ({ key }: { key: Uint8Array }): boolean => reserved.has(keyText(key))
       if (checks.some((check) => 'key' in check && isReserved(check)) && !writes.some(isReserved)) {
@@ -310,39 +250,23 @@ export class IntentWaits {
   }
 
   onApplied(): void {
-    if (this.#blocking.size === 0) return
-    for (const [name, blocking] of this.#blocking) {
-      if (this.#replica.state.transactions.part(blocking.ref) !== undefined) continue
-      this.#blocking.delete(name)
-      this.#count -= blocking.waiting.length
+    if (this.count === 0) return
+    for (const [name, { cause }] of this.#blocking) {
+      if (this.#replica.state.transactions.part(cause.ref) !== undefined) continue
       probe('replication: a request resumes after a transaction')
-      for (const { resume } of blocking.waiting) resume()
+      this.#held.release('transactions', name)
     }
   }
 
-  /** Drops expired requests and ends transactions that have blocked requests for too long. */
+  /** Ends transactions that have blocked requests for too long. */
   tick(): void {
     this.#isBusy = this.#commandsInTick >= BUSY_COMMANDS_MIN
     this.#commandsInTick = 0
-    this.#submitDeferred()
-    const now = this.#now()
-    for (const [name, blocking] of this.#blocking) {
-      const before = blocking.waiting.length
-      blocking.waiting = blocking.waiting.filter(({ responder }) => keepsWaiting(responder, now))
-      this.#count -= before - blocking.waiting.length
-      if (blocking.waiting.length === 0) this.#blocking.delete(name)
-      else if (now - blocking.since >= this.#resolver.pushAfterMs) {
-        probe('replication: a blocking transaction is pushed')
-        this.#resolver.push(blocking.ref, this.#replica.group)
-      }
+    this.#held.release('entry')
+    for (const { cause, since } of this.#blocking.values()) {
+      if (this.#now() - since < this.#resolver.pushAfterMs) continue
+      probe('replication: a blocking transaction is pushed')
+      this.#resolver.push(cause.ref, this.#replica.group)
     }
-  }
-
-  rejectAll(answer: ReplyContent): void {
-    this.#submitDeferred()
-    const all = [...this.#blocking.values()]
-    this.#blocking.clear()
-    this.#count = 0
-    for (const { waiting } of all) for (const { responder } of waiting) responder.respond(answer)
   }
 }

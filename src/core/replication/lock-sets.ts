@@ -31,6 +31,7 @@ import { Footprint, footprintOf } from './footprint.ts'
 import type { IntentWaits } from './intent-waits.ts'
 import type { Proposal } from './proposals.ts'
 import type { ReplicaView } from './replica-view.ts'
+import type { Write } from './write.ts'
 
 /** Limits per group. */
 const SETS_MAX = 4_096
@@ -81,8 +82,7 @@ export interface HeldSet extends Claim {
 
 /** A write that met a lock set. It is a claim until it is answered. */
 interface DelayedWrite extends Claim {
-  readonly bytes: Uint8Array
-  readonly responder: Responder
+  readonly write: Write
   readonly since: number
   /** Undefined once the write was let through, at `resumedAt`. */
   waitsFor: HeldSet | undefined
@@ -102,7 +102,7 @@ export class LockSets {
   readonly #now: () => number
   /** Oldest first. */
   #sets: HeldSet[] = []
-  /** In arrival order, by `DelayedWrite.responder`. */
+  /** In arrival order, by the responder of `DelayedWrite.write`. */
   readonly #writes = new Map<Responder, DelayedWrite>()
   /** The last time that this leader assigned. A client's time could be anything. */
   #time = 0
@@ -173,9 +173,9 @@ export class LockSets {
    * Call before proposing each command. Returns true if an older lock set keeps it back. A write
    * then waits. A step of two-phase commit aborts instead, because it holds keys in other groups.
    */
-  intercepts(bytes: Uint8Array, responder: Responder, decoded?: Command): boolean {
+  intercepts(write: Write): boolean {
     if (this.#sets.length === 0) return false
-    const command = decoded ?? decodeCommand(bytes)
+    const { command, responder } = write
     const { type } = command.operation
     // A CREATE directly follows its `transact`, which was checked.
     const work = type === 'create' ? undefined : partsOf(command.operation)[0]
@@ -186,7 +186,7 @@ export class LockSets {
     const blocker = this.#blockerOf(claim)
     if (blocker === undefined) return false
     if (type === 'prepare' || type === 'decide') return this.#abort(command, responder)
-    if (known === undefined) this.#delay({ ...claim, bytes, waitsFor: blocker }, responder)
+    if (known === undefined) this.#delay({ ...claim, waitsFor: blocker }, write)
     else known.waitsFor = blocker
     return true
   }
@@ -228,10 +228,10 @@ export class LockSets {
   tick(): void {
     if (this.#sets.length + this.#writes.size === 0) return
     const now = this.#now()
-    for (const write of this.#writes.values()) {
-      const isWaiting = write.waitsFor !== undefined
-      if (isWaiting ? write.responder.isExpired(now) : now - write.resumedAt >= PRECEDENCE_MS)
-        this.#forget(write)
+    for (const delayed of this.#writes.values()) {
+      const { write, waitsFor, resumedAt } = delayed
+      if (waitsFor ? write.responder.isExpired(now) : now - resumedAt >= PRECEDENCE_MS)
+        this.#forget(delayed)
     }
     for (const set of this.#sets) if (set.poll && now >= set.poll.until) this.#answer(set)
     this.#remove((set) => now >= Math.min(set.expiresAt, set.blocksSince + HOLD_MS_MAX))
@@ -244,7 +244,7 @@ export class LockSets {
     this.#writes.clear()
     for (const set of sets) set.isEnded = true
     for (const { poll } of sets) poll?.responder.respond(reply)
-    for (const { waitsFor, responder } of writes) if (waitsFor) responder.respond(reply)
+    for (const { waitsFor, write } of writes) if (waitsFor) write.responder.respond(reply)
   }
 
   #acquire(request: LockSetAcquire, bytes: number, responder: Responder): void {
@@ -312,11 +312,11 @@ export class LockSets {
     for (const set of removed) set.isEnded = true
     this.#sets = this.#sets.filter(({ isEnded }) => !isEnded)
     for (const set of removed) this.#answer(set)
-    for (const write of removed.length === 0 ? [] : [...this.#writes.values()]) {
-      if (write.waitsFor?.isEnded !== true) continue
-      write.waitsFor = undefined
-      write.resumedAt = this.#now()
-      this.#replica.mutate(write.bytes, write.responder)
+    for (const delayed of removed.length === 0 ? [] : [...this.#writes.values()]) {
+      if (delayed.waitsFor?.isEnded !== true) continue
+      delayed.waitsFor = undefined
+      delayed.resumedAt = this.#now()
+      delayed.write.submit(delayed.write)
     }
     this.advance()
   }
@@ -414,7 +414,8 @@ export class LockSets {
     return true
   }
 
-  #delay(claim: Omit<DelayedWrite, 'responder' | 'since' | 'resumedAt'>, caller: Responder): void {
+  #delay(claim: Omit<DelayedWrite, 'write' | 'since' | 'resumedAt'>, write: Write): void {
+    const caller = write.responder
     if (this.#writes.size >= WRITES_MAX) {
       caller.respond(this.#overloaded('writes that wait for pessimistic locks'))
       return
@@ -423,18 +424,23 @@ export class LockSets {
     probe('replication: a write waits for a lock set')
     const responder: Responder = {
       respond: (reply) => {
-        this.#forget(write)
+        this.#forget(delayed)
         caller.respond(reply)
       },
       isExpired: (now) => caller.isExpired(now)
     }
-    const write: DelayedWrite = { ...claim, responder, since: this.#now(), resumedAt: 0 }
-    this.#writes.set(responder, write)
+    const delayed: DelayedWrite = {
+      ...claim,
+      write: { ...write, responder },
+      since: this.#now(),
+      resumedAt: 0
+    }
+    this.#writes.set(responder, delayed)
   }
 
-  #forget(write: DelayedWrite): void {
-    write.isEnded = true
-    this.#writes.delete(write.responder)
+  #forget(delayed: DelayedWrite): void {
+    delayed.isEnded = true
+    this.#writes.delete(delayed.write.responder)
   }
 
   #overloaded(what: string): ReplyContent {

@@ -1,7 +1,6 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Command } from '../../base/protocol/command.ts'
 import { LOCK_CHECKPOINTS_SINCE } from '../../base/protocol/formats.ts'
-import { groupName } from '../../base/protocol/ids.ts'
 import {
   encodeLockView,
   type LockName,
@@ -14,43 +13,29 @@ import { keyText } from '../state/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
 import {
   decodeOrReject,
-  keepsWaiting,
   keysUnlockedBy,
   leaderCommand,
   ok,
   type ReplyContent,
   type Responder,
   readWhole,
-  rejected,
   resultReply
 } from './commands.ts'
-import { type Blockage, blockageOf } from './intent-waits.ts'
+import type { Blockage } from './held-requests.ts'
+import { tooManyWaiting, WAITING_MAX } from './held-requests.ts'
 import { LockTimers } from './lock-timers.ts'
 import type { HostCounts } from './ports.ts'
 import type { ReplicaView } from './replica-view.ts'
+import type { Write } from './write.ts'
 
-/** The maximum number of requests per group that wait for locks. */
-const WAITING_MAX = 10_000
-const RETRY_LATER = { waitMs: 100 } as const
 const LOST: LockResult = { type: 'lost' }
 /** Expiry commands need no reply: the timers fire again if a command is lost. */
 const NO_RESPONDER: Responder = { respond: () => {}, isExpired: () => false }
-const NO_WRITES: readonly PendingCommand[] = []
-
-interface PendingCommand {
-  readonly bytes: Uint8Array
-  readonly responder: Responder
-}
-
-interface BlockedWrites {
-  readonly key: Uint8Array
-  readonly since: number
-  waiting: PendingCommand[]
-}
+const NO_WRITES: readonly Write[] = []
 
 type LockReplica = Pick<
   ReplicaView,
-  'group' | 'state' | 'clock' | 'isLeader' | 'notLeader' | 'mutate'
+  'group' | 'state' | 'clock' | 'isLeader' | 'notLeader' | 'mutate' | 'held'
 > & { readonly clusterVersion: number }
 
 type LockCounts = Pick<HostCounts, 'lockGrants' | 'lockExpirations'>
@@ -65,8 +50,7 @@ export class LockWaits implements LockListener {
   readonly #now: () => number
   readonly #timers = new LockTimers()
   readonly #grantWaiters = new Map<LockEntry, Responder[]>()
-  readonly #blockedWrites = new Map<string, BlockedWrites>()
-  #count = 0
+  #grantWaiterCount = 0
   #isLeader = false
   #isCheckpointInFlight = false
   /** Lock entries granted or removed since the last `onApplied`, whose waiters need a reply. */
@@ -80,7 +64,7 @@ export class LockWaits implements LockListener {
   }
 
   get count(): number {
-    return this.#count
+    return this.#grantWaiterCount + this.#replica.held.count('locks')
   }
 
   remainingMs(entry: LockEntry): number {
@@ -89,7 +73,7 @@ export class LockWaits implements LockListener {
 
   /** The writes that wait for the pessimistic lock on `key`. */
   blockedOn(key: Uint8Array): Blockage {
-    return blockageOf(this.#blockedWrites.get(keyText(key)), this.#now())
+    return this.#replica.held.blockage('locks', keyText(key))
   }
 
   onTtlStart(lock: LockName, entry: LockEntry): void {
@@ -148,7 +132,7 @@ export class LockWaits implements LockListener {
    */
   tick(): void {
     const now = this.#now()
-    if (this.#count > 0) this.#dropExpired(now)
+    if (this.#grantWaiterCount > 0) this.#dropExpired(now)
     if (!this.#isLeader) return
     const entries = this.#timers.takeDue(now)
     if (entries.length > 0) {
@@ -174,24 +158,20 @@ export class LockWaits implements LockListener {
     this.#replica.mutate(command, { respond, isExpired: () => false })
   }
 
-  waitForUnlock(key: Uint8Array, write: PendingCommand): void {
+  waitForUnlock(key: Uint8Array, write: Write): void {
     if (this.#rejectIfCannotWait(write.responder)) return
-    const name = keyText(key)
-    const blocked = this.#blockedWrites.get(name)
-    if (blocked === undefined)
-      this.#blockedWrites.set(name, { key: key.slice(), since: this.#now(), waiting: [write] })
-    else blocked.waiting.push(write)
-    this.#count++
+    this.#replica.held.hold('locks', keyText(key), key.slice(), write)
   }
 
   /**
    * Removes and returns the writes that wait for a pessimistic lock which `command` releases. The
    * caller proposes them right after `command`, so that later lock holders cannot starve them.
    */
-  takeUnblocked(command: Command): readonly PendingCommand[] {
-    if (this.#blockedWrites.size === 0) return NO_WRITES
-    const ended = keysUnlockedBy(this.#replica.state, command)
-    const writes = ended.flatMap((key) => this.#take(keyText(key)))
+  takeUnblocked(command: Command): readonly Write[] {
+    const { held, state } = this.#replica
+    if (held.count('locks') === 0) return NO_WRITES
+    const ended = keysUnlockedBy(state, command)
+    const writes = ended.flatMap((key) => held.take('locks', keyText(key)) as readonly Write[])
     if (writes.length > 0)
       probe('replication: writes run between two holders of a pessimistic lock')
     return writes
@@ -202,10 +182,11 @@ export class LockWaits implements LockListener {
    * lock or were removed from its queue.
    */
   onApplied(): void {
-    for (const [name, { key }] of this.#blockedWrites) {
-      if (this.#replica.state.locks.pessimisticLockOn(key) !== undefined) continue
+    const { held, state } = this.#replica
+    for (const [name, { cause: key }] of held.queues('locks')) {
+      if (state.locks.pessimisticLockOn(key) !== undefined) continue
       probe('replication: a write resumes after a pessimistic lock')
-      for (const { bytes, responder } of this.#take(name)) this.#replica.mutate(bytes, responder)
+      held.release('locks', name)
     }
     if (this.#changedEntries.length === 0) return
     const changedEntries = this.#changedEntries
@@ -215,7 +196,7 @@ export class LockWaits implements LockListener {
       if (responders === undefined) continue
       probe('replication: a request waits for a lock grant')
       this.#grantWaiters.delete(entry)
-      this.#count -= responders.length
+      this.#grantWaiterCount -= responders.length
       for (const responder of responders) responder.respond(this.#grantReply(entry))
     }
   }
@@ -244,7 +225,7 @@ export class LockWaits implements LockListener {
     const responders = this.#grantWaiters.get(entry)
     if (responders === undefined) this.#grantWaiters.set(entry, [responder])
     else responders.push(responder)
-    this.#count++
+    this.#grantWaiterCount++
   }
 
   #rejectIfCannotWait(responder: Responder): boolean {
@@ -254,19 +235,9 @@ export class LockWaits implements LockListener {
       responder.respond(this.#replica.notLeader())
       return true
     }
-    if (this.#count < WAITING_MAX) return false
-    const message =
-      `${groupName(this.#replica.group)} has reached its limit of ${WAITING_MAX} requests ` +
-      'that wait for locks'
-    responder.respond(rejected('overloaded', message, RETRY_LATER))
+    if (this.count < WAITING_MAX) return false
+    responder.respond(tooManyWaiting(this.#replica.group, 'locks'))
     return true
-  }
-
-  #take(name: string): readonly PendingCommand[] {
-    const { waiting } = this.#blockedWrites.get(name) ?? { waiting: NO_WRITES }
-    this.#blockedWrites.delete(name)
-    this.#count -= waiting.length
-    return waiting
   }
 
   #grantReply(entry: LockEntry | undefined): ReplyContent {
@@ -278,27 +249,17 @@ export class LockWaits implements LockListener {
   #dropExpired(now: number): void {
     for (const [entry, responders] of this.#grantWaiters) {
       const remaining = responders.filter((responder) => !responder.isExpired(now))
-      this.#count -= responders.length - remaining.length
+      this.#grantWaiterCount -= responders.length - remaining.length
       if (remaining.length === 0) this.#grantWaiters.delete(entry)
       else if (remaining.length < responders.length) this.#grantWaiters.set(entry, remaining)
-    }
-    for (const [name, blocked] of this.#blockedWrites) {
-      const before = blocked.waiting.length
-      blocked.waiting = blocked.waiting.filter(({ responder }) => keepsWaiting(responder, now))
-      this.#count -= before - blocked.waiting.length
-      if (blocked.waiting.length === 0) this.#blockedWrites.delete(name)
     }
   }
 
   #rejectAll(reply: ReplyContent): void {
-    const writes = [...this.#blockedWrites.values()].map(({ waiting }) =>
-      waiting.map(({ responder }) => responder)
-    )
-    const all = [...this.#grantWaiters.values(), ...writes]
+    const all = [...this.#grantWaiters.values()]
     this.#grantWaiters.clear()
-    this.#blockedWrites.clear()
     this.#changedEntries = []
-    this.#count = 0
+    this.#grantWaiterCount = 0
     for (const responders of all) for (const responder of responders) responder.respond(reply)
   }
 }

@@ -1,7 +1,7 @@
 import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Placement } from '../../base/protocol/cluster-map.ts'
-import type { Command } from '../../base/protocol/command.ts'
+import { decodeCommand } from '../../base/protocol/command.ts'
 import { type GroupId, groupName, type NodeId, type ReplicaId } from '../../base/protocol/ids.ts'
 import type { LogChange } from '../../base/protocol/log-change.ts'
 import type { Raft } from '../raft/raft.ts'
@@ -19,6 +19,7 @@ import { Proposal, type Proposer } from './proposals.ts'
 import { Replica, type ReplicaDeps, type ReplicaLog, TRANSFER_WAIT_MS_MAX } from './replica.ts'
 import { ReplicaLocations } from './replica-locations.ts'
 import { type PersistBatch, UnsyncedBatches } from './unsynced-batches.ts'
+import type { Write } from './write.ts'
 
 /** A proposal is submitted before the end of the turn once it reaches this size. */
 const ENTRY_BYTES_MAX = 512 * 1024
@@ -269,15 +270,10 @@ export class LogReplica implements ReplicaLog {
     this.#afterStep()
   }
 
-  add(
-    proposer: Proposer,
-    command: Uint8Array | undefined,
-    responder: Responder,
-    decoded?: Command
-  ): Proposal {
+  add(proposer: Proposer, responder: Responder, write?: Write): Proposal {
     this.#nextProposal ??= new Proposal()
     const proposal = this.#nextProposal
-    proposal.add(proposer, command, responder, decoded)
+    proposal.add(proposer, responder, write)
     if (proposal.bytes >= ENTRY_BYTES_MAX) this.#proposeCommands()
     this.#deps.markDirty(this)
     return proposal
@@ -285,11 +281,10 @@ export class LogReplica implements ReplicaLog {
 
   /** Proposes a step of this log's split or merge. Calls `done` when it is applied or lost. */
   proposeChange(change: LogChange, done: () => void): void {
-    const command = leaderCommand({ type: 'change-log', ...change })
-    this.add({ group: this.group, onResult: done }, command, {
-      respond: done,
-      isExpired: () => false
-    })
+    const bytes = leaderCommand({ type: 'change-log', ...change })
+    const responder = { respond: done, isExpired: () => false }
+    const write = { bytes, command: decodeCommand(bytes), responder, submit: done }
+    this.add({ group: this.group, onResult: done }, responder, write)
   }
 
   /** Ends a turn: submits the turn's proposal and handles every Ready. */

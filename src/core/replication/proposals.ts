@@ -1,11 +1,10 @@
-import type { Command } from '../../base/protocol/command.ts'
-import { decodeCommand } from '../../base/protocol/command.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { Index, Term } from '../raft/types.ts'
 import { encodeBody, encodeSharedBody, keepCommands } from '../state/log-entry.ts'
 import { SKIPPED } from '../state/one-entry-commit.ts'
 import type { ApplyResult } from '../state/state-machine.ts'
 import type { ReplyContent, Responder } from './commands.ts'
+import type { Write } from './write.ts'
 
 const NO_COMMAND = new Uint8Array(0)
 const TIME_COMMITTED: ApplyResult = { type: 'result', result: { type: 'done' } }
@@ -13,14 +12,13 @@ const TIME_COMMITTED: ApplyResult = { type: 'result', result: { type: 'done' } }
 /** The partition for which a command is proposed. */
 export interface Proposer {
   readonly group: GroupId
-  onResult(result: ApplyResult, command: Uint8Array, responder: Responder): void
+  onResult(result: ApplyResult, responder: Responder, write: Write | undefined): void
 }
 
 interface Item {
   readonly proposer: Proposer
-  readonly command: Uint8Array
-  readonly decoded: Command | undefined
   readonly responder: Responder
+  readonly write: Write | undefined
 }
 
 /** The commands of one log entry and their callers, from arrival until the replies are sent. */
@@ -44,17 +42,10 @@ export class Proposal {
     return this.#items.length + this.#timeItems.length === 0
   }
 
-  add(
-    proposer: Proposer,
-    command: Uint8Array | undefined,
-    responder: Responder,
-    decoded?: Command
-  ): void {
-    if (command === undefined)
-      this.#timeItems.push({ proposer, command: NO_COMMAND, decoded, responder })
-    else
-      this.#items.push({ proposer, command, decoded: decoded ?? decodeCommand(command), responder })
-    this.bytes += command?.length ?? 0
+  add(proposer: Proposer, responder: Responder, write?: Write): void {
+    const items = write === undefined ? this.#timeItems : this.#items
+    items.push({ proposer, responder, write })
+    this.bytes += write?.bytes.length ?? 0
   }
 
   /** Removes the commands of expired requests. Allowed only before the entry is appended. */
@@ -64,14 +55,14 @@ export class Proposal {
 
   encode(time: number, clusterVersion: number, isShared: boolean): Uint8Array {
     const items = isShared ? this.#all : this.#items
-    const commands = items.map(({ command }) => command)
+    const commands = items.map(({ write }) => write?.bytes ?? NO_COMMAND)
     const groups = isShared ? items.map(({ proposer }) => proposer.group) : undefined
     const bytes = groups
       ? encodeSharedBody(time, groups, commands)
       : encodeBody(time, commands, clusterVersion)
     keepCommands(
       bytes,
-      items.map(({ decoded }) => decoded)
+      items.map(({ write }) => write?.command)
     )
     return bytes
   }
@@ -80,8 +71,8 @@ export class Proposal {
   complete(results: readonly ApplyResult[], isReleased = false): void {
     this.isDone = true
     let i = 0
-    for (const { proposer, command, responder } of this.#all)
-      proposer.onResult(results[i++] ?? (isReleased ? SKIPPED : TIME_COMMITTED), command, responder)
+    for (const { proposer, responder, write } of this.#all)
+      proposer.onResult(results[i++] ?? (isReleased ? SKIPPED : TIME_COMMITTED), responder, write)
     this.#release()
   }
 

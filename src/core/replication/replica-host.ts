@@ -5,13 +5,10 @@ import type { DiskFault } from '../../base/platform/disk.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import { groupName } from '../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../base/protocol/node-messages.ts'
-import type { Result } from '../../base/protocol/result.ts'
-import type { TransactionId } from '../../base/protocol/transaction.ts'
 import type { Entry, Message } from '../raft/types.ts'
 import type { StateDamaged } from '../state/damage.ts'
 import type { LogState } from '../state/log-state.ts'
 import type { NodeLog } from '../storage/log/log.ts'
-import type { Responder, Transact } from './commands.ts'
 import type { DiskSpace } from './disk-space.ts'
 import { FollowerReads } from './follower-reads.ts'
 import type { TrustedClock } from './group-clock.ts'
@@ -32,13 +29,6 @@ export interface Outbox {
 }
 
 export interface TransactionDeps extends IntentResolver {
-  /**
-   * The status of a transaction. `replica` must be the confirmed leader of the group that decides
-   * it.
-   */
-  outcome(replica: Replica, id: TransactionId): Result
-  coordinate(replica: Replica, command: Transact, responder: Responder): void
-  onOneEntryResult(result: Result): void
   onLeadershipChanged(replica: Replica): void
 }
 
@@ -341,14 +331,6 @@ export class ReplicaHost implements LogDeps {
 
   onDamage(fault: StateDamaged): void {
     this.#options.onDamage(fault)
-  }
-
-  onOneEntryResult(result: Result): void {
-    this.transactions.onOneEntryResult(result)
-  }
-
-  coordinate(replica: Replica, command: Transact, responder: Responder): void {
-    this.transactions.coordinate(replica, command, responder)
   }
 
   /** Runs `work` outside the entry that is being applied. */

@@ -5,6 +5,7 @@ import type { StateMachine } from '../state/state-machine.ts'
 import type { ApplyWaits } from './apply-waits.ts'
 import type { ReplyContent, Responder } from './commands.ts'
 import type { GroupClock } from './group-clock.ts'
+import type { HeldRequests } from './held-requests.ts'
 
 /** The members of LogReplica that its components and observers use. */
 export interface LogView {
@@ -35,6 +36,7 @@ export interface ReplicaView {
   readonly clock: GroupClock
   readonly isLeader: boolean
   readonly mayServe: boolean
+  readonly held: HeldRequests
   notLeader(): ReplyContent
   mutate(bytes: Uint8Array, responder: Responder): void
 }

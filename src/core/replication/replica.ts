@@ -8,7 +8,6 @@ import {
 } from '../../base/protocol/command.ts'
 import { DECIDE_SINCE } from '../../base/protocol/formats.ts'
 import { type GroupId, groupName, type NodeId, type ReplicaId } from '../../base/protocol/ids.ts'
-import type { Result } from '../../base/protocol/result.ts'
 import type { Part } from '../../base/protocol/transaction.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { Index, Term } from '../raft/types.ts'
@@ -19,7 +18,6 @@ import {
   blockerOf,
   commandReply,
   decodeOrReject,
-  isTwoPhase,
   lookupResult,
   type ReplyContent,
   type Responder,
@@ -28,6 +26,7 @@ import {
 } from './commands.ts'
 import { type DiskSpace, diskSpaceRejection } from './disk-space.ts'
 import type { GroupClock } from './group-clock.ts'
+import { HeldRequests } from './held-requests.ts'
 import { type IntentResolver, IntentWaits } from './intent-waits.ts'
 import { LeaderReads } from './leader-reads.ts'
 import { LockSets } from './lock-sets.ts'
@@ -37,6 +36,7 @@ import type { Proposal, Proposer } from './proposals.ts'
 import type { ReadIndex } from './read-index.ts'
 import type { LogView, ReplicaView } from './replica-view.ts'
 import { StalenessTracker } from './staleness-tracker.ts'
+import type { Write } from './write.ts'
 
 /** The number of entries between saved digests. All replicas save them at the same indexes. */
 const CHECKPOINT_ENTRIES = 1_000
@@ -56,13 +56,8 @@ export interface ReplicaLog extends LogView {
   /** Whether damage has interrupted an entry, so that the states match no index. */
   readonly isStatePartial: boolean
   get(group: GroupId): Replica | undefined
-  /** Adds a command to the next entry, or with `undefined` only asks for the entry's time. */
-  add(
-    proposer: Proposer,
-    command: Uint8Array | undefined,
-    responder: Responder,
-    decoded?: Command
-  ): Proposal
+  /** Adds a write to the next entry, or without one only asks for the entry's time. */
+  add(proposer: Proposer, responder: Responder, write?: Write): Proposal
 }
 
 export interface ReplicaDeps {
@@ -74,10 +69,6 @@ export interface ReplicaDeps {
   /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
   checkOperation(operation: Operation): string | undefined
   clusterVersion(): number
-  /** Starts a two-phase commit. `replica` leads the partition that will hold the decision. */
-  coordinate(replica: Replica, command: Transact, responder: Responder): void
-  /** Counts the outcome of a transaction that needed no coordinator. */
-  onOneEntryResult(result: Result): void
   /** Called when `replica` becomes leader in a new term or stops leading. */
   onLeadershipChanged(replica: Replica): void
 }
@@ -96,13 +87,13 @@ export class Replica implements ReplicaView, Proposer {
   lastWrite: Proposal | undefined
   readonly staleness = new StalenessTracker()
   readonly checkpoints = new Checkpoints()
+  readonly held: HeldRequests
   readonly intentWaits: IntentWaits
   readonly lockWaits: LockWaits
   readonly lockSets: LockSets
   readonly leaderReads: LeaderReads
   readonly writePause: WritePause
   readonly #deps: ReplicaDeps
-  readonly #oneEntryProposer: Proposer
   #movedAt = Number.NEGATIVE_INFINITY
 
   constructor(log: ReplicaLog, state: StateMachine, deps: ReplicaDeps) {
@@ -110,11 +101,11 @@ export class Replica implements ReplicaView, Proposer {
     this.log = log
     this.state = state
     this.#deps = deps
-    this.#oneEntryProposer = { group: this.group, onResult: this.#onOneEntryResult.bind(this) }
     this.leaderReads = new LeaderReads(this, deps.readIndex)
     const now = (): number => deps.clock.monotonic()
+    this.held = new HeldRequests(this.group, now)
     this.intentWaits = new IntentWaits(this, deps.resolver, now)
-    this.writePause = new WritePause(now, (bytes, responder) => this.mutate(bytes, responder))
+    this.writePause = new WritePause(now, this.held)
     this.lockWaits = new LockWaits(this, now, deps.counts)
     this.lockWaits.attach(state)
     this.lockSets = new LockSets(this, now)
@@ -185,6 +176,7 @@ export class Replica implements ReplicaView, Proposer {
   }
 
   tick(): void {
+    this.held.dropExpired()
     this.intentWaits.tick()
     this.lockWaits.tick()
     this.lockSets.tick()
@@ -193,60 +185,66 @@ export class Replica implements ReplicaView, Proposer {
 
   /**
    * Adds a command to the log's next entry. The reply is sent when the command is applied or
-   * rejected, or when a leader change makes its outcome unknown.
+   * rejected, or when a leader change makes its outcome unknown. A transaction that may need two
+   * phases goes to TransactionService instead.
    */
-  mutate(bytes: Uint8Array, responder: Responder, needsTwoPhases = false): void {
+  mutate(bytes: Uint8Array, responder: Responder, decoded?: Command): void {
+    const command = decoded ?? decodeOrReject(bytes, decodeCommand, responder)
+    if (command !== undefined) this.#submit({ bytes, command, responder, submit: this.#submit })
+  }
+
+  readonly #submit = (write: Write): void => {
+    if (this.admits(write)) this.#propose(write)
+  }
+
+  /** Whether the write may be proposed now. Otherwise it has been answered or is held. */
+  admits(write: Write): boolean {
+    const { command, responder } = write
     if (!this.mayServe) {
       responder.respond(this.notLeader())
-      return
+      return false
     }
-    const command = decodeOrReject(bytes, decodeCommand, responder)
-    if (command === undefined) return
-    if (this.clusterVersion >= DECIDE_SINCE && this.intentWaits.onCommand(command)) {
-      this.intentWaits.defer(() => this.mutate(bytes, responder))
-      return
+    if (this.clusterVersion >= DECIDE_SINCE && this.intentWaits.defers(write)) return false
+    const reply = this.#replyWithoutEntry(command)
+    if (reply !== undefined) {
+      responder.respond(reply)
+      return false
     }
+    if (this.writePause.defers(write) || this.lockSets.intercepts(write)) return false
+    const blocker = blockerOf(this.state, command.operation)
+    if (blocker === undefined || this.intentWaits.canFollow(blocker, responder)) return true
+    this.#waitFor(blocker, write)
+    return false
+  }
+
+  /** Returns the stored result of a retry, or the rejection of a command that must not run now. */
+  #replyWithoutEntry(command: Command): ReplyContent | undefined {
     const storedResult = lookupResult(this.state, command)
     if (storedResult !== undefined) {
       probe('replication: a retry is answered from the session')
-      responder.respond(commandReply(this.state.applied.index, storedResult))
-      return
+      return commandReply(this.state.applied.index, storedResult)
     }
     const problem = this.#deps.checkOperation(command.operation)
-    if (problem !== undefined) {
-      responder.respond(rejected('too_few_nodes', problem))
-      return
-    }
+    if (problem !== undefined) return rejected('too_few_nodes', problem)
     const { diskSpace } = this.#deps
     const noSpace = diskSpace.isLow
       ? diskSpaceRejection(this.log, command.operation, diskSpace)
       : undefined
-    const rejection = noSpace ?? this.intentWaits.rejectionOf(command.operation)
-    if (rejection !== undefined) {
-      responder.respond(rejection)
-      return
-    }
-    if (this.writePause.defer(command.operation, bytes, responder)) return
-    if (this.lockSets.intercepts(bytes, responder, command)) return
-    const blocker = blockerOf(this.state, command.operation)
-    if (blocker !== undefined && !this.intentWaits.canFollow(blocker, responder))
-      this.#waitFor(blocker, bytes, responder)
-    else if (!isTwoPhase(command)) this.#accept(command, bytes, responder)
-    else if (needsTwoPhases || !this.#commitInOneEntry(command, bytes, responder))
-      this.#deps.coordinate(this, command, responder)
+    return noSpace ?? this.intentWaits.rejectionOf(command.operation)
   }
 
   /** Replies `ok` once an entry with the current time has been applied to this partition. */
   commitTime(responder: Responder): void {
-    this.log.add(this, undefined, responder)
+    this.log.add(this, responder)
   }
 
-  onResult(result: ApplyResult, bytes: Uint8Array, responder: Responder): void {
-    if (result.type === 'blocked') this.#waitFor(result.by, bytes, responder)
-    else if (result.type !== 'skipped')
+  onResult(result: ApplyResult, responder: Responder, write: Write | undefined): void {
+    if (result.type === 'result') write?.onResult?.(result.result)
+    if (result.type !== 'blocked' && result.type !== 'skipped')
       responder.respond(commandReply(this.state.applied.index, result))
-    else if (bytes.length === 0) responder.respond(this.notLeader())
-    else this.mutate(bytes, responder, true)
+    else if (write === undefined) responder.respond(this.notLeader())
+    else if (result.type === 'blocked') this.#waitFor(result.by, write)
+    else write.submit({ ...write, wasSkipped: true })
   }
 
   /** Call after a batch of entries that advanced this partition. */
@@ -270,29 +268,32 @@ export class Replica implements ReplicaView, Proposer {
   }
 
   onLeadershipChanged(): void {
-    this.intentWaits.rejectAll(this.notLeader())
+    this.held.release('entry')
+    this.held.rejectAll(this.notLeader())
     this.lockSets.rejectAll(this.notLeader())
-    this.writePause.rejectAll(this.notLeader())
+    this.writePause.onLeadershipChanged()
     this.lockWaits.onLeadershipChanged()
     this.#deps.onLeadershipChanged(this)
   }
 
-  #accept(command: Command, bytes: Uint8Array, responder: Responder): void {
-    const proposal = this.log.add(this, bytes, responder, command)
+  #propose(write: Write): void {
+    const { command } = write
+    const proposal = this.log.add(this, write.responder, write)
     if (command.operation.type !== 'resolve') this.lastWrite = proposal
     this.writePause.onProposed(command.operation)
-    for (const write of this.lockWaits.takeUnblocked(command)) {
-      if (this.lockSets.intercepts(write.bytes, write.responder)) continue
-      this.lastWrite = this.log.add(this, write.bytes, write.responder)
+    for (const unblocked of this.lockWaits.takeUnblocked(command)) {
+      if (this.lockSets.intercepts(unblocked)) continue
+      this.lastWrite = this.log.add(this, unblocked.responder, unblocked)
     }
     this.lockSets.onProposed(command)
   }
 
   /**
-   * Proposes a transaction as a single command, if its partitions share this log. Like a step of
-   * two-phase commit, it aborts instead of waiting for a lock set in another partition.
+   * Proposes an admitted transaction as a single command, if its partitions share this log. Like a
+   * step of two-phase commit, it aborts instead of waiting for a lock set in another partition.
    */
-  #commitInOneEntry(command: Transact, bytes: Uint8Array, responder: Responder): boolean {
+  commitsInOneEntry(command: Transact, write: Write): boolean {
+    const { responder } = write
     const { parts } = command.operation
     if (parts.length < 2 || !this.log.states.canCommit(this.group, parts)) return false
     const participants = parts.map(({ group }) => this.log.get(group) as Replica)
@@ -311,22 +312,15 @@ export class Replica implements ReplicaView, Proposer {
       return true
     }
     for (const { intentWaits } of participants) intentWaits.onWrite()
-    const proposal = this.log.add(this.#oneEntryProposer, bytes, responder, command)
+    const proposal = this.log.add(this, responder, write)
     for (const replica of participants) replica.lastWrite = proposal
     for (const [i, { lockSets }] of participants.entries()) lockSets.onCommit(parts[i] as Part)
     return true
   }
 
-  #onOneEntryResult(result: ApplyResult, bytes: Uint8Array, responder: Responder): void {
-    if (result.type === 'result') this.#deps.onOneEntryResult(result.result)
-    this.onResult(result, bytes, responder)
-  }
-
-  #waitFor(blocker: Blocker, bytes: Uint8Array, responder: Responder): void {
-    if ('lockedKey' in blocker) {
-      this.lockWaits.waitForUnlock(blocker.lockedKey, { bytes, responder })
-    } else
-      this.intentWaits.waitToWrite(blocker, bytes, responder, () => this.mutate(bytes, responder))
+  #waitFor(blocker: Blocker, write: Write): void {
+    if ('lockedKey' in blocker) this.lockWaits.waitForUnlock(blocker.lockedKey, write)
+    else this.intentWaits.waitToWrite(blocker, write)
   }
 }
 

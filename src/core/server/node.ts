@@ -6,6 +6,7 @@ import type { Link, PeerId } from '../../base/transport/transport.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { AccessControl } from '../auth/access-control.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
+import { TransactionService } from '../two-phase-commit/transaction-service.ts'
 import { ClientLinks, createAccessControl } from './access/client-links.ts'
 import type { BootChecks } from './cluster/boot-checks.ts'
 import { ClusterClock } from './cluster/cluster-clock.ts'
@@ -52,7 +53,6 @@ import type { LinkOutput } from './requests/link-output.ts'
 import { mapQueries } from './requests/map-queries.ts'
 import { RequestHandler } from './requests/request-handler.ts'
 import { RequestLog } from './requests/request-log.ts'
-import { TransactionService } from './transaction-service.ts'
 
 const STATUS_MS = 1_000
 /**
@@ -304,6 +304,7 @@ export class NodeServer implements NodeComponents {
       ...mapQueries(this, publishMap),
       requestLog: this.requestLog,
       host,
+      transactions: this.transactions,
       timers,
       scans: this.services.scans,
       backupReads: this.services.backupReads,

@@ -44,7 +44,8 @@ export class RedisFeature implements Feature {
     if (replica === undefined) return false
     const { kind, body } = active.request
     if (kind === 'mutate' && operationTypeOf(body) !== 'evaluate') {
-      return this.#service?.leader.postpones(replica, body, active) ?? false
+      const submit = (): void => this.#node.requestHandler.mutate(replica, body, active)
+      return this.#service?.leader.postpones(replica, submit) ?? false
     }
     if (kind !== 'mutate' && kind !== 'evaluate' && kind !== 'await-keys') return false
     const isFromNode = this.#node.peerLinks.callerOf(active.from) !== 'client'

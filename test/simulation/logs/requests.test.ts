@@ -28,7 +28,8 @@ const transact = (): Operation => ({
 function send(fixture: LogsFixture, group: GroupId, seq: number, operation: Operation) {
   const reply: { result?: Result } = {}
   const command = { session: 'a'.repeat(32), seq, ackedUpTo: 0, knownApplied: 1, operation }
-  replicaOf(fixture, group).mutate(encodeCommand(command), {
+  const { requestHandler } = serverOf(fixture.leaderOf(group))
+  requestHandler.mutate(replicaOf(fixture, group), encodeCommand(command), {
     respond: ({ body }) => {
       reply.result = readWhole(body, readResult)
     },

@@ -1,5 +1,6 @@
 import type { Operation } from '../../../base/protocol/command.ts'
-import type { ReplyContent, Responder } from '../commands.ts'
+import type { HeldRequests } from '../held-requests.ts'
+import type { Write } from '../write.ts'
 
 /** The longest pause. It is below the default timeout of a call. */
 const BUDGET_MS_MAX = 3_000
@@ -15,17 +16,15 @@ const BUDGET_RATE = 0.2
  */
 export class WritePause {
   readonly #now: () => number
-  readonly #mutate: (bytes: Uint8Array, responder: Responder) => void
+  readonly #held: HeldRequests
   /** The time by which each backup's pause must end, keyed by backup id. */
   readonly #deadlines = new Map<string, number>()
-  /** Admission control limits the length of this queue. */
-  readonly #deferred: { readonly bytes: Uint8Array; readonly responder: Responder }[] = []
   #budgetMs = BUDGET_MS_MAX
   #budgetAt: number
 
-  constructor(now: () => number, mutate: (bytes: Uint8Array, responder: Responder) => void) {
+  constructor(now: () => number, held: HeldRequests) {
     this.#now = now
-    this.#mutate = mutate
+    this.#held = held
     this.#budgetAt = now()
   }
 
@@ -33,10 +32,11 @@ export class WritePause {
     return this.#deadlines.size > 0
   }
 
-  /** Returns true if the command will be passed to `mutate` after the pause. */
-  defer({ type }: Operation, bytes: Uint8Array, responder: Responder): boolean {
+  /** Returns true if the write is held until the pause ends. */
+  defers(write: Write): boolean {
+    const { type } = write.command.operation
     if (!this.isActive || type === 'backup' || type === 'change-log') return false
-    this.#deferred.push({ bytes, responder })
+    this.#held.hold('backup', '', undefined, write)
     return true
   }
 
@@ -53,18 +53,14 @@ export class WritePause {
     if (this.#deadlines.size > 0) this.#resumeIfDue(this.#updateBudget())
   }
 
-  rejectAll(reply: ReplyContent): void {
+  onLeadershipChanged(): void {
     this.#updateBudget()
     this.#deadlines.clear()
-    for (const { responder } of this.#deferred.splice(0)) responder.respond(reply)
   }
 
   #resumeIfDue(now: number): void {
     for (const [id, deadline] of this.#deadlines) if (deadline <= now) this.#deadlines.delete(id)
-    if (this.#deadlines.size > 0) return
-    for (const { bytes, responder } of this.#deferred.splice(0)) {
-      if (!responder.isExpired(now)) this.#mutate(bytes, responder)
-    }
+    if (this.#deadlines.size === 0) this.#held.release('backup')
   }
 
   /** Spends or refills the pause budget for the time that has passed. Returns the current time. */

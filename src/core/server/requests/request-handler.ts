@@ -3,7 +3,7 @@ import type { Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { TransientMap } from '../../../base/platform/transient-map.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { operationTypeOf, sessionOf } from '../../../base/protocol/command.ts'
+import { decodeCommand, operationTypeOf, sessionOf } from '../../../base/protocol/command.ts'
 import {
   isOlderVersion,
   requestSince,
@@ -18,6 +18,8 @@ import { isScanOfMany, pageCountOf } from '../../../base/protocol/scan-batch.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { BackupReads } from '../../replication/backup/reads.ts'
 import {
+  decodeOrReject,
+  isTwoPhase,
   ok,
   type ReplyContent,
   type Responder,
@@ -31,10 +33,11 @@ import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { Scans } from '../../replication/scans.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
+import { serveSteps } from '../../two-phase-commit/step-batches.ts'
+import type { TransactionService } from '../../two-phase-commit/transaction-service.ts'
 import type { Caller } from '../cluster/peer-links.ts'
 import { TransferWaits } from '../cluster/transfer-waits.ts'
 import type { Feature } from '../feature.ts'
-import { serveSteps } from '../step-batches.ts'
 import { ActiveRequest, type RequestTracker, type Respond } from './active-request.ts'
 import {
   AdmissionLimiter,
@@ -70,6 +73,7 @@ const isNodeKind = (kind: RequestKind): kind is NodeKind => REQUESTS[kind].serve
 
 interface RequestHandlerDeps extends MapQueries {
   readonly host: ReplicaHost
+  readonly transactions: TransactionService
   readonly timers: Timers
   readonly scans: Scans
   readonly backupReads: BackupReads
@@ -385,7 +389,7 @@ export class RequestHandler implements RequestTracker {
     const { body } = request
     switch (kind) {
       case 'mutate':
-        return replica.mutate(body, active)
+        return this.mutate(replica, body, active)
       case 'get':
         return this.#get(replica, request, active)
       case 'basis':
@@ -420,6 +424,14 @@ export class RequestHandler implements RequestTracker {
     }
   }
 
+  /** Serves an admitted `mutate` request. */
+  mutate(replica: Replica, body: Uint8Array, responder: Responder): void {
+    const command = decodeOrReject(body, decodeCommand, responder)
+    if (command === undefined) return
+    if (isTwoPhase(command)) this.#deps.transactions.commit(replica, command, body, responder)
+    else replica.mutate(body, responder, command)
+  }
+
   /** Whether the request comes from a client that needs a new session and cannot get one. */
   #isSessionTableFull(
     { isLeader, state, clock }: Replica,
@@ -438,7 +450,7 @@ export class RequestHandler implements RequestTracker {
       return
     }
     replica.leaderReads.confirm(responder, () => {
-      const outcome = this.#deps.host.transactions.outcome(replica, id)
+      const outcome = this.#deps.transactions.outcome(replica, id)
       responder.respond(resultReply(replica.state.applied.index, outcome))
     })
   }

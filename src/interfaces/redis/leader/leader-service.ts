@@ -94,8 +94,8 @@ export class LeaderService {
     } else if (query !== undefined) this.#serveQuery(replica, query, responder)
   }
 
-  postpones(replica: Replica, command: Uint8Array, responder: Responder): boolean {
-    return this.#partitions.get(replica)?.writes.postpones(command, responder) ?? false
+  postpones(replica: Replica, submit: () => void): boolean {
+    return this.#partitions.get(replica)?.writes.postpones(submit) ?? false
   }
 
   onChange(replica: Replica, change: KeyChange): void {

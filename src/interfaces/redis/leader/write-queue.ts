@@ -168,11 +168,11 @@ export class WriteQueue {
   }
 
   /**
-   * Holds back a non-Redis command while a batch is being retried, and proposes it afterwards.
+   * Holds back a non-Redis command while a batch is being retried, and calls `submit` afterwards.
    * Returns whether the command was held back.
    */
-  postpones(command: Uint8Array, responder: Responder): boolean {
-    this.#postponed?.push(() => this.#replica.mutate(command, responder))
+  postpones(submit: () => void): boolean {
+    this.#postponed?.push(submit)
     return this.#postponed !== undefined
   }
 

@@ -3,6 +3,7 @@ import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
 import type { AnchoredTransaction } from '../../../../src/base/protocol/transaction.ts'
 import type { ReplyContent, Responder } from '../../../../src/core/replication/commands.ts'
+import { HeldRequests } from '../../../../src/core/replication/held-requests.ts'
 import {
   IntentWaits,
   type TransactionStatus
@@ -30,7 +31,8 @@ class Fixture {
   }[] = []
   readonly pushed: number[] = []
   readonly log: string[] = []
-  readonly replica = { group: 1, isLeader: true, state: this.state }
+  readonly held = new HeldRequests(1, () => this.now)
+  readonly replica = { group: 1, isLeader: true, state: this.state, held: this.held }
   readonly intentWaits = new IntentWaits(
     this.replica,
     {
@@ -60,6 +62,11 @@ class Fixture {
       work: { checks: [], writes: [put] }
     })
     return { session: SESSION, seq, anchor: 2, knownApplied: 0 }
+  }
+
+  tick(): void {
+    this.held.dropExpired()
+    this.intentWaits.tick()
   }
 
   resolve(seq: number, committed: boolean): void {
@@ -134,17 +141,17 @@ test('a slow transaction is pushed, and expired requests are dropped', () => {
   fixture.wait(ref, 'a', 1_000)
   fixture.wait(ref, 'b')
   fixture.now = 1_999
-  fixture.intentWaits.tick()
+  fixture.tick()
   expect([fixture.pushed, fixture.intentWaits.count]).toEqual([[], 1])
   fixture.now = 2_000
-  fixture.intentWaits.tick()
+  fixture.tick()
   expect(fixture.pushed).toEqual([1])
   fixture.resolve(1, false)
   expect(fixture.log).toEqual(['b resumes'])
   const other = fixture.prepare(2)
   fixture.wait(other, 'c', 3_000)
   fixture.now = 9_000
-  fixture.intentWaits.tick()
+  fixture.tick()
   expect([fixture.pushed, fixture.intentWaits.count]).toEqual([[1], 0])
   fixture.resolve(2, false)
   expect(fixture.log).toEqual(['b resumes'])
@@ -159,7 +166,7 @@ test('a request that still waits at a tick is parked, and dropped if that reject
   const responder: Responder = { respond: () => {}, isExpired: () => isRejected, park }
   fixture.intentWaits.wait(fixture.prepare(1), responder, () => {})
   expect([isRejected, fixture.intentWaits.count]).toEqual([false, 1])
-  fixture.intentWaits.tick()
+  fixture.tick()
   expect([isRejected, fixture.intentWaits.count]).toEqual([true, 0])
 })
 
@@ -167,7 +174,7 @@ test('rejectAll rejects each blocked request once', () => {
   const fixture = new Fixture()
   const ref = fixture.prepare(1)
   fixture.wait(ref, 'a')
-  fixture.intentWaits.rejectAll(NOT_LEADER)
+  fixture.held.rejectAll(NOT_LEADER)
   expect([fixture.log, fixture.intentWaits.count]).toEqual([['a gets not_leader'], 0])
   fixture.resolve(1, true)
   expect(fixture.log).toEqual(['a gets not_leader'])

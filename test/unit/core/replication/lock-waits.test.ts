@@ -18,6 +18,7 @@ import {
   rejected
 } from '../../../../src/core/replication/commands.ts'
 import { GroupClock } from '../../../../src/core/replication/group-clock.ts'
+import { HeldRequests } from '../../../../src/core/replication/held-requests.ts'
 import { LockWaits } from '../../../../src/core/replication/lock-waits.ts'
 import { A, PartitionFixture } from '../state/partition-fixture.ts'
 
@@ -37,6 +38,7 @@ class Fixture {
   readonly proposed: Operation[] = []
   readonly log: string[] = []
   readonly counts = { lockGrants: 0, lockExpirations: 0 }
+  readonly held = new HeldRequests(1, () => this.now)
   readonly waits: LockWaits
   #seq = 0
 
@@ -47,6 +49,7 @@ class Fixture {
     this.waits = new LockWaits(
       {
         group: 1,
+        held: this.held,
         clock: new GroupClock(clock, trusted, 1_000),
         get state() {
           return self.site.machine
@@ -98,6 +101,7 @@ class Fixture {
   advance(ms: number): void {
     for (let left = ms; left > 0; left -= 100) {
       this.now += 100
+      this.held.dropExpired()
       this.waits.tick()
     }
   }
@@ -282,7 +286,12 @@ test('a blocked write runs between two lock holders or after the last', () => {
     isExpired: (now) => now >= until
   })
   const wait = (name: string, until: number): void => {
-    fixture.waits.waitForUnlock(LOCK.key, { bytes: write(name), responder: responder(name, until) })
+    fixture.waits.waitForUnlock(LOCK.key, {
+      bytes: write(name),
+      command: decodeCommand(write(name)),
+      responder: responder(name, until),
+      submit: ({ command }) => void fixture.run(command.operation)
+    })
   }
   wait('first', 9_000)
   const release = { type: 'release', ...guard, token: tokenOf() } as const

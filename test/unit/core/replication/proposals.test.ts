@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
 import type { Responder } from '../../../../src/core/replication/commands.ts'
 import { Proposal, type Proposer } from '../../../../src/core/replication/proposals.ts'
+import type { Write } from '../../../../src/core/replication/write.ts'
 import { decodeBody } from '../../../../src/core/state/log-entry.ts'
 
 const BLOCKED = { type: 'blocked', by: { lockedKey: Uint8Array.of(0) } } as const
@@ -21,6 +22,14 @@ const responder = (deadline = Infinity): Responder => ({
   isExpired: (now) => now >= deadline
 })
 
+const submit = (): void => expect.unreachable('only the proposer submits a write again')
+const writeOf = (byte: number, responder: Responder): Write => ({
+  bytes: Uint8Array.of(byte),
+  command: TICK,
+  responder,
+  submit
+})
+
 class Partition implements Proposer {
   readonly group = 1
   readonly results: Parameters<Proposer['onResult']>[] = []
@@ -36,27 +45,27 @@ const commandsOf = (proposal: Proposal): number[][] =>
 test('results reach the right callers after an expired request is dropped', () => {
   const [partition, proposal] = [new Partition(), new Proposal()]
   const [blocked, last] = [responder(), responder()]
-  proposal.add(partition, Uint8Array.of(1), responder(10), TICK)
-  proposal.add(partition, Uint8Array.of(2), blocked, TICK)
-  proposal.add(partition, Uint8Array.of(3), last, TICK)
+  proposal.add(partition, responder(10), writeOf(1, responder(10)))
+  proposal.add(partition, blocked, writeOf(2, blocked))
+  proposal.add(partition, last, writeOf(3, last))
   proposal.dropExpired(10)
   expect(commandsOf(proposal)).toEqual([[2], [3]])
   proposal.complete([BLOCKED, PENDING])
   expect(partition.results).toEqual([
-    [BLOCKED, Uint8Array.of(2), blocked],
-    [PENDING, Uint8Array.of(3), last]
+    [BLOCKED, blocked, writeOf(2, blocked)],
+    [PENDING, last, writeOf(3, last)]
   ])
 })
 
 test('a caller that only needs the time gets a result but adds no command', () => {
   const [partition, proposal] = [new Partition(), new Proposal()]
   const [read, write] = [responder(), responder()]
-  proposal.add(partition, undefined, read)
+  proposal.add(partition, read)
   expect([proposal.isEmpty, commandsOf(proposal)]).toEqual([false, []])
-  proposal.add(partition, Uint8Array.of(1), write, TICK)
+  proposal.add(partition, write, writeOf(1, write))
   proposal.complete([PENDING])
   expect(partition.results).toEqual([
-    [PENDING, Uint8Array.of(1), write],
-    [DONE, Uint8Array.of(), read]
+    [PENDING, write, writeOf(1, write)],
+    [DONE, read, undefined]
   ])
 })

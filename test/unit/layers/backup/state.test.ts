@@ -8,9 +8,12 @@ import { type Cut, decodeBackupReply } from '../../../../src/base/protocol/backu
 import type { BackupRecord } from '../../../../src/base/protocol/backup/records.ts'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../src/base/protocol/command.ts'
+import { decodeCommand } from '../../../../src/base/protocol/command.ts'
 import { pageDifference } from '../../../../src/base/protocol/evaluation/pages.ts'
 import { spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
 import { WritePause } from '../../../../src/core/replication/backup/write-pause.ts'
+import { leaderCommand } from '../../../../src/core/replication/commands.ts'
+import { HeldRequests } from '../../../../src/core/replication/held-requests.ts'
 import type { OpenBackup } from '../../../../src/core/state/backup/rows.ts'
 import { pageSpan } from '../../../../src/core/state/pages.ts'
 import { HASH_BYTES } from '../../../../src/core/state/record-hash.ts'
@@ -127,14 +130,13 @@ test('the pages of an abandoned restore are swept, and their key is then refused
 
 test('backups that never confirm leave most of the time to writes', () => {
   let [now, deferred, resumed] = [0, 0, 0]
-  const pause = new WritePause(
-    () => now,
-    () => resumed++
-  )
+  const pause = new WritePause(() => now, new HeldRequests(1, () => now))
   const responder = { respond: () => {}, isExpired: () => false }
+  const command = decodeCommand(leaderCommand(put('key', 'value')))
+  const write = { bytes: utf8(''), command, responder, submit: () => resumed++ }
   for (; now < 100_000; now += 100) {
     pause.onProposed(step('begin', `${now}`))
-    if (pause.defer(put('key', 'value'), utf8(''), responder)) deferred++
+    if (pause.defers(write)) deferred++
     expect(deferred - resumed).toBeLessThanOrEqual(30)
   }
   expect(deferred).toBeGreaterThan(30)

@@ -11,8 +11,7 @@ import { decodeSteps, encodeStepReplies, STEPS_MAX } from '../../base/protocol/s
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { Responder } from '../replication/commands.ts'
 import { decodeOrReject, ok } from '../replication/commands.ts'
-import type { CommandSender, OutcomeCallback } from '../two-phase-commit/coordinator.ts'
-import type { Respond } from './requests/active-request.ts'
+import type { CommandSender, OutcomeCallback } from './coordinator.ts'
 
 /** A larger command gains nothing from a batch. */
 const COMMAND_BYTES_MAX = 4 * 1024
@@ -119,7 +118,7 @@ export class StepBatches implements CommandSender {
 export function serveSteps(
   request: Request,
   responder: Responder,
-  handle: (step: Request, respond: Respond) => void
+  handle: (step: Request, respond: Responder['respond']) => void
 ): void {
   const steps = decodeOrReject(request.body, decodeSteps, responder)
   if (steps === undefined) return

@@ -24,6 +24,7 @@ import {
 import type { TransactionStatus } from '../replication/intent-waits.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost, TransactionDeps } from '../replication/replica-host.ts'
+import type { Write } from '../replication/write.ts'
 import {
   type Anchor,
   type CommandOutcome,
@@ -32,8 +33,8 @@ import {
   type CoordinatorDeps,
   decisionOf,
   type OutcomeCallback
-} from '../two-phase-commit/coordinator.ts'
-import { Resolver } from '../two-phase-commit/resolver.ts'
+} from './coordinator.ts'
+import { Resolver } from './resolver.ts'
 import type { StepBatchDeps } from './step-batches.ts'
 import { StepBatches } from './step-batches.ts'
 
@@ -98,14 +99,27 @@ export class TransactionService implements TransactionDeps {
     })
   }
 
-  coordinate(replica: Replica, command: Transact, responder: Responder): void {
-    const done = (outcome: CommandOutcome): void => responder.respond(replyFor(outcome))
-    this.coordinator.begin(this.#anchorOf(replica), command, done)
+  /**
+   * Commits a transaction of which `replica` leads the partition that holds the decision: in one
+   * log entry if possible, and otherwise in two phases.
+   */
+  commit(replica: Replica, command: Transact, bytes: Uint8Array, responder: Responder): void {
+    const submit = (write: Write): void => {
+      if (!replica.admits(write)) return
+      if (!write.wasSkipped && replica.commitsInOneEntry(command, write)) return
+      const done = (outcome: CommandOutcome): void => write.responder.respond(replyFor(outcome))
+      this.coordinator.begin(this.#anchorOf(replica), command, done)
+    }
+    submit({ bytes, command, responder, submit, onResult: this.#onOneEntryResult })
   }
 
+  readonly #onOneEntryResult = (result: Result): void =>
+    this.coordinator.counts.recordOneEntry(result)
+
   /**
-   * Returns a transaction's outcome. Also asks the coordinator, because a pending transaction has
-   * no record until its DECIDE command is applied.
+   * Returns a transaction's outcome, on the confirmed leader of the partition that decides it. Also
+   * asks the coordinator, because a pending transaction has no record until its DECIDE command is
+   * applied.
    */
   outcome({ group, state }: Pick<Replica, 'group' | 'state'>, id: TransactionId): Result {
     const outcome = state.transactions.outcome(id)
@@ -123,10 +137,6 @@ export class TransactionService implements TransactionDeps {
 
   push(ref: AnchoredTransaction, group: GroupId): void {
     this.resolver.push(ref, group)
-  }
-
-  onOneEntryResult(result: Result): void {
-    this.coordinator.counts.recordOneEntry(result)
   }
 
   onLeadershipChanged(replica: Replica): void {

@@ -15,14 +15,14 @@ import {
   resultReply
 } from '../../../../src/core/replication/commands.ts'
 import {
-  type StepBatchDeps,
-  StepBatches,
-  serveSteps
-} from '../../../../src/core/server/step-batches.ts'
-import {
   type CommandOutcome,
   decisionCommand
 } from '../../../../src/core/two-phase-commit/coordinator.ts'
+import {
+  type StepBatchDeps,
+  StepBatches,
+  serveSteps
+} from '../../../../src/core/two-phase-commit/step-batches.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
 
 const ID = { session: 'a'.repeat(32), seq: 1 }

@@ -6,7 +6,7 @@ import type { RequestRouter } from '../../../../src/client/routing/request-route
 import type { CallOutcome, OnOutcome } from '../../../../src/client/routing/types.ts'
 import type { TransactionStatus } from '../../../../src/core/replication/intent-waits.ts'
 import { NODE_LIMITS } from '../../../../src/core/server/limits.ts'
-import { TransactionService } from '../../../../src/core/server/transaction-service.ts'
+import { TransactionService } from '../../../../src/core/two-phase-commit/transaction-service.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
 import { Harness, transfer } from '../two-phase-commit/harness.ts'
 
