@@ -61,8 +61,10 @@ test('the package contains no test code and no secrets', () => {
   expect(sources.filter((file) => /\.\.\/test\/|simulation\/faults/.test(file))).toEqual([])
 })
 
-test('the links of the README and the changelog lead to files of the package', () => {
-  const pages = ['README.md', 'CHANGELOG.md'].map((path) => ({ path, text: packed(path) }))
+test('the links of all packed pages lead to files of the package', () => {
+  const paths = packedFiles().filter((file) => file.endsWith('.md'))
+  expect(paths).toContain('README.md')
+  const pages = paths.map((path) => ({ path, text: packed(path) }))
   expect(brokenLinks(pages, (path) => existsSync(join(consumer.installed, String(path))))).toEqual(
     []
   )
