@@ -13,8 +13,8 @@ import { startKeyMesh } from '../rig/keymesh.ts'
 import { markdown } from '../rig/markdown.ts'
 import { FOLDERS, fillCluster, keyOf } from './data.ts'
 
-// Times the calls of each view of the console, and measures the CPU time of open pages. Needs
-// Linux.
+// `npm run bench -- console`: times the calls of each view of the console, and measures the CPU
+// time of open pages. Needs Linux.
 
 const flags = readNumberFlags('console', {
   nodes: NODES_FLAG,

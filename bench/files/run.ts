@@ -4,6 +4,8 @@ import { parseSize } from '../../src/base/platform/units.ts'
 import { transferLargeFile } from './large-file.ts'
 import { measureThroughput } from './throughput.ts'
 
+// `npm run bench -- files`: measures writes and reads of small and large files.
+
 const HELP = `npm run bench -- files [--seconds 6]
 npm run bench -- files --large 10GB [--memory 512MiB]
   --seconds N     duration of each load on three nodes

@@ -9,7 +9,8 @@ import { machineLine, machineOf } from '../rig/machine.ts'
 import { repeatFor } from '../rig/repeat.ts'
 import { atMost, isMet, type Verdict, verdictTable } from '../rig/verdicts.ts'
 
-// Measures the CPU time and memory of idle nodes, when they are new and after a load.
+// `npm run bench -- idle`: measures the CPU time and memory of idle nodes, when they are new and
+// after a load.
 
 const VALUE = new Uint8Array(100).fill(0x61)
 const CALLERS = 64

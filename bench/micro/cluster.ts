@@ -13,8 +13,9 @@ import { spread, whole } from '../rig/figures.ts'
 import { count } from '../rig/flags.ts'
 import { markdown } from '../rig/markdown.ts'
 
-// Compares whole clusters in one thread, without the kernel and libp2p. The clusters alternate in
-// short rounds, so that other work on the machine slows all of them alike.
+// `npm run bench -- micro:cluster`: compares whole clusters in one thread, without the kernel and
+// libp2p. The clusters alternate in short rounds, so that other work on the machine slows all of
+// them alike.
 
 const HELP = `npm run bench -- micro:cluster [options]
   --clusters 8,64   numbers of partitions; 64@DIRECTORY runs the source of another checkout

@@ -3,6 +3,9 @@ import { putU32, u32At } from '../protocol/bytes.ts'
 import { transientSlab } from '../protocol/slab.ts'
 import { ESTABLISHED, patchCounts, warnOfSkippedPatch } from './libp2p-patches.ts'
 
+// This relies on internals of libp2p, so keep it only while it saves CPU time. To measure that,
+// remove the call of `useFastPath` and run `npm run bench -- compare HEAD`.
+
 /** The state that libp2p keeps for a TCP connection, a Noise connection and a yamux stream. */
 interface Layer {
   readonly readStatus: string

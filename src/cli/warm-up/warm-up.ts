@@ -5,6 +5,10 @@ import type { Logger } from '../../base/platform/logger.ts'
 import { ScratchCluster } from './scratch-cluster.ts'
 import { ScratchLoad } from './scratch-load.ts'
 
+// This imitates a load, so keep it only while it makes a new cluster faster. With version 0.1.0 on
+// two cores, ten idle seconds raised the HTTP puts per second from 4,269 to 4,600 (`npm run
+// bench:peers -- --parts new`).
+
 export interface WarmUpOptions {
   readonly logger: Logger
   /** Ends the warm-up early. */

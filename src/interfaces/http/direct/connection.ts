@@ -13,6 +13,9 @@ import { HeadReader, type RequestHead } from './request-head.ts'
 import { writeResponse } from './response-writer.ts'
 import type { DirectCall, DirectRoutes } from './routes.ts'
 
+// This relies on internals of Node.js, so keep it only while it saves CPU time. To measure that,
+// remove the call of `serveDirectly` and run `npm run bench -- compare HEAD --http`.
+
 interface DirectDeps {
   readonly server: Server
   readonly routes: DirectRoutes
