@@ -9,6 +9,7 @@ import {
   SCENARIOS
 } from '../docs/examples.ts'
 import { GENERATORS, regenerate } from '../docs/reference.ts'
+import { FOLDERS, SUBFOLDERS } from './layers.ts'
 import { brokenAnchors } from './pages.ts'
 import { filesUnder } from './source.ts'
 
@@ -53,6 +54,34 @@ test('the scripts and files that the manual names exist', () => {
   const files = findAll(/(cluster\/deploy\/(?!secrets)[\w.]*\w)/g)
   expect(files.filter((path) => !existsSync(path))).toEqual([])
   expect(new Set(findAll(/keymesh-([\d.]+)\.tgz/g))).toEqual(new Set([version]))
+})
+
+test('the scripts and benchmarks that any file names exist', () => {
+  const paths = ['src', 'test', 'bench', 'cluster'].flatMap((folder) => filesUnder(folder))
+  const code = paths.filter((path) => /\.(ts|md)$/.test(path) && !path.startsWith('test/tidy/'))
+  // A command in a comment may continue on the next line.
+  const text = [manual, ...code.map((path) => readFileSync(path, 'utf8'))]
+    .join('\n')
+    .replace(/\n *(\/\/|\*) /g, ' ')
+  const named = findAll(/npm run (?:--silent )?([a-z][\w:-]*\w)/g, text)
+  expect(named.filter((name) => !scripts[name])).toEqual([])
+  const benchmarks = findAll(/^ {2}'?([\w:]+)'?: \{/gm, readFileSync('bench/run.ts', 'utf8'))
+  const measured = findAll(/npm run bench -- ([a-z][\w:]*\w)/g, text)
+  expect(measured.filter((name) => !benchmarks.includes(name))).toEqual([])
+})
+
+test('the architecture lists the folders in the order of their imports', () => {
+  const page = readFileSync('docs/architecture.md', 'utf8')
+  const rows = [...page.matchAll(/^\| `(\w+)` \| (.+) \|$/gm)]
+  expect(rows.map(([, folder]) => folder)).toEqual(FOLDERS.flat())
+  for (const [, folder = '', contents = ''] of rows) {
+    const levels = SUBFOLDERS[folder] ?? []
+    const names = [...contents.matchAll(/`([\w-]+)`/g)].map(([, name = '']) => name)
+    const listed = names.filter((name) => levels.flat().includes(name))
+    expect(listed.toSorted(), folder).toEqual(levels.flat().sort())
+    const ranks = listed.map((name) => levels.findIndex((level) => level.includes(name)))
+    expect(ranks, folder).toEqual(ranks.toSorted())
+  }
 })
 
 test('no page contains the markers of a merge conflict', () => {

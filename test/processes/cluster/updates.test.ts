@@ -8,8 +8,8 @@ import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 import { releasedBuild } from '../released.ts'
 
-// Runs nodes, data and clients of the released build together with the current build. `npm run
-// test:rolling-update` tests a complete rolling update, a rollback and the cluster upgrade.
+// Runs nodes, data and clients of the released build together with the current build. `npm test --
+// rolling-update` tests a complete rolling update, a rollback and the cluster upgrade.
 
 const CURRENT = new URL('../../../dist/client/index.js', import.meta.url).href
 
