@@ -228,11 +228,13 @@ const txn: ClientCommand = {
   delete KEY                 delete a key
   get KEY                    read a key, including the earlier writes
   increment KEY [BY]         add BY (default 1) to a counter
+    [min N] [max N]          fail if the sum is outside these bounds
+    [ttl TIME]               expire the counter, if this creates it
   else                       if a condition fails, run the lines below instead
 
 Quote words that contain spaces: "…" supports JSON escapes, and '…' has none. A
 comment begins with #. Input that begins with { is read as the JSON body of POST
-/v1/txn. Exits with 1 if a condition fails.`,
+/v1/txn. Exits with 1 if a condition or a bound fails.`,
   options: options(CLIENT_SETTINGS, [
     setting(
       'id',

@@ -1,5 +1,5 @@
 import { DiskFault } from '../base/platform/disk.ts'
-import { KeyMeshError } from '../base/protocol/errors.ts'
+import { KeyMeshError, OutOfBoundsError } from '../base/protocol/errors.ts'
 import { InvalidOptions } from '../node/options.ts'
 import type { ConnectionSettings } from './client-settings.ts'
 import type { SettingValues } from './settings.ts'
@@ -63,7 +63,11 @@ export function toCommandFailure(error: unknown): CommandFailure | undefined {
   const { code, message, outcome, retryable } = error
   const revision = 'revision' in error ? { revision: error.revision } : {}
   const id = 'id' in error ? { id: error.id } : {}
-  const json = { error: { code, message, outcome, retryable, ...revision, ...id } }
+  const counter =
+    error instanceof OutOfBoundsError
+      ? { key: error.key, value: error.value, expiresIn: error.expiresIn }
+      : {}
+  const json = { error: { code, message, outcome, retryable, ...revision, ...counter, ...id } }
   return { exitCode: exitCodeOf(error), message: `${message} (${code})`, json }
 }
 
@@ -74,6 +78,7 @@ function exitCodeOf({ code, outcome }: KeyMeshError): number {
     case 'conflict':
     case 'compacted':
     case 'not_a_number':
+    case 'out_of_bounds':
     case 'locked':
     case 'lock_lost':
     case 'fenced':

@@ -71,7 +71,7 @@ export interface Condition {
   ifRevision?: number
 }
 
-/** Options of `put`. `increment` and `touch` accept all of them except `ttl`. */
+/** Options of `put`. */
 export interface PutOptions extends KeyOptions, Condition {
   /** Milliseconds until the key expires. A `put` without `ttl` removes any previous expiry. */
   ttl?: number
@@ -84,6 +84,25 @@ export interface DeleteOptions extends KeyOptions, Condition {
   /** Deletes only while this lock is held, and otherwise rejects with `fenced`. */
   fence?: Fence
 }
+
+/** Options of `touch`. */
+export interface TouchOptions extends KeyOptions, Condition {
+  /** Writes only while this lock is held, and otherwise rejects with `fenced`. */
+  fence?: Fence
+}
+
+/** The options of an increment, alone or in a transaction. */
+export interface CounterOptions {
+  /** Milliseconds until the counter expires, if the increment creates it. */
+  ttl?: number
+  /** If the sum is less, the call writes nothing and rejects with `OutOfBoundsError`. */
+  min?: number
+  /** If the sum is greater, the call writes nothing and rejects with `OutOfBoundsError`. */
+  max?: number
+}
+
+/** Options of `increment`. */
+export interface IncrementOptions extends TouchOptions, CounterOptions {}
 
 /**
  * Identifies one grant of a lock. A `Lock` works as a fence in any namespace. If you pass a plain
@@ -196,13 +215,15 @@ export interface Deleted {
 export interface Counted {
   readonly value: number
   readonly revision: number
+  /** Remaining time to live in milliseconds; absent if the counter has no TTL. */
+  readonly expiresIn?: number
 }
 
 /** A write in a `batch` or `txn`. `ttl` is in milliseconds, and `by` defaults to 1. */
 export type Op<V> =
   | { put: Key; value: V; ttl?: number }
   | { delete: Key }
-  | { increment: Key; by?: number }
+  | { increment: Key; by?: number; ttl?: number; min?: number; max?: number }
 
 /** A condition of a `txn`. Revision 0 means that the key does not exist. */
 export type Check<V> =
@@ -294,8 +315,11 @@ export interface Tx<V = unknown> {
   put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void
   /** Deletes a key at the commit. */
   delete(key: Key): void
-  /** Adds `by` (default 1) to a counter at the commit, without reading it first. */
-  increment(key: Key, by?: number): void
+  /**
+   * Adds `by` (default 1) to a counter at the commit, without reading it first. The bounds are
+   * checked then too.
+   */
+  increment(key: Key, by?: number, options?: CounterOptions): void
   /**
    * Makes the transaction reject with `ConflictError` unless the condition holds at the commit,
    * before the transaction's own writes. Unlike a read, this needs no request of its own.
@@ -341,13 +365,15 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   /**
    * Atomically adds `by` (default 1) to a counter, and keeps its TTL. A missing key counts as 0.
    * Rejects with `not_a_number` unless the stored text and the sum are safe integers.
+   * @example
+   * await kv.increment('hits:ada', 1, { ttl: 60_000, max: 100 })
    */
-  increment(key: Key, by?: number, options?: PutOptions): Promise<Counted>
+  increment(key: Key, by?: number, options?: IncrementOptions): Promise<Counted>
   /**
    * Sets the TTL of a key in milliseconds, or removes it if `ttl` is null. The key keeps its value
    * and gets a new revision. Rejects with `not_found` if the key does not exist.
    */
-  touch(key: Key, ttl: number | null, options?: PutOptions): Promise<Written>
+  touch(key: Key, ttl: number | null, options?: TouchOptions): Promise<Written>
   /**
    * Applies up to 1,024 writes atomically, across partitions. Returns one result per write.
    * @example

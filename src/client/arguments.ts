@@ -1,6 +1,7 @@
 import { compareBytes, concatBytes, toUint8Array, utf8 } from '../base/protocol/bytes.ts'
 import { errorOf, failure, invalid, KeyMeshError } from '../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../base/protocol/ids.ts'
+import { boundsProblem, type Increment } from '../base/protocol/key-operation.ts'
 import {
   KEY_BYTES_MAX,
   TIMEOUT_MS_MAX,
@@ -22,7 +23,8 @@ export interface CheckedOptions {
   readonly retryOverloaded: boolean | undefined
 }
 
-export type OptionName = keyof CheckedOptions
+/** `checkIncrement` checks the bounds. */
+export type OptionName = keyof CheckedOptions | 'min' | 'max'
 
 const NO_OPTIONS: CheckedOptions = {
   signal: undefined,
@@ -132,7 +134,31 @@ export function checkValue<V>(codec: Codec<V>, value: V): Uint8Array {
   return new Uint8Array(bytes)
 }
 
-export function checkDelta(by: unknown): number {
+/** The options that an increment accepts in every call. */
+export const COUNTER_OPTIONS = ['ttl', 'min', 'max'] as const
+
+export function checkIncrement(
+  key: Uint8Array,
+  by: unknown,
+  { ttl, min, max }: { readonly ttl?: unknown; readonly min?: unknown; readonly max?: unknown }
+): Increment {
+  const increment = { type: 'increment', key, by: checkDelta(by) } as const
+  if (ttl === undefined && min === undefined && max === undefined) return increment
+  const bounds = {
+    ...(min === undefined ? {} : { min: checkBound(min, 'min') }),
+    ...(max === undefined ? {} : { max: checkBound(max, 'max') })
+  }
+  const problem = boundsProblem(bounds)
+  if (problem !== undefined) throw invalid(problem)
+  return { ...increment, ...(ttl === undefined ? {} : { ttlMs: checkTtl(ttl) }), ...bounds }
+}
+
+function checkBound(bound: unknown, name: string): number {
+  if (Number.isSafeInteger(bound)) return bound as number
+  throw invalid(`${name} must be a safe integer, not ${describeArgument(bound)}`)
+}
+
+function checkDelta(by: unknown): number {
   if (Number.isSafeInteger(by)) return by as number
   throw invalid(`the increment must be a safe integer, not ${describeArgument(by)}`)
 }

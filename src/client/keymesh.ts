@@ -9,6 +9,7 @@ import {
   UndecodableError
 } from '../base/protocol/errors.ts'
 import type { DataOperation } from '../base/protocol/key-operation.ts'
+import { outOfBounds } from '../base/protocol/out-of-bounds.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { KeyResult } from '../base/protocol/result.ts'
 import type {
@@ -22,6 +23,7 @@ import type {
   DeleteOptions,
   Entry,
   GetOptions,
+  IncrementOptions,
   Key,
   KeyEntry,
   KeyMesh,
@@ -34,6 +36,7 @@ import type {
   ResultOf,
   Runtime,
   ScanOptions,
+  TouchOptions,
   Tx,
   TxnOp,
   TxnResult,
@@ -42,7 +45,8 @@ import type {
 } from './api.ts'
 import {
   type CheckedOptions,
-  checkDelta,
+  COUNTER_OPTIONS,
+  checkIncrement,
   checkNames,
   checkOptions,
   checkTtl,
@@ -71,7 +75,7 @@ import type { RequestRouter } from './routing/request-router.ts'
 import type { CallKind, CallOf, CallOutcome, OnOutcome } from './routing/types.ts'
 import { runtimeOf } from './runtime.ts'
 import { checkScan, iterateScan, partitionCount, scanDecoder, scanTarget } from './scan.ts'
-import { type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
+import { countedOf, type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
 import { runCallback } from './transaction-callback.ts'
 import { checkWatch, decodeChange, WatchIterator } from './watch.ts'
 
@@ -91,6 +95,7 @@ const WRITE_OPTIONS: readonly OptionName[] = [
   'retryOverloaded'
 ]
 const PUT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, 'ttl']
+const INCREMENT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, ...COUNTER_OPTIONS]
 /** The default timeout of `kv.transaction`, for all attempts together. */
 const CALLBACK_TIMEOUT_MS = 30_000
 const CLOSED = 'the client is closed; connect again'
@@ -208,19 +213,16 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return { existed: true, revision: result.revision }
   }
 
-  async increment(key: Key, by = 1, options?: PutOptions): Promise<Counted> {
-    const checked = this.#checkOptions(options, PUT_OPTIONS)
-    if (checked.ttl !== undefined)
-      throw invalid('increment does not accept ttl; use touch to change the expiry')
-    const fullKey = this.#namespace.fullKey(key)
-    const step = checkDelta(by)
-    const operation = { type: 'increment', key: fullKey, by: step, ...condition(checked) } as const
-    const result = await this.#mutate(operation, checked)
+  async increment(key: Key, by = 1, options?: IncrementOptions): Promise<Counted> {
+    const checked = this.#checkOptions(options, INCREMENT_OPTIONS)
+    const increment = checkIncrement(this.#namespace.fullKey(key), by, options ?? {})
+    const result = await this.#mutate({ ...increment, ...condition(checked) }, checked)
+    if (result.type === 'out-of-bounds') throw errorOf(outOfBounds({ ...result, increment }))
     if (result.type !== 'counted') throw unexpectedReply(result.type)
-    return { value: result.value, revision: result.revision }
+    return countedOf(result)
   }
 
-  async touch(key: Key, ttl: number | null, options?: PutOptions): Promise<Written> {
+  async touch(key: Key, ttl: number | null, options?: TouchOptions): Promise<Written> {
     const checked = this.#checkOptions(options, WRITE_OPTIONS)
     const fullKey = this.#namespace.fullKey(key)
     const expiry = ttl === null ? {} : { ttlMs: checkTtl(ttl) }

@@ -1,6 +1,7 @@
 import { COUNTER, integerIn } from '../base/protocol/attributes.ts'
 import { utf8 } from '../base/protocol/bytes.ts'
 import { CODES, errorOf, failure } from '../base/protocol/errors.ts'
+import { hasBounds, type Increment } from '../base/protocol/key-operation.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import { nameOfKey, type TransactionStep } from './operations/transaction-steps.ts'
 
@@ -11,9 +12,10 @@ interface PendingWrite {
   readonly write: Write
   /**
    * The steps that the commit sends. An increment after a put or delete stays a separate step,
-   * because only an increment marks the record as a counter.
+   * because only an increment marks the record as a counter. So does one with bounds, which the
+   * commit checks against the value at that step.
    */
-  readonly steps: readonly Write[]
+  readonly steps: Write[]
 }
 
 /** Computes the record that a key would have after the buffered writes. */
@@ -28,34 +30,22 @@ export class PendingWrites {
   readonly #byName = new Map<string, PendingWrite>()
 
   put(key: Uint8Array, value: Uint8Array, ttlMs: number | undefined): void {
-    this.#set({ type: 'put', key, value, ...(ttlMs === undefined ? {} : { ttlMs }) })
+    this.#replace({ type: 'put', key, value, ...(ttlMs === undefined ? {} : { ttlMs }) })
   }
 
   delete(key: Uint8Array): void {
-    this.#set({ type: 'delete', key })
+    this.#replace({ type: 'delete', key })
   }
 
   /** Throws not_a_number. */
-  increment(key: Uint8Array, by: number): void {
-    const before = this.#byName.get(nameOfKey(key))?.write
-    switch (before?.type) {
-      case 'put':
-        this.#set({ ...before, value: addToCounter(before, by) }, [
-          before,
-          { type: 'increment', key, by }
-        ])
-        return
-      case 'delete': {
-        const value = addToCounter(undefined, by)
-        this.#set({ type: 'put', key, value }, [before, { type: 'increment', key, by }])
-        return
-      }
-      case 'increment':
-        this.#set({ type: 'increment', key, by: checkSafeInteger(before.by + by) })
-        return
-      default:
-        this.#set({ type: 'increment', key, by })
-    }
+  increment(increment: Increment): void {
+    const name = nameOfKey(increment.key)
+    const { write: before, steps = [] } = this.#byName.get(name) ?? {}
+    const write = before === undefined ? increment : combine(before, increment)
+    const last = steps.at(-1)
+    if (last?.type !== 'increment' || hasBounds(last) || hasBounds(increment)) steps.push(increment)
+    else steps[steps.length - 1] = combine(last, increment)
+    this.#byName.set(name, { write, steps })
   }
 
   /**
@@ -70,7 +60,7 @@ export class PendingWrites {
       case 'put': {
         const { value, ttlMs } = write
         const expiry = ttlMs === undefined ? {} : { expiresInMs: ttlMs }
-        const attributes = steps.length === 1 ? {} : { attributes: COUNTER }
+        const attributes = steps.at(-1)?.type === 'put' ? {} : { attributes: COUNTER }
         return {
           replacesStored: true,
           applyTo: () => ({ value, revision: 0, ...expiry, ...attributes })
@@ -83,7 +73,9 @@ export class PendingWrites {
           replacesStored: false,
           applyTo: (stored) => {
             const value = addToCounter(stored, write.by)
-            return { ...stored, value, revision: 0, attributes: COUNTER }
+            const { ttlMs } = write
+            const created = ttlMs === undefined ? {} : { expiresInMs: ttlMs }
+            return { ...(stored ?? created), value, revision: 0, attributes: COUNTER }
           }
         }
     }
@@ -97,8 +89,27 @@ export class PendingWrites {
     return [...this.#byName.values()].flatMap(({ steps }) => steps)
   }
 
-  #set(write: Write, steps: readonly Write[] = [write]): void {
-    this.#byName.set(nameOfKey(write.key), { write, steps })
+  /** Drops the earlier steps of the key, except those that a bound depends on. */
+  #replace(write: Write): void {
+    const name = nameOfKey(write.key)
+    const steps = this.#byName.get(name)?.steps ?? []
+    steps.length = steps.findLastIndex((step) => step.type === 'increment' && hasBounds(step)) + 1
+    steps.push(write)
+    this.#byName.set(name, { write, steps })
+  }
+}
+
+/** The effect of `before` and then `increment`, whatever the bounds. Throws not_a_number. */
+function combine(before: Write, { key, by, ttlMs }: Increment): Write {
+  switch (before.type) {
+    case 'put':
+      return { ...before, value: addToCounter(before, by) }
+    case 'delete': {
+      const expiry = ttlMs === undefined ? {} : { ttlMs }
+      return { type: 'put', key, value: addToCounter(undefined, by), ...expiry }
+    }
+    case 'increment':
+      return { ...before, by: checkSafeInteger(before.by + by) }
   }
 }
 

@@ -1,9 +1,11 @@
 import { invalid, UndecodableError } from '../base/protocol/errors.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
-import type { Check, Key, TxnOp } from './api.ts'
+import type { KeyResult } from '../base/protocol/result.ts'
+import type { Check, Counted, Key, TxnOp } from './api.ts'
 import {
-  checkDelta,
+  COUNTER_OPTIONS,
   checkFence,
+  checkIncrement,
   checkInteger,
   checkNames,
   checkTtl,
@@ -23,7 +25,7 @@ export interface ParsedStep {
 const WRITE_FIELDS = {
   put: ['put', 'value', 'ttl'],
   delete: ['delete'],
-  increment: ['increment', 'by']
+  increment: ['increment', 'by', ...COUNTER_OPTIONS]
 }
 const READ_FIELDS = { get: ['get'] }
 const CHECK_FIELDS = ['revision', 'exists', 'value'] as const
@@ -62,8 +64,8 @@ function parseStep<V>(
     case 'delete':
       return { step: { type: 'delete', key }, decode: decodeWriteResult }
     case 'increment': {
-      const by = input.by === undefined ? 1 : checkDelta(input.by)
-      return { step: { type: 'increment', key, by }, decode: decodeWriteResult }
+      const { by = 1 } = input
+      return { step: checkIncrement(key, by, input), decode: decodeWriteResult }
     }
     default: {
       const decoder = namespace.decoderFor(userKey)
@@ -143,6 +145,16 @@ function recordOf(result: StepResult): (StepResult & { type: 'got' })['record'] 
   return result.record
 }
 
+export function countedOf({
+  value,
+  revision,
+  expiresInMs
+}: KeyResult & { type: 'counted' }): Counted {
+  return expiresInMs === undefined
+    ? { value, revision }
+    : { value, revision, expiresIn: expiresInMs }
+}
+
 function decodeWriteResult(result: StepResult): unknown {
   switch (result.type) {
     case 'written':
@@ -152,7 +164,7 @@ function decodeWriteResult(result: StepResult): unknown {
     case 'absent':
       return { existed: false }
     case 'counted':
-      return { value: result.value, revision: result.revision }
+      return countedOf(result)
     default:
       throw unexpectedReply(result.type)
   }

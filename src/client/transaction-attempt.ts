@@ -2,8 +2,25 @@ import { errorOf, type Failure, failure } from '../base/protocol/errors.ts'
 import { SCANNED_KEYS_MAX } from '../base/protocol/range-check.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { LockCheck, WorkCheck } from '../base/protocol/transaction.ts'
-import type { Check, Codec, Entry, Fence, Key, KeyEntry, Tx, TxScanOptions } from './api.ts'
-import { checkDelta, checkFence, checkNames, checkTtl, checkValue } from './arguments.ts'
+import type {
+  Check,
+  Codec,
+  CounterOptions,
+  Entry,
+  Fence,
+  Key,
+  KeyEntry,
+  Tx,
+  TxScanOptions
+} from './api.ts'
+import {
+  COUNTER_OPTIONS,
+  checkFence,
+  checkIncrement,
+  checkNames,
+  checkTtl,
+  checkValue
+} from './arguments.ts'
 import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
 import type { RetryLoop } from './operations/retry-loop.ts'
@@ -243,8 +260,9 @@ export class TxView<V> implements Tx<V> {
     this.#attempt.writes.delete(this.#namespace.fullKey(key))
   }
 
-  increment(key: Key, by = 1): void {
-    this.#attempt.writes.increment(this.#namespace.fullKey(key), checkDelta(by))
+  increment(key: Key, by = 1, options: CounterOptions = {}): void {
+    checkNames(options, COUNTER_OPTIONS)
+    this.#attempt.writes.increment(checkIncrement(this.#namespace.fullKey(key), by, options))
   }
 
   check(condition: Check<V>): void {

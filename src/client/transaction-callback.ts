@@ -2,7 +2,6 @@ import { utf8Text } from '../base/protocol/bytes.ts'
 import { ConflictError, errorOf, type Failure, failure } from '../base/protocol/errors.ts'
 import { TRANSACTION_GROUPS_MAX } from '../base/protocol/limits.ts'
 import { RANGE_CHECKS_MAX, rangeCheckSize } from '../base/protocol/range-check.ts'
-import type { AbortReason } from '../base/protocol/result.ts'
 import {
   isRangeCheck,
   type LockCheck,
@@ -22,7 +21,7 @@ import {
   readAll,
   toReadSet
 } from './operations/snapshot-read.ts'
-import { permanentFailureOf } from './operations/transaction.ts'
+import { permanentFailureOf, rejectionOf } from './operations/transaction.ts'
 import {
   checkRequestSize,
   distinct,
@@ -36,6 +35,7 @@ import {
 import { PendingWrites } from './pending-writes.ts'
 import { abortError } from './promises.ts'
 import { planOf } from './routing/transaction-plan.ts'
+import type { AbortCause } from './routing/types.ts'
 import { partitionCount } from './scan.ts'
 import { Attempt, TxView } from './transaction-attempt.ts'
 
@@ -51,7 +51,7 @@ type CommitResult =
    * `behind`: no commit was sent, because the transaction must queue behind others of this client
    * that use the same keys.
    */
-  | { readonly committed: false; readonly why: AbortReason | 'behind' }
+  | { readonly committed: false; readonly why: AbortCause | 'behind' }
 
 interface CommitInput {
   readonly pending: PendingWrites
@@ -124,7 +124,8 @@ class CallbackRunner {
       if (commit.why === 'moved' && input.conditions.length > 0)
         await this.#rejectFailedCondition(input)
       const checked = [...keysOf(readSet), ...keysOf(conditions)]
-      await this.#waitForRetry(commit.why, keyModesOf(checked, keysOf(pending.all())))
+      const why = await this.#causeOf(commit.why, input)
+      await this.#waitForRetry(why, keyModesOf(checked, keysOf(pending.all())))
     }
   }
 
@@ -185,18 +186,31 @@ class CallbackRunner {
   }
 
   /**
+   * An abort gives the reason of only one group. A rejected write is the outcome only if the
+   * callback's reads, which may be in other groups, were still current.
+   */
+  async #causeOf(why: AbortCause | 'behind', input: CommitInput): Promise<AbortCause | 'behind'> {
+    if (why === 'behind' || rejectionOf(why) === undefined) return why
+    return (await this.#areReadsCurrent(input)) ? why : 'moved'
+  }
+
+  async #areReadsCurrent({ readSet, scanned }: CommitInput): Promise<boolean> {
+    if (!hasSameRevisions(readSet, await this.#read(keysOf(readSet)))) return false
+    return await this.#areUnchanged(scanned)
+  }
+
+  /**
    * Rejects with ConflictError if a `tx.check` condition fails. An abort does not say which, so
    * this reads their keys. If the callback's reads are stale, resolves instead: a retry may set
    * other conditions.
    */
-  async #rejectFailedCondition({ readSet, conditions, scanned }: CommitInput): Promise<void> {
+  async #rejectFailedCondition(input: CommitInput): Promise<void> {
+    const { conditions } = input
     const current = await this.#read(distinct(keysOf(conditions)))
     this.#lastRead = current
     const recordOf = ({ key }: KeyCondition) => current.get(nameOfKey(key))?.record
     const failed = conditions.find((condition) => !holds(condition, recordOf(condition)))
-    if (failed === undefined) return
-    if (!hasSameRevisions(readSet, await this.#read(keysOf(readSet)))) return
-    if (!(await this.#areUnchanged(scanned))) return
+    if (failed === undefined || !(await this.#areReadsCurrent(input))) return
     const name = utf8Text(failed.key)
     const subject = name === undefined ? 'a binary key' : JSON.stringify(name)
     const problem = `the check of ${subject} failed, so the transaction wrote nothing`
@@ -268,7 +282,7 @@ class CallbackRunner {
     return failure('too_large', message)
   }
 
-  #waitForRetry(why: AbortReason | 'behind', modes: KeyModes): Promise<void> {
+  #waitForRetry(why: AbortCause | 'behind', modes: KeyModes): Promise<void> {
     const permanent = why === 'behind' ? undefined : permanentFailureOf(why)
     if (permanent !== undefined) return Promise.reject(errorOf(permanent))
     return new Promise((resolve, reject) => {

@@ -144,7 +144,10 @@ function controlOf(node: SimulatedNode, record: ControlDeps['record']): TestNode
 }
 
 /** Builds the public client on a simulated process, and reports its waits to the scheduler. */
-function openClient({ router, process }: SimulatedClient, deps: ControlDeps): KeyMesh {
+export function openClient(
+  { router, process }: SimulatedClient,
+  deps: Pick<ControlDeps, 'scheduler' | 'timeoutMs'>
+): KeyMesh {
   const { scheduler, timeoutMs } = deps
   const context = createCallContext({
     call: (operation, options, done) => {

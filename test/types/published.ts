@@ -79,14 +79,20 @@ export interface Deleted {
   readonly existed: boolean
   readonly revision?: number
 }
+export interface CounterOptions {
+  ttl?: number
+  min?: number
+  max?: number
+}
 export interface Counted {
   readonly value: number
+  readonly expiresIn?: number
   readonly revision: number
 }
 export type Op<V> =
   | { put: Key; value: V; ttl?: number }
   | { delete: Key }
-  | { increment: Key; by?: number }
+  | { increment: Key; by?: number; ttl?: number; min?: number; max?: number }
 export type Check<V> =
   | { key: Key; revision: number }
   | { key: Key; exists: boolean }
@@ -117,7 +123,7 @@ export interface Tx<V = unknown> {
   getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]>
   put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void
   delete(key: Key): void
-  increment(key: Key, by?: number): void
+  increment(key: Key, by?: number, options?: CounterOptions): void
   scan<T extends V = V>(
     options?: TxScanOptions & { keysOnly?: false }
   ): AsyncIterableIterator<Entry<T>>
@@ -136,8 +142,8 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   has(key: Key, options?: GetOptions): Promise<boolean>
   put<T extends V>(key: Key, value: T, options?: PutOptions): Promise<Written>
   delete(key: Key, options?: DeleteOptions): Promise<Deleted>
-  increment(key: Key, by?: number, options?: PutOptions): Promise<Counted>
-  touch(key: Key, ttl: number | null, options?: PutOptions): Promise<Written>
+  increment(key: Key, by?: number, options?: DeleteOptions & CounterOptions): Promise<Counted>
+  touch(key: Key, ttl: number | null, options?: DeleteOptions): Promise<Written>
   batch<const O extends readonly Op<V>[]>(
     ops: O,
     options?: CallOptions

@@ -35,6 +35,11 @@ export const CODES = {
       'The stored value must be a safe integer in decimal text, and the result must be a safe ' +
       'integer too.'
   },
+  out_of_bounds: {
+    status: 409,
+    retryable: false,
+    advice: 'The counter would cross its min or max. Nothing was written.'
+  },
   contention: {
     status: 409,
     retryable: true,
@@ -123,6 +128,8 @@ export interface Failure {
   readonly revision?: number
   /** With `locked`: the holder of the lock, and when it acquired the lock (Unix ms). */
   readonly holder?: { readonly owner: string; readonly since: number }
+  /** With `out_of_bounds`: the full key, and the counter without the increment. */
+  readonly counter?: { readonly key: string; readonly value: number; readonly expiresIn?: number }
   /** With `overloaded`: how long to wait before a retry. */
   readonly retryAfterMs?: number
   /** The request is safe to resend whatever its outcome, for example with an idempotency key. */
@@ -196,6 +203,25 @@ export class LockedError extends KeyMeshError {
   }
 }
 
+/** An increment would have crossed its `min` or `max`. The call wrote nothing. */
+export class OutOfBoundsError extends KeyMeshError {
+  override readonly name = 'OutOfBoundsError'
+  declare readonly code: 'out_of_bounds'
+  /** The key of the counter as text, including any namespace prefix. */
+  readonly key: string
+  /** The value to which the increment would have been added. */
+  readonly value: number
+  /** The counter's remaining time to live in milliseconds, if it has one. */
+  readonly expiresIn: number | undefined
+
+  constructor(failed: Failure, { key, value, expiresIn }: NonNullable<Failure['counter']>) {
+    super(failed)
+    this.key = key
+    this.value = value
+    this.expiresIn = expiresIn
+  }
+}
+
 /** The write may or may not take effect. If the call was aborted, `cause` is the abort reason. */
 export class UnknownOutcomeError extends KeyMeshError {
   override readonly name = 'UnknownOutcomeError'
@@ -262,6 +288,7 @@ function undecodable(...args: ConstructorParameters<typeof UndecodableError>): U
 export function errorOf(failed: Failure, options?: ErrorOptions): KeyMeshError {
   if (failed.code === 'overloaded') return withoutStack(() => new KeyMeshError(failed, options))
   if (failed.holder !== undefined) return new LockedError(failed, failed.holder)
+  if (failed.counter !== undefined) return new OutOfBoundsError(failed, failed.counter)
   return failed.outcome === 'unknown'
     ? new UnknownOutcomeError(failed, options)
     : new KeyMeshError(failed, options)

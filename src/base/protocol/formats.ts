@@ -2,7 +2,7 @@ import type { ClusterChange } from './cluster-operation.ts'
 import { decodeCommand, type Operation, operationTypeOf } from './command.ts'
 import { FRAME } from './frame.ts'
 import { PROTOCOL_VERSION } from './handshake.ts'
-import type { DataOperation } from './key-operation.ts'
+import { type DataOperation, isPlainIncrement } from './key-operation.ts'
 import { TRANSACTION_OPERATIONS_MAX } from './limits.ts'
 import { OPERATIONS, partsOf } from './operations.ts'
 import { decodeRead, encodeRead } from './read.ts'
@@ -144,6 +144,9 @@ export const SCAN_INPUTS_SINCE = 3
 /** The first version in which the index of a sorted set may keep removed members. */
 export const STALE_INDEXES_SINCE = 3
 
+/** The first version in which an increment may have a TTL and bounds. */
+const BOUNDS_SINCE = 3
+
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
 )
@@ -153,6 +156,7 @@ export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?
 
 /** The version that `operation` requires, including the operations nested in it. */
 export function commandSince(operation: Operation): number {
+  if ('why' in operation && typeof operation.why !== 'string') return BOUNDS_SINCE
   const change = operation.type === 'change-cluster' ? changeSince(operation.change) : 1
   return Math.max(OPERATIONS[operation.type].since, change, ...partsOf(operation).map(workSince))
 }
@@ -173,6 +177,7 @@ function workSince({ checks, writes, priority }: Work): number {
 
 function dataSince(operation: DataOperation): number {
   if (operation.type === 'put' && operation.paged !== undefined) return PAGES_SINCE
+  if (operation.type === 'increment' && !isPlainIncrement(operation)) return BOUNDS_SINCE
   const isEncoded = operation.type === 'put' && operation.contentEncoding !== undefined
   return isEncoded ? ATTRIBUTES_SINCE : OPERATIONS[operation.type].since
 }

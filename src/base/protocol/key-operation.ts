@@ -26,6 +26,11 @@ export type DataOperation =
       readonly type: 'increment'
       readonly key: Uint8Array
       readonly by: number
+      /** Applies only if the increment creates the key. */
+      readonly ttlMs?: number
+      /** Inclusive bounds of the sum. */
+      readonly min?: number
+      readonly max?: number
       readonly ifRevision?: number
     }
   /** Changes only the TTL. Without `ttlMs`, the key no longer expires. */
@@ -35,6 +40,22 @@ export type DataOperation =
       readonly ttlMs?: number
       readonly ifRevision?: number
     }
+
+export type Increment = DataOperation & { readonly type: 'increment' }
+
+export const hasBounds = ({ min, max }: Increment): boolean => (min ?? max) !== undefined
+
+export const isPlainIncrement = (increment: Increment): boolean =>
+  increment.ttlMs === undefined && !hasBounds(increment)
+
+export const isWithinBounds = (sum: number, { min = sum, max = sum }: Increment): boolean =>
+  sum >= min && sum <= max
+
+/** Says what is wrong if no sum can be within the bounds. */
+export function boundsProblem({ min, max }: Pick<Increment, 'min' | 'max'>): string | undefined {
+  const isEmpty = min !== undefined && max !== undefined && min > max
+  return isEmpty ? `min is ${min} and max is ${max}; min must not exceed max` : undefined
+}
 
 interface WriteRule<Write> {
   /** Whether it creates a key that is absent. */
@@ -63,8 +84,14 @@ const ENCODED_PUT = 34
 /** The tag of a put with PagedFields, which follow its key and value. */
 const PAGED_PUT = 67
 
+const INCREMENT = 3
+/** The tag of an increment that may have a TTL, and is followed by its bounds. */
+const BOUNDED_INCREMENT = 48
+
 const HAS_CONDITION = 1
 const HAS_TTL = 2
+const HAS_MIN = 1
+const HAS_MAX = 2
 
 /** Proposed by the leader to delete expired keys. It is idempotent and needs no session. */
 export interface SweepOperation {
@@ -113,12 +140,19 @@ export const DATA_CODECS: Codecs<DataOperation> = {
     }
   },
   increment: {
-    tags: [3],
-    size: ({ key }) => key.length + 16,
-    write: (writer, write) => writeOptions(writer, write).bytes(write.key).signed(write.by),
-    read(reader) {
-      const options = readOptions(reader, reader.flags(HAS_CONDITION))
-      return { type: 'increment', key: readKey(reader), by: reader.signed(), ...options }
+    tags: [INCREMENT, BOUNDED_INCREMENT],
+    tagOf: (increment) => (isPlainIncrement(increment) ? INCREMENT : BOUNDED_INCREMENT),
+    size: ({ key }) => key.length + 32,
+    write(writer, increment) {
+      writeOptions(writer, increment).bytes(increment.key).signed(increment.by)
+      if (!isPlainIncrement(increment)) writeBounds(writer, increment)
+    },
+    read(reader, tag) {
+      const flags = reader.flags(tag === INCREMENT ? HAS_CONDITION : HAS_CONDITION | HAS_TTL)
+      const options = readOptions(reader, flags)
+      const key = readKey(reader)
+      const increment = { type: 'increment', key, by: reader.signed(), ...options } as const
+      return tag === INCREMENT ? increment : readBounds(reader, increment)
     }
   },
   touch: {
@@ -167,6 +201,22 @@ function writeOptions(writer: ByteWriter, { ifRevision, ttlMs }: Options): ByteW
 function readOptions(reader: ByteReader, flags: number): Options {
   const condition = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
   return flags & HAS_TTL ? { ...condition, ttlMs: reader.varint() } : condition
+}
+
+function writeBounds(writer: ByteWriter, { min, max }: Increment): void {
+  writer.u8((min === undefined ? 0 : HAS_MIN) | (max === undefined ? 0 : HAS_MAX))
+  if (min !== undefined) writer.signed(min)
+  if (max !== undefined) writer.signed(max)
+}
+
+function readBounds(reader: ByteReader, unbounded: Increment): Increment {
+  const flags = reader.flags(HAS_MIN | HAS_MAX)
+  const min = flags & HAS_MIN ? { min: reader.signed() } : {}
+  const max = flags & HAS_MAX ? { max: reader.signed() } : {}
+  const increment = { ...unbounded, ...min, ...max }
+  // The version check would take it for a plain increment, and pass it on to older nodes.
+  if (isPlainIncrement(increment)) throw new Malformed('a bounded increment has no TTL or bound')
+  return increment
 }
 
 function readPut(reader: ByteReader): Put {

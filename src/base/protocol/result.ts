@@ -28,6 +28,7 @@ export type KeyResult =
   /** `ifRevision` did not match. `revision` is the key's revision, or 0 if the key is absent. */
   | { readonly type: 'conflict'; readonly revision: number }
   | { readonly type: 'not-a-number' }
+  | OutOfBounds
   | { readonly type: 'done' }
   /**
    * The command is invalid for this group. `reason` is stored in the session and is part of the
@@ -35,6 +36,13 @@ export type KeyResult =
    */
   | { readonly type: 'refused'; readonly reason: string }
   | NotRunResult
+
+/** An increment would have crossed a bound. The fields describe the counter without it. */
+export interface OutOfBounds {
+  readonly type: 'out-of-bounds'
+  readonly value: number
+  readonly expiresInMs?: number
+}
 
 /** A request with an idempotency key was not run, and never will be under this sequence number. */
 export interface NotRunResult {
@@ -85,8 +93,20 @@ export interface Vote {
  * - `overloaded`: a group reached its limit of sessions or transactions.
  * - `fenced`: a required lock is not held with the given token.
  * - `guarded`: another transaction has a pessimistic lock on one of the keys.
+ * - `out_of_bounds`: an increment would have crossed a bound.
  */
-export type AbortReason = (typeof ABORT_REASONS)[number]
+export type AbortCode = (typeof ABORT_REASONS)[number]
+
+export type AbortReason = Exclude<AbortCode, 'out_of_bounds'> | CrossedBound
+
+/** The increment is the write number `index` of the transaction's part in `group`. */
+export interface CrossedBound extends OutOfBounds {
+  readonly group: GroupId
+  readonly index: number
+}
+
+export const abortCodeOf = (why: AbortCode | OutOfBounds): AbortCode =>
+  typeof why === 'string' ? why : 'out_of_bounds'
 
 /**
  * - `reused`: the idempotency key belongs to a different request.
@@ -104,7 +124,8 @@ export const ABORT_REASONS = [
   'ended',
   'overloaded',
   'fenced',
-  'guarded'
+  'guarded',
+  'out_of_bounds'
 ] as const
 const NOT_RUN_REASONS = ['reused', 'full', 'late', 'early'] as const
 const RESULT = {
@@ -125,7 +146,8 @@ const RESULT = {
   pending: 15,
   gone: 16,
   known: 25,
-  evaluated: 40
+  evaluated: 40,
+  'out-of-bounds': 48
 } as const
 /** The tag of a `counted` result that has `expiresInMs`. */
 const COUNTED_EXPIRING = 10
@@ -142,6 +164,9 @@ export function writeResult(writer: ByteWriter, result: Result): void {
     case 'counted':
       writer.signed(result.value).varint(result.revision)
       if (result.expiresInMs !== undefined) writer.varint(result.expiresInMs)
+      return
+    case 'out-of-bounds':
+      writeOutOfBounds(writer, result)
       return
     case 'refused':
       writer.text(result.reason)
@@ -165,7 +190,7 @@ export function writeResult(writer: ByteWriter, result: Result): void {
       writer.bytes(result.replies)
       return
     case 'aborted':
-      writer.text(result.why)
+      writeAbortReason(writer, result.why)
       return
     case 'ended':
       writer.u8(result.committed ? 1 : 0)
@@ -219,11 +244,29 @@ function readVotes(reader: ByteReader): readonly Vote[] {
   return reader.list(TRANSACTION_GROUPS_MAX, readVote)
 }
 
+/** Layout: signed value · whether it has a TTL u8 · the remaining TTL, if so. */
+export function writeOutOfBounds(writer: ByteWriter, { value, expiresInMs }: OutOfBounds): void {
+  writer.signed(value).u8(expiresInMs === undefined ? 0 : 1)
+  if (expiresInMs !== undefined) writer.varint(expiresInMs)
+}
+
+export function readOutOfBounds(reader: ByteReader): OutOfBounds {
+  const result = { type: 'out-of-bounds', value: reader.signed() } as const
+  return reader.boolean() ? { ...result, expiresInMs: reader.varint() } : result
+}
+
+export function writeAbortReason(writer: ByteWriter, why: AbortReason): ByteWriter {
+  writer.text(abortCodeOf(why))
+  if (typeof why !== 'string') writeOutOfBounds(writer.varint(why.group).varint(why.index), why)
+  return writer
+}
+
 export function readAbortReason(reader: ByteReader): AbortReason {
   const text = reader.text(32)
   const why = ABORT_REASONS.find((reason) => reason === text)
   if (why === undefined) throw new Malformed(`unknown abort reason ${JSON.stringify(text)}`)
-  return why
+  if (why !== 'out_of_bounds') return why
+  return { group: reader.varint(), index: reader.varint(), ...readOutOfBounds(reader) }
 }
 
 export function readResult(reader: ByteReader): Result {
@@ -271,6 +314,8 @@ function readKeyResultFields(reader: ByteReader, kind: number): KeyResult {
       return { type: 'conflict', revision: reader.varint() }
     case RESULT['not-a-number']:
       return { type: 'not-a-number' }
+    case RESULT['out-of-bounds']:
+      return readOutOfBounds(reader)
     case RESULT.done:
       return { type: 'done' }
     case RESULT.refused:

@@ -28,7 +28,14 @@ import {
   SCANNED_KEYS_MAX,
   writeRangeCheck
 } from './range-check.ts'
-import { type AbortReason, readAbortReason, readVote, type Vote, writeVote } from './result.ts'
+import {
+  type AbortReason,
+  readAbortReason,
+  readVote,
+  type Vote,
+  writeAbortReason,
+  writeVote
+} from './result.ts'
 
 /** Identifies one attempt of a transaction. A retry after an abort has a new `seq`. */
 export interface TransactionId {
@@ -228,13 +235,13 @@ export const TRANSACTION_CODECS: Codecs<TransactionOperation> = {
   decline: {
     tags: [24],
     size: () => 8,
-    write: (writer, { why }) => writer.text(why),
+    write: (writer, { why }) => writeAbortReason(writer, why),
     read: (reader) => ({ type: 'decline', why: readAbortReason(reader) })
   },
   abort: {
     tags: [13],
     size: () => 8,
-    write: (writer, { why, knownApplied }) => writer.text(why).varint(knownApplied),
+    write: (writer, { why, knownApplied }) => writeAbortReason(writer, why).varint(knownApplied),
     read: (reader) => ({
       type: 'abort',
       why: readAbortReason(reader),

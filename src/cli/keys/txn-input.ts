@@ -1,5 +1,6 @@
 import { parseDuration } from '../../base/platform/units.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
+import { boundsProblem, type Increment } from '../../base/protocol/key-operation.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
 import type { Check } from '../../base/protocol/transaction.ts'
 import type {
@@ -112,7 +113,7 @@ class LineParser {
       case 'get':
         return { type: 'get', key: this.#key() }
       case 'increment':
-        return { type: 'increment', key: this.#key(), by: this.#delta() }
+        return this.#increment()
       default:
         return this.fail(
           `unknown operation ${JSON.stringify(verb)}; expected if, put, delete, get, ` +
@@ -163,12 +164,29 @@ class LineParser {
       : this.fail(`the token must be a positive integer, not ${word}`)
   }
 
-  #delta(): number {
-    const word = this.#words[this.#next++] ?? '1'
-    const by = /^[+-]?\d{1,16}$/.test(word) ? Number(word) : Number.NaN
-    return Number.isSafeInteger(by)
-      ? by
-      : this.fail(`the increment must be a safe integer, not ${word}`)
+  #increment(): Increment {
+    const key = this.#key()
+    const isDefault = ['ttl', 'min', 'max', undefined].includes(this.#words[this.#next])
+    const by = isDefault ? 1 : this.#integer('the increment')
+    let options: Pick<Increment, 'ttlMs' | 'min' | 'max'> = {}
+    for (;;) {
+      const word = this.#words[this.#next]
+      if (word === 'ttl' && options.ttlMs === undefined) options = { ...options, ...this.#ttl() }
+      else if ((word === 'min' || word === 'max') && options[word] === undefined) {
+        this.#next++
+        options = { ...options, [word]: this.#integer(`the value of ${word}`) }
+      } else break
+    }
+    const problem = boundsProblem(options)
+    return problem === undefined ? { type: 'increment', key, by, ...options } : this.fail(problem)
+  }
+
+  #integer(what: string): number {
+    const word = this.#word(what)
+    const integer = /^[+-]?\d{1,16}$/.test(word) ? Number(word) : Number.NaN
+    return Number.isSafeInteger(integer)
+      ? integer
+      : this.fail(`${what} must be a safe integer, not ${word}`)
   }
 }
 

@@ -3,10 +3,11 @@ import { probe } from '../../base/platform/code-probe.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { LOCK_SETS_SINCE } from '../../base/protocol/formats.ts'
 import type { IdempotentTransaction } from '../../base/protocol/idempotency.ts'
-import type { AbortReason } from '../../base/protocol/result.ts'
+import { type AbortCode, abortCodeOf } from '../../base/protocol/result.ts'
 import { keysOfWork, type Work } from '../../base/protocol/transaction.ts'
 import { type BackOffPolicy, backOff } from '../routing/retry.ts'
 import type {
+  AbortCause,
   CallFailure,
   CallKind,
   CallOf,
@@ -55,7 +56,7 @@ const ABORTED_BY_LOCK: Transacted = {
   groups: []
 }
 
-const ABORT_TEXTS: Readonly<Record<AbortReason, string>> = {
+const ABORT_TEXTS: Readonly<Record<AbortCode, string>> = {
   moved: 'its keys were changed concurrently',
   blocked: 'another transaction was using its keys',
   guarded: 'another transaction had locked its keys',
@@ -63,6 +64,7 @@ const ABORT_TEXTS: Readonly<Record<AbortReason, string>> = {
   overloaded: 'a partition was overloaded',
   fenced: 'a required lock was not held',
   not_a_number: 'an incremented value was not a number',
+  out_of_bounds: 'a counter would have crossed a bound',
   absent: 'a required key did not exist'
 }
 
@@ -102,7 +104,7 @@ export class RetryLoop {
   #conflicts = 0
   /** The back-off exponent; reset when another pessimistic lock is acquired. */
   #backOffs = 0
-  #lastAbort: AbortReason | undefined
+  #lastAbort: AbortCode | undefined
 
   constructor(context: CallContext, options: RequestOptions) {
     this.context = context
@@ -282,7 +284,8 @@ export class RetryLoop {
   }
 
   /** Prepares the next attempt. With `mustLock`, that attempt takes locks in any case. */
-  retry(why: AbortReason, modes: KeyModes, proceed: OnReady, mustLock = false): void {
+  retry(cause: AbortCause, modes: KeyModes, proceed: OnReady, mustLock = false): void {
+    const why = abortCodeOf(cause)
     const { clock, random } = this.context
     const now = clock.monotonic()
     const resumeAt = now + backOff(this.#backOffs++, random, BACK_OFF)
@@ -471,7 +474,7 @@ export class RetryLoop {
     pause?.onReady(error)
   }
 
-  #contention(why: AbortReason): Failure {
+  #contention(why: AbortCode): Failure {
     probe('operations: a transaction fails with contention')
     const times = this.#aborts === 1 ? 'once' : `${this.#aborts} times`
     const history = this.#aborts === 0 ? 'could not start' : `was aborted ${times}`
@@ -484,7 +487,7 @@ export class RetryLoop {
   }
 }
 
-function isConflict(why: AbortReason): boolean {
+function isConflict(why: AbortCode): boolean {
   return why === 'moved' || why === 'blocked' || why === 'guarded'
 }
 

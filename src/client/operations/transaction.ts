@@ -5,23 +5,29 @@ import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { IdempotentRequest, IdempotentTransaction } from '../../base/protocol/idempotency.ts'
 import { valueBytesOf, WRITES } from '../../base/protocol/key-operation.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS, TRANSACTION_BYTES_MAX } from '../../base/protocol/limits.ts'
+import { outOfBounds } from '../../base/protocol/out-of-bounds.ts'
 import type {
-  AbortReason,
   KeyResult,
   NotRunReason,
   StoredTransactionResult
 } from '../../base/protocol/result.ts'
 import type { Check, LockCheck, TransactionRef, Work } from '../../base/protocol/transaction.ts'
 import { groupOf } from '../routing/transaction-plan.ts'
-import type { CallOutcome, ObservedGroup, RequestOptions, Stored } from '../routing/types.ts'
+import type {
+  AbortCause,
+  CallOutcome,
+  ObservedGroup,
+  RequestOptions,
+  Stored
+} from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
 import type { KeyModes } from './key-queues.ts'
 import { type OnReady, RetryLoop } from './retry-loop.ts'
-import { groupsOf, readAll, toReadSet, validateReads } from './snapshot-read.ts'
+import { groupsOf, hasSameRevisions, readAll, toReadSet, validateReads } from './snapshot-read.ts'
 import {
   decodeStoredReads,
   encodeStoredReads,
-  type RejectionCode,
+  type Rejection,
   type StoredReads
 } from './stored-reads.ts'
 import {
@@ -144,7 +150,7 @@ class TransactionRunner {
       // These abort reasons may mean that a condition failed. That includes rejections, because
       // only one group's reason is reported, and the condition may be in another group.
       const mayBeCondition =
-        aborted === 'moved' || aborted === 'fenced' || rejectionCodeOf(aborted) !== undefined
+        aborted === 'moved' || aborted === 'fenced' || rejectionOf(aborted) !== undefined
       if (mayBeCondition && checks.length > 0) {
         // Release the keys before reading them. A condition probably failed, so other transactions
         // need not wait for this one.
@@ -264,7 +270,21 @@ class TransactionRunner {
         if (failed.length > 0) probe('operations: a transaction writes in its else branch')
         this.#onCommitted(steps, reads, committed, failed)
       })
-      if (aborted !== undefined) this.#retry(aborted, () => this.#readKeys())
+      if (aborted === undefined) return
+      const retry = (why: AbortCause): void => this.#retry(why, () => this.#readKeys())
+      if (rejectionOf(aborted) === undefined || keys.length === 0) retry(aborted)
+      else this.#checkUnchanged(keys, reads, (isSame) => retry(isSame ? aborted : 'moved'))
+    })
+  }
+
+  /**
+   * An abort gives the reason of only one group. A rejected write is the outcome only if the reads
+   * that chose its branch were still current, and those may be in other groups.
+   */
+  #checkUnchanged(keys: readonly Uint8Array[], reads: ReadSet, done: (isSame: boolean) => void) {
+    readAll(this.#loop, { keys: distinct(keys), consistency: 'strong' }, (all) => {
+      if (all.ok) done(hasSameRevisions(toReadSet(all.keysRead), reads))
+      else this.#fail(all.failure)
     })
   }
 
@@ -323,7 +343,7 @@ class TransactionRunner {
   #handleOutcome(
     outcome: CallOutcome<'transact'>,
     commit: (commit: CommitResult) => void
-  ): AbortReason | undefined {
+  ): AbortCause | undefined {
     if (!outcome.ok) {
       this.#fail(outcome.failure, outcome.id)
       return undefined
@@ -351,8 +371,8 @@ class TransactionRunner {
     this.#done({ ok: true, id, committed: failed.length === 0, failed, results, groups })
   }
 
-  #retry(why: AbortReason, run: () => void): void {
-    const rejection = rejectionCodeOf(why)
+  #retry(why: AbortCause, run: () => void): void {
+    const rejection = rejectionOf(why)
     if (rejection !== undefined) {
       const stored = { rejection, failed: [], reads: NO_READS }
       this.#finishWithoutWrites(stored, () => this.#reject(rejectionFailure(rejection)))
@@ -386,13 +406,15 @@ class TransactionRunner {
 }
 
 /** Returns the error for an abort that no retry can fix, otherwise undefined. */
-export function permanentFailureOf(why: AbortReason): Failure | undefined {
-  const code = why === 'fenced' ? why : rejectionCodeOf(why)
-  return code === undefined ? undefined : failure(code, CODES[code].advice)
+export function permanentFailureOf(why: AbortCause): Failure | undefined {
+  if (why === 'fenced') return failure(why, CODES[why].advice)
+  const rejection = rejectionOf(why)
+  return rejection && rejectionFailure(rejection)
 }
 
-function rejectionCodeOf(why: AbortReason): RejectionCode | undefined {
-  if (why !== 'not_a_number' && why !== 'absent') return undefined
+/** The reason, if the state of a key made a write fail. */
+export function rejectionOf(why: AbortCause): Rejection | undefined {
+  if (typeof why === 'string' && why !== 'not_a_number' && why !== 'absent') return undefined
   return why === 'absent' ? 'not_found' : why
 }
 
@@ -480,8 +502,9 @@ function decodeOutcome(
   }
 }
 
-export function rejectionFailure(code: RejectionCode): Failure {
-  return failure(code, CODES[code].advice)
+export function rejectionFailure(rejection: Rejection): Failure {
+  if (typeof rejection !== 'string') return outOfBounds(rejection)
+  return failure(rejection, CODES[rejection].advice)
 }
 
 function failedOutcome(why: Failure): TransactionOutcome {

@@ -14,7 +14,7 @@ import {
 import { decodeScanPage, type ScanPage } from '../../base/protocol/scan.ts'
 import type { TransactionRef } from '../../base/protocol/transaction.ts'
 import { type Call, consistencyOf, type GroupRoute, minAppliedOf } from './call.ts'
-import { resultsOf } from './transaction-plan.ts'
+import { causeOf, resultsOf } from './transaction-plan.ts'
 import type { CallOf, CallOutcome, CallResults, ObservedGroup } from './types.ts'
 
 export const decodeResult = (body: Uint8Array): Result => decodeWhole(body, readResult)
@@ -156,8 +156,10 @@ export function readTransaction(
       })
       return { ok: true, kind: 'transact', id, decision, groups }
     }
-    case 'aborted':
-      return { ok: true, kind: 'transact', id, decision: result, groups: [anchor] }
+    case 'aborted': {
+      const decision = { type: 'aborted', why: causeOf(call.plan, result.why) } as const
+      return { ok: true, kind: 'transact', id, decision, groups: [anchor] }
+    }
     case 'known':
     case 'not-run':
       return { ok: true, kind: 'stored', result, ...anchor, partitions }

@@ -1,7 +1,8 @@
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import { type RefusedIncrement, refusedIncrement } from '../../base/protocol/out-of-bounds.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
-import type { KeyResult, Vote } from '../../base/protocol/result.ts'
+import type { AbortReason, KeyResult, Vote } from '../../base/protocol/result.ts'
 import type { Work, WorkCheck } from '../../base/protocol/transaction.ts'
 
 /** The checks and writes of a transaction in one group. */
@@ -66,4 +67,14 @@ export function resultsOf(plan: Plan, votes: readonly Vote[]): readonly KeyResul
     for (const [j, index] of writeIndexes.entries()) results[index] = vote.results[j] as KeyResult
   }
   return results
+}
+
+/** Throws Malformed if the reason names an increment that the plan does not have. */
+export function causeOf(
+  plan: Plan,
+  why: AbortReason
+): Extract<AbortReason, string> | RefusedIncrement {
+  if (typeof why === 'string') return why
+  const { group, index, ...result } = why
+  return refusedIncrement(plan.find((part) => part.group === group)?.writes[index], result)
 }

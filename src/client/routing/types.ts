@@ -17,6 +17,7 @@ import type {
   Lost
 } from '../../base/protocol/lock.ts'
 import type { LockSetRequest, LockSetStatus, Priority } from '../../base/protocol/lock-set.ts'
+import type { RefusedIncrement } from '../../base/protocol/out-of-bounds.ts'
 import type { ObservedExpiry, ReadRecord } from '../../base/protocol/read.ts'
 import type { Consistency, Reply, Request } from '../../base/protocol/request.ts'
 import type {
@@ -210,7 +211,10 @@ export type Decision =
       /** One result per write, in order. */
       readonly results: readonly KeyResult[]
     }
-  | { readonly type: 'aborted'; readonly why: AbortReason }
+  | { readonly type: 'aborted'; readonly why: AbortCause }
+
+/** An `AbortReason` in which a crossed bound has its increment. */
+export type AbortCause = Extract<AbortReason, string> | RefusedIncrement
 
 /** An applied index seen in a reply. Later session reads of the group must not be older. */
 export interface ObservedGroup {

@@ -232,6 +232,7 @@ const NO_EFFECT: ReadonlySet<string> = new Set([
   'aborted',
   'absent',
   'not-a-number',
+  'out-of-bounds',
   'not-run',
   'locked',
   'waiting',

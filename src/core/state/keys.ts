@@ -8,8 +8,8 @@ import {
 } from '../../base/protocol/attributes.ts'
 import { ByteReader, Malformed } from '../../base/protocol/bytes.ts'
 import type { PageChange, PagedFields } from '../../base/protocol/evaluation/pages.ts'
-import { type DataOperation, WRITES } from '../../base/protocol/key-operation.ts'
-import type { KeyResult } from '../../base/protocol/result.ts'
+import { type DataOperation, isWithinBounds, WRITES } from '../../base/protocol/key-operation.ts'
+import type { KeyResult, OutOfBounds } from '../../base/protocol/result.ts'
 import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
 import { KeyCreations } from './key-creations.ts'
 import { hashItem, type MultisetHash } from './multiset-hash.ts'
@@ -57,7 +57,7 @@ export interface CommandContext extends CommandPosition {
 /** A write's result and new record. `next` is undefined for a delete and 'same' for a no-op. */
 type WriteEffect =
   | { readonly result: KeyResult; readonly next: KeyRecord | undefined }
-  | { readonly result: typeof ABSENT | typeof NOT_A_NUMBER; readonly next: 'same' }
+  | { readonly result: typeof ABSENT | typeof NOT_A_NUMBER | OutOfBounds; readonly next: 'same' }
 
 const RECORD_VERSION = 1
 const HAS_EXPIRY = 0x80
@@ -353,11 +353,15 @@ export function evaluateWrite(
     case 'increment': {
       const value = sum(current, operation.by)
       if (value === undefined) return { result: NOT_A_NUMBER, next: 'same' }
+      if (!isWithinBounds(value, operation)) {
+        const before = { value: value - operation.by, ...timeLeft(current, time) }
+        return { result: { type: 'out-of-bounds', ...before }, next: 'same' }
+      }
       const isCounter = flagsCounters || current?.attributes !== undefined
       const counted = { value: encodeInteger(value), attributes: isCounter ? COUNTER : undefined }
-      const next = successor(current, counted, number, current?.expiresAt)
-      const left = next.expiresAt === undefined ? {} : { expiresInMs: next.expiresAt - time }
-      return { result: { type: 'counted', value, revision: number, ...left }, next }
+      const expiresAt = current === undefined ? expiry(operation.ttlMs, time) : current.expiresAt
+      const next = successor(current, counted, number, expiresAt)
+      return { result: { type: 'counted', value, revision: number, ...timeLeft(next, time) }, next }
     }
     default:
       return unreachable(operation)
@@ -374,6 +378,10 @@ function contextAfterExpiry({ type }: DataOperation, context: CommandContext): C
 
 function expiry(ttlMs: number | undefined, time: number): number | undefined {
   return ttlMs === undefined ? undefined : Math.min(time + ttlMs, Number.MAX_SAFE_INTEGER)
+}
+
+function timeLeft(record: KeyRecord | undefined, time: number): { readonly expiresInMs?: number } {
+  return record?.expiresAt === undefined ? {} : { expiresInMs: record.expiresAt - time }
 }
 
 export function unlessExpired(record: KeyRecord, time: number): KeyRecord | undefined {

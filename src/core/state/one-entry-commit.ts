@@ -53,7 +53,7 @@ function run(
   const evaluations: Evaluation[] = []
   for (const [i, { transactions }] of states.entries()) {
     const evaluation = transactions.evaluate(parts[i] as Part, contextOf(i))
-    if (typeof evaluation === 'string') return { type: 'aborted', why: evaluation }
+    if ('why' in evaluation) return evaluation
     if ('by' in evaluation) return BLOCKED
     evaluations.push(evaluation)
   }

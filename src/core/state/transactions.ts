@@ -3,7 +3,6 @@ import { probe } from '../../base/platform/code-probe.ts'
 import type { IdempotentTransaction } from '../../base/protocol/idempotency.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { isSatisfied } from '../../base/protocol/key-checks.ts'
-import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import type { LockName } from '../../base/protocol/lock.ts'
 import type { LockSet } from '../../base/protocol/lock-set.ts'
 import type { AbortReason, KeyResult, Result, Vote } from '../../base/protocol/result.ts'
@@ -17,6 +16,7 @@ import {
   type Work,
   type WorkCheck
 } from '../../base/protocol/transaction.ts'
+import { type Aborted, aborted, dryRun } from './dry-run.ts'
 import type { IdempotencyKeys } from './idempotency-keys.ts'
 import {
   type HeldKey,
@@ -25,14 +25,7 @@ import {
   type PreparedPart,
   PreparedParts
 } from './intents.ts'
-import {
-  type CommandContext,
-  type CommandPosition,
-  evaluateWrite,
-  type KeyRecord,
-  type Keys,
-  unlessExpired
-} from './keys.ts'
+import type { CommandContext, CommandPosition, KeyRecord, Keys } from './keys.ts'
 import type { LockedKey, Locks } from './locks.ts'
 import { MultisetHash } from './multiset-hash.ts'
 import { keyText, lockText, transactionName } from './row-keys.ts'
@@ -77,12 +70,6 @@ const OVERLOADED: Result = { type: 'aborted', why: 'overloaded' }
 const SESSIONS_FULL: Result = {
   type: 'refused',
   reason: 'overloaded: the table of sessions is full'
-}
-
-/** The results of a dry run, and the write that it would make to each key (by `keyText`). */
-interface TentativeWrites {
-  readonly results: readonly KeyResult[]
-  readonly written: ReadonlyMap<string, Hold & { readonly type: 'write' }>
 }
 
 const NONE: readonly LockCheck[] = []
@@ -205,7 +192,7 @@ export class Transactions {
     const before = idempotent === undefined ? undefined : this.claim(idempotent, context)
     if (before !== undefined) return before
     const evaluation = this.evaluate(work, context)
-    if (typeof evaluation === 'string') return { type: 'aborted', why: evaluation }
+    if ('why' in evaluation) return evaluation
     if ('by' in evaluation) return evaluation
     const votes = [this.commitPart(evaluation, context)]
     if (idempotent !== undefined) this.storeVotes(id, idempotent, votes)
@@ -434,7 +421,7 @@ export class Transactions {
 
   #preparePart(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
     const evaluation = this.evaluate(work, context)
-    if (typeof evaluation === 'string') return { type: 'aborted', why: evaluation }
+    if ('why' in evaluation) return evaluation
     if ('by' in evaluation) return BLOCKED
     if (this.#prepared.count >= PARTS_MAX) return OVERLOADED
     const vote = this.#vote(evaluation, context)
@@ -466,25 +453,29 @@ export class Transactions {
   }
 
   /** Runs the checks, and a dry run of the writes. */
-  evaluate(work: Work, context: CommandContext): Evaluation | Blocked | AbortReason {
+  evaluate(work: Work, context: CommandContext): Evaluation | Blocked | Aborted {
     const { checks, writes } = work
     const required = checks.filter(isLockCheck).filter(({ guard }) => !guard)
     const keyChecks = checks.filter(isKeyCheck)
     // Check fencing tokens first: if a lock is lost, waiting for other transactions is pointless.
-    if (!required.every((check) => this.#locks.isHeld(check, check.token))) return 'fenced'
+    if (!required.every((check) => this.#locks.isHeld(check, check.token))) return aborted('fenced')
     const ownLocks = heldPessimisticLocks(this.#locks, { checks, writes })
-    if (isLockedByOthers(this.#locks, work, ownLocks)) return 'guarded'
+    if (isLockedByOthers(this.#locks, work, ownLocks)) return aborted('guarded')
     const by =
       this.blockerOfWork({ checks, writes }) ?? this.#holderOfExpiredKey(keyChecks, context.time)
     if (by !== undefined) return { by }
     for (const check of keyChecks) {
-      if (!isSatisfied(check, this.read(check.key, context.time))) return 'moved'
+      if (!isSatisfied(check, this.read(check.key, context.time))) return aborted('moved')
     }
     const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, context.time))
     // Overwriting an expired key takes two revisions: one for the expiry and one for the write.
     const own = overwritesExpired ? { ...context, number: context.nextNumber() } : context
-    const tentative = dryRun(writes, (key) => this.read(key, context.time), own)
-    if (typeof tentative === 'string') return tentative
+    const tentative = dryRun(
+      { group: this.#group, writes },
+      (key) => this.read(key, context.time),
+      own
+    )
+    if ('why' in tentative) return tentative
     const { results, written } = tentative
     if (checks.length === 0) return { results, holds: [...written.values()] }
     const reads = new Map<string, Hold>()
@@ -532,32 +523,6 @@ function revisionIn({ results }: Vote): number | undefined {
 function decisionOf({ state }: TransactionRecord): Result {
   if (state === 'pending') return PENDING
   return state === 'committed' ? COMMITTED : ABORTED
-}
-
-/** Evaluates `writes` without applying them. Each write sees the effects of the earlier ones. */
-function dryRun(
-  writes: readonly DataOperation[],
-  read: (key: Uint8Array) => KeyRecord | undefined,
-  context: CommandContext
-): TentativeWrites | AbortReason {
-  const written = new Map<string, Hold & { readonly type: 'write' }>()
-  const results: KeyResult[] = []
-  for (const operation of writes) {
-    const { key } = operation
-    const name = keyText(key)
-    const before = written.get(name)
-    const current = before === undefined ? read(key) : visibleRecord(before.next, context.time)
-    const { result, next } = evaluateWrite(operation, current, context)
-    if (next === 'same') return result.type === 'not-a-number' ? 'not_a_number' : result.type
-    results.push(result)
-    written.set(name, { type: 'write', key, next })
-  }
-  return { results, written }
-}
-
-/** Hides a record that the same transaction wrote with a TTL of 0, since it expires at once. */
-function visibleRecord(next: KeyRecord | undefined, time: number): KeyRecord | undefined {
-  return next === undefined ? undefined : unlessExpired(next, time)
 }
 
 const isKeyCheck = (check: WorkCheck): check is KeyCheck =>

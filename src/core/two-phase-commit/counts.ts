@@ -1,6 +1,6 @@
 import { Histogram } from '../../base/platform/metrics.ts'
 import type { Result } from '../../base/protocol/result.ts'
-import { ABORT_REASONS } from '../../base/protocol/result.ts'
+import { ABORT_REASONS, abortCodeOf } from '../../base/protocol/result.ts'
 
 /** Counters since the node started. */
 export class TransactionCounts {
@@ -26,7 +26,7 @@ export class TransactionCounts {
   recordDecision(decision: 'committed' | 'aborted', result: Result | undefined): void {
     if (decision === 'committed') this.committed++
     else {
-      const why = result?.type === 'aborted' ? result.why : 'ended'
+      const why = result?.type === 'aborted' ? abortCodeOf(result.why) : 'ended'
       this.aborted.set(why, (this.aborted.get(why) ?? 0) + 1)
     }
   }

@@ -42,6 +42,9 @@ interface ErrorResponse {
       readonly id?: string
       readonly owner?: string
       readonly since?: number
+      readonly key?: string
+      readonly value?: number
+      readonly expiresIn?: number
     }
   }
 }
@@ -153,7 +156,8 @@ export function errorResponseOf(failed: Failure, transaction?: TransactionRef): 
   if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
   if (revision !== undefined && revision > 0) Object.assign(headers, revisionHeaders(revision))
   const id = transaction === undefined ? {} : { id: formatTransactionId(transaction) }
-  const error = { code, message, outcome, retryable: isRetryable(failed), ...failed.holder, ...id }
+  const details = { ...failed.holder, ...failed.counter, ...id }
+  const error = { code, message, outcome, retryable: isRetryable(failed), ...details }
   return { status: CODES[code].status, headers, body: { error } }
 }
 

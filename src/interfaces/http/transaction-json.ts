@@ -1,3 +1,4 @@
+import { boundsProblem, type Increment } from '../../base/protocol/key-operation.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import { type Check, formatTransactionId } from '../../base/protocol/transaction.ts'
 import type {
@@ -58,7 +59,9 @@ function checkOf(json: JsonCondition, location: string, encoding: Encoding): Che
 }
 
 function stepOf(json: JsonStep, location: string, encoding: Encoding): TransactionStep {
-  const { put, delete: deleteKey, get, increment, ttl, by = 1 } = json
+  const { put, delete: deleteKey, get, increment, ttl } = json
+  if (ttl !== undefined && (put ?? increment) === undefined)
+    throw new BadRequest(`${location} has the field "ttl", which only put and increment accept`)
   if (put !== undefined) {
     const key = asKey(put, `${location}.put`, encoding)
     const value = asValue(json.value, `${location}.value`)
@@ -68,7 +71,18 @@ function stepOf(json: JsonStep, location: string, encoding: Encoding): Transacti
     return { type: 'delete', key: asKey(deleteKey, `${location}.delete`, encoding) }
   if (get !== undefined) return { type: 'get', key: asKey(get, `${location}.get`, encoding) }
   const key = asKey(increment, `${location}.increment`, encoding)
-  return { type: 'increment', key, by }
+  return incrementOf(key, json)
+}
+
+/** Throws BadRequest. */
+export function incrementOf(
+  key: Uint8Array,
+  { by = 1, ttl, min, max }: Pick<JsonStep, 'by' | 'ttl' | 'min' | 'max'>
+): Increment {
+  const bounds = { ...(min === undefined ? {} : { min }), ...(max === undefined ? {} : { max }) }
+  const problem = boundsProblem(bounds)
+  if (problem !== undefined) throw new BadRequest(problem)
+  return { type: 'increment', key, by, ...(ttl === undefined ? {} : { ttlMs: ttl }), ...bounds }
 }
 
 function asKey(json: JsonBytes | undefined, location: string, encoding: Encoding): Uint8Array {

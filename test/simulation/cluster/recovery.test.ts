@@ -118,7 +118,7 @@ function fenced(fixture: RecoveryFixture, client: SimulatedClient, token: number
   const outcome = fixture.call(client, { kind: 'transact', checks, writes, inOrder: false })
   if (!outcome.ok) return outcome.failure.code
   if (outcome.kind !== 'transact') return outcome.kind
-  return outcome.decision.type === 'aborted' ? outcome.decision.why : outcome.decision.type
+  return outcome.decision.type === 'aborted' ? String(outcome.decision.why) : outcome.decision.type
 }
 
 test('rejects tokens, revisions and positions that the survivor never saw', () => {

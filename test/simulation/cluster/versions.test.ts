@@ -235,6 +235,26 @@ test('records get attributes after the upgrade and old clients can read them', (
   ])
 })
 
+test('an increment has a TTL or bounds only after the upgrade', () => {
+  const cluster = startCluster('bounds', 3, 0, { version: 2, partitions: 1 })
+  const send = (operation: CallOperation): CallOutcome =>
+    awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
+  const codes = (): string[] =>
+    [{ ttlMs: 60_000 }, { min: 0 }, { max: 9 }].flatMap((options) => {
+      const operation = { type: 'increment', key: utf8('n'), by: 1, ...options } as const
+      const alone = send({ kind: 'mutate', operation })
+      const batch = send({ kind: 'transact', checks: [], writes: [operation], inOrder: false })
+      return [alone, batch].map((outcome) => (outcome.ok ? 'ok' : outcome.failure.code))
+    })
+  expect(new Set(codes())).toEqual(new Set(['too_few_nodes']))
+  for (const node of cluster.nodes) replace(cluster, node, 3)
+  expect(new Set(codes())).toEqual(new Set(['too_few_nodes']))
+  expect(requestChange(cluster, UPGRADE)).toBe('')
+  cluster.run(1_000)
+  expect(new Set(codes())).toEqual(new Set(['ok']))
+  expect(cluster.network.malformed).toEqual([])
+})
+
 test('an upgrade under an old leader fails and names that node', () => {
   const cluster = startCluster('old leader', 3, 0, { version: 1 })
   const leader = leaderOf(cluster)

@@ -35,7 +35,8 @@ export function outcomeOf(outcome: CallOutcome): Operation['outcome'] {
 }
 
 function answerOf(result: KeyResult): Answer {
-  if (result.type === 'done' || result.type === 'refused' || result.type === 'not-run') {
+  const { type } = result
+  if (type === 'done' || type === 'refused' || type === 'not-run' || type === 'out-of-bounds') {
     throw new Violation(`unexpected result ${JSON.stringify(result)}`)
   }
   return result

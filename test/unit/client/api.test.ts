@@ -8,6 +8,7 @@ test('the package exports exactly the documented values', () => {
     'ConflictError',
     'KeyMeshError',
     'LockedError',
+    'OutOfBoundsError',
     'UndecodableError',
     'UnknownOutcomeError',
     'bytes',

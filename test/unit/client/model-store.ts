@@ -4,12 +4,17 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { failure } from '../../../src/base/protocol/errors.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import type { ReadRecord } from '../../../src/base/protocol/read.ts'
-import type { AbortReason, KeyResult } from '../../../src/base/protocol/result.ts'
+import type { KeyResult } from '../../../src/base/protocol/result.ts'
 import type { TransactionRef } from '../../../src/base/protocol/transaction.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
 import { holds, nameOfKey } from '../../../src/client/operations/transaction-steps.ts'
-import type { CallOperation, CallOutcome, OnOutcome } from '../../../src/client/routing/types.ts'
+import type {
+  AbortCause,
+  CallOperation,
+  CallOutcome,
+  OnOutcome
+} from '../../../src/client/routing/types.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { ModelLocks } from './model-locks.ts'
 
@@ -32,7 +37,7 @@ export interface FaultRates {
 }
 
 const GROUP = 1
-const ABORTS: readonly AbortReason[] = ['blocked', 'ended', 'overloaded']
+const ABORTS: readonly AbortCause[] = ['blocked', 'ended', 'overloaded']
 
 /**
  * A single-group model of the cluster that keeps every version of its state. Each call takes effect
@@ -201,7 +206,7 @@ export class ModelStore {
     id: TransactionRef
   ): Extract<CallOutcome, { kind: 'transact' }>['decision'] {
     if (this.#happens(this.faultRates.abort)) {
-      return { type: 'aborted', why: ABORTS[this.#random.below(ABORTS.length)] as AbortReason }
+      return { type: 'aborted', why: ABORTS[this.#random.below(ABORTS.length)] as AbortCause }
     }
     if (this.#isGuarded(operation)) return { type: 'aborted', why: 'guarded' }
     const { checks, writes } = operation
@@ -243,7 +248,7 @@ export class ModelStore {
 }
 
 /** A touch is always the only write of its transaction. */
-function rejection(writes: readonly DataOperation[]): { type: 'aborted'; why: AbortReason } {
+function rejection(writes: readonly DataOperation[]): { type: 'aborted'; why: AbortCause } {
   return { type: 'aborted', why: writes[0]?.type === 'touch' ? 'absent' : 'not_a_number' }
 }
 

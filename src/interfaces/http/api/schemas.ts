@@ -25,6 +25,21 @@ export const ttl = {
   description: 'The time to live in ms. By default the key does not expire.'
 } as const
 
+const safeInteger = {
+  type: 'integer',
+  minimum: Number.MIN_SAFE_INTEGER,
+  maximum: Number.MAX_SAFE_INTEGER,
+  title: 'a safe integer'
+} as const
+
+/** The fields of an increment, alone or in a transaction. */
+export const COUNTER_FIELDS = {
+  by: { ...safeInteger, default: 1, description: 'The amount to add, which may be negative.' },
+  ttl: { ...ttl, description: 'The time to live in ms, if the increment creates the key.' },
+  min: { ...safeInteger, description: 'A smaller sum fails with `out_of_bounds`.' },
+  max: { ...safeInteger, description: 'A greater sum fails with `out_of_bounds`.' }
+} as const
+
 export const timeout = {
   ...ms,
   maximum: TIMEOUT_MS_MAX,
@@ -194,6 +209,15 @@ export const PROBLEM = strictObject(['error'], {
     since: {
       type: 'integer',
       description: 'For the error `locked`: when the lock was granted, in ms since the Unix epoch.'
+    },
+    key: { type: 'string', description: 'For the error `out_of_bounds`: the key as text.' },
+    value: {
+      type: 'integer',
+      description: 'For the error `out_of_bounds`: the counter without the increment.'
+    },
+    expiresIn: {
+      type: 'integer',
+      description: 'For the error `out_of_bounds`: the remaining TTL in ms, if the key has one.'
     },
     id: {
       type: 'string',

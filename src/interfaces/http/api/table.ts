@@ -35,6 +35,7 @@ import {
   WATCH_RESPONSE
 } from './scans.ts'
 import {
+  COUNTER_FIELDS,
   consistency,
   contentEncoding,
   DELETE_RESPONSE,
@@ -160,20 +161,11 @@ export const API = {
       schema: {
         type: 'object',
         additionalProperties: false,
-        properties: {
-          by: {
-            type: 'integer',
-            minimum: Number.MIN_SAFE_INTEGER,
-            maximum: Number.MAX_SAFE_INTEGER,
-            default: 1,
-            title: 'a safe integer',
-            description: 'The amount to add, which may be negative.'
-          }
-        }
+        properties: COUNTER_FIELDS
       }
     },
     responses: { 200: INCREMENT_RESPONSE },
-    errors: [...WRITE_ERRORS, 'not_a_number']
+    errors: [...WRITE_ERRORS, 'not_a_number', 'out_of_bounds', 'too_few_nodes']
   },
   touch: {
     method: 'POST',
@@ -260,6 +252,8 @@ export const API = {
     responses: { 200: TRANSACTION_RESPONSE },
     errors: [
       'not_a_number',
+      'out_of_bounds',
+      'too_few_nodes',
       'contention',
       'idempotency_reused',
       'unavailable',

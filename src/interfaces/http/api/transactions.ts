@@ -1,5 +1,5 @@
 import { TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
-import { json, revision, strictObject, ttl } from './schemas.ts'
+import { COUNTER_FIELDS, json, revision, strictObject, ttl } from './schemas.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
 const BYTES = 'a string or {"base64":"…"}'
@@ -57,17 +57,11 @@ const STEP = {
   properties: {
     put: key,
     value,
-    ttl,
     delete: key,
     get: key,
     increment: key,
-    by: {
-      type: 'integer',
-      minimum: Number.MIN_SAFE_INTEGER,
-      maximum: Number.MAX_SAFE_INTEGER,
-      default: 1,
-      title: 'a safe integer'
-    }
+    ...COUNTER_FIELDS,
+    ttl: { ...ttl, description: 'The TTL in ms of a put, or of an increment that creates its key.' }
   },
   oneOf: [
     { required: ['put'] },
@@ -75,7 +69,13 @@ const STEP = {
     { required: ['get'] },
     { required: ['increment'] }
   ],
-  dependentRequired: { put: ['value'], value: ['put'], ttl: ['put'], by: ['increment'] }
+  dependentRequired: {
+    put: ['value'],
+    value: ['put'],
+    by: ['increment'],
+    min: ['increment'],
+    max: ['increment']
+  }
 } as const
 
 const listOf = <T extends object>(items: T, title: string, description: string) =>

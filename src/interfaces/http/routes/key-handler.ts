@@ -17,6 +17,7 @@ import { type ResponseOutput, targetOf } from '../output/response-output.ts'
 import { failureResponse, type HttpSession, type ResponseParts } from '../response.ts'
 import { encodeToken, firstToken, hideExpired, inSession, stateAfter } from '../session-token.ts'
 import { TRACE_HEADER } from '../tracing.ts'
+import { incrementOf } from '../transaction-json.ts'
 import {
   heldBytesOf,
   type Part,
@@ -65,7 +66,7 @@ export function writeOf(
     case 'delete':
       return { type: 'delete', key }
     case 'increment':
-      return { type: 'increment', key, by: readIncrement(body).by ?? 1 }
+      return incrementOf(key, readIncrement(body))
     case 'touch': {
       const { ttl: ttlMs } = readTouch(body)
       return ttlMs === null ? { type: 'touch', key } : { type: 'touch', key, ttlMs }

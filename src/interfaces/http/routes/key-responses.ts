@@ -1,6 +1,7 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import { failure } from '../../../base/protocol/errors.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import { outOfBounds, refusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
 import type { ReadRecord } from '../../../base/protocol/read.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import { notRunFailure } from '../../../client/operations/transaction.ts'
@@ -80,6 +81,8 @@ export function writeResultResponse(operation: DataOperation, result: KeyResult)
       return failureResponse(conflict(result.revision))
     case 'not-a-number':
       return failureResponse(NOT_A_NUMBER)
+    case 'out-of-bounds':
+      return failureResponse(outOfBounds(refusedIncrement(operation, result)))
     case 'refused':
       return failureResponse(failure('invalid_argument', result.reason))
     case 'not-run':

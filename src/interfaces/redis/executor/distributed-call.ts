@@ -6,7 +6,6 @@ import {
   PART_OPERATIONS_MAX,
   TRANSACTION_OPERATIONS_MAX
 } from '../../../base/protocol/limits.ts'
-import type { AbortReason } from '../../../base/protocol/result.ts'
 import type { Check, Work } from '../../../base/protocol/transaction.ts'
 import type { KeyModes } from '../../../client/operations/key-queues.ts'
 import { type OnReady, RetryLoop } from '../../../client/operations/retry-loop.ts'
@@ -20,7 +19,7 @@ import {
   type Reply
 } from '../../../client/redis/reply.ts'
 import { planOf } from '../../../client/routing/transaction-plan.ts'
-import type { MayHold } from '../../../client/routing/types.ts'
+import type { AbortCause, MayHold } from '../../../client/routing/types.ts'
 import { commandKeys } from '../engine/command.ts'
 import { CHANGE_BYTES_MAX, Evaluation, uncommittableReply } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
@@ -214,7 +213,7 @@ export class DistributedCall {
     )
   }
 
-  #retry(why: AbortReason): void {
+  #retry(why: AbortCause): void {
     probe('redis: a call over several partitions is repeated')
     const { storedKeys } = this.#rows
     this.#loop.retry(

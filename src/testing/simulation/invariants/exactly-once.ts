@@ -14,7 +14,7 @@ interface SessionModel {
   readonly seen: Set<number>
 }
 
-/** A key that only unconditional increments have changed. */
+/** A key that only increments without a condition or TTL have changed. */
 interface Counter {
   readonly key: Uint8Array
   /** The running total at each log index, in ascending order. */
@@ -31,7 +31,8 @@ interface GroupEffects {
 
 /**
  * Checks that a command takes effect once, however often it appears in the log: on every replica, a
- * key that is only incremented holds the sum of the distinct commands.
+ * key that is only incremented holds the sum of the distinct commands that kept it within their
+ * bounds.
  *
  * A sequence number takes effect on its first appearance, unless the session has already
  * acknowledged it or the command is rejected.
@@ -121,8 +122,7 @@ function count(
   { operation }: Command,
   index: Index
 ): void {
-  const isPlainIncrement = operation.type === 'increment' && operation.ifRevision === undefined
-  if (!isPlainIncrement) {
+  if (operation.type !== 'increment' || (operation.ifRevision ?? operation.ttlMs) !== undefined) {
     counters.set(key, undefined)
     return
   }
@@ -130,8 +130,10 @@ function count(
     counters.set(key, { key: operation.key.slice(), totals: [], increments: [] })
   const counter = counters.get(key)
   if (counter === undefined) return
+  const total = (counter.totals.at(-1)?.[1] ?? 0) + operation.by
+  if (total < (operation.min ?? total) || total > (operation.max ?? total)) return
   counter.increments.push(operation.by)
-  counter.totals.push([index, (counter.totals.at(-1)?.[1] ?? 0) + operation.by])
+  counter.totals.push([index, total])
 }
 
 function batchWritesOf({ operation }: Command): readonly DataOperation[] {

@@ -34,7 +34,11 @@ function shape<T extends Operation['type']>(type: T, required: object, optional:
 const data = fc.oneof(
   shape('put', { key, value: fc.uint8Array({ maxLength: 60 }) }, { ...condition, ...ttl }),
   shape('delete', { key }, condition),
-  shape('increment', { key, by: fc.maxSafeInteger() }, condition),
+  shape(
+    'increment',
+    { key, by: fc.maxSafeInteger() },
+    { ...condition, ...ttl, min: fc.maxSafeInteger(), max: fc.maxSafeInteger() }
+  ),
   shape('touch', { key }, { ...condition, ...ttl })
 )
 

@@ -20,7 +20,7 @@ export interface Arbitraries {
   readonly result: fc.Arbitrary<KeyResult>
 }
 
-const why = fc.constantFrom(
+const plainWhy = fc.constantFrom(
   'moved',
   'blocked',
   'not_a_number',
@@ -29,6 +29,17 @@ const why = fc.constantFrom(
   'overloaded',
   'fenced'
 )
+const crossedBound = fc.record(
+  {
+    type: fc.constant('out-of-bounds' as const),
+    value: fc.maxSafeInteger(),
+    expiresInMs: fc.maxSafeNat(),
+    group: fc.integer({ min: 1, max: 4_096 }),
+    index: fc.nat(1_023)
+  },
+  { requiredKeys: ['type', 'value', 'group', 'index'] }
+)
+const why = fc.oneof(plainWhy, crossedBound)
 
 export function votes({ count, group, result }: Arbitraries): fc.Arbitrary<readonly Vote[]> {
   const results = fc.array(result, { maxLength: 3 })

@@ -29,6 +29,7 @@ delete k
 get a#b
 increment n
 increment n -3
+increment n max 0 ttl 5s min -9
 else
 get k`)
     ).toEqual({
@@ -44,7 +45,8 @@ get k`)
         { type: 'delete', key: utf8('k') },
         { type: 'get', key: utf8('a#b') },
         { type: 'increment', key: utf8('n'), by: 1 },
-        { type: 'increment', key: utf8('n'), by: -3 }
+        { type: 'increment', key: utf8('n'), by: -3 },
+        { type: 'increment', key: utf8('n'), by: 1, ttlMs: 5_000, min: -9, max: 0 }
       ],
       otherwise: [{ type: 'get', key: utf8('k') }]
     })
@@ -107,6 +109,9 @@ test.each([
   ['put a b ttl 10', /^line 1: ttl must be a duration from 1ms to/],
   ['put a b ttl 0s', /^line 1: ttl must be a duration from 1ms to/],
   ['put a b ttl 9999999999d', /^line 1: ttl must be a duration from 1ms to/],
+  ['increment n min 2 max 1', 'line 1: min is 2 and max is 1; min must not exceed max'],
+  ['increment n max 2 max 1', /^line 1: unexpected word "max"/],
+  ['increment n 1 max', 'line 1: the value of max is missing'],
   ['increment n 1.5', 'line 1: the increment must be a safe integer, not 1.5'],
   ['increment n 9007199254740992', /^line 1: the increment must be a safe integer/],
   ['if a', /^line 1: expected "revision R"/],

@@ -139,7 +139,7 @@ export class ModelTransactions {
         }
         const planned = this.#plan(part)
         if (planned === 'blocked') return planned
-        if (typeof planned === 'string') return { type: 'aborted', why: planned }
+        if (isAbort(planned)) return { type: 'aborted', why: planned }
         for (const { key, next } of planned.writes) this.#deps.set(key, next)
         return { type: 'transacted', votes: [voteOf(planned, at.index)] }
       }
@@ -171,7 +171,7 @@ export class ModelTransactions {
 
   #prepare(id: TransactionId, work: Work, at: LogPosition): Result {
     const planned = this.#plan(work)
-    if (typeof planned === 'string') return { type: 'aborted', why: planned }
+    if (isAbort(planned)) return { type: 'aborted', why: planned }
     const vote = voteOf(planned, at.index)
     const { reads, writes } = planned
     this.parts.set(nameOf(id), { id, vote, time: at.time, reads, writes })
@@ -203,6 +203,8 @@ export class ModelTransactions {
       for (const write of writes) {
         const result = change(write)
         if (result.type === 'not-a-number') return 'not_a_number'
+        if (result.type === 'out-of-bounds')
+          return { ...result, group: GROUP, index: results.length }
         if (result.type === 'absent' && write.type === 'touch') return 'absent'
         results.push(result)
       }
@@ -235,6 +237,10 @@ export class ModelTransactions {
     })
     return isRead || this.#isWritten(key)
   }
+}
+
+function isAbort(planned: Planned | AbortReason): planned is AbortReason {
+  return typeof planned === 'string' || 'index' in planned
 }
 
 function voteOf({ results }: Planned, applied: number): Vote {

@@ -274,11 +274,13 @@ export class Model {
     }
     const sum = Number(text) + operation.by
     const value = new TextEncoder().encode(String(sum))
-    const expiry: { expiresAt?: number } =
-      current?.expiresAt === undefined ? {} : { expiresAt: current.expiresAt }
-    this.#keys.set(name, { value, ...fresh, ...expiry })
-    const left =
-      expiry.expiresAt === undefined ? {} : { expiresInMs: expiry.expiresAt - this.#time }
+    const { ttlMs, min = sum, max = sum } = operation
+    const isNew = current === undefined && ttlMs !== undefined
+    const expiresAt = isNew ? this.#time + ttlMs : current?.expiresAt
+    const left = expiresAt === undefined ? {} : { expiresInMs: expiresAt - this.#time }
+    if (sum < min || sum > max)
+      return { type: 'out-of-bounds', value: Number(text), ...(isNew ? {} : left) }
+    this.#keys.set(name, { value, ...fresh, ...(expiresAt === undefined ? {} : { expiresAt }) })
     return { type: 'counted', value: sum, revision: this.#counter, ...left }
   }
 }

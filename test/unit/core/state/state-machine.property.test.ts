@@ -59,6 +59,8 @@ const condition = fc.oneof(
   { weight: 2, arbitrary: fc.nat(60) }
 )
 const ttl = fc.option(fc.nat(80), { nil: undefined, freq: 2 })
+const bound = fc.option(fc.integer({ min: -3, max: 8 }), { nil: undefined, freq: 2 })
+const counter = { ttlMs: ttl, min: bound, max: bound }
 const value = fc.constantFrom('', '7', '-3', '01', 'text').map(utf8)
 
 function withoutUndefined<T extends object>(record: T): T {
@@ -73,7 +75,7 @@ const data: fc.Arbitrary<DataOperation> = fc.oneof(
     .record({ key, ifRevision: condition })
     .map((fields) => withoutUndefined({ type: 'delete', ...fields }) as DataOperation),
   fc
-    .record({ key, by: fc.integer({ min: -3, max: 3 }), ifRevision: condition })
+    .record({ key, by: fc.integer({ min: -3, max: 3 }), ifRevision: condition, ...counter })
     .map((fields) => withoutUndefined({ type: 'increment', ...fields }) as DataOperation),
   fc
     .record({ key, ifRevision: condition, ttlMs: ttl })

@@ -35,7 +35,7 @@ describe('valid transactions', () => {
         { delete: 'b' },
         { get: { base64: '/w==' } },
         { increment: 'n' },
-        { increment: 'n', by: -3 }
+        { increment: 'n', by: -3, ttl: 5, min: -9, max: 0 }
       ],
       else: [{ get: 'a' }]
     }
@@ -52,7 +52,7 @@ describe('valid transactions', () => {
         { type: 'delete', key: utf8('b') },
         { type: 'get', key: Buffer.from([0xff]) },
         { type: 'increment', key: utf8('n'), by: 1 },
-        { type: 'increment', key: utf8('n'), by: -3 }
+        { type: 'increment', key: utf8('n'), by: -3, ttlMs: 5, min: -9, max: 0 }
       ],
       otherwise: [{ type: 'get', key: utf8('a') }]
     })
@@ -117,7 +117,12 @@ test.each([
   ['{"ops":[{"get":"a"},{"put":"a","value":"b","delete":"a"}]}', `ops.1 ${OPERATION}`],
   ['{"ops":[{"put":"a","get":"a"}]}', `ops.0 ${OPERATION}`],
   ['{"ops":[{"put":"a"}]}', 'ops.0 lacks the field "value", which "put" requires'],
-  ['{"ops":[{"get":"a","ttl":5}]}', 'ops.0 lacks the field "put", which "ttl" requires'],
+  [
+    '{"ops":[{"get":"a","ttl":5}]}',
+    'ops.0 has the field "ttl", which only put and increment accept'
+  ],
+  ['{"ops":[{"get":"a","max":5}]}', 'ops.0 lacks the field "increment", which "max" requires'],
+  ['{"ops":[{"increment":"a","min":2,"max":1}]}', 'min is 2 and max is 1; min must not exceed max'],
   ['{"ops":[{"get":"a","by":5}]}', 'ops.0 lacks the field "increment", which "by" requires'],
   ['{"ops":[{"put":"a","value":"b","tll":5}]}', 'unknown field "tll" in ops.0'],
   [
