@@ -28,7 +28,7 @@ export interface Report {
 
 interface ReportedPartition {
   readonly partition: number
-  readonly state: 'recovered' | 'differed' | 'empty'
+  readonly state: 'recovered' | 'differed' | 'outdated' | 'empty'
   /** Why the partition is empty. */
   readonly reason?: string
   readonly keys: number
@@ -39,6 +39,7 @@ interface ReportedPartition {
 }
 
 const DIFFERED = 'Inconsistent with other replicas, so values may be wrong'
+const OUTDATED = 'The log could not be applied, so the latest writes may be missing'
 
 /** `keymesh recover`: builds a new single-node cluster from one data directory. */
 export async function recover(values: SettingValues): Promise<CommandResult> {
@@ -99,8 +100,9 @@ export function buildReport(
 }
 
 function reportedPartition(recovered: RecoveredPartition): ReportedPartition {
-  const { partition, lost, differed, keys, committed, applied, time } = recovered
-  const state = lost !== undefined ? 'empty' : differed ? 'differed' : 'recovered'
+  const { partition, lost, differed, isOutdated, keys, committed, applied, time } = recovered
+  const kept = differed ? 'differed' : isOutdated ? 'outdated' : 'recovered'
+  const state = lost === undefined ? kept : 'empty'
   const reason = lost === undefined ? {} : { reason: lost }
   const lastEntryAt = time === 0 ? null : time
   return { partition, state, ...reason, keys, committed, applied, lastEntryAt }
@@ -161,7 +163,7 @@ function formatLosses(partitions: readonly ReportedPartition[]): readonly string
   const byReason = new Map<string, number[]>()
   for (const { partition, state, reason } of partitions) {
     if (state === 'recovered') continue
-    const label = reason === undefined ? DIFFERED : `Empty, ${reason}`
+    const label = { differed: DIFFERED, outdated: OUTDATED, empty: `Empty, ${reason}` }[state]
     byReason.set(label, [...(byReason.get(label) ?? []), partition])
   }
   return [...byReason].map(([label, numbers]) => `${label}: ${numbers.join(', ')}.`)

@@ -202,8 +202,8 @@ export class NodeServer implements NodeComponents {
       relays: this.relays,
       broadcastDigests: (claims) => this.#messages.broadcastDigests(claims),
       isDamaged: (peer, group) => this.peerLinks.isDamaged(peer, group),
-      markedGroups: () => this.membership.identity.damaged,
-      saveMarks: (damaged) => this.maps.updateIdentity(() => ({ damaged })),
+      marks: () => this.membership.identity,
+      saveMarks: (marks) => this.maps.updateIdentity(() => marks),
       onMarked: (group) => {
         this.requestHandler.endRequestsOf(group)
         this.#statusAt = 0

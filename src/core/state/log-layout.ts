@@ -45,6 +45,12 @@ export interface LogLayout {
 /** What a partition is in its log: a guest, or the host. */
 export type LogRole = 'guest' | LogLayout | undefined
 
+/** A log's last guest stores its layout too, so that `keymesh recover` does not need the host. */
+export interface LayoutCopy {
+  readonly log: GroupId
+  readonly layout: LogLayout
+}
+
 export function newLayout(applied: LogPosition): LogLayout {
   const lastSplit = { index: 0, term: 0 }
   return {
@@ -59,18 +65,32 @@ export function newLayout(applied: LogPosition): LogLayout {
   }
 }
 
+/** Layout: 0 for a guest, or 1 · layout for a host, or 2 · log · layout for a guest with a copy. */
+export function writeRole(writer: ByteWriter, role: NonNullable<LogRole>, copy?: LayoutCopy): void {
+  if (role !== 'guest') writeLayout(writer.u8(1), role)
+  else if (copy === undefined) writer.u8(0)
+  else writeLayout(writer.u8(2).varint(copy.log), copy.layout)
+}
+
+/** Throws Malformed. */
+export function readRole(reader: ByteReader): { role: NonNullable<LogRole>; copy?: LayoutCopy } {
+  const kind = reader.u8()
+  if (kind === 0) return { role: 'guest' }
+  if (kind === 1) return { role: readLayout(reader) }
+  if (kind !== 2) throw new Malformed(`unknown role ${kind}`)
+  return { role: 'guest', copy: { log: reader.varint(), layout: readLayout(reader) } }
+}
+
 /**
- * Layout: 0 for a guest, or 1 · applied, lastSplit · epoch, createdAt · target or 0 (position) ·
- * count, guests · count, offers · count, refused.
+ * Layout: applied, lastSplit · epoch, createdAt · target or 0 (position) · count, guests · count,
+ * offers · count, refused.
  */
-export function writeRole(writer: ByteWriter, role: NonNullable<LogRole>): void {
-  writer.u8(role === 'guest' ? 0 : 1)
-  if (role === 'guest') return
-  const { applied, lastSplit, release, guests, offers } = role
+function writeLayout(writer: ByteWriter, layout: LogLayout): void {
+  const { applied, lastSplit, release, guests, offers } = layout
   writePosition(writePosition(writer, applied), lastSplit)
   writer
-    .varint(role.epoch)
-    .varint(role.createdAt)
+    .varint(layout.epoch)
+    .varint(layout.createdAt)
     .varint(release?.target ?? 0)
   if (release !== undefined) writePosition(writer, release)
   writer.varint(guests.length)
@@ -81,12 +101,10 @@ export function writeRole(writer: ByteWriter, role: NonNullable<LogRole>): void 
     writer.varint(source).varint(nodes.length)
     for (const node of nodes) writer.text(node)
   }
-  writeGroups(writer, role.refused)
+  writeGroups(writer, layout.refused)
 }
 
-/** Throws Malformed. */
-export function readRole(reader: ByteReader): NonNullable<LogRole> {
-  if (reader.flags(1) === 0) return 'guest'
+function readLayout(reader: ByteReader): LogLayout {
   const [applied, lastSplit] = [readPosition(reader), readPosition(reader)]
   const [epoch, createdAt, target] = [reader.varint(), reader.varint(), reader.varint()]
   const release = target === 0 ? undefined : { target, ...readPosition(reader) }

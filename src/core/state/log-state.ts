@@ -134,7 +134,7 @@ export class LogState {
     return this.#partitions.get(group)?.state
   }
 
-  /** For a recovery whose host has only its meta record: skips the commands that concern it. */
+  /** For a recovery that has only the layout of the host: skips the commands that concern it. */
   loseHost(): void {
     this.#isHostLost = true
   }
@@ -156,7 +156,10 @@ export class LogState {
       this.#layout = { ...layout, applied: this.#applied, guests }
       this.host.role = this.#layout
     }
-    for (const { state } of this.#partitions.values()) state.prepareFlush()
+    const { partitions, group: log, host } = this
+    const keeper = partitions.length > 1 ? partitions.at(-1) : undefined
+    const copy = typeof host.role === 'object' ? { log, layout: host.role } : undefined
+    for (const state of partitions) state.prepareFlush(state === keeper ? copy : undefined)
   }
 
   /**
@@ -327,6 +330,7 @@ export class LogState {
       throw new StateDamaged(this.group, `${groupName(group)} is missing for a merge`)
     source.host.setConfiguration(NO_CONFIGURATION, 0)
     for (const { state, termOffset } of source.#partitions.values()) {
+      if (!source.#writes(state.group)) continue
       state.role = 'guest'
       this.#add(state, Math.max(0, source.release.term + termOffset + 1 - this.#applied.term))
     }

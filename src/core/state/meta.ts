@@ -2,7 +2,7 @@ import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
 import { stateSlab } from '../../base/protocol/slab.ts'
 import type { Index, Term } from '../raft/types.ts'
-import type { LogPosition, LogRole } from './log-layout.ts'
+import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
 import { readRole, writeRole } from './log-layout.ts'
 import { hashItem, MultisetHash, readMultisetHash } from './multiset-hash.ts'
 import { META_KEY } from './row-keys.ts'
@@ -29,6 +29,8 @@ export interface Meta {
   readonly dataHash: MultisetHash
   readonly sessionHash: MultisetHash
   readonly role?: LogRole
+  /** Stored only for a guest. */
+  readonly copy?: LayoutCopy | undefined
 }
 
 /** The rows that are loaded into memory when a replica opens its state. */
@@ -71,7 +73,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
   writer.varint(meta.keys).varint(meta.sessions).varint(meta.minKnownApplied)
   meta.dataHash.write(writer)
   meta.sessionHash.write(writer)
-  if (meta.role !== undefined) writeRole(writer, meta.role)
+  if (meta.role !== undefined) writeRole(writer, meta.role, meta.copy)
   const [a, b] = hashItem(META_KEY, writer.written, 0)
   writer.u32(a >>> 0).u32(b >>> 0)
   return stateSlab.copy(writer.finish())
@@ -94,7 +96,7 @@ export function decodeMeta(bytes: Uint8Array): Meta {
     minKnownApplied: reader.varint(),
     dataHash: readMultisetHash(reader),
     sessionHash: readMultisetHash(reader),
-    ...(version === ROLE_META_VERSION && { role: readRole(reader) })
+    ...(version === ROLE_META_VERSION && readRole(reader))
   }
   const [a, b] = hashItem(META_KEY, bytes.subarray(0, reader.offset), 0)
   const isIntact = reader.u32() === a >>> 0 && reader.u32() === b >>> 0

@@ -34,7 +34,7 @@ import {
 import { LOCK_LIMITS, type LockLimits, Locks } from './locks.ts'
 import type { EntryBody } from './log-entry.ts'
 import { decodeBody } from './log-entry.ts'
-import type { LogPosition, LogRole } from './log-layout.ts'
+import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
 import { encodeMeta, type SavedState } from './meta.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import type { Pages } from './pages.ts'
@@ -153,6 +153,7 @@ export class StateMachine {
   #configuration: Uint8Array
   #configurationIndex: Index
   #role: LogRole
+  #copy: LayoutCopy | undefined
   #flushed = true
   #flagsCounters = false
   #separatesReplies = false
@@ -193,6 +194,7 @@ export class StateMachine {
     })
     this.#applied = { index: meta?.index ?? 0, term: meta?.term ?? 0 }
     this.#role = meta?.role
+    this.#copy = meta?.copy
     this.#counter = meta?.counter ?? 0
     this.#time = meta?.time ?? 0
     this.#configuration = meta?.configuration ?? NO_BYTES
@@ -371,8 +373,9 @@ export class StateMachine {
   }
 
   /** Writes all in-memory state to the table, which then holds the complete state at `applied`. */
-  prepareFlush(): void {
-    if (this.#flushed) return
+  prepareFlush(copy?: LayoutCopy): void {
+    if (this.#flushed && copy?.layout === this.#copy?.layout) return
+    this.#copy = copy
     this.#sessions.flush(this.#table)
     this.transactions.flush(this.#table)
     this.locks.flush(this.#table)
@@ -388,7 +391,8 @@ export class StateMachine {
       minKnownApplied: this.#sessions.minKnownApplied,
       dataHash: this.#hash.plus(this.transactions.hash()).plus(this.locks.hash()),
       sessionHash: this.#sessions.hash(),
-      role: this.#role
+      role: this.#role,
+      copy
     })
     this.#table.set(META_KEY, meta)
     this.#flushed = true

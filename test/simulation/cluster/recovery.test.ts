@@ -2,17 +2,21 @@ import { expect, test } from 'vitest'
 import { COUNTER } from '../../../src/base/protocol/attributes.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import type { GroupId } from '../../../src/base/protocol/ids.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { NUMBERS_PER_CLUSTER } from '../../../src/base/protocol/limits.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
 import { saveMap } from '../../../src/core/server/data/identity.ts'
 import type { Recovery } from '../../../src/core/server/data/recovery.ts'
-import { groupOfStateKey } from '../../../src/core/storage/store-keys.ts'
+import { DATA_PREFIX, META_KEY } from '../../../src/core/state/row-keys.ts'
+import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { IS_LONG } from '../../scale.ts'
 import { PARTITIONS, RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { runTrial } from '../harness/recovery-trial.ts'
+import { logsOn } from '../logs/fixture.ts'
 
 // Goal: a new cluster can be recovered from one disk. Tokens, revisions and positions that the old
 // cluster issued after the last entry on that disk are invalid in the new one.
@@ -214,35 +218,62 @@ test('partitions missing from the disk start empty, and recovery can repeat', ()
   }
 })
 
-test('drops a corrupt partition and keeps a diverged one', () => {
-  const fixture = new RecoveryFixture('damaged', 3, PARTITIONS)
-  fixture.boot(1, 2, 3)
-  const old = fixture.client(1, 2, 3)
-  for (let i = 0; i < 20; i++) expect(fixture.put(old, `k${i}`, 'value')).toBeGreaterThan(0)
-  fixture.run(3_000)
-  const survivor = fixture.node(1)
+test.each([1, PARTITIONS])(
+  'drops a corrupt partition and keeps a diverged one, with %i logs',
+  (logs) => {
+    const fixture = new RecoveryFixture('damaged', 3, logs)
+    fixture.boot(1, 2, 3)
+    const old = fixture.client(1, 2, 3)
+    for (let i = 0; i < 20; i++) expect(fixture.put(old, `k${i}`, 'value')).toBeGreaterThan(0)
+    fixture.run(3_000)
+    const survivor = fixture.node(1)
 
-  survivor.server?.services.damaged.mark(2, 'planted')
-  for (const node of fixture.nodes) node.kill()
-  const random = fixture.sim.random.fork('rot')
-  // Reopening the store moves its log into tables.
-  survivor.store.attach(fixture.sim.spawn('rot'))
-  survivor.store.crash(random)
-  const isInFirst = (key: Uint8Array): boolean => groupOfStateKey(key) === 1
-  expect(survivor.store.damageTable(random, ['value'], isInFirst)).toBe(true)
-  const { partitions } = recover(fixture, 1)
-  expect(partitions.map(({ lost = '', differed }) => [lost, differed])).toEqual([
-    [expect.stringMatching(/its state on this disk is damaged/), false],
-    ['', true],
-    ['', false],
-    ['', false]
-  ])
-  fixture.boot(1)
-  const client = fixture.client(1)
-  expect(fixture.put(client, 'k1', 'new')).toBeGreaterThan(NUMBERS_PER_CLUSTER)
-})
+    survivor.server?.services.damaged.mark(2, 'planted')
+    for (const node of fixture.nodes) node.kill()
+    // A restart marks the log again, without knowing its partitions.
+    survivor.boot()
+    fixture.run(500)
+    survivor.kill()
+    const random = fixture.sim.random.fork('rot')
+    // Reopening the store moves its log into tables.
+    survivor.store.attach(fixture.sim.spawn('rot'))
+    survivor.store.crash(random)
+    const isInFirst = (key: Uint8Array): boolean => groupOfStateKey(key) === 1
+    expect(survivor.store.damageTable(random, ['value'], isInFirst)).toBe(true)
+    const { partitions } = recover(fixture, 1)
+    expect(partitions.map(({ lost = '', differed }) => [lost, differed])).toEqual([
+      [expect.stringMatching(/its state on this disk is damaged/), false],
+      ['', true],
+      ['', false],
+      ['', false]
+    ])
+    fixture.boot(1)
+    const client = fixture.client(1)
+    expect(fixture.put(client, 'k1', 'new')).toBeGreaterThan(NUMBERS_PER_CLUSTER)
+  }
+)
 
-test.each([1, 2])('a shared log is replayed although its group %i is corrupt', (corrupt) => {
+/** Flips a bit in a row of a node that is down. */
+function corruptRow(
+  { store }: SimulatedNode,
+  { sim }: RecoveryFixture,
+  group: GroupId,
+  row: 'key' | 'meta'
+): void {
+  const random = sim.random.fork('rot')
+  store.attach(sim.spawn('rot'))
+  store.crash(random)
+  const prefix = row === 'meta' ? META_KEY : DATA_PREFIX
+  const isRow = (key: Uint8Array) =>
+    groupOfStateKey(key) === group && subKeyOf(key)[0] === prefix[0]
+  expect(store.damageTable(random, ['value'], isRow)).toBe(true)
+}
+
+test.each([
+  ['key', 1],
+  ['key', 2],
+  ['meta', 1]
+] as const)('a shared log is replayed despite a corrupt %s row in group %i', (row, corrupt) => {
   const fixture = new RecoveryFixture('damaged and shared')
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)
@@ -256,13 +287,7 @@ test.each([1, 2])('a shared log is replayed although its group %i is corrupt', (
   expect(fixture.call(old, { kind: 'transact', checks: [], writes, inOrder: false }).ok).toBe(true)
   fixture.run(30)
   for (const node of fixture.nodes) node.kill()
-  const { store } = fixture.node(1)
-  const random = fixture.sim.random.fork('rot')
-  store.attach(fixture.sim.spawn('rot'))
-  store.crash(random)
-  const isData = (key: Uint8Array): boolean =>
-    groupOfStateKey(key) === corrupt && /k\d+$/.test(Buffer.from(key).toString('latin1'))
-  expect(store.damageTable(random, ['value'], isData)).toBe(true)
+  corruptRow(fixture.node(1), fixture, corrupt, row)
   const { partitions, transactions } = recover(fixture, 1)
   expect(partitions.flatMap(({ lost }, i) => (lost ? [i + 1] : []))).toEqual([corrupt])
   fixture.boot(1)
@@ -271,6 +296,46 @@ test.each([1, 2])('a shared log is replayed although its group %i is corrupt', (
     keys.map((key) => (isLost(key) ? undefined : 'logged'))
   )
   expect(transactions.incomplete).toBe(1)
+  expect(partitions.filter(({ isOutdated }) => isOutdated)).toEqual([])
+})
+
+test('partitions are reported as outdated if both copies of their layout are corrupt', () => {
+  const fixture = new RecoveryFixture('no layout')
+  fixture.boot(1, 2, 3)
+  fixture.run(2_000)
+  for (const node of fixture.nodes) node.kill()
+  for (const group of [1, PARTITIONS]) corruptRow(fixture.node(1), fixture, group, 'meta')
+  const { partitions } = recover(fixture, 1)
+  expect(partitions.map(({ isOutdated }) => isOutdated)).toEqual([false, true, true, false])
+})
+
+test('a merge is replayed although the host of its source is corrupt', () => {
+  const fixture = new RecoveryFixture('lost source', 3, 2)
+  fixture.boot(1, 2, 3)
+  const [old, survivor] = [fixture.client(1, 2, 3), fixture.node(1)]
+  const keys = Array.from({ length: 20 }, (_, i) => `k${i}`)
+  for (const key of keys) fixture.put(old, key, 'flushed')
+  const change = { type: 'set', settings: { logs: 1 } } as const
+  fixture.call(old, { kind: 'mutate', group: 0, operation: { type: 'change-cluster', change } })
+  const released = () => logsOn(survivor).find(({ states }) => states.release !== undefined)
+  expect(fixture.runTo(30_000, () => released() !== undefined)).toBe(true)
+  const source = released()?.group as GroupId
+  expect(fixture.runTo(30_000, () => logsOn(survivor).length === 1)).toBe(true)
+  survivor.store.delayMs = 60_000
+  for (const key of keys) expect(fixture.put(old, key, 'logged')).toBeGreaterThan(0)
+  fixture.run(30)
+  const flushed = survivor.store.image()
+  for (const node of fixture.nodes) node.kill()
+  survivor.store.restore(flushed)
+  survivor.store.delayMs = 0
+  corruptRow(survivor, fixture, source, 'key')
+  recover(fixture, 1)
+  fixture.boot(1)
+  const client = fixture.client(1)
+  const isLost = (key: string) => groupOfPartition(partitionOf(utf8(key), PARTITIONS)) === source
+  expect(keys.map((key) => fixture.get(client, key))).toEqual(
+    keys.map((key) => (isLost(key) ? undefined : 'logged'))
+  )
 })
 
 test('rejects the disk of a non-member and a damaged log, with the reason', () => {

@@ -1,6 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Member } from '../../../base/protocol/cluster-map.ts'
-import { REPAIR_IN_PLACE_SINCE } from '../../../base/protocol/formats.ts'
+import { REPAIR_IN_PLACE_SINCE, SHARED_LOGS_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import type { LogReplica } from '../../replication/log-replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
@@ -8,7 +8,7 @@ import type { Snapshots } from '../../replication/snapshots/snapshots.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { NodeDeps } from '../ports.ts'
-import { UnusableData } from './identity.ts'
+import { type DamageMarks, UnusableData } from './identity.ts'
 
 /** A damaged replica campaigns only after this many election timeouts without a leader. */
 const TIMEOUTS_BEFORE_CAMPAIGN = 5
@@ -17,8 +17,8 @@ const REPAIR_CHECK_MS = 1_000
 
 export interface DamageDeps {
   /** The logs whose replicas are recorded on disk as damaged. */
-  readonly markedGroups: () => readonly GroupId[]
-  readonly saveMarks: (groups: readonly GroupId[]) => void
+  readonly marks: () => DamageMarks
+  readonly saveMarks: (marks: DamageMarks) => void
   /** Ends the replica's requests, and tells the other nodes. */
   readonly onMarked: (group: GroupId) => void
   /** Whether `node` is reachable and has an intact replica of the group. */
@@ -47,7 +47,7 @@ export class DamagedReplicas {
   }
 
   isMarked(group: GroupId): boolean {
-    return this.#deps.markedGroups().includes(group)
+    return this.#deps.marks().damaged.includes(group)
   }
 
   /** Confines the damage of one group to its replica. Any other fault stops the node. */
@@ -58,12 +58,17 @@ export class DamagedReplicas {
 
   /**
    * Marks the whole log of the partition, even in the middle of a read or entry. Stops the node if
-   * no other replica exists.
+   * no other replica exists. `foundIn` is for a log whose damage has kept it from opening that
+   * partition.
    */
-  mark(group: GroupId, reason: string): void {
+  mark(group: GroupId, reason: string, foundIn: readonly GroupId[] = [group]): void {
     const { host, cache, logger, timers } = this.#deps
     const replica = host.logOf(group)
-    if (replica === undefined || replica.damage !== undefined || host.isStopped) return
+    if (replica === undefined || host.isStopped) return
+    if (replica.damage !== undefined) {
+      this.#save(replica, foundIn)
+      return
+    }
     replica.markDamaged(reason)
     const groups = Array.from(replica.replicas(), (one) => one.group)
     for (const one of groups) cache.abandon(one)
@@ -77,8 +82,7 @@ export class DamagedReplicas {
     }
     probe('server: takes a damaged replica out of service')
     logger.log('error', 'replica damaged', { reason })
-    if (!this.isMarked(replica.group))
-      this.#deps.saveMarks([...this.#deps.markedGroups(), replica.group])
+    this.#save(replica, foundIn)
     timers.soon(() => {
       if (host.isStopped) return
       for (const one of groups) this.#deps.onMarked(one)
@@ -86,15 +90,34 @@ export class DamagedReplicas {
     })
   }
 
+  /** `keymesh recover` trusts the other partitions of the log. */
+  #save({ group: log, clusterVersion }: LogReplica, partitions: readonly GroupId[]): void {
+    const { damaged, damageFoundIn: known = [] } = this.#deps.marks()
+    const found = (clusterVersion < SHARED_LOGS_SINCE ? [] : partitions)
+      .filter((group) => !known.some((pair) => pair[0] === log && pair[1] === group))
+      .map((group) => [log, group] as const)
+    if (damaged.includes(log) && found.length === 0) return
+    this.#saveMarks([...new Set([...damaged, log])], [...known, ...found])
+  }
+
+  #saveMarks(damaged: readonly GroupId[], found: DamageMarks['damageFoundIn'] = []): void {
+    const own = found.filter(([log]) => damaged.includes(log))
+    this.#deps.saveMarks({ damaged, damageFoundIn: own.length === 0 ? undefined : own })
+  }
+
   /** Call when the group's replica has been repaired, or removed from this node. */
   unmark(group: GroupId): void {
     // Saving blocks the event loop for two syncs.
     if (!this.isMarked(group)) return
-    this.#deps.saveMarks(this.#deps.markedGroups().filter((other) => other !== group))
+    const { damaged, damageFoundIn } = this.#deps.marks()
+    this.#saveMarks(
+      damaged.filter((other) => other !== group),
+      damageFoundIn
+    )
   }
 
   tick(now: number): void {
-    for (const group of this.#deps.markedGroups()) {
+    for (const group of this.#deps.marks().damaged) {
       const replica = this.#deps.host.getLog(group)
       if (replica?.damage !== undefined) this.#handOverLog(replica)
     }

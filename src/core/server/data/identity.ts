@@ -19,8 +19,8 @@ const IDENTITY_FILE = 'identity.json'
 /** Format 2 added the checksum field `check`. */
 const IDENTITY_FORMAT = 2
 /**
- * Format 3 has the same fields, and marks a directory of cluster version 3. Older builds read this
- * file first, and so report a newer version instead of a map that they would take for damaged.
+ * Format 3 may have `damageFoundIn`, and marks a directory of cluster version 3. Older builds read
+ * this file first, and so report a newer version instead of a map that they would take for damaged.
  */
 const UPGRADED_FORMAT = 3
 
@@ -46,7 +46,11 @@ export interface Identity {
   readonly logBorn: boolean
   /** Groups whose local replica diverged from the others and must not serve again. */
   readonly damaged: readonly GroupId[]
+  /** The partitions of those logs in which the damage was found. Only from cluster version 3 on. */
+  readonly damageFoundIn?: readonly (readonly [log: GroupId, partition: GroupId])[] | undefined
 }
+
+export type DamageMarks = Pick<Identity, 'damaged' | 'damageFoundIn'>
 
 /** The node cannot run on this data directory until the operator acts. */
 export class UnusableData extends Error {
@@ -118,6 +122,7 @@ export function readIdentity(disk: Disk): Identity | undefined {
   const fields = identityFields(disk)
   if (fields === undefined) return undefined
   const { format, nodeId, storeId, clusterId, bootCount, logBorn, damaged, check } = fields
+  const { damageFoundIn } = fields
   if (typeof format === 'number' && format > UPGRADED_FORMAT) {
     throw new UnusableData(
       'the data directory was written by a newer version of KeyMesh. Update KeyMesh'
@@ -129,11 +134,13 @@ export function readIdentity(disk: Disk): Identity | undefined {
     typeof clusterId !== 'string' ||
     typeof bootCount !== 'number' ||
     typeof logBorn !== 'boolean' ||
-    !isNumbers(damaged)
+    !isNumbers(damaged) ||
+    (damageFoundIn !== undefined && !isPairs(damageFoundIn))
   ) {
     throw damagedIdentityError()
   }
-  const identity = { nodeId, storeId, clusterId, bootCount, logBorn, damaged }
+  const marks = { damaged, ...(damageFoundIn && { damageFoundIn }) }
+  const identity = { nodeId, storeId, clusterId, bootCount, logBorn, ...marks }
   const hasChecksum = format === IDENTITY_FORMAT || format === UPGRADED_FORMAT
   if (format !== 1 && (!hasChecksum || check !== identityChecksum(identity, format)))
     throw damagedIdentityError()
@@ -142,8 +149,8 @@ export function readIdentity(disk: Disk): Identity | undefined {
 
 /** Without the checksum, a flipped bit could lower the boot count. */
 function identityChecksum(identity: Identity, format: number): number {
-  const { nodeId, storeId, clusterId, bootCount, logBorn, damaged } = identity
-  const fields = [nodeId, storeId, clusterId, bootCount, logBorn, damaged]
+  const { nodeId, storeId, clusterId, bootCount, logBorn, damaged, damageFoundIn } = identity
+  const fields = [nodeId, storeId, clusterId, bootCount, logBorn, damaged, ...(damageFoundIn ?? [])]
   return checksum(utf8(JSON.stringify(format < UPGRADED_FORMAT ? fields : [...fields, format])))
 }
 
@@ -155,6 +162,10 @@ const damagedIdentityError = (): UnusableData =>
 
 function isNumbers(value: unknown): value is readonly number[] {
   return Array.isArray(value) && value.every((item) => Number.isSafeInteger(item))
+}
+
+function isPairs(value: unknown): value is readonly (readonly [number, number])[] {
+  return Array.isArray(value) && value.every((item) => isNumbers(item) && item.length === 2)
 }
 
 function parse(text: string): Readonly<Record<string, unknown>> {

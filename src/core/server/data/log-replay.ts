@@ -3,11 +3,12 @@ import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
+import { encodeConfiguration } from '../../raft/codec.ts'
 import type { Entry, Index } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { clusterVersionIn, commandsByGroup } from '../../state/log-entry.ts'
 import { LogState } from '../../state/log-state.ts'
-import { logPositionOf } from '../../state/meta.ts'
+import { loadSavedState } from '../../state/meta.ts'
 import type { Table } from '../../state/rows.ts'
 import { StateMachine } from '../../state/state-machine.ts'
 import type { RecoveredGroup } from '../../storage/log/log.ts'
@@ -29,6 +30,9 @@ export interface SurvivingPartition extends StoredReplica {
 interface OpenLog {
   readonly states: LogState
   readonly entries: Iterator<Entry>
+  readonly own: ReadonlySet<GroupId>
+  /** Whether it could not adopt a log, whose partitions then miss the later entries. */
+  hasMissedMerge: boolean
 }
 
 /**
@@ -42,6 +46,8 @@ export class LogReplay {
   clusterVersion = 1
   /** The transactions that were skipped for a lost partition, but also concern a surviving one. */
   skippedTransactions = 0
+  /** The partitions that may lack entries which this disk had stored. */
+  readonly outdated = new Set<GroupId>()
   readonly #logs = new Map<GroupId, LogState>()
   readonly #open: OpenLog[] = []
 
@@ -53,6 +59,10 @@ export class LogReplay {
     this.states = new Map(survivors.map(({ group, state }) => [group, state]))
     for (const [log, own] of Map.groupBy(survivors, (one) => one.log)) {
       const states = log && statesOf(log, own)
+      for (const { group, layout } of own) {
+        const isNew = log === undefined && layout !== undefined
+        if (!isNew && states?.get(group) === undefined) this.outdated.add(group)
+      }
       if (log === undefined || states === undefined) continue
       const { start } = log
       const { index: committed, term } = states.applied
@@ -63,8 +73,9 @@ export class LogReplay {
       }
       this.#logs.set(log.group, states)
       // A log whose term does not match the state is left over from before a snapshot.
-      if (termAt(start, committed) === term)
-        this.#open.push({ states, entries: entriesAfter(start, committed) })
+      if (termAt(start, committed) !== term) continue
+      const entries = entriesAfter(start, committed)
+      this.#open.push({ states, entries, own: new Set(states.groups), hasMissedMerge: false })
     }
   }
 
@@ -73,18 +84,21 @@ export class LogReplay {
     const [log] = this.#open
     if (log === undefined) return false
     const { value: entry } = log.entries.next()
-    if (entry === undefined || !this.#apply(log.states, entry)) this.#open.shift()
+    if (entry === undefined || !this.#apply(log, entry)) this.#open.shift()
     return true
   }
 
   /** Returns false if the rest of the log cannot be applied. */
-  #apply(states: LogState, entry: Entry): boolean {
+  #apply(log: OpenLog, entry: Entry): boolean {
+    const { states } = log
     try {
       for (const [group, commands] of entry.kind === 'command'
         ? commandsByGroup(states.group, entry.data)
         : []) {
         this.#countSkipped(commands)
         const state = states.get(group)
+        if (state === undefined && log.hasMissedMerge && !log.own.has(group))
+          this.outdated.add(group)
         if (state === undefined || state !== this.states.get(group)) continue
         if (this.decisions.contradicts(commands, state, this.states)) return false
         this.decisions.abortBeforeDecide(commands, state, this.states)
@@ -93,7 +107,10 @@ export class LogReplay {
       return true
     } catch (cause) {
       // The source of a merge is lost.
-      if (cause instanceof StateDamaged && cause.group === states.group) return true
+      if (cause instanceof StateDamaged && cause.group === states.group) {
+        log.hasMissedMerge = true
+        return true
+      }
       if (!(cause instanceof Malformed)) throw cause
       const name = `entry ${entry.index} of ${groupName(states.group)}`
       throw new UnusableData(`${name} cannot be read (${cause.message})`, { cause })
@@ -122,10 +139,15 @@ function statesOf(
   if (host?.state.applied.index === 0)
     return initializeStates(bootstrapMapOn(host.disk), host.state, [...guests.values()])
   if (host !== undefined) return withGuests(host.state, guests)
-  const meta = partitions[0]?.hostMeta
-  if (meta === undefined || logPositionOf(meta).index < start.snapshot.index) return undefined
-  const saved = { meta, dataHash: meta.dataHash, sessions: [], transactions: [], locks: [] }
-  const states = withGuests(new StateMachine({ group: log, table: NO_ROWS }, saved), guests)
+  const layout = partitions[0]?.layout
+  if (layout === undefined || layout.applied.index < start.snapshot.index) return undefined
+  const [, configuration = start.snapshot.configuration] =
+    start.configurations.findLast(([index]) => index <= layout.applied.index) ?? []
+  const saved = loadSavedState(undefined, { sessions: [], transactions: [], locks: [] })
+  const empty = new StateMachine({ group: log, table: NO_ROWS }, saved)
+  empty.begin(layout.applied, encodeConfiguration(configuration))
+  empty.role = layout
+  const states = withGuests(empty, guests)
   states.loseHost()
   return states
 }

@@ -141,9 +141,13 @@ function addReplica(
     }
     done()
   }
-  const openDamaged = (known: RecoveredGroup, reason: string): void => {
+  const openDamaged = (
+    known: RecoveredGroup,
+    reason: string,
+    foundIn: readonly GroupId[] = []
+  ): void => {
     host.add(replicaWithoutState(deps, spec, known))
-    damaged.mark(group, reason)
+    damaged.mark(group, reason, foundIn)
     if (!isClosed()) done()
   }
   let hasFailed = false
@@ -151,7 +155,7 @@ function addReplica(
     if (hasFailed) return
     hasFailed = true
     if (!(fault instanceof StateDamaged)) fatal(fault)
-    else if (spec.origin === 'log') openDamaged(spec.known, fault.message)
+    else if (spec.origin === 'log') openDamaged(spec.known, fault.message, [fault.group])
     else fatal(new UnusableData(`${fault.message}, and its log is missing. ${REPLACE_NODE}`))
   }
   if (spec.origin === 'log' && damaged.isMarked(group)) {

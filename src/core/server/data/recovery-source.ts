@@ -3,6 +3,7 @@ import type { StateStore } from '../../../base/platform/state-store.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { isIntactRow } from '../../state/keys.ts'
+import type { LogLayout } from '../../state/log-layout.ts'
 import type { Meta } from '../../state/meta.ts'
 import { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { RecoveredGroup } from '../../storage/log/log.ts'
@@ -36,8 +37,8 @@ export interface StoredReplica extends Pick<RecoverySource, 'disk' | 'cache'> {
   readonly group: GroupId
   /** The log that holds it. One that a split has just created has no record, and so no entries. */
   readonly log: RecoveredGroup | undefined
-  /** The meta record of the log's host, which has the position of the log. */
-  readonly hostMeta?: Meta | undefined
+  /** Undefined if the log has never been shared, or if its layout is unreadable. */
+  readonly layout?: LogLayout | undefined
   /** Orders the replicas of a partition: the higher, the more it has. */
   readonly rank: readonly number[]
   /** A consistency check had found that this replica differs from the others. */
@@ -83,14 +84,15 @@ export function replicasOf(
   sources: readonly RecoverySource[]
 ): ReadonlyMap<GroupId, readonly StoredReplica[]> {
   const replicas = sources.flatMap((source) =>
-    map.placements.flatMap(({ group }) => hostedBy(group, source))
+    map.placements.flatMap(({ group }) => hostedBy(group, source, map))
   )
   const held = new Set(replicas.map(({ group }) => group))
-  // A guest whose host is unreadable is recovered as it was flushed.
-  for (const { disk, cache } of sources) {
+  // A guest that no readable layout lists is recovered as it was flushed.
+  for (const { disk, cache, identity } of sources) {
     for (const { group } of map.placements) {
-      if (!held.has(group) && cache.isStored(group) && storedMeta(cache, group)?.role === 'guest')
-        replicas.push({ disk, cache, group, log: undefined, rank: [], differed: false })
+      if (held.has(group) || metaOf(cache, group)?.role !== 'guest') continue
+      const differed = identity.damageFoundIn?.some(([, found]) => found === group) ?? false
+      replicas.push({ disk, cache, group, log: undefined, rank: [], differed })
     }
   }
   const compare = (a: StoredReplica, b: StoredReplica): number =>
@@ -100,10 +102,12 @@ export function replicasOf(
 }
 
 /** The partitions of the log `host`, if the node has it. */
-function hostedBy(host: GroupId, { disk, cache, logs, identity }: RecoverySource): StoredReplica[] {
+function hostedBy(host: GroupId, source: RecoverySource, map: ClusterMap): StoredReplica[] {
+  const { disk, cache, logs, identity } = source
   const known = logs.get(host)
-  const hostMeta = cache.isStored(host) ? storedMeta(cache, host) : undefined
-  const role = hostMeta?.role
+  const meta = metaOf(cache, host)
+  const role =
+    meta === undefined && cache.isStored(host) ? copiedLayout(host, cache, map) : meta?.role
   if (role === 'guest') return []
   const isNew = role !== undefined && role.createdAt === role.applied.index
   const isCurrent =
@@ -118,8 +122,29 @@ function hostedBy(host: GroupId, { disk, cache, logs, identity }: RecoverySource
     : (role?.guests.map(({ group }) => group) ?? [])
   const last = log?.start.lastIndex ?? 0
   const rank = [role?.epoch ?? 0, log === undefined ? 0 : termAt(log.start, last), last]
-  const differed = identity.damaged.includes(host)
-  return [host, ...guests].map((group) => ({ disk, cache, group, log, hostMeta, rank, differed }))
+  return [host, ...guests].map((group) => {
+    return { disk, cache, group, log, layout: role, rank, differed: differs(identity, host, group) }
+  })
+}
+
+const metaOf = (cache: WriteBackCache, group: GroupId): Meta | undefined =>
+  cache.isStored(group) ? storedMeta(cache, group) : undefined
+
+/** A guest that an earlier replica has left behind may have an older copy. */
+function copiedLayout(
+  host: GroupId,
+  cache: WriteBackCache,
+  map: ClusterMap
+): LogLayout | undefined {
+  return map.placements
+    .flatMap(({ group }) => metaOf(cache, group)?.copy ?? [])
+    .flatMap(({ log, layout }) => (log === host ? [layout] : []))
+    .sort((a, b) => b.epoch - a.epoch || b.applied.index - a.applied.index)[0]
+}
+
+function differs({ damaged, damageFoundIn = [] }: Identity, log: GroupId, group: GroupId): boolean {
+  const found = damageFoundIn.filter(([one]) => one === log)
+  return found.length === 0 ? damaged.includes(log) : found.some(([, one]) => one === group)
 }
 
 export function bootstrapMapOn(disk: Disk): ClusterMap {

@@ -57,6 +57,8 @@ export interface RecoveredPartition {
   readonly lost: string | undefined
   /** A consistency check had found that this replica differs from the others. */
   readonly differed: boolean
+  /** Its log could not be applied, so it may lack the writes since its last flush. */
+  readonly isOutdated: boolean
   readonly keys: number
   /** The last entry known to be committed. */
   readonly committed: Index
@@ -221,7 +223,14 @@ class ClusterRecovery {
     const open = (): void => {
       this.#openState(group, (state) => {
         this.#empty.set(group, state)
-        this.#addResult(group, { lost: reason, keys: 0, committed: 0, applied: 0, time: 0 })
+        this.#addResult(group, {
+          lost: reason,
+          isOutdated: false,
+          keys: 0,
+          committed: 0,
+          applied: 0,
+          time: 0
+        })
         done()
       })
     }
@@ -249,7 +258,15 @@ class ClusterRecovery {
   #resolve(replay: LogReplay, done: Done): void {
     for (const [group, { state, committed }] of this.#survivors) {
       const { keyCount: keys, time, applied } = state
-      this.#addResult(group, { lost: undefined, keys, committed, applied: applied.index, time })
+      const isOutdated = replay.outdated.has(group)
+      this.#addResult(group, {
+        lost: undefined,
+        isOutdated,
+        keys,
+        committed,
+        applied: applied.index,
+        time
+      })
     }
     const counts = resolveAll(replay.states, replay.decisions)
     const transactions = { ...counts, incomplete: counts.incomplete + replay.skippedTransactions }

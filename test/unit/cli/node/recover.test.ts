@@ -54,6 +54,7 @@ const WHOLE: RecoveredPartition = {
   partition: 0,
   lost: undefined,
   differed: false,
+  isOutdated: false,
   keys: 12,
   committed: 90,
   applied: 93,
@@ -83,6 +84,7 @@ test('a complete directory needs no consent, and the report shows its age', () =
 
 test.each([
   ['empty', EMPTY, 'Empty, this disk has none: 1.'],
+  ['outdated', { ...WHOLE, partition: 1, isOutdated: true }, 'writes may be missing: 1.'],
   ['differed', { ...WHOLE, partition: 1, differed: true }, 'values may be wrong: 1.']
 ])('a partition that is %s needs consent', (state, partition, line) => {
   const partial = report(WHOLE, partition)
