@@ -77,6 +77,11 @@ export interface PutOptions extends KeyOptions, Condition {
   ttl?: number
   /** Writes only while this lock is held, and otherwise rejects with `fenced`. */
   fence?: Fence
+  /**
+   * Like `fence`, and deletes the key when this grant of the lock ends. The key needs the lock's
+   * name or `{tag}`. A `put` without `lease` removes any previous lease.
+   */
+  lease?: Fence
 }
 
 /** Options of `delete`. */
@@ -183,7 +188,7 @@ export type Change<V> =
       readonly key: string
       readonly keyBytes: Uint8Array
       readonly revision: number
-      /** True if the key was deleted because its TTL ran out. */
+      /** True if the key was deleted because its TTL ran out or its lease ended. */
       readonly expired: boolean
       readonly cursor: string
     }
@@ -258,12 +263,17 @@ export interface LockOptions extends CallOptions {
   wait?: number
   /** Acquires a shared (read) lock, which excludes only exclusive holders. Default: false. */
   shared?: boolean
+  /**
+   * Makes the lock a semaphore with at most this many holders, from 1 to 1,000. Rejects with
+   * `invalid_argument` while others use the lock with another limit.
+   */
+  limit?: number
   /** A label of up to 128 bytes that other clients see as `LockedError.owner`. */
   owner?: string
   /**
    * A lock that the caller already holds on the same key, to re-enter it. The key stays locked
-   * until all its `Lock` objects are released. Cannot be combined with `ttl`, `wait`, `shared` or
-   * `owner`.
+   * until all its `Lock` objects are released. Cannot be combined with `ttl`, `wait`, `shared`,
+   * `limit` or `owner`.
    */
   within?: Lock
 }
@@ -278,6 +288,23 @@ export interface Lock extends AsyncDisposable, Fence {
   /** Releases the lock. Unlike `await using`, rejects with `lock_lost` if it was already lost. */
   release(): Promise<void>
 }
+
+/** The result of `lockStatus`. If the lock has several holders, it describes the oldest. */
+export type LockStatus =
+  /** `token` is that of the last grant, or 0 if it is no longer stored. */
+  | { readonly held: false; readonly token: number }
+  | {
+      readonly held: true
+      readonly token: number
+      readonly owner: string
+      /** Milliseconds until the lock expires, unless it is renewed. */
+      readonly expiresIn: number
+      readonly waiters: number
+      readonly shared: boolean
+      readonly holders: number
+      /** Present for a semaphore. */
+      readonly limit?: number
+    }
 
 /**
  * The result of `txn`. If all conditions held, `committed` is true and `results` belongs to `ops`.
@@ -436,6 +463,8 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * await kv.put('job:7:state', 'done', { fence: lock })
    */
   lock(key: Key, options?: LockOptions): Promise<Lock>
+  /** Reads who holds the lock named `key`, and how many wait for it, with strong consistency. */
+  lockStatus(key: Key, options?: CallOptions): Promise<LockStatus>
   /**
    * Returns a view that shares this connection, prepends `prefix` to every key, and strips it from
    * results. The view inherits the codec unless `options.codec` is set.

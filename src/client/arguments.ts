@@ -20,6 +20,7 @@ export interface CheckedOptions {
   readonly ttl: number | undefined
   readonly ifRevision: number | undefined
   readonly fence: Fence | undefined
+  readonly lease: Fence | undefined
   readonly retryOverloaded: boolean | undefined
 }
 
@@ -33,6 +34,7 @@ const NO_OPTIONS: CheckedOptions = {
   ttl: undefined,
   ifRevision: undefined,
   fence: undefined,
+  lease: undefined,
   retryOverloaded: undefined
 }
 
@@ -58,6 +60,8 @@ export function checkOptions(
   if ('fence' in input && input.fence === undefined) {
     throw invalid('fence is undefined; omit it to write without a lock')
   }
+  if ('lease' in input && 'fence' in input)
+    throw invalid('lease and fence cannot be combined; a lease also fences the write')
   return {
     signal: checkSignal(input.signal),
     timeout: checkTimeout(input.timeout),
@@ -65,15 +69,16 @@ export function checkOptions(
     ttl: checkInteger(input.ttl, 'ttl', 1, TTL_MS_MAX),
     ifRevision: checkInteger(input.ifRevision, 'ifRevision', 0),
     fence: input.fence === undefined ? undefined : checkFence(input.fence),
+    lease: 'lease' in input ? checkFence(input.lease, 'lease') : undefined,
     retryOverloaded: checkFlag(input.retryOverloaded, 'retryOverloaded')
   }
 }
 
-export function checkFence(fence: unknown): Fence {
+export function checkFence(fence: unknown, name = 'fence'): Fence {
   const { key, token } = (fence ?? {}) as Partial<Fence>
   const isKey = typeof key === 'string' || toUint8Array(key) !== undefined
   if (!isKey || !Number.isSafeInteger(token) || (token as number) < 1) {
-    throw invalid('a fence must be a lock, or an object with the key and token of a lock')
+    throw invalid(`a ${name} must be a lock, or an object with the key and token of a lock`)
   }
   return fence as Fence
 }

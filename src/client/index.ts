@@ -28,6 +28,7 @@ export type {
   KeyOptions,
   Lock,
   LockOptions,
+  LockStatus,
   Multiaddr,
   Op,
   PutOptions,
@@ -48,6 +49,7 @@ export type {
 } from './api.ts'
 export { bytes, json, text } from './codecs.ts'
 export { connect } from './connect.ts'
+export { type HoldOptions, hold } from './hold.ts'
 export { type Locks, lockAll } from './locks.ts'
 export { msgpack } from './msgpack.ts'
 export { partitionOf, placementHash } from './placement.ts'

@@ -29,6 +29,7 @@ import type {
   KeyMesh,
   Lock,
   LockOptions,
+  LockStatus,
   Op,
   PutOptions,
   ReadOptions,
@@ -55,7 +56,8 @@ import {
 } from './arguments.ts'
 import { closeGracefully } from './close.ts'
 import { jsonOrText } from './codecs.ts'
-import { checkLockOptions, LockHandle, lockCheck } from './locks.ts'
+import { type ClientInternals, INTERNALS } from './internals.ts'
+import { checkLockOptions, LockHandle, leaseCheck, lockCheck, lockStatusOf } from './locks.ts'
 import { Namespace } from './namespace.ts'
 import { type CallContext, createCallContext } from './operations/call-context.ts'
 import { type FencedOutcome, writeFenced } from './operations/fenced-write.ts'
@@ -94,7 +96,7 @@ const WRITE_OPTIONS: readonly OptionName[] = [
   'fence',
   'retryOverloaded'
 ]
-const PUT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, 'ttl']
+const PUT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, 'ttl', 'lease']
 const INCREMENT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, ...COUNTER_OPTIONS]
 /** The default timeout of `kv.transaction`, for all attempts together. */
 const CALLBACK_TIMEOUT_MS = 30_000
@@ -153,6 +155,17 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     this.#defaults = defaults
     this.#namespace = namespace
     this.#shared = shared
+  }
+
+  get [INTERNALS](): ClientInternals<V> {
+    return {
+      context: this.#context,
+      namespace: this.#namespace,
+      timeoutMs: this.#defaults.timeoutMs,
+      pending: this.#shared.pending,
+      isClosed: () => this.#shared.isClosed,
+      checkOpen: () => void this.#checkOptions(undefined, [])
+    }
   }
 
   get runtime(): Runtime {
@@ -323,6 +336,12 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return new LockHandle(keyCopy, this.#shared.locks.hold(grant, call))
   }
 
+  async lockStatus(key: Key, options?: CallOptions): Promise<LockStatus> {
+    const checked = this.#checkOptions(options, CALL_OPTIONS)
+    const lock = { key: this.#namespace.fullKey(key), guard: false }
+    return lockStatusOf((await this.#call({ kind: 'lock-view', ...lock }, checked)).view)
+  }
+
   watch<T extends V = V>(options: WatchOptions): AsyncIterableIterator<Change<T>> {
     const { watches } = this.#shared
     this.#checkOptions(undefined, [])
@@ -376,9 +395,10 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   }
 
   async #sendWrite(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
-    const { fence, signal } = checked
+    const { lease, fence = lease, signal } = checked
     if (fence !== undefined) {
-      const change = { fence: lockCheck(this.#namespace, fence), operation }
+      const check = lockCheck(this.#namespace, fence)
+      const change = { fence: lease ? leaseCheck(check, operation.key) : check, operation }
       const options = { timeoutMs: checked.timeout ?? this.#defaults.timeoutMs }
       const start = (done: (outcome: FencedOutcome) => void): (() => void) =>
         writeFenced(this.#context, change, options, done)

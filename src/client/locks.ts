@@ -4,10 +4,12 @@ import {
   LOCK_OWNER_BYTES_MAX,
   LOCK_TTL_MS_MAX,
   LOCK_TTL_MS_MIN,
-  LOCK_WAIT_MS_MAX
+  LOCK_WAIT_MS_MAX,
+  SEMAPHORE_LIMIT_MAX
 } from '../base/protocol/limits.ts'
-import type { LockCheck } from '../base/protocol/transaction.ts'
-import type { Fence, Key, KeyMesh, Lock, LockOptions } from './api.ts'
+import type { LockView } from '../base/protocol/lock.ts'
+import { type LockCheck, leaseProblem } from '../base/protocol/transaction.ts'
+import type { Fence, Key, KeyMesh, Lock, LockOptions, LockStatus } from './api.ts'
 import { checkInteger, checkNames, checkSignal, checkTimeout, keyPart } from './arguments.ts'
 import type { HeldLock } from './operations/lock-manager.ts'
 import { LOCK_LOST, type LockSpec } from './operations/lock-renewal.ts'
@@ -24,7 +26,7 @@ interface CheckedLockOptions {
 }
 
 const CALL_OPTIONS = ['signal', 'timeout', 'within']
-const LOCK_OPTIONS = ['ttl', 'wait', 'shared', 'owner']
+const LOCK_OPTIONS = ['ttl', 'wait', 'shared', 'limit', 'owner']
 
 /** The locks acquired by `lockAll`. Supports `await using`. */
 export interface Locks extends AsyncDisposable {
@@ -101,13 +103,22 @@ export class LockHandle implements Lock {
 
 export function checkLockOptions(options: LockOptions = {}): CheckedLockOptions {
   checkNames(options, [...LOCK_OPTIONS, ...CALL_OPTIONS])
-  const { ttl, wait, shared = false, owner = '', within } = options
+  const limit = checkInteger(options.limit, 'limit', 1, SEMAPHORE_LIMIT_MAX)
+  const { ttl, wait, shared = limit !== undefined, owner = '', within } = options
   if (typeof shared !== 'boolean') throw invalid('shared must be true or false')
+  if (!shared && limit !== undefined) throw invalid('a lock with a limit is shared; omit shared')
   const ttlMs = checkInteger(ttl, 'ttl', LOCK_TTL_MS_MIN, LOCK_TTL_MS_MAX) ?? LOCK_TTL_MS_DEFAULT
   return {
     signal: checkSignal(options.signal),
     timeout: checkTimeout(options.timeout),
-    request: { guard: false, shared, ttlMs, waitMs: checkWait(wait), owner: checkOwner(owner) },
+    request: {
+      guard: false,
+      shared,
+      limit,
+      ttlMs,
+      waitMs: checkWait(wait),
+      owner: checkOwner(owner)
+    },
     within: 'within' in options ? checkWithin(options, within) : undefined
   }
 }
@@ -142,6 +153,28 @@ function checkWithin(options: LockOptions, within: unknown): LockHandle {
 export function lockCheck(namespace: { fullKey(key: Key): Uint8Array }, fence: Fence): LockCheck {
   const key = fence instanceof LockHandle ? fence.fullKey : namespace.fullKey(fence.key)
   return { type: 'lock', key, guard: false, token: fence.token }
+}
+
+/** Makes `fence` also lease `key` to its grant. Throws invalid_argument. */
+export function leaseCheck(fence: LockCheck, key: Uint8Array): LockCheck {
+  const problem = leaseProblem(fence.key, key)
+  if (problem !== undefined) throw invalid(problem)
+  return { ...fence, leasedKey: key }
+}
+
+export function lockStatusOf({ token, waiters, holders, held }: LockView): LockStatus {
+  if (held === undefined) return { held: false, token }
+  const { owner, expiresInMs: expiresIn, shared, limit } = held
+  const status = {
+    held: true,
+    token: held.token,
+    owner,
+    expiresIn,
+    waiters,
+    shared,
+    holders
+  } as const
+  return limit === undefined ? status : { ...status, limit }
 }
 
 /**

@@ -1,5 +1,5 @@
 import type { Cancel } from '../base/platform/clock.ts'
-import { errorOf, type Failure, failure } from '../base/protocol/errors.ts'
+import { type Code, errorOf, type Failure, failure, KeyMeshError } from '../base/protocol/errors.ts'
 
 type Outcome = { readonly ok: true } | { readonly ok: false; readonly failure: Failure }
 
@@ -27,6 +27,22 @@ export function toPromise<T extends Outcome>(
 export function abortError(failed: Failure, signal: AbortSignal): unknown {
   if (failed.outcome === 'not_applied') return signal.reason
   return errorOf(failed, { cause: signal.reason })
+}
+
+/** Whether a call failed only because the cluster was unreachable or busy. */
+export function isTemporary(error: unknown): boolean {
+  return hasCode(error, 'unavailable', 'timeout', 'unknown_outcome', 'overloaded')
+}
+
+export function hasCode(error: unknown, ...codes: readonly Code[]): boolean {
+  return error instanceof KeyMeshError && codes.includes(error.code as Code)
+}
+
+/** Whether the error is one that work throws when it is interrupted, and not a bug. */
+export function followsAbort(error: unknown, signal: AbortSignal | undefined): boolean {
+  if (signal?.aborted && error === signal.reason) return true
+  if ((error as Error | undefined)?.name === 'AbortError') return true
+  return isTemporary(error) || hasCode(error, 'fenced', 'lock_lost', 'closed')
 }
 
 export function unexpectedReply(kind: string): Error {

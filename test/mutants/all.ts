@@ -2,6 +2,7 @@ import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { INSPECTION_MUTANTS } from './inspection.ts'
+import { LEASE_MUTANTS } from './leases.ts'
 import { LOCK_MUTANTS } from './locks.ts'
 import { LOG_MUTANTS } from './logs.ts'
 import { MQTT_MUTANTS } from './mqtt.ts'
@@ -41,6 +42,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MQTT_MUTANTS,
   ...INSPECTION_MUTANTS,
   ...LOCK_MUTANTS,
+  ...LEASE_MUTANTS,
   ...LOG_MUTANTS,
   ...ROUND_MUTANTS,
   ...WATCH_MUTANTS

@@ -26,6 +26,7 @@ export interface GetOptions extends ReadOptions, KeyOptions {}
 export interface PutOptions extends KeyOptions, Condition {
   ttl?: number
   fence?: Fence
+  lease?: Fence
 }
 export interface DeleteOptions extends KeyOptions, Condition {
   fence?: Fence
@@ -135,6 +136,18 @@ export interface Tx<V = unknown> {
   readonly signal: AbortSignal
   readonly attempt: number
 }
+export type LockStatus =
+  | { held: false; token: number }
+  | {
+      held: true
+      token: number
+      owner: string
+      expiresIn: number
+      waiters: number
+      shared: boolean
+      holders: number
+      limit?: number
+    }
 export interface KeyMesh<V = unknown> extends AsyncDisposable {
   get<T extends V = V>(key: Key, options?: GetOptions): Promise<T | undefined>
   getEntry<T extends V = V>(key: Key, options?: GetOptions): Promise<Entry<T> | undefined>
@@ -162,8 +175,15 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   scan(options: ScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   lock(
     key: Key,
-    options?: CallOptions & { ttl?: number; wait?: number; shared?: boolean; owner?: string }
+    options?: CallOptions & {
+      ttl?: number
+      wait?: number
+      shared?: boolean
+      limit?: number
+      owner?: string
+    }
   ): Promise<Lock>
+  lockStatus(key: Key, options?: CallOptions): Promise<LockStatus>
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W>
   redis(database?: number): RedisDatabase
   readonly runtime: Runtime

@@ -4,6 +4,7 @@ import { FRAME } from './frame.ts'
 import { PROTOCOL_VERSION } from './handshake.ts'
 import { type DataOperation, isPlainIncrement } from './key-operation.ts'
 import { TRANSACTION_OPERATIONS_MAX } from './limits.ts'
+import { decodeLockView, encodeLockView } from './lock.ts'
 import { OPERATIONS, partsOf } from './operations.ts'
 import { decodeRead, encodeRead } from './read.ts'
 import type { Request, RequestKind } from './request.ts'
@@ -147,6 +148,9 @@ export const STALE_INDEXES_SINCE = 3
 /** The first version in which an increment may have a TTL and bounds. */
 const BOUNDS_SINCE = 3
 
+/** The first version with leased keys and semaphores. */
+const LEASES_SINCE = 3
+
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
 )
@@ -157,6 +161,7 @@ export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?
 /** The version that `operation` requires, including the operations nested in it. */
 export function commandSince(operation: Operation): number {
   if ('why' in operation && typeof operation.why !== 'string') return BOUNDS_SINCE
+  if (operation.type === 'acquire' && operation.limit !== undefined) return LEASES_SINCE
   const change = operation.type === 'change-cluster' ? changeSince(operation.change) : 1
   return Math.max(OPERATIONS[operation.type].since, change, ...partsOf(operation).map(workSince))
 }
@@ -170,7 +175,10 @@ function workSince({ checks, writes, priority }: Work): number {
   let since = priority === undefined ? 1 : LOCK_SETS_SINCE
   if (writes.length > TRANSACTION_OPERATIONS_MAX || checks.length > ORDINARY_CHECKS_MAX)
     since = Math.max(since, LARGE_PARTS_SINCE)
-  for (const { type } of checks) since = Math.max(since, CHECKS[type])
+  for (const check of checks) {
+    const isLease = check.type === 'lock' && check.leasedKey !== undefined
+    since = Math.max(since, isLease ? LEASES_SINCE : CHECKS[check.type])
+  }
   for (const write of writes) since = Math.max(since, dataSince(write))
   return since
 }
@@ -198,8 +206,9 @@ export function upgradeRequiredMessage(since: number, clusterVersion: number): s
 
 export const isOlderVersion = (clusterVersion: number): boolean => clusterVersion < PROTOCOL_VERSION
 
-/** Removes record attributes from the body of an `ok` reply if `version` cannot read them. */
+/** Removes the fields that `version` cannot read from the body of an `ok` reply. */
 export function downgradeBody(version: number, kind: RequestKind, body: Uint8Array): Uint8Array {
+  if (kind === 'lock' && version < LEASES_SINCE) return withoutLimit(body)
   if (version >= ATTRIBUTES_SINCE) return body
   switch (kind) {
     case 'get': {
@@ -222,6 +231,12 @@ export function downgradeBody(version: number, kind: RequestKind, body: Uint8Arr
     default:
       return body
   }
+}
+
+function withoutLimit(body: Uint8Array): Uint8Array {
+  const { held, ...view } = decodeLockView(body)
+  if (held?.limit === undefined) return body
+  return encodeLockView({ ...view, held: { ...held, limit: undefined } })
 }
 
 const hasNoAttributes = ({ attributes }: { readonly attributes?: unknown }): boolean =>

@@ -32,6 +32,10 @@ export const LOCK_TTL_MS_MIN = 100
 export const LOCK_TTL_MS_MAX = 24 * 3_600 * 1_000
 /** The longest finite wait for a lock. */
 export const LOCK_WAIT_MS_MAX = 24 * 3_600 * 1_000
+/** The highest `limit` of a semaphore. Its holders and waiters together may be 1,024. */
+export const SEMAPHORE_LIMIT_MAX = 1_000
+/** Keys per lock grant. All replicas and versions must agree on it. */
+export const LEASED_KEYS_MAX = 128
 /** Lock entries per `renew` or `expire` command. */
 export const LOCK_BATCH_MAX = 256
 /** Pessimistic locks per transaction. */

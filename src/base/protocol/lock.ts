@@ -1,7 +1,13 @@
 import { unreachable } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { readKey } from './key-operation.ts'
-import { LOCK_BATCH_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN } from './limits.ts'
+import {
+  LOCK_BATCH_MAX,
+  LOCK_OWNER_BYTES_MAX,
+  LOCK_TTL_MS_MAX,
+  LOCK_TTL_MS_MIN,
+  SEMAPHORE_LIMIT_MAX
+} from './limits.ts'
 import type { Codecs } from './operation-codec.ts'
 
 /**
@@ -43,6 +49,8 @@ export type LockOperation =
   | (LockName & {
       readonly type: 'acquire'
       readonly shared: boolean
+      /** Makes a shared lock a semaphore with at most this many holders. */
+      readonly limit?: number | undefined
       /** Whether to join the queue if the lock is not available. */
       readonly wait: boolean
       readonly ttlMs: number
@@ -64,6 +72,7 @@ export type LockOperation =
 const GUARD = 1
 const SHARED = 2
 const WAIT = 4
+const HAS_LIMIT = 8
 const HAS_TTL = 2
 
 /** The holder of a lock. If the lock is shared, this is the one that has held it longest. */
@@ -122,6 +131,8 @@ export interface LockView {
     /** The holder's fencing token. Other holders of a shared lock may have higher tokens. */
     readonly token: number
     readonly shared: boolean
+    /** Set for a semaphore. */
+    readonly limit?: number | undefined
     /** The remaining TTL on the leader's clock. */
     readonly expiresInMs: number
   }
@@ -147,18 +158,23 @@ export const LOCK_CODECS: Codecs<LockOperation> = {
   acquire: {
     tags: [16],
     size: ({ key, owner }) => key.length + owner.length * 3 + 16,
-    write(writer, { guard, shared, wait, key, ttlMs, owner }) {
-      writer.u8((guard ? GUARD : 0) | (shared ? SHARED : 0) | (wait ? WAIT : 0))
+    write(writer, { guard, shared, wait, key, ttlMs, owner, limit }) {
+      const mode = (guard ? GUARD : 0) | (shared ? SHARED : 0) | (wait ? WAIT : 0)
+      writer.u8(limit === undefined ? mode : mode | HAS_LIMIT)
       writer.bytes(key).varint(ttlMs).text(owner)
+      if (limit !== undefined) writer.varint(limit)
     },
     read(reader) {
-      const flags = reader.flags(GUARD | SHARED | WAIT)
+      const flags = reader.flags(GUARD | SHARED | WAIT | HAS_LIMIT)
       const is = (flag: number): boolean => (flags & flag) !== 0
       const key = readKey(reader)
       const ttlMs = readTtl(reader)
       const owner = reader.text(LOCK_OWNER_BYTES_MAX)
       const mode = { guard: is(GUARD), shared: is(SHARED), wait: is(WAIT) }
-      return { type: 'acquire', key, ...mode, ttlMs, owner }
+      const acquire = { type: 'acquire', key, ...mode, ttlMs, owner } as const
+      if (!is(HAS_LIMIT)) return acquire
+      if (mode.guard || !mode.shared) throw new Malformed('only a shared lock can have a limit')
+      return { ...acquire, limit: readLimit(reader) }
     }
   },
   renew: {
@@ -256,6 +272,13 @@ function readTtl(reader: ByteReader): number {
   return ttlMs
 }
 
+/** Throws Malformed. */
+export function readLimit(reader: ByteReader): number {
+  const limit = reader.varint()
+  if (limit >= 1 && limit <= SEMAPHORE_LIMIT_MAX) return limit
+  throw new Malformed(`the limit of the lock is ${limit}; it must be 1 to ${SEMAPHORE_LIMIT_MAX}`)
+}
+
 function readBatch<T>(reader: ByteReader, read: (reader: ByteReader) => T): readonly T[] {
   const count = reader.varint()
   if (count === 0 || count > LOCK_BATCH_MAX) {
@@ -323,7 +346,7 @@ export function readLockResult(reader: ByteReader, kind: number): LockResult | u
 
 /**
  * Layout: token, waiters, holders varints. If the lock is held, its first holder follows: token,
- * expiresInMs varints · shared u8 · LockHolder.
+ * expiresInMs varints · shared u8 · LockHolder · the limit of a semaphore, as a varint.
  */
 export function encodeLockView({ token, waiters, holders, held }: LockView): Uint8Array {
   const writer = new ByteWriter(64)
@@ -334,6 +357,7 @@ export function encodeLockView({ token, waiters, holders, held }: LockView): Uin
       .varint(held.expiresInMs)
       .u8(held.shared ? 1 : 0)
     writeHolder(writer, held)
+    if (held.limit !== undefined) writer.varint(held.limit)
   }
   return writer.finish()
 }
@@ -347,8 +371,9 @@ export function decodeLockView(bytes: Uint8Array): LockView {
   }
   const first = { token: reader.varint(), expiresInMs: reader.varint() }
   const held = { ...first, shared: reader.boolean(), ...readHolder(reader) }
+  const semaphore = reader.remaining === 0 ? {} : { limit: readLimit(reader) }
   reader.end()
-  return { ...view, held }
+  return { ...view, held: { ...held, ...semaphore } }
 }
 
 function writeRenewalStatus(writer: ByteWriter, status: RenewalStatus): void {

@@ -94,6 +94,7 @@ export interface Vote {
  * - `fenced`: a required lock is not held with the given token.
  * - `guarded`: another transaction has a pessimistic lock on one of the keys.
  * - `out_of_bounds`: an increment would have crossed a bound.
+ * - `lease_full`: a lock grant has reached its limit of leased keys.
  */
 export type AbortCode = (typeof ABORT_REASONS)[number]
 
@@ -125,7 +126,8 @@ export const ABORT_REASONS = [
   'overloaded',
   'fenced',
   'guarded',
-  'out_of_bounds'
+  'out_of_bounds',
+  'lease_full'
 ] as const
 const NOT_RUN_REASONS = ['reused', 'full', 'late', 'early'] as const
 const RESULT = {

@@ -1,5 +1,5 @@
 import { unreachable } from '../platform/assert.ts'
-import { type ByteReader, type ByteWriter, Malformed } from './bytes.ts'
+import { type ByteReader, type ByteWriter, equalBytes, Malformed } from './bytes.ts'
 import {
   IDEMPOTENT_REQUEST_BYTES_MAX,
   type IdempotentTransaction,
@@ -20,6 +20,7 @@ import {
 import { type LockName, readLockEntryId, writeLockEntryId } from './lock.ts'
 import { type Priority, readPriority, writePriority } from './lock-set.ts'
 import type { Codecs } from './operation-codec.ts'
+import { hashedPart } from './partitioning.ts'
 import {
   RANGE_CHECKS_MAX,
   type RangeCheck,
@@ -65,7 +66,21 @@ export type KeyCheck =
   | { readonly type: 'exists'; readonly key: Uint8Array; readonly exists: boolean }
   | { readonly type: 'value'; readonly key: Uint8Array; readonly value: Uint8Array }
 
-export type LockCheck = LockName & { readonly type: 'lock'; readonly token: number }
+export interface LockCheck extends LockName {
+  readonly type: 'lock'
+  readonly token: number
+  /** If the same work writes this key, the key is deleted when the grant ends. */
+  readonly leasedKey?: Uint8Array | undefined
+}
+
+/**
+ * Why the lock cannot lease the key, if it cannot. They must share a partition in every cluster,
+ * whatever its number of partitions.
+ */
+export function leaseProblem(lock: Uint8Array, key: Uint8Array): string | undefined {
+  if (equalBytes(hashedPart(lock), hashedPart(key))) return undefined
+  return 'a leased key must have the same name as its lock, or the same {tag}'
+}
 
 export type WorkCheck = Check | RangeCheck
 
@@ -165,7 +180,7 @@ const CREATE = 10
 const IDEMPOTENT_TRANSACT = 21
 const IDEMPOTENT_CREATE = 22
 
-const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5, range: 6 } as const
+const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5, range: 6, lease: 8 } as const
 /** A priority is encoded like a check with this tag. */
 const PRIORITY = 7
 
@@ -377,8 +392,9 @@ export function writeCheck(writer: ByteWriter, check: WorkCheck): void {
       writer.u8(CHECK.value).bytes(check.key).bytes(check.value)
       return
     case 'lock':
-      writer.u8(CHECK.lock)
+      writer.u8(check.leasedKey === undefined ? CHECK.lock : CHECK.lease)
       writeLockEntryId(writer, { ...check, number: check.token })
+      if (check.leasedKey !== undefined) writer.bytes(check.leasedKey)
       return
     default:
       unreachable(check)
@@ -413,10 +429,8 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
 
 function readCheck(reader: ByteReader, kind: number): WorkCheck {
   if (kind === CHECK.range) return readRangeCheck(reader)
-  if (kind === CHECK.lock) {
-    const { number, ...lock } = readLockEntryId(reader)
-    return { type: 'lock', ...lock, token: number }
-  }
+  if (kind === CHECK.lock) return readLockCheck(reader)
+  if (kind === CHECK.lease) return readLeaseCheck(reader)
   const key = readKey(reader)
   switch (kind) {
     case CHECK.revision:
@@ -429,6 +443,20 @@ function readCheck(reader: ByteReader, kind: number): WorkCheck {
     default:
       throw new Malformed(`unknown check ${kind}`)
   }
+}
+
+function readLockCheck(reader: ByteReader): LockCheck {
+  const { number, ...lock } = readLockEntryId(reader)
+  return { type: 'lock', ...lock, token: number }
+}
+
+function readLeaseCheck(reader: ByteReader): LockCheck {
+  const check = readLockCheck(reader)
+  const leasedKey = readKey(reader)
+  if (check.guard) throw new Malformed('a pessimistic lock cannot lease a key')
+  const problem = leaseProblem(check.key, leasedKey)
+  if (problem !== undefined) throw new Malformed(problem)
+  return { ...check, leasedKey }
 }
 
 function readGroup(reader: ByteReader): GroupId {

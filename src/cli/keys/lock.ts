@@ -3,18 +3,19 @@ import { constants, hostname } from 'node:os'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { LOCK_WAIT_MS_MAX } from '../../base/protocol/limits.ts'
-import type { Lock, LockOptions } from '../../client/api.ts'
+import type { Lock, LockOptions, LockStatus } from '../../client/api.ts'
 import { LOCK_TTL_MS_DEFAULT } from '../../client/locks.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
 import { ignoresHangUp } from '../hang-up.ts'
-import { parseKey } from '../input.ts'
+import { argumentBytes, parseKey } from '../input.ts'
 import { printMessage } from '../output.ts'
-import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { type GroupIdentity, ProcessGroup, spawnGroup } from './process-group.ts'
 
 const WATCHDOG_SCRIPT = fileURLToPath(new URL('lock-watchdog.js', import.meta.url))
+const HOLDER_OPTIONS = ['ttl', 'wait', 'shared', 'limit', 'value', 'owner']
 const FORWARDED_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
 /** The exit codes that POSIX shells use. */
 const EXIT_NOT_FOUND = 127
@@ -29,18 +30,49 @@ export async function lock({
   values,
   connection,
   signal
-}: Invocation): Promise<StreamedResult> {
+}: Invocation): Promise<CommandResult | StreamedResult> {
   const [name = '', ...command] = args
+  const key = parseKey(name, values.get('base64url') === true)
+  if (values.get('status') === true) {
+    const other = HOLDER_OPTIONS.find((option) => values.has(option))
+    if (other !== undefined || command.length > 0)
+      throw new InvalidOptions(
+        `--status and ${other ? `--${other}` : 'COMMAND'} cannot be combined`
+      )
+    return statusResult(
+      await withClient(connection, signal, (kv, call) => kv.lockStatus(key, call))
+    )
+  }
   if (command.length === 0) {
     throw new InvalidOptions('COMMAND is missing; usage: keymesh lock KEY -- COMMAND')
   }
-  const key = parseKey(name, values.get('base64url') === true)
   const options = parseLockOptions(values)
+  const value = parseValue(values, options)
   return await withClient(connection, signal, async (kv, call) => {
     await using heldLock = await kv.lock(key, { ...call, ...options })
+    if (value !== undefined) await kv.put(key, value, { ...call, lease: heldLock })
     const ttlMs = options.ttl ?? LOCK_TTL_MS_DEFAULT
     return { type: 'streamed', exitCode: await runUnderLock({ heldLock, name, ttlMs }, command) }
   })
+}
+
+function statusResult(status: LockStatus): CommandResult {
+  const plain = (): string => {
+    if (!status.held) return 'free'
+    const { owner, token, expiresIn, holders, waiters, limit } = status
+    const name = owner === '' ? 'an unnamed client' : JSON.stringify(owner)
+    const places = limit === undefined ? '' : ` of ${limit}`
+    const counts = `holders: ${holders}${places}, waiting: ${waiters}`
+    return `held by ${name} with token ${token}, expires in ${expiresIn} ms; ${counts}`
+  }
+  return { json: () => status, plain, exitCode: status.held ? EXIT.done : EXIT.no }
+}
+
+function parseValue(values: SettingValues, { shared }: LockOptions): Uint8Array | undefined {
+  const text = values.get('value') as string | undefined
+  if (text === undefined) return undefined
+  if (!shared) return argumentBytes('--value', text, 'the value must be text')
+  throw new InvalidOptions('--value needs an exclusive lock, because all holders would write KEY')
 }
 
 function parseLockOptions(values: SettingValues): LockOptions {
@@ -51,10 +83,12 @@ function parseLockOptions(values: SettingValues): LockOptions {
       `--wait: must be at most ${LOCK_WAIT_MS_MAX / 3_600_000}h; omit it to wait indefinitely`
     )
   }
+  const limit = values.get('limit') as number | undefined
   return {
     ...(ttl === undefined ? {} : { ttl }),
+    ...(limit === undefined ? {} : { limit }),
     wait,
-    shared: values.get('shared') === true,
+    shared: values.get('shared') === true || limit !== undefined,
     owner: (values.get('owner') as string | undefined) ?? `${hostname()} pid ${process.pid}`
   }
 }

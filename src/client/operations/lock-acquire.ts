@@ -109,9 +109,10 @@ export class LockRequest {
   }
 
   #acquire(): void {
-    const { key, guard, shared, ttlMs, owner } = this.#spec
+    const { key, guard, shared, ttlMs, owner, limit } = this.#spec
+    const mode = limit === undefined ? { shared } : { shared, limit }
     const wait = this.#remainingWaitMs > 0
-    const operation = { type: 'acquire', key, guard, shared, wait, ttlMs, owner } as const
+    const operation = { type: 'acquire', key, guard, ...mode, wait, ttlMs, owner } as const
     let isDone = false
     const call = this.#send(operation, (reply) => {
       isDone = true
@@ -322,6 +323,6 @@ function toLockReply(
   return outcome.ok ? { ...outcome, since } : { failure: outcome.failure }
 }
 
-function isHeld(result: LockResult): boolean {
+export function isHeld(result: LockResult): boolean {
   return result.type === 'renewed' && result.statuses[0]?.type === 'held'
 }

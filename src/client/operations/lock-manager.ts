@@ -26,6 +26,8 @@ type LockState = 'held' | 'releasing' | 'release-failed' | 'released' | 'lost'
 
 interface HeldLockDeps {
   readonly options: RequestOptions
+  /** If set, a lock that was not renewed in time is not released, because it may still be held. */
+  readonly isResumable: boolean
   readonly startRenewal: (listener: RenewalListener) => Renewal
   readonly onEnd: () => void
 }
@@ -62,10 +64,11 @@ export class LockManager {
   }
 
   /** Renews the lock until it is released or lost. */
-  hold(grant: Grant, options: RequestOptions): HeldLock {
+  hold(grant: Grant, options: RequestOptions, isResumable = false): HeldLock {
     const { context, renewals } = this.#deps
     const lock = new HeldLock(context, grant, {
       options,
+      isResumable,
       startRenewal: (listener) => {
         return renewals.add({ ...grant, number: grant.token, isHeld: true }, listener)
       },
@@ -131,6 +134,24 @@ export class HeldLock implements RenewalListener {
     return this.#controller.signal
   }
 
+  /** Whether the lock was lost, as opposed to being held or released. */
+  get isLost(): boolean {
+    this.#checkExpiry()
+    return this.#state === 'lost'
+  }
+
+  /** Stops renewing the lock and treats it as lost, without releasing it. */
+  abandon(): void {
+    if (this.#state !== 'held') return
+    this.#renewal.stop()
+    this.#lose(LOCK_LOST)
+  }
+
+  /** Aborts `signal`, and keeps the lock. */
+  interrupt(reason: unknown): void {
+    if (!this.signal.aborted) this.#controller?.abort(reason)
+  }
+
   /** Records that a commit has released the lock on the server. */
   markReleased(): void {
     if (this.#state !== 'held') return
@@ -168,7 +189,7 @@ export class HeldLock implements RenewalListener {
   onExpired(): void {
     if (this.#state !== 'held') return
     this.#lose(NOT_RENEWED)
-    releaseGrant(this.#context, this.grant, this.#deps.options)
+    if (!this.#deps.isResumable) releaseGrant(this.#context, this.grant, this.#deps.options)
   }
 
   /** Checks the lease against the clock: after a process pause, the expiry timer may be late. */

@@ -74,6 +74,8 @@ interface Lease {
 
 export interface LockSpec extends LockName {
   readonly shared: boolean
+  /** Makes a shared lock a semaphore. */
+  readonly limit?: number | undefined
   readonly ttlMs: number
   /** How long to wait in the queue; may be 0 or Infinity. */
   readonly waitMs: number

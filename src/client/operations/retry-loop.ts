@@ -63,6 +63,7 @@ const ABORT_TEXTS: Readonly<Record<AbortCode, string>> = {
   ended: 'the commit took too long or lost its coordinator',
   overloaded: 'a partition was overloaded',
   fenced: 'a required lock was not held',
+  lease_full: 'a lock had too many leased keys',
   not_a_number: 'an incremented value was not a number',
   out_of_bounds: 'a counter would have crossed a bound',
   absent: 'a required key did not exist'

@@ -4,7 +4,11 @@ import { Malformed } from '../../base/protocol/bytes.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { IdempotentRequest, IdempotentTransaction } from '../../base/protocol/idempotency.ts'
 import { valueBytesOf, WRITES } from '../../base/protocol/key-operation.ts'
-import { IDEMPOTENT_REQUEST_TTL_MS, TRANSACTION_BYTES_MAX } from '../../base/protocol/limits.ts'
+import {
+  IDEMPOTENT_REQUEST_TTL_MS,
+  LEASED_KEYS_MAX,
+  TRANSACTION_BYTES_MAX
+} from '../../base/protocol/limits.ts'
 import { outOfBounds } from '../../base/protocol/out-of-bounds.ts'
 import type {
   KeyResult,
@@ -49,6 +53,11 @@ import {
 } from './transaction-steps.ts'
 
 export const FENCED = failure('fenced', CODES.fenced.advice)
+
+const LEASE_FULL = failure(
+  'too_large',
+  `the lock has its maximum of ${LEASED_KEYS_MAX} leased keys; delete one, or use another lock`
+)
 
 const NO_READS: ReadSet = new Map()
 
@@ -373,7 +382,8 @@ class TransactionRunner {
 
   #retry(why: AbortCause, run: () => void): void {
     const rejection = rejectionOf(why)
-    if (rejection !== undefined) {
+    if (why === 'lease_full') this.#fail(LEASE_FULL)
+    else if (rejection !== undefined) {
       const stored = { rejection, failed: [], reads: NO_READS }
       this.#finishWithoutWrites(stored, () => this.#reject(rejectionFailure(rejection)))
     } else this.#loop.retry(why, keyModesOf(this.#keys, this.#writtenKeys), this.#orFail(run))

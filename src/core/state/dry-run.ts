@@ -11,7 +11,7 @@ export const aborted = (why: AbortReason): Aborted => ({ type: 'aborted', why })
 /** The results of a dry run, and the write that it would make to each key (by `keyText`). */
 interface TentativeWrites {
   readonly results: readonly KeyResult[]
-  readonly written: ReadonlyMap<string, Hold & { readonly type: 'write' }>
+  readonly written: Map<string, Hold & { readonly type: 'write' }>
 }
 
 /** Evaluates `writes` without applying them. Each write sees the effects of the earlier ones. */

@@ -6,6 +6,7 @@ import { checkBackupRow } from './backup/rows.ts'
 import { decodeBounds, decodeIdempotencyRecord, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
 import { loadParts } from './intents.ts'
 import { checkExpiryRow, decodeRecord } from './keys.ts'
+import { checkLeaseRow } from './lease-index.ts'
 import { decodeLock } from './locks.ts'
 import { decodeMeta, type Meta } from './meta.ts'
 import { hashItem, MultisetHash } from './multiset-hash.ts'
@@ -19,6 +20,7 @@ import {
   IDEMPOTENCY_PREFIX,
   IDEMPOTENCY_QUEUE_KEY,
   idempotencyRowKey,
+  LEASE_PREFIX,
   LOCK_PREFIX,
   META_KEY,
   PAGE_PREFIX,
@@ -116,6 +118,10 @@ export class IntegrityCheck {
         return
       case LOCK_PREFIX[0]:
         decodeLock(key, value)
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case LEASE_PREFIX[0]:
+        checkLeaseRow(key, value)
         this.#data.add(hashItem(key, value, 0))
         return
       case EXPIRY_PREFIX[0]:

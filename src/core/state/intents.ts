@@ -87,8 +87,9 @@ const PUT_EXPIRING = 3
 const LOCK = 4
 const GUARD = 5
 const RANGE = 6
-/** A flag that is combined with PUT or PUT_EXPIRING. */
+/** Flags that are combined with PUT or PUT_EXPIRING. */
 const HAS_ATTRIBUTES = 0x80
+const HAS_LEASE = 0x40
 
 /**
  * The prepared transaction parts of one group, indexed by the keys they hold. Parts are encoded
@@ -333,7 +334,7 @@ function decodePartHead(bytes: Uint8Array): PartHead {
 
 /**
  * Layout: kind u8 · key with its length. A put continues: revision, created varints · optional
- * expiresAt varint · optional attributes · page changes, if there is a page set ·
+ * expiresAt and lease varints · optional attributes · page changes, if there is a page set ·
  * value to the end.
  */
 function encodeHold(hold: Hold): Uint8Array {
@@ -341,10 +342,12 @@ function encodeHold(hold: Hold): Uint8Array {
   const writer = new ByteWriter(hold.key.length + (next?.value.length ?? 0) + 32)
   if (next === undefined) writer.u8(kindOf(hold)).bytes(hold.key)
   else {
-    const kind = next.expiresAt === undefined ? PUT : PUT_EXPIRING
+    const put = next.expiresAt === undefined ? PUT : PUT_EXPIRING
+    const kind = next.lease === undefined ? put : put | HAS_LEASE
     writer.u8(next.attributes === undefined ? kind : kind | HAS_ATTRIBUTES).bytes(hold.key)
     writer.varint(next.revision).varint(next.created)
     if (next.expiresAt !== undefined) writer.varint(next.expiresAt)
+    if (next.lease !== undefined) writer.varint(next.lease)
     if (next.attributes !== undefined) writer.raw(encodeAttributes(next.attributes))
     if (next.attributes?.pageSet) writePageChanges(writer, next.pages ?? [])
     writer.raw(next.value)
@@ -392,12 +395,13 @@ function decodeHold(bytes: Uint8Array): Hold {
     if (kind === DELETE) return { type: 'write', key, next: undefined }
     return { type: 'lock', guard: kind === GUARD, key }
   }
-  const put = kind & ~HAS_ATTRIBUTES
+  const put = kind & ~(HAS_ATTRIBUTES | HAS_LEASE)
   if (put !== PUT && put !== PUT_EXPIRING) throw new Malformed(`unknown intent type ${kind}`)
   const head = { revision: reader.varint(), created: reader.varint() }
   const expiry = put === PUT_EXPIRING ? { expiresAt: reader.varint() } : {}
+  const lease = kind & HAS_LEASE ? { lease: reader.varint() } : {}
   const more = kind & HAS_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}
   const paged = more.attributes?.pageSet ? { pages: readPageChanges(reader) } : {}
   const value = reader.raw(reader.remaining)
-  return { type: 'write', key, next: { ...head, ...expiry, ...more, ...paged, value } }
+  return { type: 'write', key, next: { ...head, ...expiry, ...lease, ...more, ...paged, value } }
 }

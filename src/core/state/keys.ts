@@ -1,4 +1,4 @@
-import { unreachable } from '../../base/platform/assert.ts'
+import { assert, unreachable } from '../../base/platform/assert.ts'
 import {
   type Attributes,
   COUNTER,
@@ -6,12 +6,14 @@ import {
   integerIn,
   readAttributes
 } from '../../base/protocol/attributes.ts'
+import { definedFields } from '../../base/protocol/backup/records.ts'
 import { ByteReader, Malformed } from '../../base/protocol/bytes.ts'
 import type { PageChange, PagedFields } from '../../base/protocol/evaluation/pages.ts'
 import { type DataOperation, isWithinBounds, WRITES } from '../../base/protocol/key-operation.ts'
 import type { KeyResult, OutOfBounds } from '../../base/protocol/result.ts'
 import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
 import { KeyCreations } from './key-creations.ts'
+import { LeaseIndex } from './lease-index.ts'
 import { hashItem, type MultisetHash } from './multiset-hash.ts'
 import { Pages } from './pages.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
@@ -36,6 +38,8 @@ export interface KeyRecord {
   /** The group time (Unix ms) from which the key counts as absent. */
   readonly expiresAt?: number
   readonly attributes?: Attributes
+  /** The fencing token of the lock grant with which the key ends. */
+  readonly lease?: number
   /**
    * The page changes to store together with this record. Absent in a record read from the table.
    */
@@ -62,7 +66,8 @@ type WriteEffect =
 const RECORD_VERSION = 1
 const HAS_EXPIRY = 0x80
 const HAS_ATTRIBUTES = 0x40
-const FLAGS = HAS_EXPIRY | HAS_ATTRIBUTES
+const HAS_LEASE = 0x20
+const FLAGS = HAS_EXPIRY | HAS_ATTRIBUTES | HAS_LEASE
 const NO_BYTES = new Uint8Array(0)
 const ABSENT = { type: 'absent' } as const
 const NOT_A_NUMBER = { type: 'not-a-number' } as const
@@ -106,6 +111,7 @@ export class Keys {
   count: number
   listener: ChangeListener | undefined
   readonly expiries: ExpiryIndex
+  readonly leases: LeaseIndex
   readonly pages: Pages
   readonly creations: KeyCreations
   readonly #table: Table
@@ -119,6 +125,7 @@ export class Keys {
     this.#table = table
     this.#hash = hash
     this.expiries = new ExpiryIndex(table, hash)
+    this.leases = new LeaseIndex(table, hash)
     this.pages = new Pages(table, hash)
     this.count = saved.count
     this.creations = new KeyCreations(saved.appliedIndex)
@@ -128,6 +135,11 @@ export class Keys {
   read(key: Uint8Array, time: number): KeyRecord | undefined {
     const stored = this.#table.get(dataLookup(key))
     return stored === undefined ? undefined : unlessExpired(decodeRecord(stored), time)
+  }
+
+  /** Returns the record even if it has expired. */
+  stored(key: Uint8Array): KeyRecord | undefined {
+    return this.read(key, Number.NEGATIVE_INFINITY)
   }
 
   apply(operation: DataOperation, context: CommandContext): KeyResult {
@@ -168,6 +180,15 @@ export class Keys {
       return
     }
     this.expiries.expiredCount++
+    this.#replace(key, { rowKey, stored, record, isExpired: true }, undefined, context)
+  }
+
+  /** Deletes a key whose lease has ended. */
+  expireNow(key: Uint8Array, context: CommandPosition): void {
+    const rowKey = dataKey(key)
+    const stored = this.#table.get(rowKey)
+    assert(stored !== undefined, 'a leased key is missing')
+    const record = decodeRecord(stored)
     this.#replace(key, { rowKey, stored, record, isExpired: true }, undefined, context)
   }
 
@@ -213,6 +234,7 @@ export class Keys {
     if (pageSet !== storedPageSet) this.pages.reassign(key, storedPageSet, pageSet)
     if (pageSet && next?.pages !== undefined) this.pages.change(pageSet, next.pages)
     this.expiries.update(key, previous.record?.expiresAt, next?.expiresAt)
+    this.leases.update(key, previous.record?.lease, next?.lease)
     if (next === undefined) {
       if (stored === undefined) return
       this.#remove(rowKey, stored)
@@ -242,22 +264,26 @@ export class Keys {
 
 /**
  * Layout: item hash 2 × u32 · version and flags u8 · revision, created varints · optional expiresAt
- * varint · optional attributes · value to the end. The hash covers `rowKey` and the rest of the
- * record. It detects corruption, and saves rehashing the old value on an overwrite.
+ * and lease varints · optional attributes · value to the end. The hash covers `rowKey` and the rest
+ * of the record. It detects corruption, and saves rehashing the old value on an overwrite.
  */
 export function encodeRecord(rowKey: Uint8Array, record: KeyRecord): Uint8Array {
-  const { value, revision, created, expiresAt, attributes } = record
+  const { value, revision, created, expiresAt, attributes, lease } = record
   const extra = attributes === undefined ? NO_BYTES : encodeAttributes(attributes)
-  const expiryLength = expiresAt === undefined ? 0 : varintLength(expiresAt)
+  const expiryLength =
+    (expiresAt === undefined ? 0 : varintLength(expiresAt)) +
+    (lease === undefined ? 0 : varintLength(lease))
   const headLength = HASH_BYTES + 1 + varintLength(revision) + varintLength(created) + expiryLength
   const bytes = stateSlab.allocate(headLength + extra.length + value.length)
   bytes[HASH_BYTES] =
     RECORD_VERSION |
     (expiresAt === undefined ? 0 : HAS_EXPIRY) |
+    (lease === undefined ? 0 : HAS_LEASE) |
     (attributes === undefined ? 0 : HAS_ATTRIBUTES)
   let offset = putVarint(bytes, HASH_BYTES + 1, revision)
   offset = putVarint(bytes, offset, created)
   if (expiresAt !== undefined) offset = putVarint(bytes, offset, expiresAt)
+  if (lease !== undefined) offset = putVarint(bytes, offset, lease)
   if (attributes !== undefined) bytes.set(extra, offset)
   bytes.set(value, offset + extra.length)
   return sealRecord(rowKey, bytes)
@@ -275,8 +301,11 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
     return { value: reader.raw(reader.remaining), revision, created }
   }
   const expiresAt = version & HAS_EXPIRY ? reader.varint() : undefined
+  const lease = version & HAS_LEASE ? reader.varint() : undefined
   const attributes = version & HAS_ATTRIBUTES ? readAttributes(reader) : undefined
   const value = reader.raw(reader.remaining)
+  if (lease !== undefined)
+    return { revision, created, lease, ...definedFields({ value, expiresAt, attributes }) }
   if (attributes === undefined) return { value, revision, created, expiresAt: expiresAt as number }
   if (expiresAt === undefined) return { value, revision, created, attributes }
   return { value, revision, created, expiresAt, attributes }
@@ -287,10 +316,11 @@ export function withoutValue(stored: Uint8Array): Uint8Array {
 }
 
 /**
- * Whether `withoutValue` needs only the first bytes of a record: at most 33, without attributes.
+ * Whether `withoutValue` needs only the first bytes of a record: at most 33, without attributes or
+ * a lease.
  */
 export const hasShortHeader = (head: Uint8Array): boolean =>
-  ((head[HASH_BYTES] as number) & HAS_ATTRIBUTES) === 0
+  ((head[HASH_BYTES] as number) & (HAS_ATTRIBUTES | HAS_LEASE)) === 0
 
 function hasExpired(stored: Uint8Array | undefined, time: number): boolean {
   return time >= (expiryIn(stored) ?? Number.POSITIVE_INFINITY)
@@ -344,7 +374,8 @@ export function evaluateWrite(
         paged === undefined
           ? successor(current, left, number, expiry(operation.ttlMs, time))
           : pagedSuccessor(current, left.value, number, paged)
-      return { result: { type: 'written', revision: number }, next }
+      const result = { type: 'written', revision: number } as const
+      return { result, next: operation.type === 'touch' ? withLeaseOf(current, next) : next }
     }
     case 'delete':
       // Return `next: undefined` even for an absent key, to remove any expired record still stored.
@@ -360,7 +391,7 @@ export function evaluateWrite(
       const isCounter = flagsCounters || current?.attributes !== undefined
       const counted = { value: encodeInteger(value), attributes: isCounter ? COUNTER : undefined }
       const expiresAt = current === undefined ? expiry(operation.ttlMs, time) : current.expiresAt
-      const next = successor(current, counted, number, expiresAt)
+      const next = withLeaseOf(current, successor(current, counted, number, expiresAt))
       return { result: { type: 'counted', value, revision: number, ...timeLeft(next, time) }, next }
     }
     default:
@@ -386,6 +417,10 @@ function timeLeft(record: KeyRecord | undefined, time: number): { readonly expir
 
 export function unlessExpired(record: KeyRecord, time: number): KeyRecord | undefined {
   return record.expiresAt !== undefined && time >= record.expiresAt ? undefined : record
+}
+
+function withLeaseOf(current: KeyRecord | undefined, next: KeyRecord): KeyRecord {
+  return current?.lease === undefined ? next : { ...next, lease: current.lease }
 }
 
 function contentOf(put: DataOperation & { readonly type: 'put' }): Content {

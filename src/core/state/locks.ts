@@ -14,8 +14,11 @@ import type {
   Renewal,
   RenewalStatus
 } from '../../base/protocol/lock.ts'
+import { readLimit } from '../../base/protocol/lock.ts'
+import type { Result } from '../../base/protocol/result.ts'
 import { stateSlab } from '../../base/protocol/slab.ts'
 import type { CommandPosition } from './keys.ts'
+import type { Leases } from './leases.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import { lockKey, lockNameOf, lockText } from './row-keys.ts'
 import { HashedRows, type Row, type Table } from './rows.ts'
@@ -63,6 +66,8 @@ export interface LockEntry {
   /** The fencing token, or 0 while waiting. */
   token: number
   readonly shared: boolean
+  /** Set for a semaphore. All shared holders and waiters of a lock have the same limit. */
+  readonly limit?: number | undefined
   readonly owner: string
   ttlMs: number
   renewals: number
@@ -88,6 +93,7 @@ export interface LockRecord extends LockName {
 const VERSION = 1
 const SHARED = 1
 const HAS_CHECKPOINT = 2
+const HAS_LIMIT = 4
 /** A record with more holders and waiters than this is corrupt. */
 const STORED_ENTRIES_MAX = 100_000
 
@@ -95,12 +101,13 @@ const STORED_ENTRIES_MAX = 100_000
  * The holders and waiters of all locks in one group. They are identified by values of the group's
  * counter, not by sessions, so a token works through any client or node. No clock is read here: the
  * leader measures TTLs and proposes `expire`. Invariant: a lock has at most one exclusive holder,
- * or any number of shared ones. It has waiters only while it is held, and the first waiter
+ * or shared ones up to their limit. It has waiters only while it is held, and the first waiter
  * conflicts with the holders.
  */
 export class Locks {
   readonly #limits: LockLimits
   readonly #nextNumber: () => number
+  readonly #leases: Leases
   readonly #locks = new Map<string, LockRecord>()
   /** Free locks, in the order in which they were freed. */
   readonly #free = new Map<string, LockRecord>()
@@ -117,7 +124,8 @@ export class Locks {
   #waiters = 0
 
   /** `nextNumber` takes a value from the group's counter. Throws Malformed on invalid rows. */
-  constructor(limits: LockLimits, rows: readonly Row[], nextNumber: () => number) {
+  constructor(limits: LockLimits, rows: readonly Row[], nextNumber: () => number, leases: Leases) {
+    this.#leases = leases
     this.#limits = limits
     this.#nextNumber = nextNumber
     const locks = rows.map(([key, value]) => decodeLock(key, value))
@@ -133,6 +141,11 @@ export class Locks {
 
   get counts(): { readonly holders: number; readonly waiters: number } {
     return { holders: this.#holders, waiters: this.#waiters }
+  }
+
+  /** Whether any lock is held or has been. If not, no key can be leased. */
+  get wasUsed(): boolean {
+    return this.#locks.size > 0
   }
 
   listen(listener: LockListener): void {
@@ -195,14 +208,17 @@ export class Locks {
     const counts = { token, waiters: queue.length, holders: holders.length }
     const [first] = holders
     if (first === undefined) return counts
-    const { shared } = first
-    const held = { ...firstHolder(found, time), token: first.token, shared }
+    const { shared, limit } = first
+    const mode = limit === undefined ? { shared } : { shared, limit }
+    const held = { ...firstHolder(found, time), token: first.token, ...mode }
     return { ...counts, held: { ...held, expiresInMs: remainingMs(first) } }
   }
 
-  acquire(request: Acquire, { number, time }: CommandPosition): LockResult {
-    const { shared } = request
+  acquire(request: Acquire, { number, time }: CommandPosition): Result {
+    const { shared, limit } = request
     const found = this.#find(request)
+    const refusal = found !== undefined && shared ? limitConflict(found, limit) : undefined
+    if (refusal !== undefined) return refusal
     const isFree = found === undefined || canAcquireNow(found, shared)
     if (found !== undefined && !isFree && !request.wait) {
       return { type: 'locked', holder: firstHolder(found, time) }
@@ -210,7 +226,8 @@ export class Locks {
     if (this.#isFull(found)) return QUEUE_FULL
     const lock = found ?? this.#create(request)
     const { owner, ttlMs } = request
-    const entry = { ticket: number, token: 0, shared, owner, ttlMs, renewals: 0, since: time }
+    const mode = limit === undefined ? { shared } : { shared, limit }
+    const entry = { ticket: number, token: 0, ...mode, owner, ttlMs, renewals: 0, since: time }
     if (isFree) return this.#grant(lock, entry, time)
     lock.queue.push(entry)
     this.#waiters++
@@ -286,8 +303,9 @@ export class Locks {
     this.#listener?.onTtlResume(lock, entry)
   }
 
-  /** Drops all locks and their queues, which invalidates all tokens. */
+  /** Drops all locks with their queues and leased keys, which invalidates all tokens. */
   clear(): void {
+    for (const [, { token }] of this.entries()) if (token > 0) this.#leases.onGrantEnd(token)
     for (const name of this.#locks.keys()) this.#rows.markChanged(name, undefined)
     this.#locks.clear()
     this.#free.clear()
@@ -359,6 +377,7 @@ export class Locks {
       lock.holders.splice(lock.holders.indexOf(entry), 1)
       this.#holders--
       if (lock.guard && lock.holders.length === 0) this.#pessimisticLocks--
+      if (!lock.guard) this.#leases.onGrantEnd(entry.token)
     } else {
       lock.queue.splice(lock.queue.indexOf(entry), 1)
       this.#waiters--
@@ -394,7 +413,19 @@ export class Locks {
 
 function isGrantable({ holders }: LockRecord, shared: boolean): boolean {
   const [first] = holders
+  if (first?.limit !== undefined && holders.length >= first.limit) return false
   return first === undefined || (shared && first.shared)
+}
+
+/** Refuses a shared request whose limit differs from that of the shared holders and waiters. */
+function limitConflict(lock: LockRecord, limit: number | undefined): Result | undefined {
+  const other = lock.holders.find((one) => one.shared) ?? lock.queue.find((one) => one.shared)
+  if (other === undefined || other.limit === limit) return undefined
+  const describe = (one: number | undefined) => (one === undefined ? 'no limit' : `limit ${one}`)
+  const reason =
+    `the lock is in use with ${describe(other.limit)}, but the request has ` +
+    `${describe(limit)}; all its holders and waiters must have the same limit`
+  return { type: 'refused', reason }
 }
 
 /** Whether a new request gets the lock immediately. It must not overtake waiters. */
@@ -425,7 +456,7 @@ function firstHolder({ holders }: LockRecord, time: number): LockHolder {
 /**
  * Layout: version u8 · token, freed, holder count, waiter count varints · entries.
  * Entry: flags u8 · ticket, token, ttlMs, renewals, since varints · owner with its length ·
- * [remainingMs varint].
+ * [remainingMs varint] · [limit varint].
  */
 function lockRow(lock: LockRecord): Row {
   const { token, freed, holders, queue } = lock
@@ -460,6 +491,9 @@ function checkLock({ token, freed, holders, queue }: LockRecord): void {
   if (holders.length > 1 && !holders.every(({ shared }) => shared)) {
     throw new Malformed('an exclusive lock has several holders')
   }
+  if (holders.some(({ limit }) => limit !== undefined && holders.length > limit)) {
+    throw new Malformed('a semaphore has more holders than its limit')
+  }
   if (!holders.every((entry) => entry.token > 0 && entry.token <= token)) {
     throw new Malformed('a lock holder has a token that was never granted')
   }
@@ -471,18 +505,20 @@ function checkLock({ token, freed, holders, queue }: LockRecord): void {
 }
 
 function writeEntry(writer: ByteWriter, entry: LockEntry): void {
-  const { ticket, token, ttlMs, renewals, since, owner, remainingMs } = entry
+  const { ticket, token, ttlMs, renewals, since, owner, remainingMs, limit } = entry
+  const mode = (entry.shared ? SHARED : 0) | (limit === undefined ? 0 : HAS_LIMIT)
   writer
-    .u8((entry.shared ? SHARED : 0) | (remainingMs === undefined ? 0 : HAS_CHECKPOINT))
+    .u8(mode | (remainingMs === undefined ? 0 : HAS_CHECKPOINT))
     .varint(ticket)
     .varint(token)
     .varint(ttlMs)
   writer.varint(renewals).varint(since).text(owner)
   if (remainingMs !== undefined) writer.varint(remainingMs)
+  if (limit !== undefined) writer.varint(limit)
 }
 
 function readEntry(reader: ByteReader): LockEntry {
-  const flags = reader.flags(SHARED | HAS_CHECKPOINT)
+  const flags = reader.flags(SHARED | HAS_CHECKPOINT | HAS_LIMIT)
   const entry = {
     shared: (flags & SHARED) !== 0,
     ticket: reader.varint(),
@@ -492,5 +528,6 @@ function readEntry(reader: ByteReader): LockEntry {
     since: reader.varint(),
     owner: reader.text(LOCK_OWNER_BYTES_MAX)
   }
-  return flags & HAS_CHECKPOINT ? { ...entry, remainingMs: reader.varint() } : entry
+  const stored = flags & HAS_CHECKPOINT ? { ...entry, remainingMs: reader.varint() } : entry
+  return flags & HAS_LIMIT ? { ...stored, limit: readLimit(reader) } : stored
 }

@@ -2,11 +2,13 @@ import { unreachable } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { BackupOperation } from '../../base/protocol/backup/operation.ts'
 import type { Operation } from '../../base/protocol/command.ts'
+import { SWEEP_BATCH_MAX } from '../../base/protocol/limits.ts'
 import type { LockOperation } from '../../base/protocol/lock.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import type { Backups } from './backup/backups.ts'
 import type { Restores } from './backup/restores.ts'
 import type { CommandContext, CommandPosition, Keys } from './keys.ts'
+import type { Leases } from './leases.ts'
 import type { Locks } from './locks.ts'
 import type { Blocked, Transactions } from './transactions.ts'
 
@@ -23,6 +25,7 @@ export interface Parts {
   readonly restores: Restores
   readonly keys: Keys
   readonly locks: Locks
+  readonly leases: Leases
   readonly transactions: Transactions
 }
 
@@ -108,14 +111,17 @@ export function runLock(
 }
 
 /**
- * Removes expired holders and waiters. Locks that a prepared transaction needs are left for later.
+ * Removes expired holders and waiters. Locks that a prepared transaction needs are left for later,
+ * and so are all others once the command has deleted as many keys as a sweep.
  */
 function expireLocks(
-  { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
+  { locks, leases, transactions }: Parts,
   operation: Extract<LockOperation, { readonly type: 'expire' }>,
   context: CommandPosition
 ): Result {
+  const expiredBefore = leases.expiredCount
   for (const entry of operation.entries) {
+    if (leases.expiredCount - expiredBefore >= SWEEP_BATCH_MAX) break
     if (transactions.blockerOfLock(entry) === undefined) locks.expire(entry, context)
     else probe('state: a lock cannot expire while a transaction relies on it')
   }

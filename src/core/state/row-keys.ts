@@ -27,6 +27,7 @@ import type { TransactionId } from '../../base/protocol/transaction.ts'
  *   'b' + u64              the cut of a backup
  *   'b' + u64 + row key    a row as it was at that cut
  *   'l' + guard u8 + key   a lock (locks.ts)
+ *   'g' + u64              the leased keys of the grant with this token (lease-index.ts)
  *
  * A transaction id is its session (16 bytes) and its seq (u64). The functions below that build a
  * row key return a new array, which the table may keep.
@@ -48,6 +49,9 @@ export const TRANSACTION_ROW = { record: 0x72, part: 0x70, key: 0x77 } as const
 const TRANSACTION_NAME_BYTES = 24
 
 export const LOCK_PREFIX: Uint8Array = Uint8Array.of(0x6c)
+
+export const LEASE_PREFIX: Uint8Array = Uint8Array.of(0x67)
+export const LEASE_KEY_BYTES = 9
 
 export const BACKUP_PREFIX: Uint8Array = Uint8Array.of(0x62)
 
@@ -174,9 +178,13 @@ export function idempotencyRowKey(key: Uint8Array): Uint8Array {
   return withPrefix(IDEMPOTENCY_PREFIX, key)
 }
 
-export function queueSlotKey(number: number): Uint8Array {
+export const queueSlotKey = (slot: number): Uint8Array => numberedKey(IDEMPOTENCY_QUEUE_KEY, slot)
+
+export const leaseKey = (token: number): Uint8Array => numberedKey(LEASE_PREFIX, token)
+
+function numberedKey(prefix: Uint8Array, number: number): Uint8Array {
   const high = Math.floor(number / 2 ** 32)
-  const writer = new ByteWriter(9).raw(IDEMPOTENCY_QUEUE_KEY)
+  const writer = new ByteWriter(9).raw(prefix)
   writer.u32(high).u32(number >>> 0)
   return stateSlab.copy(writer.finish())
 }

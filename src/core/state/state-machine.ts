@@ -31,6 +31,7 @@ import {
   type KeyRecord,
   Keys
 } from './keys.ts'
+import { Leases } from './leases.ts'
 import { LOCK_LIMITS, type LockLimits, Locks } from './locks.ts'
 import type { EntryBody } from './log-entry.ts'
 import { decodeBody } from './log-entry.ts'
@@ -145,6 +146,7 @@ export class StateMachine {
   readonly group: GroupId
   readonly transactions: Transactions
   readonly locks: Locks
+  readonly leases: Leases
   readonly backups: Backups
   readonly restores: Restores
   #applied: LogPosition
@@ -176,13 +178,15 @@ export class StateMachine {
     this.#sessions = new Sessions(limits, saved.sessions, meta?.minKnownApplied ?? 0)
     this.#idempotencyKeys = new IdempotencyKeys(options.table, this.#hash, limits)
     this.#cluster = this.#system ? new ClusterMapState(options.table, this.#hash) : undefined
-    this.locks = new Locks(limits, saved.locks, this.#nextNumber)
-    const tables = {
+    this.leases = new Leases({
       keys: this.#keys,
-      sessions: this.#sessions,
-      idempotencyKeys: this.#idempotencyKeys
-    }
-    const deps = { ...tables, locks: this.locks }
+      isHeld: (key) => this.transactions.holderOf(key) !== undefined,
+      nextPosition: () => this.#nextContext()
+    })
+    this.locks = new Locks(limits, saved.locks, this.#nextNumber, this.leases)
+    const { locks, leases } = this
+    const tables = { keys: this.#keys, sessions: this.#sessions, locks, leases }
+    const deps = { ...tables, idempotencyKeys: this.#idempotencyKeys }
     this.transactions = new Transactions(options.group, saved.transactions, deps)
     this.restores = new Restores(backupRows, {
       ...deps,
@@ -268,8 +272,8 @@ export class StateMachine {
 
   /**
    * Turns this state into the initial state of a new group. Keys and idempotency keys are kept;
-   * locks, sessions and transaction records are dropped. All transactions must be resolved, and
-   * `applied` and `counter` must exceed every value that the old group may have used.
+   * locks, leased keys, sessions and transaction records are dropped. All transactions must be
+   * resolved, and `applied` and `counter` must exceed every value that the old group may have used.
    */
   restart({ applied, counter, configuration, map }: GroupStart): void {
     assert(
@@ -406,8 +410,8 @@ export class StateMachine {
   }
 
   get #parts(): Parts {
-    const { backups, restores, locks, transactions } = this
-    return { backups, restores, keys: this.#keys, locks, transactions }
+    const { backups, restores, locks, leases, transactions } = this
+    return { backups, restores, keys: this.#keys, locks, leases, transactions }
   }
 
   #advance(index: Index, term: Term): void {

@@ -26,6 +26,7 @@ import {
   PreparedParts
 } from './intents.ts'
 import type { CommandContext, CommandPosition, KeyRecord, Keys } from './keys.ts'
+import type { Leases } from './leases.ts'
 import type { LockedKey, Locks } from './locks.ts'
 import { MultisetHash } from './multiset-hash.ts'
 import { keyText, lockText, transactionName } from './row-keys.ts'
@@ -66,6 +67,7 @@ const PENDING: Result = { type: 'pending' }
 const RECORDS_MAX = 10_000
 const PARTS_MAX = 10_000
 export const BLOCKED: Result = { type: 'aborted', why: 'blocked' }
+const LEASE_FULL = { type: 'aborted', why: 'lease_full' } as const
 const OVERLOADED: Result = { type: 'aborted', why: 'overloaded' }
 const SESSIONS_FULL: Result = {
   type: 'refused',
@@ -83,6 +85,7 @@ export class Transactions {
   readonly #keys: Keys
   readonly #sessions: Sessions
   readonly #locks: Locks
+  readonly #leases: Leases
   readonly #prepared: PreparedParts
   readonly #records: TransactionRecords
   readonly #idempotent: IdempotentTransactions
@@ -95,6 +98,7 @@ export class Transactions {
       readonly keys: Keys
       readonly sessions: Sessions
       readonly locks: Locks
+      readonly leases: Leases
       readonly idempotencyKeys: IdempotencyKeys
     }
   ) {
@@ -102,6 +106,7 @@ export class Transactions {
     this.#keys = deps.keys
     this.#sessions = deps.sessions
     this.#locks = deps.locks
+    this.#leases = deps.leases
     const { records, others } = TransactionRecords.split(rows)
     this.#records = new TransactionRecords(records)
     this.#prepared = new PreparedParts(others)
@@ -435,6 +440,7 @@ export class Transactions {
     this.#prepared.remove(part)
     this.#sessions.unpin(part.ref.session)
     if (committed) this.#applyWrites(part, context)
+    if (this.#locks.wasUsed) this.#leases.onResolved(part)
   }
 
   #applyWrites(
@@ -478,6 +484,7 @@ export class Transactions {
     if ('why' in tentative) return tentative
     const { results, written } = tentative
     if (checks.length === 0) return { results, holds: [...written.values()] }
+    if (!this.#leases.bind(required, written, this.#prepared)) return LEASE_FULL
     const reads = new Map<string, Hold>()
     for (const { key } of keyChecks) {
       const name = keyText(key)
@@ -490,12 +497,13 @@ export class Transactions {
   }
 
   /**
-   * Finds a prepared transaction that holds a checked key whose TTL has run out. The check must
-   * wait for that transaction, because the key may expire as soon as it is released.
+   * Finds a prepared transaction that holds a checked key whose TTL or lease has ended. The check
+   * must wait for that transaction, because the key may expire as soon as it is released.
    */
   #holderOfExpiredKey(checks: readonly KeyCheck[], time: number): AnchoredTransaction | undefined {
     for (const { key } of checks) {
       const holder = this.holderOf(key)
+      if (holder !== undefined && this.#leases.hasEnded(this.read(key, time))) return holder
       if (holder === undefined || this.#keys.read(key, time) !== undefined) continue
       if (this.read(key, time) !== undefined) return holder
     }

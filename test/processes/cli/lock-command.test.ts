@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
-import { spawnCommand } from '../command.ts'
+import { runCommand, spawnCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 
@@ -210,4 +210,48 @@ longTest('nohup protects the worker even if the shell does not set $_', async ()
   child.kill('SIGHUP')
   child.kill('SIGTERM')
   expect(await once(child, 'exit')).toEqual([143, null])
+})
+
+longTest('--value lasts as long as the command, and --status shows a semaphore', async () => {
+  const run = async (...args: string[]) => {
+    const { code, stdout } = await runCommand(args, { environment })
+    return [code, stdout.toString().trim()]
+  }
+  const inside = ['--', process.execPath, BIN]
+  expect(await run('lock', 'v', '--value', 'here', ...inside, 'get', 'v')).toEqual([0, 'here'])
+  expect(await run('get', 'v')).toEqual([1, ''])
+  const status = ['lock', 's', '--status']
+  const held = expect.stringMatching(/^held by "Ada" with token .* holders: 1 of 3, waiting: 0$/)
+  expect(await run('lock', 's', '--limit', '3', '--owner', 'Ada', ...inside, ...status)).toEqual([
+    0,
+    held
+  ])
+  expect(await run(...status)).toEqual([1, 'free'])
+  expect(await run('lock', 's', '--limit', '3', '--value', 'x', '--', 'true')).toEqual([2, ''])
+  expect(await run(...status, '--ttl', '1s')).toEqual([2, ''])
+})
+
+test('over HTTP, a key is leased to a place of a semaphore', async () => {
+  const send = async (method: string, path: string, init: RequestInit = {}) => {
+    const response = await fetch(`${url}/v1/${path}`, { method, ...init })
+    return { status: response.status, ...((await response.json()) as { token?: number }) }
+  }
+  const take = (body: object) => send('POST', 'locks/http', { body: JSON.stringify(body) })
+  const { token } = await take({ limit: 1 })
+  const refused = [{ limit: 1, wait: 0 }, { limit: 2 }, { limit: 1, shared: false }, { limit: 0 }]
+  expect((await Promise.all(refused.map(take))).map(({ status }) => status)).toEqual([
+    409, 400, 400, 400
+  ])
+  expect(await send('GET', 'locks/http')).toMatchObject({ limit: 1, holders: 1 })
+  const headers = { 'keymesh-fence-key': 'http', 'keymesh-fence-token': String(token) }
+  const put = async (key: string, sent: Record<string, string>) =>
+    (await send('PUT', `kv/${key}?lease=true`, { headers: sent, body: '{}' })).status
+  expect([await put('http', {}), await put('other', headers)]).toEqual([400, 400])
+  const keys = ['http', '%7Bhttp%7Donce']
+  expect(await put('http', headers)).toBe(200)
+  expect(await put('%7Bhttp%7Donce', { ...headers, 'idempotency-key': 'lease' })).toBe(200)
+  const read = () => Promise.all(keys.map(async (key) => (await send('GET', `kv/${key}`)).status))
+  expect(await read()).toEqual([200, 200])
+  await send('DELETE', `locks/http?token=${token}`)
+  expect([await read(), await put('http', headers)]).toEqual([[404, 404], 412])
 })

@@ -43,6 +43,7 @@ function poll(node: string, prefix: string, holdMs: number): CallOperation {
 /** One call of each kind. The transactions also write a key of ada. */
 function callsBelow(prefix: string, node: string): readonly CallOperation[] {
   const key = utf8(`${prefix}k`)
+  const tagged = utf8(`${prefix}{t}`)
   const own = { type: 'put', key: utf8('ada/own'), value } as const
   const transact = { kind: 'transact', checks: [], writes: [own], inOrder: false } as const
   const scan = {
@@ -68,6 +69,16 @@ function callsBelow(prefix: string, node: string): readonly CallOperation[] {
       const request = { type: 'acquire', priority: { time: 0, id: 1 }, number: 0, ...set } as const
       return { kind: 'lock-set', group: 1, request }
     }),
+    {
+      ...transact,
+      checks: [{ type: 'lock', key: tagged, guard: false, token: 1, leasedKey: utf8('ada/{t}') }],
+      writes: [{ ...own, key: utf8('ada/{t}') }]
+    },
+    {
+      ...transact,
+      checks: [{ type: 'lock', key: utf8('ada/{t}'), guard: false, token: 1, leasedKey: tagged }],
+      writes: [{ ...own, key: tagged }]
+    },
     ...[false, true].flatMap((guard): CallOperation[] => [
       { ...transact, checks: [{ type: 'lock', key, guard, token: 1 }] },
       { kind: 'lock-view', key, guard },

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { BACKUP_LEASE_MS } from '../../../src/base/protocol/backup/operation.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { BACKUP_PREFIX } from '../../../src/core/state/row-keys.ts'
 import { createBackup } from '../../../src/layers/backup/create.ts'
 import { ClusterCut } from '../../../src/layers/backup/cut.ts'
@@ -88,6 +88,28 @@ test('a slow backup outlasts its lease, and the rows of an abandoned one are del
   })
   expect(await linesOf([file])).toEqual(before)
   expect(backupRowCount(cluster)).toBe(0)
+})
+
+test('a backup omits leased keys, also one that an earlier backup has', async () => {
+  const cluster = startCluster('leases', 1, 0, { replicas: 1, partitions: 1 })
+  write(cluster, put('plain', '1'), put('leader', 'nobody'))
+  const full = await backUp(cluster)
+  const call = (operation: CallOperation) =>
+    awaitResult<CallOutcome>(cluster, (done) => cluster.clients[0]?.call(operation, 5_000, done))
+  const lock = { key: utf8('leader'), guard: false }
+  const spec = { ...lock, shared: false, wait: false, ttlMs: 60_000, owner: '' }
+  const { token } = Object(
+    call({ kind: 'mutate-lock', operation: { type: 'acquire', ...spec } })
+  ).result
+  const checks = [{ type: 'lock', ...lock, token, leasedKey: lock.key }] as const
+  call({ kind: 'transact', checks, writes: [put('leader', 'a')], inOrder: false })
+  const release = () =>
+    call({ kind: 'mutate-lock', operation: { type: 'release', ...lock, token } })
+  const chains = [[full, await backUp(cluster, [full])], [await backUp(cluster, [], release)]]
+  for (const chain of chains) {
+    const puts = (await linesOf(chain)).filter((line) => line.includes('"put"'))
+    expect(puts).toEqual([expect.stringContaining('plain')])
+  }
 })
 
 function collection(key: string, text: string, length: number): DataOperation {

@@ -317,3 +317,17 @@ test('clients and clusters of version 1 cannot inspect', async () => {
   const { inspect } = await start('old', 3, { version: 1 })
   await expect(inspect(readHistory)).rejects.toThrow('keymesh cluster upgrade')
 })
+
+test('locks are listed with their limits and leased keys', async () => {
+  const { inspect, call } = await start('leases', 1, { replicas: 1 })
+  const lock = { key: utf8('s'), guard: false }
+  const slot = { ...lock, shared: true, limit: 2, wait: true, ttlMs: 60_000, owner: '' }
+  const granted = call({ kind: 'mutate-lock', operation: { type: 'acquire', ...slot } })
+  assert(granted.ok && granted.kind === 'mutate-lock' && granted.result.type === 'granted')
+  const checks = [
+    { type: 'lock', ...lock, token: granted.result.token, leasedKey: lock.key }
+  ] as const
+  call({ kind: 'transact', checks, writes: [put('s')], inOrder: false })
+  const { locks } = await inspect((survey) => readLocks(survey, ALL_LOCKS, DISPLAY))
+  expect(locks).toMatchObject([{ holders: [{ limit: 2, leasedKeys: 1 }] }])
+})

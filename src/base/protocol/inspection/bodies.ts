@@ -190,14 +190,20 @@ export const PLAN = object({
 export const LOCATION = object({ partition: count, leader: orNull(text) })
 
 const parties = list(
-  object({
-    owner: text,
-    shared: flag,
-    since: described(time, 'When a holder got the lock, or when a waiter asked for it.'),
-    ttl: count,
-    expiresIn: count,
-    token: described(count, 'The fencing token; 0 for a waiter.')
-  })
+  object(
+    {
+      owner: text,
+      shared: flag,
+      since: described(time, 'When a holder got the lock, or when a waiter asked for it.'),
+      ttl: count,
+      expiresIn: count,
+      token: described(count, 'The fencing token; 0 for a waiter.')
+    },
+    {
+      limit: described(count, 'The limit of a semaphore.'),
+      leasedKeys: described(count, 'How many keys end with this grant, if any do.')
+    }
+  )
 )
 
 export const LOCKS = object({

@@ -33,7 +33,8 @@ interface RowRange {
   readonly gte: Uint8Array
   readonly lt: Uint8Array
   readonly headBytes: number
-  readonly decode: (row: Uint8Array) => Version
+  /** Returns undefined for a row that backups omit. */
+  readonly decode: (row: Uint8Array) => Version | undefined
 }
 
 /** The maximum number of concurrent reads. Each uses two threads and up to 2 MiB. */
@@ -146,8 +147,10 @@ function rangeOf({ owner, prefix, start, knownUpTo }: RowsQuery): RowRange {
       decode: (row) => ({ revision: 0, content: { value: row.subarray(HASH_BYTES) } })
     }
   }
-  const decode = (row: Uint8Array): Version => {
+  const decode = (row: Uint8Array): Version | undefined => {
     const record = decodeRecord(row)
+    // A backup has no locks, so nothing would ever delete a restored key that was leased.
+    if (record.lease !== undefined) return undefined
     const { revision } = record
     return { revision, content: revision <= knownUpTo ? { ...record, value: NO_VALUE } : record }
   }

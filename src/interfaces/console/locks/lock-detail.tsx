@@ -47,6 +47,9 @@ export function LockDetail({ name }: { name: ByteString }) {
             Token: count(holder.token),
             TTL: duration(holder.ttl),
             'Expires in': duration(holder.expiresIn),
+            ...(holder.limit !== undefined && {
+              Semaphore: `${count(lock.holderCount)} of ${count(holder.limit)} in use`
+            }),
             Waiting: count(lock.waiterCount),
             Partition: lock.partition
           }}
@@ -60,6 +63,14 @@ export function LockDetail({ name }: { name: ByteString }) {
   )
 }
 
+export function Traits({ party: { shared, limit, leasedKeys } }: { party: LockParty }) {
+  const traits = [
+    shared && (limit === undefined ? 'shared' : `limit ${count(limit)}`),
+    leasedKeys !== undefined && plural(leasedKeys, 'leased key')
+  ].filter(Boolean)
+  return traits.length === 0 ? null : <small>{traits.join(', ')}</small>
+}
+
 function Timeline({ lock: { holders, queue } }: { lock: ListedLock }) {
   const { now } = useSession()
   const spanMs = Math.max(1_000, ...[...holders, ...queue].map(({ since }) => now - since))
@@ -67,7 +78,7 @@ function Timeline({ lock: { holders, queue } }: { lock: ListedLock }) {
     <li class={place === undefined ? 'is-holder' : ''}>
       <span class="place">{place ?? <Icon name="locks" />}</span>
       <span class="who">
-        <UserText text={ownerOf(party)} /> {party.shared && <small>shared</small>}
+        <UserText text={ownerOf(party)} /> <Traits party={party} />
       </span>
       <span class="track">
         <i style={{ width: percent((now - party.since) / spanMs) }} />
@@ -81,7 +92,7 @@ function Timeline({ lock: { holders, queue } }: { lock: ListedLock }) {
       <ul aria-label="Holders">{holders.map((party) => row(party))}</ul>
       <h3>{queue.length > 0 ? 'Waiting, in order' : 'Nobody is waiting'}</h3>
       <ol aria-label="Queue">{queue.map((party, i) => row(party, i + 1))}</ol>
-      {queue.some(({ shared }) => shared) && (
+      {queue.some(({ shared, limit }) => shared && limit === undefined) && (
         <p class="aside">Adjacent shared waiters get the lock together.</p>
       )}
     </div>
@@ -121,6 +132,9 @@ function ReleaseDialog({ name, lock, onClose }: Closable & { name: ByteString; l
         <li>
           <UserText text={successionOf(lock)} />
         </li>
+        {holder.leasedKeys !== undefined && (
+          <li>This deletes {plural(holder.leasedKeys, 'leased key')}.</li>
+        )}
         <li>Writes that are fenced with token {count(holder.token)} are refused from then on.</li>
         <li>
           This does not stop {owner}. Its other writes and its work outside KeyMesh go on until it
@@ -132,6 +146,8 @@ function ReleaseDialog({ name, lock, onClose }: Closable & { name: ByteString; l
 }
 
 function successionOf({ holderCount, queue: [next] }: ListedLock): string {
+  if (holderCount > 1 && next?.limit !== undefined)
+    return `The place passes to ${ownerOf(next)} at once.`
   if (holderCount > 1) return `The lock stays with ${plural(holderCount - 1, 'other holder')}.`
   return next === undefined
     ? 'The lock becomes free.'

@@ -14,7 +14,7 @@ import { BASE64URL } from '../keys/records.ts'
 import { linkTo, type Parameters } from '../route.ts'
 import { escapeBytes, fromBase64url, unescapeBytes } from '../text/bytes.ts'
 import { count, duration, plural } from '../text/format.ts'
-import { LockDetail, ownerOf } from './lock-detail.tsx'
+import { LockDetail, ownerOf, Traits } from './lock-detail.tsx'
 import { Transactions } from './transactions.tsx'
 
 const PAGE_LOCKS = 100
@@ -136,7 +136,8 @@ function Row({ lock, parameters }: { lock: ListedLock; parameters: Parameters })
       </th>
       <td class="who">
         {holder && <UserText text={ownerOf(holder)} />}{' '}
-        {lock.holderCount > 1 && `+${count(lock.holderCount - 1)}`}
+        {lock.holderCount > 1 && `+${count(lock.holderCount - 1)} `}
+        {holder && <Traits party={holder} />}
       </td>
       <td class="number is-extra">{holder && duration(now - holder.since, 1)}</td>
       <td class="number">{lock.waiterCount > 0 ? <b>{count(lock.waiterCount)}</b> : 0}</td>

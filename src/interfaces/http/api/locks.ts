@@ -2,7 +2,8 @@ import {
   LOCK_OWNER_BYTES_MAX,
   LOCK_TTL_MS_MAX,
   LOCK_TTL_MS_MIN,
-  LOCK_WAIT_MS_MAX
+  LOCK_WAIT_MS_MAX,
+  SEMAPHORE_LIMIT_MAX
 } from '../../../base/protocol/limits.ts'
 import { json, strictObject } from './schemas.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
@@ -27,6 +28,23 @@ export const fenceKey = {
 export const fenceToken = {
   ...token,
   description: 'The token of the lock that `keymesh-fence-key` names.'
+} as const
+
+export const lease = {
+  type: 'boolean',
+  default: false,
+  title: 'true or false',
+  description:
+    'Deletes the key when the grant in the fence headers ends. The key needs the name or the ' +
+    '`{tag}` of that lock.'
+} as const
+
+const limit = {
+  type: 'integer',
+  minimum: 1,
+  maximum: SEMAPHORE_LIMIT_MAX,
+  title: `a whole number from 1 to ${SEMAPHORE_LIMIT_MAX}`,
+  description: 'Makes the lock a semaphore with at most this many holders. All must name the same.'
 } as const
 
 const ttl = {
@@ -66,7 +84,8 @@ export const LOCK_BODY = {
         default: false,
         title: 'true or false',
         description: 'Hold the lock together with other shared holders.'
-      }
+      },
+      limit
     }
   }
 } as const satisfies BodyShape
@@ -114,7 +133,8 @@ export const LOCK_STATE_RESPONSE = {
         expiresIn: { ...count, description: 'The remaining TTL in ms.' },
         waiters: count,
         shared: { type: 'boolean' },
-        holders: { type: 'integer', minimum: 1 }
+        holders: { type: 'integer', minimum: 1 },
+        limit
       }),
       strictObject(['held', 'token'], {
         held: { const: false },

@@ -14,6 +14,7 @@ import {
   fenceToken,
   LOCK_BODY,
   LOCK_STATE_RESPONSE,
+  lease,
   RELEASE_RESPONSE,
   RENEW_BODY,
   RENEW_RESPONSE,
@@ -129,7 +130,7 @@ export const API = {
     method: 'PUT',
     path: '/v1/kv/{key}',
     summary: 'Write a value',
-    query: { ...KEY_QUERY, ttl },
+    query: { ...KEY_QUERY, ttl, lease },
     headers: {
       ...KEY_WRITE_HEADERS,
       'if-none-match': writeIfNoneMatch,

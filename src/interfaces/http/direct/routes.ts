@@ -108,7 +108,7 @@ function readRequest(head: RequestHead, value: Uint8Array): Parsed | undefined {
   if (method !== 'PUT' && method !== 'DELETE') return undefined
   const { path, read } = method === 'PUT' ? PUT : DELETE
   const { query, headers, timeoutMs } = read(request)
-  if (!hasOnlyConditions(headers)) return undefined
+  if (!hasOnlyConditions(headers) || 'lease' in query) return undefined
   const key = decodeUrlKey(keyText, query.encoding)
   let operation = writeOf(method === 'PUT' ? 'put' : 'delete', key, query, value)
   const { ifRevision } = conditionOf(headers)

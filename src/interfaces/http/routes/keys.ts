@@ -2,7 +2,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import { ATTRIBUTES_SINCE } from '../../../base/protocol/formats.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import type { LockCheck } from '../../../base/protocol/transaction.ts'
+import { type LockCheck, leaseProblem } from '../../../base/protocol/transaction.ts'
 import { scopedIdempotencyKey } from '../access/credentials.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
@@ -80,7 +80,9 @@ export class KeyRoutes {
   write(endpoint: DataOperation['type'], request: FastifyRequest, reply: FastifyReply): void {
     const { key, query, headers, timeoutMs } = READERS[endpoint](request)
     const fields = { ...conditionOf(headers), ...this.#contentEncodingOf(request, headers) }
-    const options = this.#writeOptionsOf(request, headers)
+    const given = this.#writeOptionsOf(request, headers)
+    const isLeased = 'lease' in query && query.lease === true
+    const options = isLeased ? { ...given, fence: leaseOf(given.fence, key) } : given
     const onBody = (body: Uint8Array, remainingMs: number): void => {
       const operation = { ...writeOf(endpoint, key, query, body), ...fields }
       this.#serve(reply, {
@@ -149,6 +151,14 @@ export function conditionOf(headers: ConditionHeaders): { readonly ifRevision?: 
   throw new BadRequest(
     `If-Match must be a revision from 0 to ${Number.MAX_SAFE_INTEGER}; ${match} is too large`
   )
+}
+
+function leaseOf(fence: LockCheck | undefined, key: Uint8Array): LockCheck {
+  if (fence === undefined)
+    throw new BadRequest('lease needs the headers keymesh-fence-key and keymesh-fence-token')
+  const problem = leaseProblem(fence.key, key)
+  if (problem !== undefined) throw new BadRequest(problem)
+  return { ...fence, leasedKey: key }
 }
 
 function fenceOf(headers: FenceHeaders): LockCheck | undefined {

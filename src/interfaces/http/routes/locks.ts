@@ -6,8 +6,8 @@ import { utf8 } from '../../../base/protocol/bytes.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
 import { LOCK_OWNER_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import type { LockResult, LockView, Renewal } from '../../../base/protocol/lock.ts'
-import { LOCK_TTL_MS_DEFAULT, LOCK_WAIT_MS_DEFAULT } from '../../../client/locks.ts'
+import type { LockResult, Renewal } from '../../../base/protocol/lock.ts'
+import { LOCK_TTL_MS_DEFAULT, LOCK_WAIT_MS_DEFAULT, lockStatusOf } from '../../../client/locks.ts'
 import { releaseGrant } from '../../../client/operations/lock-acquire.ts'
 import type { Grant, LockOutcome, LockSpec } from '../../../client/operations/lock-renewal.ts'
 import type { CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
@@ -67,12 +67,20 @@ export class LockRoutes {
     const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
     this.#bodies.read(request, reply, limits, (body, remainingMs) => {
       const json = readLock(body)
-      const { ttl = LOCK_TTL_MS_DEFAULT, wait = LOCK_WAIT_MS_DEFAULT, shared = false } = json
+      const { ttl = LOCK_TTL_MS_DEFAULT, wait = LOCK_WAIT_MS_DEFAULT, limit } = json
+      const { shared = limit !== undefined } = json
+      if (!shared && limit !== undefined)
+        throw new BadRequest('a lock with a limit is shared; omit shared')
       const owner = ownerOf(json.owner)
-      const spec = { key, guard: false, shared, ttlMs: ttl, waitMs: wait, owner }
+      const spec = { key, guard: false, shared, limit, ttlMs: ttl, waitMs: wait, owner }
       const backend = this.#backend(request)
       const options = { timeoutMs: remainingMs, trace: traceOf(request) }
-      const idempotency = idempotentRequestOf(idempotencyKey, 'lock', key, { ttl, shared, owner })
+      const idempotency = idempotentRequestOf(idempotencyKey, 'lock', key, {
+        ttl,
+        shared,
+        owner,
+        limit
+      })
       const run: Change['run'] = (finish) =>
         idempotency === undefined
           ? acquireWhileConnected(reply, backend, { spec, options }, finish)
@@ -126,7 +134,7 @@ export class LockRoutes {
       (outcome) => {
         if (outcome.ok) advanceSession(reply, session, [outcome])
         if (!outcome.ok) sendError(reply, outcome.failure)
-        else reply.send(jsonView(outcome.view))
+        else reply.send(lockStatusOf(outcome.view))
       }
     )
   }
@@ -185,12 +193,6 @@ function ownerOf(owner = ''): string {
     `owner must be valid Unicode text of at most ${LOCK_OWNER_BYTES_MAX} bytes; ` +
       `${quoteValue(owner)} has ${utf8(owner).length} bytes`
   )
-}
-
-function jsonView({ token, waiters, holders, held }: LockView): object {
-  if (held === undefined) return { held: false, token }
-  const { owner, expiresInMs: expiresIn, shared } = held
-  return { held: true, token: held.token, owner, expiresIn, waiters, shared, holders }
 }
 
 function grantResponse({ grant, groups }: LockOutcome & { readonly ok: true }): StoredResponse {

@@ -37,8 +37,14 @@ export function reportLocks(replicas: readonly Replica[], filter: LockFilter): R
 function rowOf({ replica, key, waiterCount, holders, queue }: Candidate, isFull: boolean): LockRow {
   const parties = (entries: readonly LockEntry[]): LockParty[] =>
     (isFull ? entries : entries.slice(0, 1)).map((entry) => {
-      const { owner, shared, since, ttlMs: ttl, token } = entry
-      return { owner, shared, since, ttl, expiresIn: replica.lockWaits.remainingMs(entry), token }
+      const { owner, shared, since, ttlMs: ttl, token, limit } = entry
+      const expiresIn = replica.lockWaits.remainingMs(entry)
+      const leasedKeys = token === 0 ? 0 : replica.state.leases.keysOf(token).length
+      const optional = {
+        ...(limit !== undefined && { limit }),
+        ...(leasedKeys > 0 && { leasedKeys })
+      }
+      return { owner, shared, since, ttl, expiresIn, token, ...optional }
     })
   const partition = partitionOfGroup(replica.group)
   return {

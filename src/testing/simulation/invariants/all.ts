@@ -12,6 +12,7 @@ import { CommitInvariants } from './commits.ts'
 import { DurabilityInvariants, type NodeStorage } from './durability.ts'
 import { ExactlyOnceInvariants } from './exactly-once.ts'
 import { HandoverInvariants } from './handovers.ts'
+import { LeaseInvariants } from './leases.ts'
 import { LockInvariants } from './locks.ts'
 import { LogIds } from './log-ids.ts'
 import { MembershipInvariants } from './members.ts'
@@ -41,6 +42,7 @@ export class Invariants {
   readonly #shadows: ShadowLogs[] = []
   readonly transactions = new TransactionInvariants()
   readonly #locks = new LockInvariants()
+  readonly #leases = new LeaseInvariants()
   readonly #terms = new TermInvariants()
   readonly #commits: CommitInvariants
   readonly #durability = new DurabilityInvariants(this.#ids)
@@ -140,6 +142,7 @@ export class Invariants {
       this.#partitions.onAdvanced(view, share.replica.state, isIntact)
       this.exactlyOnce.onExecuted(share, isIntact)
       if (isIntact) this.#locks.onExecuted(share.replica, share.entry, share.answers)
+      if (isIntact) this.#leases.onExecuted(share.replica.state, share.entry)
     }
     for (const shadows of this.#shadows) shadows.onExecuted(view.group, entry)
   }

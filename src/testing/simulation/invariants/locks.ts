@@ -15,6 +15,7 @@ interface EntryState {
   readonly ticket: number
   readonly token: number
   readonly shared: boolean
+  readonly limit?: number | undefined
   readonly owner: string
   readonly renewals: number
 }
@@ -71,8 +72,8 @@ interface KeyAccess {
 
 /**
  * Compares every lock before and after each log entry. A lock has one exclusive holder or only
- * shared holders, tokens increase, and grants follow queue order. Holders and waiters are removed
- * only by release or expiry. No command bypasses a fence or a pessimistic lock.
+ * shared holders up to their limit, tokens increase, and grants follow queue order. Holders and
+ * waiters are removed only by release or expiry. No command bypasses a fence or a pessimistic lock.
  */
 export class LockInvariants {
   readonly #before = new WeakMap<object, PreviousState>()
@@ -153,6 +154,8 @@ function stateProblem({ token, holders, queue }: LockState): string | undefined 
   if (holders.length > 1 && holders.some(({ shared }) => !shared)) {
     return `an exclusive lock has ${holders.length} holders`
   }
+  const full = holders.find(({ limit }) => limit !== undefined && holders.length > limit)
+  if (full !== undefined) return `a semaphore of ${full.limit} has ${holders.length} holders`
   if (holders.length === 0) return `a free lock has ${queue.length} waiters`
   const tokens = holders.map((entry) => entry.token)
   if (!isAscending(tokens) || tokens.some((one) => one > token)) {

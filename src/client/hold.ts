@@ -1,0 +1,180 @@
+import { invalid } from '../base/protocol/errors.ts'
+import type { Key, KeyMesh, Lock, LockOptions } from './api.ts'
+import { checkNames, checkValue } from './arguments.ts'
+import { bytes } from './codecs.ts'
+import { type ClientInternals, internalsOf } from './internals.ts'
+import { checkLockOptions, LockHandle } from './locks.ts'
+import { isHeld, releaseGrant } from './operations/lock-acquire.ts'
+import type { HeldLock } from './operations/lock-manager.ts'
+import type { Grant, LockOutcome, LockSpec } from './operations/lock-renewal.ts'
+import { followsAbort, hasCode, isTemporary, toPromise } from './promises.ts'
+import type { OnOutcome } from './routing/types.ts'
+
+/** Options of `hold`. */
+export interface HoldOptions<V = unknown> extends Pick<LockOptions, 'ttl' | 'owner' | 'limit'> {
+  /** Stored under the lock's key for as long as the lock is held. */
+  value?: V
+  /** Ends `hold`, which aborts the callback's `lock.signal`, releases the lock and resolves. */
+  signal?: AbortSignal
+}
+
+interface Candidacy {
+  readonly key: Key
+  readonly spec: LockSpec
+  readonly value: Uint8Array | undefined
+  readonly signal: AbortSignal | undefined
+  readonly run: (lock: Lock) => unknown
+}
+
+/** The delay between attempts is at most this share of the TTL, as for renewals. */
+const RETRY_SHARE = 1 / 20
+const RETRY_MS_MAX = 1_000
+
+/**
+ * Waits for the lock `key`, leases `value` to it under the same key, and calls `run`. If the lock
+ * is lost or the cluster is unavailable, waits until `run` has ended, and starts again. Resolves
+ * when `signal` aborts, the client closes, or `run` returns while it holds the lock.
+ * @example
+ * await hold(kv, 'scheduler', { value: address, signal }, (lock) => schedule(lock))
+ */
+export async function hold<V>(
+  kv: KeyMesh<V>,
+  key: Key,
+  options: HoldOptions<V> = {},
+  run: (lock: Lock) => unknown = untilAborted
+): Promise<void> {
+  const client = internalsOf(kv, 'hold')
+  client.checkOpen()
+  checkNames(options, ['value', 'signal', 'ttl', 'owner', 'limit'])
+  if (typeof run !== 'function') throw invalid('the last argument of hold must be a function')
+  const { value, ...lockOptions } = options
+  const { signal, request } = checkLockOptions({ ...lockOptions, wait: Number.POSITIVE_INFINITY })
+  if ('value' in options && request.shared)
+    throw invalid('value and limit cannot be combined, because all holders would write one key')
+  await new Holder(kv.namespace('', { codec: bytes }), client, {
+    key: typeof key === 'string' ? key : new Uint8Array(key),
+    spec: { ...request, key: client.namespace.fullKey(key) },
+    value: 'value' in options ? checkValue(client.namespace.codec, value as V) : undefined,
+    signal,
+    run
+  }).run()
+}
+
+class Holder {
+  readonly #kv: KeyMesh<Uint8Array>
+  readonly #client: ClientInternals<unknown>
+  readonly #candidacy: Candidacy
+  /**
+   * The latest grant, until it is known to have ended. Time without a leader does not count on the
+   * server, so a grant that the client has given up may still be held, and its key still be there.
+   */
+  #grant: Grant | undefined
+  #writtenToken = 0
+
+  constructor(kv: KeyMesh<Uint8Array>, client: ClientInternals<unknown>, candidacy: Candidacy) {
+    this.#kv = kv
+    this.#client = client
+    this.#candidacy = candidacy
+  }
+
+  async run(): Promise<void> {
+    const { signal, spec } = this.#candidacy
+    const { runtime } = this.#kv
+    const delayMs = Math.min(RETRY_MS_MAX, spec.ttlMs * RETRY_SHARE)
+    try {
+      while (!(await this.#attempt())) await runtime.sleep(delayMs * runtime.random(), { signal })
+    } catch (error) {
+      const isStopped = signal?.aborted || this.#client.isClosed()
+      if (!isStopped || !followsAbort(error, signal)) throw error
+    } finally {
+      await this.#release()
+    }
+  }
+
+  /** Returns false if it has to start again. */
+  async #attempt(): Promise<boolean> {
+    try {
+      if (!(await this.#renew())) this.#grant = await this.#acquire()
+      this.#client.checkOpen()
+      return await this.#serve(this.#grant as Grant)
+    } catch (error) {
+      // A grant that arrives too late to be used fails with `lock_lost`.
+      if (isTemporary(error) || (this.#grant === undefined && hasCode(error, 'lock_lost')))
+        return false
+      throw error
+    }
+  }
+
+  async #serve(grant: Grant): Promise<boolean> {
+    const { context, timeoutMs } = this.#client
+    const held = context.locks.hold(grant, { timeoutMs }, true)
+    try {
+      await this.#call(held)
+      if (!held.isLost) return true
+    } catch (error) {
+      if (held.isLost && followsAbort(error, held.signal)) return false
+      // While this grant is held, the failed fence was that of another lock.
+      if (!hasCode(error, 'fenced') || (await this.#renew())) throw error
+    } finally {
+      held.abandon()
+    }
+    return false
+  }
+
+  async #call(held: HeldLock): Promise<void> {
+    const { key, value, signal, run } = this.#candidacy
+    const lock = new LockHandle(key, held)
+    const interrupt = (): void => held.interrupt(signal?.reason)
+    signal?.throwIfAborted()
+    signal?.addEventListener('abort', interrupt, { once: true })
+    try {
+      if (value !== undefined && this.#writtenToken !== lock.token) {
+        await this.#kv.put(key, value, { lease: lock, signal: lock.signal })
+        this.#writtenToken = lock.token
+      }
+      lock.signal.throwIfAborted()
+      await run(lock)
+    } finally {
+      signal?.removeEventListener('abort', interrupt)
+    }
+  }
+
+  async #acquire(): Promise<Grant> {
+    const { context, timeoutMs } = this.#client
+    const { spec, signal } = this.#candidacy
+    const { grant } = await toPromise(signal, (done: (outcome: LockOutcome) => void) =>
+      context.locks.acquire(spec, { timeoutMs }, done)
+    )
+    return grant
+  }
+
+  /** Returns whether the latest grant is still held. A new request would queue behind it. */
+  async #renew(): Promise<boolean> {
+    const grant = this.#grant
+    if (grant === undefined) return false
+    const { context, timeoutMs } = this.#client
+    const { key, guard, token, ttlMs } = grant
+    const operation = { type: 'renew', entries: [{ key, guard, number: token }] } as const
+    const options = { timeoutMs: Math.min(timeoutMs, ttlMs / 2), admitted: true }
+    const since = context.clock.monotonic()
+    const { result } = await toPromise(this.#candidacy.signal, (done: OnOutcome<'mutate-lock'>) =>
+      context.call({ kind: 'mutate-lock', operation }, options, done)
+    )
+    this.#grant = isHeld(result) ? { ...grant, since } : undefined
+    return this.#grant !== undefined
+  }
+
+  /** If the release fails, the lock expires. */
+  #release(): Promise<void> {
+    const { context, timeoutMs, pending } = this.#client
+    const grant = this.#grant
+    if (grant === undefined) return Promise.resolve()
+    return pending.track(
+      () => new Promise((resolve) => releaseGrant(context, grant, { timeoutMs }, resolve))
+    )
+  }
+}
+
+function untilAborted({ signal }: Lock): Promise<void> {
+  return new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true }))
+}

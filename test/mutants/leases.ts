@@ -1,0 +1,48 @@
+import type { Edit, Mutant } from './mutant.ts'
+
+const LEASES = 'src/core/state/leases.ts'
+const LOCKS = 'src/core/state/locks.ts'
+const STATE_TEST = 'test/unit/core/state/leases.test.ts'
+const HOLD_TEST = 'test/simulation/recipes/hold.test.ts'
+
+function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
+  return { id, description, detectedBy, edits: [edit] }
+}
+
+export const LEASE_MUTANTS: readonly Mutant[] = [
+  mutant('M1800', 'the end of a grant keeps its keys', STATE_TEST, {
+    file: LOCKS,
+    from: 'if (!lock.guard) this.#leases.onGrantEnd(entry.token)',
+    to: ''
+  }),
+  mutant('M1801', 'an overwritten key stays with its old grant', STATE_TEST, {
+    file: 'src/core/state/keys.ts',
+    from: 'this.leases.update(key, previous.record?.lease, next?.lease)',
+    to: 'if (next?.lease) this.leases.update(key, previous.record?.lease, next.lease)'
+  }),
+  mutant('M1802', 'a leased key expires while a transaction holds it', STATE_TEST, {
+    file: LEASES,
+    from: '.filter((key) => !this.#deps.isHeld(key))',
+    to: ''
+  }),
+  mutant('M1803', 'a key that a transaction held outlives its grant for ever', STATE_TEST, {
+    file: 'src/core/state/transactions.ts',
+    from: 'if (this.#locks.wasUsed) this.#leases.onResolved(part)',
+    to: ''
+  }),
+  mutant('M1804', 'a semaphore admits one holder too many', STATE_TEST, {
+    file: LOCKS,
+    from: 'holders.length >= first.limit',
+    to: 'holders.length > first.limit'
+  }),
+  mutant('M1805', 'a backup has leased keys', 'test/simulation/backup/restore.test.ts', {
+    file: 'src/core/replication/backup/reads.ts',
+    from: 'if (record.lease !== undefined) return undefined',
+    to: ''
+  }),
+  mutant('M1806', 'hold queues behind its own grant after an outage', HOLD_TEST, {
+    file: 'src/client/hold.ts',
+    from: 'if (!(await this.#renew())) this.#grant = await this.#acquire()',
+    to: 'this.#grant = await this.#acquire()'
+  })
+]

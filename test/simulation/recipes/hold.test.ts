@@ -1,0 +1,112 @@
+import { expect, test } from 'vitest'
+import { hold, type KeyMesh, type Lock } from '../../../src/client/index.ts'
+import { type Simulation, simulate } from '../../../src/testing/index.ts'
+
+const SMALL = { seed: 1, partitions: 2 } as const
+
+async function until(sim: Simulation, condition: () => unknown): Promise<void> {
+  while (!(await condition())) await sim.sleep(50)
+}
+
+/** The changes from now on, such as `expire api/1`. */
+async function follow(kv: KeyMesh, prefix: string): Promise<string[]> {
+  const events: string[] = []
+  const watch = kv.watch({ prefix })
+  await watch.next()
+  void (async () => {
+    for await (const event of watch) {
+      if (event.type === 'put') events.push(`put ${event.key} ${event.value}`)
+      if (event.type === 'delete')
+        events.push(`${event.expired ? 'expire' : 'delete'} ${event.key}`)
+    }
+  })()
+  return events
+}
+
+test('an instance stays through an outage, and registers again after it was cut off', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [observer, instance] = sim.clients
+    const events = await follow(observer, 'api/')
+    const tokens: number[] = []
+    const holding = hold(instance, 'api/1', { value: 'a', ttl: 4_000 }, async (lock) => {
+      tokens.push(lock.token)
+      await instance.runtime.sleep(1e6, { signal: lock.signal })
+    })
+    await until(sim, () => tokens.length > 0)
+    for (const node of sim.cluster.nodes.slice(1)) node.kill()
+    await sim.sleep(9_000)
+    await sim.cluster.heal()
+    await sim.sleep(5_000)
+    expect([events, tokens]).toEqual([['put api/1 a'], [tokens[0], tokens[0]]])
+
+    const reconnect = sim.cluster.cut([instance])
+    await until(sim, () => events.length === 2)
+    reconnect()
+    await until(sim, () => events.length === 3)
+    await instance.close()
+    await holding
+    await until(sim, () => events.length === 4)
+    expect(events.slice(1)).toEqual(['expire api/1', 'put api/1 a', 'expire api/1'])
+    await expect(hold(instance, 'api/1')).rejects.toMatchObject({ code: 'closed' })
+  })
+})
+
+test('a paused leader is replaced, cannot write, and runs one callback at a time', async () => {
+  await simulate({ ...SMALL, nodes: 1, clients: 3 }, async (sim) => {
+    const [observer, a, b] = sim.clients as unknown as [KeyMesh, KeyMesh, KeyMesh]
+    const [stopA, stopB] = [new AbortController(), new AbortController()]
+    const steps: string[] = []
+    const first = hold(
+      a,
+      'leader',
+      { value: 'a', ttl: 500, signal: stopA.signal },
+      async (lock) => {
+        steps.push('begin')
+        try {
+          await a.runtime.sleep(2_000)
+          await a.put('state', 'a', { fence: lock })
+        } finally {
+          steps.push('end')
+        }
+      }
+    )
+    await until(sim, () => observer.has('leader'))
+    const second = hold(b, 'leader', { value: 'b', owner: 'b', signal: stopB.signal })
+    sim.cluster.pauseClient(a, 1_000)
+    await until(sim, async () => (await observer.get('leader')) === 'b')
+    expect(await observer.lockStatus('leader')).toMatchObject({ held: true, owner: 'b' })
+    stopB.abort()
+    await second
+    await until(sim, () => steps.length > 2)
+    expect([steps, await observer.has('state')]).toEqual([['begin', 'end', 'begin'], false])
+    await first
+    expect(await observer.getMany(['state', 'leader'])).toEqual(['a', undefined])
+  })
+})
+
+test('errors of the callback and of the arguments reach the caller', async () => {
+  await simulate({ ...SMALL, nodes: 1 }, async ({ clients: [kv] }) => {
+    const app = kv.namespace('app/')
+    const fail = (): never => {
+      throw new RangeError('a bug')
+    }
+    await expect(hold(app, 'leader', { value: 1 }, fail)).rejects.toThrow('a bug')
+    const otherFence = () => app.put('x', 1, { fence: { key: 'other', token: 1 } })
+    await expect(hold(app, 'leader', {}, otherFence)).rejects.toMatchObject({ code: 'fenced' })
+    expect(await kv.lockStatus('app/leader')).toMatchObject({ held: false })
+    expect(await kv.has('app/leader')).toBe(false)
+    await expect(hold(kv, 'k', { value: 1, limit: 2 })).rejects.toThrow('cannot be combined')
+
+    const slot: Lock = await app.lock('{s}', { limit: 1 })
+    expect(await app.lockStatus('{s}')).toMatchObject({ limit: 1, holders: 1, shared: true })
+    await expect(app.lock('{s}', { limit: 1, wait: 0 })).rejects.toMatchObject({ code: 'locked' })
+    await expect(hold(app, '{s}', { limit: 2 })).rejects.toThrow('in use with limit 1')
+    await expect(app.put('s', 1, { lease: slot })).rejects.toThrow('the same {tag}')
+    await Promise.all(Array.from({ length: 128 }, (_, i) => kv.put(`{s}${i}`, i, { lease: slot })))
+    await expect(kv.put('{s}', 1, { lease: slot })).rejects.toMatchObject({ code: 'too_large' })
+    const taken = kv.put('{s}0', 1, { lease: slot, ifRevision: 0 })
+    await expect(taken).rejects.toMatchObject({ code: 'conflict' })
+    await slot.release()
+    expect(await kv.scan({ prefix: '{s}' }).next()).toMatchObject({ done: true })
+  })
+})
