@@ -26,7 +26,10 @@ const KEYS_IN_FLIGHT_MAX = 64
  */
 const WARNINGS: readonly (readonly [RegExp, string])[] = [
   [/^cluster_enabled:1/m, 'is part of a Redis Cluster; import from each of its primaries'],
-  [/subexpiry=[1-9]/, 'has hash fields with expiry times; these fields are imported without them'],
+  [
+    /(subexpiry|keys_with_volatile_items)=[1-9]/,
+    'has hash fields with expiry times; these fields are imported without them'
+  ],
   [/^db(1[6-9]|[2-9]\d|\d{3,}):/m, 'has keys in databases above 15; these keys are not imported'],
   [/^number_of_libraries:[1-9]/m, 'has function libraries; load them again with FUNCTION LOAD']
 ]

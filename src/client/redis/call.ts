@@ -39,6 +39,10 @@ export type Input =
     }
   /** The script or function library `name`. If `value` is given, the node stores it first. */
   | { readonly type: 'catalog'; readonly name: string; readonly value: ByteString | undefined }
+  /** The reply to a command that the node answers itself, such as `INFO`. */
+  | { readonly type: 'command'; readonly database: number; readonly argv: Argv }
+  /** The subscriptions that concern these channels, or all. It replaces an earlier such input. */
+  | { readonly type: 'subscriptions'; readonly channels: readonly ByteString[] | undefined }
   /** The keys of a database that match a glob pattern. */
   | { readonly type: 'keys'; readonly database: number; readonly pattern: ByteString }
 
@@ -114,6 +118,8 @@ export function completed(reply: Reply): Completed {
 }
 
 export function inputName(input: Input): string {
+  if (input.type === 'subscriptions') return input.type
+  if (input.type === 'command') return `command ${input.database} ${input.argv.join(' ')}`
   if (input.type === 'scan')
     return `scan ${input.database} ${input.cursor} ${input.count} ${input.pattern}`
   return input.type === 'catalog' ? `catalog ${input.name}` : `${input.database} ${input.pattern}`

@@ -38,6 +38,12 @@ export type Outcomes = readonly (readonly Outcome[])[]
 /** Identifies a command within its session, so that retries can be recognized. */
 export type CommandId = Omit<Answer, 'replies'>
 
+/**
+ * The sessions in which one process waits begin with the same digits. So a leader knows which waits
+ * belong together, even if a relay has passed them on.
+ */
+export const ORIGIN_DIGITS = 8
+
 export interface StoredRevision {
   readonly storedKey: ByteString
   readonly revision: number
@@ -102,7 +108,9 @@ const OUTCOMES: readonly Outcome['type'][] = [
   'held',
   'unplaced',
   'large-reply',
-  'scan'
+  'scan',
+  'command',
+  'subscriptions'
 ]
 const FETCH_MODES: readonly FetchMode[] = ['heads', 'revisions', 'watch']
 const BLOCKED_TYPES: readonly Blocked['type'][] = ['list', 'zset', 'stream']
@@ -328,6 +336,10 @@ function writeOutcome(encoder: Encoder, outcome: Outcome): Encoder {
         .string(outcome.cursor)
         .string(outcome.pattern)
         .number(outcome.count)
+    case 'command':
+      return encoder.number(outcome.database).strings(outcome.argv)
+    case 'subscriptions':
+      return encoder.optional(outcome.channels, writeArgv)
     case 'elsewhere':
       return encoder
     case 'held':
@@ -371,6 +383,10 @@ function readOutcome(decoder: Decoder): Outcome {
         pattern: decoder.string(),
         count: decoder.number()
       }
+    case 'command':
+      return { type, database: decoder.number(CATALOG_DATABASE), argv: decoder.strings() }
+    case 'subscriptions':
+      return { type, channels: decoder.optional(readArgv) }
     case 'elsewhere':
       return ELSEWHERE
     case 'held':

@@ -40,8 +40,9 @@ export class Session {
    */
   readonly #last = new Map<GroupId, LastCommand>()
 
-  constructor(random: Random) {
-    this.id = hex(random.bytes(16))
+  /** The id begins with the hex digits of `prefix`. */
+  constructor(random: Random, prefix = '') {
+    this.id = prefix + hex(random.bytes(16)).slice(prefix.length)
   }
 
   begin(groups: readonly GroupId[]): Ticket {

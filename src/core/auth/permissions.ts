@@ -1,6 +1,6 @@
 import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import type { KeyPermission, Role } from '../../base/protocol/access/policy.ts'
-import { compareBytes, equalBytes, utf8Text } from '../../base/protocol/bytes.ts'
+import { compareBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/scan.ts'
 
@@ -31,6 +31,11 @@ export interface Action {
 export type SpanTarget = { readonly key: Uint8Array } | { readonly prefix: Uint8Array } | KeySpan
 
 const QUOTED_LENGTH_MAX = 200
+const KEY_NEED = new RegExp(
+  ' lacks the (read|write) permission on a prefix of the key ' +
+    String.raw`(?:"((?:[ !#-[\]-\uffff]|\\["\\bfnrt]|\\u[\da-f]{4})*?)|0x((?:[\da-f]{2})*))` +
+    String.raw`("|(?:\\\w*)?…|)$`
+)
 
 /** The union of the permissions of some roles. A check is a binary search over the prefixes. */
 export class Permissions {
@@ -118,6 +123,22 @@ export function describeNeed(need: Need): string {
   if (!('start' in target)) return permission
   const end = target.end === undefined ? 'the end' : quote(target.end)
   return `${permission} on the whole range from ${quote(target.start)} to ${end}`
+}
+
+/**
+ * Finds the need of one key in the text of a refusal. If the text has only the beginning of a long
+ * key, the need is for that prefix.
+ */
+export function needIn(
+  refusal: string
+): (Need & { readonly permission: KeyPermission }) | undefined {
+  const [, name, text, digits, cut] = KEY_NEED.exec(refusal) ?? []
+  if (name === undefined) return undefined
+  const permission = name as KeyPermission
+  const key = text === undefined ? Buffer.from(digits ?? '', 'hex') : utf8(JSON.parse(`"${text}"`))
+  return cut === '"' || cut === ''
+    ? { permission, key }
+    : { permission, span: spanOfPrefix(new Uint8Array(key)) }
 }
 
 function quote(key: Uint8Array): string {

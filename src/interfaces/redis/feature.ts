@@ -48,8 +48,8 @@ export class RedisFeature implements Feature {
       return this.#service?.leader.postpones(replica, submit) ?? false
     }
     if (kind !== 'mutate' && kind !== 'evaluate' && kind !== 'await-keys') return false
-    const isFromNode = this.#node.peerLinks.callerOf(active.from) !== 'client'
-    this.use(({ leader }) => leader.serve(replica, active.request, active, isFromNode))
+    const sender = this.#node.peerLinks.callerOf(active.from)
+    this.use(({ leader }) => leader.serve(replica, active.request, active, sender))
     return true
   }
 

@@ -14,6 +14,7 @@ import type { CommandSpec } from './engine/command.ts'
 import { CatalogCache } from './evaluation/catalog-cache.ts'
 import { CommandTable } from './evaluation/commands.ts'
 import { eventMessages, formatEventFlags, parseEventFlags } from './evaluation/keyspace-events.ts'
+import { TimeSequence } from './evaluation/time-sequence.ts'
 import { TimeSlices } from './evaluation/time-slices.ts'
 import type { NodeListener, OnReply, RedisExecutor, RedisSession } from './executor/api.ts'
 import { type Announcement, Broadcast, type BroadcastDeps } from './executor/broadcast.ts'
@@ -94,6 +95,8 @@ export class RedisService implements RedisExecutor {
       broadcast: this.broadcast,
       client: new PartitionClient(node, () => settings.settings),
       cursors: new ScanCursors(random),
+      // The offset keeps apart the readings that different nodes make in the same millisecond.
+      times: new TimeSequence(0, 100 + random.below(800)),
       waitSessions: new SessionPool(random),
       runInternal: (database, argv, done) => {
         new Pipeline(this.#deps, this.#schedule, true).run(database, argv, done)

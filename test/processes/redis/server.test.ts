@@ -66,6 +66,26 @@ test.each<[string, string | RegExp]>([
   await client.send(commands).expect(replies)
 })
 
+test('a script learns who listens, and may call PUBSUB and INFO', async () => {
+  using listener = new RawClient(node.redis)
+  await listener.send('subscribe room:1 room:2; psubscribe room:[12]*').expect(/:3$/)
+  const run = (body: string) => redis.eval(`local call = redis.call ${body}`, 0)
+  expect(
+    await run("return {call('publish', 'room:1', 'a'), call('spublish', 'room:1', 'a')}")
+  ).toEqual([2, 0])
+  await listener.expect('*3 $7 message $6 room:1 $1 a *4 $8 pmessage $10 room:[12]* $6 room:1 $1 a')
+  expect(
+    await run("local n = 0 for i = 1, 99 do n = n + call('publish', 'room:' .. i, '') end return n")
+  ).toBe(24)
+  expect(await run("return call('publish', 'room:1' .. call('time')[2], '')")).toBe(1)
+  expect(
+    await run(
+      "return {call('pubsub', 'numsub', 'room:2', 'x'), call('pubsub', 'channels', '*m:1'), call('pubsub', 'numpat')}"
+    )
+  ).toEqual([['room:2', 1, 'x', 0], ['room:1'], 1])
+  expect(await run("return call('info', 'server')")).toContain('redis_version:')
+})
+
 test('a long pipeline is answered in order, also after the end of the input', async () => {
   using client = new RawClient(node.redis)
   const counts = Array.from({ length: scaled(3_000, 100_000) }, (_, i) => `:${i + 1} +PONG`)

@@ -136,6 +136,38 @@ test('each refusal has an audit line, with its keys and a request id', async () 
     ])
 })
 
+test.each([
+  ['rpush app:ids 1; sort app:ids by salary:*', 'SORT {redis:0}salary:1'],
+  [`eval "return redis.call('get', 'hidden')" 1 app:a`, 'EVAL {redis:0}hidden'],
+  ['mset app:a 1 second 2', 'MSET {redis:0}second'],
+  ['multi; set app:a 1; get queued; exec', 'GET {redis:0}queued'],
+  ['watch watched; multi; exec', 'EXEC {redis:0}watched'],
+  ['publish secret a', 'PUBLISH redis:channel:secret'],
+  [`get ${'k'.repeat(300)}`, `GET {redis:0}${'k'.repeat(300)}`]
+])('the audit line names the refused key: %s', async (commands, expected) => {
+  const before = readFileSync(auditFile, 'utf8').length
+  using client = new RawClient(url)
+  await client.send(`auth ${token}; ${commands}; del app:last`).expect(/NOPERM.*:0$/)
+  const lines = () => readFileSync(auditFile, 'utf8').slice(before)
+  await expect.poll(lines, { timeout: 5_000 }).toContain('app:last')
+  const refusals = (lines().match(/.*"refusal".*/g) ?? []).map((line) => JSON.parse(line))
+  expect(refusals.map(({ call, keys }) => `${call} ${keys}`)).toEqual([expected])
+})
+
+test('keyspace events name only keys that the subscriber may read', async () => {
+  await keymesh('role add events --read {redis:0}app: --read redis:channel:')
+  const own = await keymesh('user add ian --role events')
+  using admin = new RawClient(url)
+  using watcher = new RawClient(url)
+  using subscriber = new RawClient(url)
+  const login = `auth ${environment.KEYMESH_TOKEN}`
+  await watcher.send(`${login}; subscribe __keyspace@0__:other`).expect(/:1$/)
+  await subscriber.send(`auth ${own}; pubsub channels; psubscribe *`).expect(/^\+OK \*0 .*:1$/)
+  admin.send(`${login}; config set notify-keyspace-events KE$; set other 1; set app:e 1`)
+  await subscriber.expect(/^(?!.*other).*__keyspace@0__:app:e.*__keyevent@0__:set \$5 app:e$/)
+  await admin.send('config set notify-keyspace-events ""').expect(/^(\+OK ){4}\+OK$/)
+})
+
 test('writes and refusals are audited without values or tokens', async () => {
   using client = new RawClient(url)
   await client

@@ -48,12 +48,45 @@ test.each([
 })
 
 test('a wait that times out still gets the element that it has taken', () => {
-  const { cluster, leader, follower, remote, local } = start()
+  const { cluster, leader, replica, follower, remote, local } = start()
   const pending = remote.block('blpop list 0.5')
+  const { lastIndex } = replica.raft.status
+  const pushed = local.send('rpush list a b')
+  while (replica.raft.status.lastIndex === lastIndex) cluster.run(0.01)
   cluster.network.clog(leader.name, follower.name, 60_000)
-  expect(local.run('rpush list a b')).toBe(2)
+  expect([pushed.wait(), local.run('llen list'), pending.reply]).toEqual([2, 1, undefined])
   leader.kill()
   expect([pending.wait(), remote.run('lrange list 0 -1')]).toEqual([['list', 'a'], ['b']])
+})
+
+test.each<[string, string | string[]]>([
+  ['a command', 'rpush list a b c'],
+  ['a script that hides its key', ['eval', "redis.call('rpush', 'list', 'a', 'b', 'c')", '0']],
+  [
+    'a transaction over partitions',
+    ['eval', "redis.call('rpush', 'list', 'a', 'b', 'c')", '4', '{a}', '{b}', '{c}', '{d}']
+  ]
+])('what %s pushes is not popped for a frozen node', (_, push) => {
+  const { cluster, others, follower, local } = start()
+  const frozen = [0, 1].map(() => new Connection(cluster, follower).block('blpop list 0'))
+  const healthy = new Connection(cluster, others[1]).block('blpop list 0')
+  follower.process?.pause(3_000)
+  local.run(push)
+  cluster.run(300)
+  expect([healthy.reply, local.run('lrange list 0 -1')]).toEqual([
+    ['list', 'a'],
+    ['b', 'c']
+  ])
+  expect(frozen.flatMap((pending) => pending.wait()).sort()).toEqual(['b', 'c', 'list', 'list'])
+})
+
+test('a pipeline of pushes stays one entry while clients of other nodes wait', () => {
+  const { cluster, replica, others, local } = start()
+  const waiting = [0, 1, 0, 1].map((at) => new Connection(cluster, others[at]).block('blpop q 0'))
+  const { index } = replica.state.applied
+  local.pipeline(numbered('rpush q ', 10))
+  expect(waiting.map((pending) => pending.wait())).toEqual(numbered('', 4).map((n) => ['q', n]))
+  expect(replica.state.applied.index).toBe(index + 1)
 })
 
 test('a blocked command keeps waiting at the next leader', () => {
@@ -72,7 +105,7 @@ test('a late copy of a write that had no effect has none either', () => {
   const send = (): unknown => {
     const reply = awaitResult<ReplyContent>(cluster, (respond) => {
       const request = { kind: 'mutate', body, principal: '' } as const
-      local.service.leader.serve(replica, request, { respond, isExpired: () => false }, true)
+      local.service.leader.serve(replica, request, { respond, isExpired: () => false }, 'self')
     })
     return decodeOutcomes(reply.body)[0]?.[0]
   }

@@ -53,3 +53,7 @@ function matchClass(pattern: ByteString, start: number, character: string): numb
   }
   return isListed === isNegated ? NO_MATCH : at + 1
 }
+
+/** The text with which all matches of the pattern begin. */
+export const literalPrefix = (pattern: ByteString): ByteString =>
+  pattern.slice(0, pattern.search(/[*?[\\]|$/))

@@ -2,7 +2,11 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
-import { SCAN_INPUTS_SINCE } from '../../../base/protocol/formats.ts'
+import {
+  NODE_INPUTS_SINCE,
+  SCAN_INPUTS_SINCE,
+  upgradeRequiredMessage
+} from '../../../base/protocol/formats.ts'
 import {
   type Call,
   type Completed,
@@ -32,19 +36,21 @@ import {
   type Reply,
   ReplyError
 } from '../../../client/redis/reply.ts'
-import { failArity } from '../engine/arguments.ts'
+import { fail, failArity } from '../engine/arguments.ts'
 import { type CommandSpec, commandKeys, hasValidArity, isBlocked } from '../engine/command.ts'
 import { resumeBlocked, runCommand } from '../engine/command-table.ts'
 import { matchesGlob } from '../engine/glob.ts'
 import type { Keyspace } from '../engine/keyspace.ts'
 import { type Budget, execution } from '../lua/execution.ts'
 import { CallScans, type ScanReply, type ScanRequest } from './call-scans.ts'
+import { CallSubscriptions } from './call-subscriptions.ts'
 import type { CatalogCache } from './catalog-cache.ts'
 import type { CommandTable, DatabaseContext } from './commands.ts'
 import { type Catalog, Interruption } from './context.ts'
 import type { Draft, RowSource } from './draft.ts'
 import { type InlineLimit, TOO_SLOW } from './inline-limit.ts'
-import { eventMessages } from './keyspace-events.ts'
+import { eventMessages, keyOfEvent } from './keyspace-events.ts'
+import type { TimeSequence } from './time-sequence.ts'
 import type { TimeSlices } from './time-slices.ts'
 
 /**
@@ -93,6 +99,7 @@ export interface SharedState {
   readonly isReadOnly: boolean
   /** On the monotonic clock. */
   readonly startedAt: number
+  readonly times: TimeSequence
   random(): number
   /** Whether an earlier call of this evaluation has changed the key. */
   hasChanged(key: RedisKey): boolean
@@ -110,6 +117,9 @@ export class CallRunner implements DatabaseContext, Catalog {
   readonly #inlineLimit: InlineLimit | undefined
   #startedAt: number | undefined
   #scans: CallScans | undefined
+  #subscriptions: CallSubscriptions | undefined
+  /** See `CallContext.run`. */
+  #isUnread = false
   #workUnits = 0
   #hasChangedCatalog = false
   /** The position of the running command in a transaction, if that command is a `PUBLISH`. */
@@ -123,8 +133,9 @@ export class CallRunner implements DatabaseContext, Catalog {
     this.#events = events
   }
 
-  get nowMs(): number {
-    return this.#shared.source.time
+  get subscriptions(): CallSubscriptions {
+    this.#subscriptions ??= new CallSubscriptions(this)
+    return this.#subscriptions
   }
 
   get scriptMsMax(): number {
@@ -139,6 +150,7 @@ export class CallRunner implements DatabaseContext, Catalog {
   finish(roomBytes: number): Completed | Waiting {
     if (this.#inlineLimit?.admitsNothing) interrupt(TOO_SLOW)
     const result = this.#runCall()
+    this.#subscriptions?.verifyGuesses()
     if (isBlocked(result)) return this.#waiting(result)
     const bytes = roomBytes === Number.POSITIVE_INFINITY ? 0 : replyBytes(result)
     if (bytes > roomBytes) interrupt({ type: 'large-reply', bytes })
@@ -159,7 +171,8 @@ export class CallRunner implements DatabaseContext, Catalog {
     let bytes = 0
     return commands.map((argv, index) => {
       this.#publishIndex = this.commandOf(argv[0] ?? '')?.group === 'pubsub' ? index : undefined
-      const reply = this.run(argv)
+      // The connection's node counts the receivers of such a message when it sends it.
+      const reply = this.run(argv, this.#publishIndex !== undefined)
       bytes += replyBytes(reply)
       return bytes > replyBytesMax ? this.abort(`ERR ${tooLargeText(replyBytesMax)}`) : reply
     })
@@ -172,7 +185,8 @@ export class CallRunner implements DatabaseContext, Catalog {
     return { type: 'waiting', blocked, revisions, time: source.time, applied: source.applied }
   }
 
-  run(argv: Argv): Reply {
+  run(argv: Argv, isUnread = false): Reply {
+    this.#isUnread = isUnread
     const result = this.#dispatch(argv)
     return isBlocked(result) ? result.immediateReply : result
   }
@@ -266,6 +280,10 @@ export class CallRunner implements DatabaseContext, Catalog {
     return this.#shared.random()
   }
 
+  readTime(): number {
+    return this.#shared.times.next(this.#shared.source.time)
+  }
+
   commandOf(name: ByteString): CommandSpec | undefined {
     return this.#shared.deps.commands.find(name)?.spec
   }
@@ -274,15 +292,48 @@ export class CallRunner implements DatabaseContext, Catalog {
     return interrupt(completed(errorReply(errorText)))
   }
 
-  publish(channel: ByteString, payload: ByteString, isSharded: boolean): void {
-    const denial = this.#shared.deps.denial(this.#call.principal, 'write', channelName(channel))
-    if (denial !== undefined) this.abort(denial)
+  publish(channel: ByteString, payload: ByteString, isSharded: boolean): number {
+    this.authorizeChannel('write', channel)
     this.#messages.push({ channel, payload, isSharded, replyIndex: this.#publishIndex })
+    // Before the upgrade, a script must still be able to publish.
+    if (this.#isUnread || this.#shared.deps.clusterVersion() < NODE_INPUTS_SINCE) return 0
+    return this.subscriptions.receivers(channel, isSharded)
+  }
+
+  authorizeChannel(permission: Permission, channel: ByteString): void {
+    const denial = this.#shared.deps.denial(this.#call.principal, permission, channelName(channel))
+    if (denial !== undefined) this.abort(denial)
+  }
+
+  mayReadChannel(channel: ByteString): boolean {
+    const { deps, layout } = this.#shared
+    const named = keyOfEvent(channel, undefined)
+    const keys = [
+      channelName(channel),
+      ...(named ? [layout.storedKey(named.database, named.key)] : [])
+    ]
+    return keys.every((key) => deps.denial(this.#call.principal, 'read', key) === undefined)
+  }
+
+  askNode(argv: Argv): Reply {
+    const input: Input = { type: 'command', database: this.database, argv }
+    return this.supplied(input) ?? this.require(input)
+  }
+
+  supplied(input: Input): Reply | undefined {
+    return this.#call.inputs?.get(inputName(input))
+  }
+
+  require(input: Input): never {
+    const version = this.#shared.deps.clusterVersion()
+    if (version < NODE_INPUTS_SINCE)
+      fail(`ERR ${upgradeRequiredMessage(NODE_INPUTS_SINCE, version)}`)
+    return interrupt(input)
   }
 
   listKeys(database: number, pattern: ByteString): readonly ByteString[] {
     const input: Input = { type: 'keys', database, pattern }
-    const listed = this.#call.inputs?.get(inputName(input)) ?? null
+    const listed = this.supplied(input) ?? null
     if (!isArrayReply(listed)) return interrupt(input)
     this.charge((listed.length + this.changed.length) * LISTED_KEY_UNITS)
     const keys = new Set(listed.filter((key) => typeof key === 'string'))
@@ -303,7 +354,7 @@ export class CallRunner implements DatabaseContext, Catalog {
     if (this.#shared.deps.clusterVersion() < SCAN_INPUTS_SINCE) return undefined
     const count = Math.min(request.count, Number.MAX_SAFE_INTEGER)
     const input: Input = { type: 'scan', ...request, count }
-    return (this.#call.inputs?.get(inputName(input)) as ScanReply | undefined) ?? interrupt(input)
+    return (this.supplied(input) as ScanReply | undefined) ?? interrupt(input)
   }
 
   hasWritten(database: number, pattern: ByteString): boolean {
@@ -345,7 +396,7 @@ export class CallRunner implements DatabaseContext, Catalog {
     const { name } = input
     const { deps, startedAt } = this.#shared
     if (this.#hasChangedCatalog) return this.read(name)
-    const supplied = this.#call.inputs?.get(inputName(input))
+    const supplied = this.supplied(input)
     if (supplied === undefined) return deps.catalog.get(name, startedAt) ?? interrupt(input)
     if (typeof supplied !== 'string') return undefined
     deps.catalog.set(name, supplied)

@@ -11,12 +11,15 @@ import {
 import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../engine/arguments.ts'
 import type { CommandSpec, DataCommand } from '../engine/command.ts'
 import { DATA_COMMANDS } from '../engine/command-table.ts'
+import { subcommands } from '../subcommands.ts'
 import type { ScanReply, ScanRequest } from './call-scans.ts'
+import type { CallSubscriptions } from './call-subscriptions.ts'
 import type { CallContext, ContextCommand } from './context.ts'
 
 /** Extends the context that scripts use with the methods that this file's commands need. */
 export interface DatabaseContext extends CallContext {
-  random(): number
+  /** In Unix microseconds. */
+  readTime(): number
   /**
    * Lists the keys that matched `pattern` shortly before the call, adjusted for the call's own
    * writes.
@@ -24,7 +27,11 @@ export interface DatabaseContext extends CallContext {
   listKeys(database: number, pattern: ByteString): readonly ByteString[]
   scan(request: ScanRequest): ScanReply
   clearDatabase(database: number): void
-  publish(channel: ByteString, payload: ByteString, isSharded: boolean): void
+  /** Sends the message after the commit. Returns its receivers as of shortly before the call. */
+  publish(channel: ByteString, payload: ByteString, isSharded: boolean): number
+  readonly subscriptions: CallSubscriptions
+  /** The reply that the connection's node gave to the command shortly before the call. */
+  askNode(argv: Argv): Reply
 }
 
 type Run = (context: DatabaseContext, argv: Argv) => Reply | Blocked
@@ -65,6 +72,8 @@ const DATABASE_COMMANDS: readonly (readonly [
   ['time', 'server', 1, ['fast'], time],
   ['publish', 'pubsub', 3, PUBLISH, (context, argv) => publish(context, argv, false)],
   ['spublish', 'pubsub', 3, PUBLISH, (context, argv) => publish(context, argv, true)],
+  ['pubsub', 'server', -2, [], (context, argv) => pubsub(context.subscriptions, argv)],
+  ['info', 'server', -1, [], (context, argv) => context.askNode(argv)],
   ['select', 'connection', 2, ['fast'], select],
   ['ping', 'connection', -1, ['fast'], ping],
   ['echo', 'connection', 2, ['fast'], (_, argv) => argv[1] ?? null]
@@ -160,15 +169,22 @@ function flush(context: DatabaseContext, argv: Argv): Reply {
   return OK
 }
 
-function time({ nowMs }: DatabaseContext): Reply {
-  return [`${Math.floor(nowMs / 1_000)}`, `${(nowMs % 1_000) * 1_000}`]
+function time(context: DatabaseContext): Reply {
+  const nowUs = context.readTime()
+  return [`${Math.floor(nowUs / 1e6)}`, `${nowUs % 1e6}`]
 }
 
-/** Replies 0, because the message is sent after the commit and its receivers are not known yet. */
+const pubsub = subcommands<CallSubscriptions, Reply>({
+  channels: [-2, (all, args) => all.names('channel', args)],
+  numpat: [2, (all) => all.names('pattern', []).length],
+  numsub: [-2, (all, names) => all.counts('channel', names)],
+  shardchannels: [-2, (all, args) => all.names('shard', args)],
+  shardnumsub: [-2, (all, names) => all.counts('shard', names)]
+})
+
 function publish(context: DatabaseContext, argv: Argv, isSharded: boolean): Reply {
   const [, channel = '', payload = ''] = argv
-  context.publish(channel, payload, isSharded)
-  return 0
+  return context.publish(channel, payload, isSharded)
 }
 
 function select(context: DatabaseContext, [, index = '']: Argv): Reply {

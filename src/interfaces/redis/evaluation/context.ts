@@ -35,20 +35,23 @@ export interface Catalog {
 export interface CallContext {
   /** The selected database. A script cannot change it. */
   database: number
-  /** Constant during the call. */
-  readonly nowMs: number
   readonly catalog: Catalog
   /** The limits that the scripts of this call share. Its first script sets them. */
   budget?: Budget
   readonly scriptMsMax: number
+  /** A number in [0, 1). If the call is evaluated again, it gets the same numbers. */
+  random(): number
   /** Interrupts the call if it has become too long for the event loop. */
   checkPace(): void
   /** The time for which this call has been running. */
   elapsedMs(): number
   /** Looks up a command that `run` accepts by name, ignoring case. */
   commandOf(name: ByteString): CommandSpec | undefined
-  /** Runs a command without blocking. Errors, such as a wrong arity, are returned as replies. */
-  run(argv: Argv): Reply
+  /**
+   * Runs a command without blocking. Errors, such as a wrong arity, are returned as replies.
+   * With `isUnread`, the caller uses the reply only if it is an error.
+   */
+  run(argv: Argv, isUnread?: boolean): Reply
   /** Discards the writes of the whole call and answers it with this error. */
   abort(errorText: ByteString): never
 }

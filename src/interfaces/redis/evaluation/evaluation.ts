@@ -9,6 +9,7 @@ import { CallRunner, type RunnerDeps, type SharedState } from './call-runner.ts'
 import { Interruption } from './context.ts'
 import { type Changes, Draft, type RowSource } from './draft.ts'
 import { InlineLimit } from './inline-limit.ts'
+import type { TimeSequence } from './time-sequence.ts'
 
 /** The most that one evaluation may write, including the replies that are stored with it. */
 export const CHANGE_BYTES_MAX = 8 * 1024 * 1024
@@ -32,6 +33,7 @@ interface EvaluationOptions {
   readonly source: RowSource
   readonly layout: KeyLayout
   readonly isReadOnly: boolean
+  readonly times: TimeSequence
   /** Makes the random numbers of all calls repeatable. */
   readonly seed?: number
   /** If defined, a call that takes too long for the event loop ends with `TOO_SLOW`. */
@@ -57,6 +59,7 @@ export class Evaluation implements SharedState {
   readonly layout: KeyLayout
   readonly isReadOnly: boolean
   readonly startedAt: number
+  readonly times: TimeSequence
   readonly draft: Draft
   keyspace: Keyspace
   readonly #seed: number | undefined
@@ -81,6 +84,7 @@ export class Evaluation implements SharedState {
     this.layout = layout
     this.isReadOnly = isReadOnly
     this.#seed = seed
+    this.times = options.times
     this.startedAt = deps.clock.monotonic()
     this.draft = new Draft(source, layout, deps.random)
     this.keyspace = this.#openKeyspace()
@@ -108,7 +112,7 @@ export class Evaluation implements SharedState {
   random(): number {
     const running = this.#running
     if (running === undefined) return this.deps.random.below(2 ** 32) / 2 ** 32
-    running.step.seed ??= this.deps.random.below(2 ** 32)
+    running.step.seed ??= newSeed(this.deps.random)
     running.random ??= seededRandom(`${running.step.seed}`)
     return running.random.below(2 ** 32) / 2 ** 32
   }
@@ -196,6 +200,10 @@ export class Evaluation implements SharedState {
     })
   }
 }
+
+/** With only 32 bits, two of 80,000 calls would probably get the same random numbers. */
+export const newSeed = (random: Random): number =>
+  random.below(2 ** 21) * 2 ** 32 + random.below(2 ** 32)
 
 /** The reply to a call that cannot be committed even on its own. `bytes` is its size, if known. */
 export function uncommittableReply(bytes: number | undefined): Reply {

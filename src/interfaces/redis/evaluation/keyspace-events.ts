@@ -1,5 +1,6 @@
 import { type Message, NO_MESSAGES } from '../../../client/redis/call.ts'
 import type { RedisKey } from '../../../client/redis/key-layout.ts'
+import type { ByteString } from '../../../client/redis/reply.ts'
 
 /** The event classes that the flag `A` stands for, in the order in which Redis prints them. */
 const ALL_CLASSES = 'g$lshzxetd'
@@ -30,4 +31,14 @@ export function eventMessages(
     messages.push({ channel: `__keyevent@${database}__:${event}`, payload: key, isSharded: false })
   }
   return messages
+}
+
+/** The key that a notification names. Without `payload`, the key that the channel alone names. */
+export function keyOfEvent(
+  channel: ByteString,
+  payload: ByteString | undefined
+): RedisKey | undefined {
+  const [prefix = '', kind, database] = /^__key(space|event)@(\d|1[0-5])__:/.exec(channel) ?? []
+  const key = kind === 'space' ? channel.slice(prefix.length) : payload
+  return kind === undefined || key === undefined ? undefined : { database: Number(database), key }
 }

@@ -37,6 +37,8 @@ export interface RedisSession {
   flow: ReplyFlow | undefined
   /** If set, large replies may arrive encoded for this client. */
   protocol: { readonly isResp3: boolean } | undefined
+  /** Answers a command of the node's server, such as `INFO`, for a script of this connection. */
+  runLocally: ((argv: Argv, done: OnReply) => void) | undefined
   /** Continues if `flow` had paused the session. */
   resume(): void
   run(database: number, argv: Argv, done: OnReply): void

@@ -1,6 +1,7 @@
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import type { Argv } from '../../../client/redis/reply.ts'
 import type { AccessControl } from '../../../core/auth/access-control.ts'
+import type { TimeSequence } from '../evaluation/time-sequence.ts'
 import type { LongCallDeps } from '../long-calls/long-call.ts'
 import type { OnReply } from './api.ts'
 import type { Broadcast } from './broadcast.ts'
@@ -17,6 +18,8 @@ export interface ExecutorDeps extends LongCallDeps {
   readonly settings: SettingsCache
   readonly broadcast: Broadcast
   readonly cursors: ScanCursors
+  /** For the calls that this node evaluates over several partitions. */
+  readonly times: TimeSequence
   readonly waitSessions: SessionPool
   /** Runs a command for the node itself: with all permissions, and without announcing anything. */
   runInternal(database: number, argv: Argv, done: OnReply): void

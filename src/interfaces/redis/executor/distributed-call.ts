@@ -21,8 +21,14 @@ import {
 import { planOf } from '../../../client/routing/transaction-plan.ts'
 import type { AbortCause, MayHold } from '../../../client/routing/types.ts'
 import { commandKeys } from '../engine/command.ts'
-import { CHANGE_BYTES_MAX, Evaluation, uncommittableReply } from '../evaluation/evaluation.ts'
+import {
+  CHANGE_BYTES_MAX,
+  Evaluation,
+  newSeed,
+  uncommittableReply
+} from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
+import { TimeSequence } from '../evaluation/time-sequence.ts'
 import { evaluateLong, type LongResult } from '../long-calls/long-call.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { failureReply } from './partition-client.ts'
@@ -57,6 +63,8 @@ export class DistributedCall {
   readonly #loop: RetryLoop
   readonly #seed: number
   #rows: RemoteRows
+  /** The first reading of `TIME` in this attempt. A key may be named after it. */
+  #firstUs: number | undefined
   #attempts = 0
   #isSlow = false
 
@@ -66,7 +74,7 @@ export class DistributedCall {
     this.#call = call
     this.#done = done
     this.#loop = new RetryLoop(deps.context, { timeoutMs: deps.client.timeoutMs })
-    this.#seed = deps.random.below(2 ** 32)
+    this.#seed = newSeed(deps.random)
     this.#rows = new RemoteRows(deps, caller.mayHold)
   }
 
@@ -93,7 +101,8 @@ export class DistributedCall {
       return command === undefined ? [] : commandKeys(command.spec, argv)
     })
     // A page of `SCAN` has its keys after the cursor.
-    const listed = [...(inputs?.values() ?? [])]
+    const listed = [...(inputs ?? [])]
+      .flatMap(([name, value]) => (name === 'subscriptions' ? [] : [value]))
       .filter(isArrayReply)
       .flatMap((keys) => (isArrayReply(keys[1] ?? null) ? (keys[1] as readonly Reply[]) : keys))
       .map(String)
@@ -111,6 +120,7 @@ export class DistributedCall {
 
   #attempt(storedKeys: readonly ByteString[]): void {
     this.#attempts++
+    this.#firstUs = undefined
     this.#rows = new RemoteRows(this.#deps, this.#caller.mayHold)
     this.#rows.fetch(storedKeys, this.#onFetched)
   }
@@ -125,13 +135,20 @@ export class DistributedCall {
       )
   })
 
+  get #lastUs(): number {
+    this.#firstUs ??= this.#deps.times.next(this.#rows.time)
+    return this.#firstUs - 1
+  }
+
   #evaluate(): void {
     const rows = this.#rows
     const { layout, settings } = this.#deps.settings
     const { inlineUnitsMax } = this.#deps
     const options = { source: rows, layout, isReadOnly: false, seed: this.#seed, inlineUnitsMax }
-    const evaluation = new Evaluation(this.#deps, options)
+    const times = new TimeSequence(this.#lastUs)
+    const evaluation = new Evaluation(this.#deps, { ...options, times })
     const { outcome } = evaluation.run(this.#call, settings.events)
+    this.#deps.times.lastUs = Math.max(this.#deps.times.lastUs, times.lastUs)
     const changes = evaluation.finish()
     this.#isSlow = outcome === TOO_SLOW
     if (rows.fetchMissing(this.#onFetched)) return
@@ -148,6 +165,7 @@ export class DistributedCall {
       rows,
       partitions: layout.partitions,
       seed: this.#seed,
+      lastUs: this.#lastUs,
       roomBytes: Number.POSITIVE_INFINITY,
       readsMax: Number.POSITIVE_INFINITY,
       isResp3: this.#caller.isResp3

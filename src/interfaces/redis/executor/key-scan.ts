@@ -4,7 +4,7 @@ import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import { CATALOG_DATABASE, homePrefix, spreadPrefix } from '../../../client/redis/key-layout.ts'
 import type { Fallible } from '../../../client/redis/remote-call.ts'
 import type { ByteString, Reply } from '../../../client/redis/reply.ts'
-import { matchesGlob } from '../engine/glob.ts'
+import { literalPrefix, matchesGlob } from '../engine/glob.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { CALL_OPTIONS, failureReply, forAll } from './partition-client.ts'
 import type { ScanPosition } from './scan-cursors.ts'
@@ -48,7 +48,7 @@ export class KeyScan {
     const { layout } = deps.settings
     this.#deps = deps
     this.#selection = selection
-    this.#prefix = pattern.slice(0, Math.min(pattern.search(/[*?[\\]|$/), KEY_BYTES_MAX / 2))
+    this.#prefix = literalPrefix(pattern).slice(0, KEY_BYTES_MAX / 2)
     if (database === CATALOG_DATABASE) this.#segments = 1
     else this.#segments = layout.isUnset(database) ? 0 : layout.partitions + 1
   }

@@ -96,6 +96,7 @@ export class Pipeline implements RedisSession, TaskOwner {
   onBlocked: (() => void) | undefined
   flow: ReplyFlow | undefined
   protocol: RedisSession['protocol']
+  runLocally: RedisSession['runLocally']
   readonly deps: ExecutorDeps
   readonly isQuiet: boolean
   /** The tasks from `#head` on have not been answered. */

@@ -1,6 +1,8 @@
 import type { Random } from '../../../base/platform/random.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import { hex } from '../../../base/protocol/ids.ts'
 import type { CommandId } from '../../../client/redis/messages.ts'
+import { ORIGIN_DIGITS } from '../../../client/redis/messages.ts'
 import { Session } from '../../../client/routing/session.ts'
 
 const SESSIONS_MAX = 128
@@ -17,10 +19,12 @@ export interface Lease {
  */
 export class SessionPool {
   readonly #random: Random
+  readonly #origin: string
   readonly #sessions: { readonly session: Session; leases: number }[] = []
 
   constructor(random: Random) {
     this.#random = random
+    this.#origin = hex(random.bytes(ORIGIN_DIGITS / 2))
   }
 
   /** `applied` is a recent applied index of the group. */
@@ -28,7 +32,7 @@ export class SessionPool {
     let chosen = this.#sessions[0]
     for (const other of this.#sessions) if (other.leases < (chosen?.leases ?? 0)) chosen = other
     if (chosen === undefined || (chosen.leases > 0 && this.#sessions.length < SESSIONS_MAX)) {
-      chosen = { session: new Session(this.#random), leases: 0 }
+      chosen = { session: new Session(this.#random, this.#origin), leases: 0 }
       this.#sessions.push(chosen)
     }
     const { session } = chosen

@@ -11,16 +11,16 @@ import {
   type Outcome,
   type Waiting
 } from '../../../client/redis/call.ts'
-import { CATALOG_DATABASE } from '../../../client/redis/key-layout.ts'
 import { callBytes } from '../../../client/redis/messages.ts'
 import { type ByteString, isArrayReply, type Reply } from '../../../client/redis/reply.ts'
 import { withPlacement } from '../../../client/redis/settings.ts'
 import { type BackOffPolicy, backOff } from '../../../client/routing/retry.ts'
 import { commandKeys } from '../engine/command.ts'
-import type { OnReply } from './api.ts'
+import type { OnReply, RedisSession } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { isErrorReply, listKeys, scanKeys } from './node-commands.ts'
+import { supplyInput } from './inputs.ts'
+import { isErrorReply } from './node-commands.ts'
 import { failureReply } from './partition-client.ts'
 import { fetchKeys } from './remote-rows.ts'
 import { awaitChange, LeaderWait, type OnWaitEnded, type Wait } from './waits.ts'
@@ -42,6 +42,7 @@ export interface TaskOwner {
   /** If true, published messages and catalog changes are not broadcast. */
   readonly isQuiet: boolean
   readonly onBlocked: (() => void) | undefined
+  readonly runLocally: RedisSession['runLocally']
   /** Called when an attempt has ended. The task then has its reply, or needs another attempt. */
   onAttemptEnded(task: Task): void
 }
@@ -173,6 +174,8 @@ export class Task {
       case 'catalog':
       case 'keys':
       case 'scan':
+      case 'command':
+      case 'subscriptions':
         this.#supply(outcome)
         return
       default:
@@ -258,25 +261,10 @@ export class Task {
   }
 
   #supply(input: Input): void {
-    const { deps } = this.#owner
-    const onValue: OnReply = (value) => {
+    supplyInput(this.#owner, this.call, input, (value) => {
       if (isErrorReply(value)) return this.settle(value)
       this.#amend({ inputs: new Map(this.call.inputs).set(inputName(input), value) })
       this.settle()
-    }
-    if (input.type !== 'catalog') {
-      const { principal } = this.call
-      deps.settings.refresh((failed) => {
-        if (failed !== undefined) this.#retryUnless(failed)
-        else if (input.type === 'keys') listKeys(deps, { ...input, principal }, onValue)
-        else scanKeys(deps, { ...input, principal, type: undefined }, onValue)
-      })
-      return
-    }
-    const { name, value } = input
-    const argv = value === undefined ? ['get', name] : ['set', name, value, 'nx']
-    deps.runInternal(CATALOG_DATABASE, argv, (reply) =>
-      onValue(isErrorReply(reply) ? reply : (value ?? reply))
-    )
+    })
   }
 }

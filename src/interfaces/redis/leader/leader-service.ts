@@ -21,8 +21,10 @@ import type { AccessControl } from '../../../core/auth/access-control.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/commands.ts'
 import { isConfirmedBy } from '../../../core/replication/read-index.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import type { Caller } from '../../../core/server/cluster/peer-links.ts'
 import { changedKey, type KeyChange } from '../../../core/state/keys.ts'
 import { Evaluation } from '../evaluation/evaluation.ts'
+import { TimeSequence } from '../evaluation/time-sequence.ts'
 import { SLICE_MS } from '../evaluation/time-slices.ts'
 import { ChangePolls } from './change-polls.ts'
 import type { DatabaseSizes } from './database-sizes.ts'
@@ -54,6 +56,7 @@ interface Partition {
   readonly reads: ReadQueue
   readonly writes: WriteQueue
   readonly polls: ChangePolls
+  readonly times: TimeSequence
 }
 
 /** Serves the Redis requests for the partitions that this node leads. */
@@ -70,7 +73,7 @@ export class LeaderService {
     this.#largeKeys = new LargeKeys(deps.clock)
   }
 
-  serve(replica: Replica, request: RedisRequest, responder: Responder, isFromNode: boolean): void {
+  serve(replica: Replica, request: RedisRequest, responder: Responder, sender: Caller): void {
     if (!replica.mayServe) {
       responder.respond(replica.notLeader())
       return
@@ -78,11 +81,12 @@ export class LeaderService {
     const decode = (body: Uint8Array): Query | Write => {
       const query = request.kind === 'mutate' ? decodeWrite(body) : decodeQuery(body)
       if (replica.group === SYSTEM_GROUP) throw new Malformed('the system group holds no keys')
-      if ((isFromNode && request.principal === '') || query.type === 'size') return query
+      if ((sender !== 'client' && request.principal === '') || query.type === 'size') return query
       if (query.type !== 'read' && query.type !== 'write') throw new Malformed(NODES_ONLY)
       const program = this.#restrict(query.program, request)
       return query.type === 'read' ? { type: 'read', program } : { ...query, program }
     }
+    const isLocal = sender === 'self'
     const query = decodeOrReject(request.body, decode, responder)
     const refusal =
       query?.type === 'size' &&
@@ -90,8 +94,15 @@ export class LeaderService {
     if (refusal) responder.respond(rejected(refusal.code, refusal.message))
     else if (query?.type === 'write') {
       const { id, program } = query
-      this.#partition(replica).writes.submit({ id, program, responder, waits: false, since: 0 })
-    } else if (query !== undefined) this.#serveQuery(replica, query, responder)
+      this.#partition(replica).writes.submit({
+        id,
+        program,
+        responder,
+        waits: false,
+        since: 0,
+        isLocal
+      })
+    } else if (query !== undefined) this.#serveQuery(replica, query, responder, isLocal)
   }
 
   postpones(replica: Replica, submit: () => void): boolean {
@@ -117,7 +128,7 @@ export class LeaderService {
     }
   }
 
-  #serveQuery(replica: Replica, query: Query, responder: Responder): void {
+  #serveQuery(replica: Replica, query: Query, responder: Responder, isLocal: boolean): void {
     if (query.type === 'read') this.#read(replica, query, responder)
     else if (query.type === 'fetch') {
       const hasRows = query.mode === 'heads' || query.pages.length > 0
@@ -137,7 +148,12 @@ export class LeaderService {
           `${BLOCKED_MAX} blocked commands`
         responder.respond(rejected('unavailable', message))
       } else if (query.type === 'wait') {
-        partition.writes.submit({ ...query, responder: withoutRenumbering(responder), waits: true })
+        partition.writes.submit({
+          ...query,
+          responder: withoutRenumbering(responder),
+          waits: true,
+          isLocal
+        })
       } else partition.polls.add(query.keys, responder, this.#deps.clock.monotonic())
     }
   }
@@ -153,7 +169,9 @@ export class LeaderService {
     const evaluate = (paced: Responder): void => {
       const source = new LocalRows(replica, true)
       const inlineUnitsMax = this.#mayReturn(program) ? deps.inlineUnitsMax : undefined
-      const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true, inlineUnitsMax })
+      const { times } = this.#partition(replica)
+      const options = { source, layout, times, isReadOnly: true, inlineUnitsMax }
+      const evaluation = new Evaluation(deps, options)
       paced.respond(evaluateReads(evaluation, program))
     }
     const run = (): void => this.#pace(replica, responder, firstKey, evaluate)
@@ -211,8 +229,10 @@ export class LeaderService {
     let partition = this.#partitions.get(replica)
     if (partition === undefined) {
       const layout = new KeyLayout(NO_PLACEMENTS, this.#deps.partitions())
-      const writes = new WriteQueue(replica, this.#deps, layout)
+      const times = new TimeSequence()
+      const writes = new WriteQueue(replica, this.#deps, layout, times)
       partition = {
+        times,
         reads: new ReadQueue(replica.leaderReads, this.#deps.timers),
         writes,
         polls: new ChangePolls(replica)

@@ -4,61 +4,35 @@ import { type Answer, ONLY_IF_UNCHANGED } from '../../../base/protocol/evaluatio
 import { type Result, readResult } from '../../../base/protocol/result.ts'
 import { type Call, completed } from '../../../client/redis/call.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
-import {
-  type CommandId,
-  callBytes,
-  encodeOutcomes,
-  POLL_MS,
-  type Program
-} from '../../../client/redis/messages.ts'
+import { callBytes, encodeOutcomes } from '../../../client/redis/messages.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import {
   commandReply,
   leaderCommand,
   ok,
   type ReplyContent,
-  type Responder,
   readWhole,
   rejected
 } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
+import { commandKeys } from '../engine/command.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
 import {
   CHANGE_BYTES_MAX,
   Evaluation,
+  newSeed,
   type Step,
   uncommittableReply
 } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
+import type { TimeSequence } from '../evaluation/time-sequence.ts'
 import { evaluateLong, type LongCallDeps, type LongResult } from '../long-calls/long-call.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf, roomOf } from './batch.ts'
+import { BlockedWrites } from './blocked-writes.ts'
 import { LocalRows } from './local-rows.ts'
 import { LongWriteRows } from './long-write.ts'
-import { WaitLists } from './wait-lists.ts'
-
-export interface WriteRequest {
-  readonly id: CommandId
-  readonly program: Program
-  readonly responder: Responder
-  /** Whether the request stays at the leader while its call blocks. */
-  readonly waits: boolean
-  /** When the call first blocked, on the Raft group's clock. Earlier calls are served first. */
-  readonly since: number
-}
-
-interface Queued extends WriteRequest {
-  /** Identifies the request. Retries have the same name. */
-  readonly name: string
-  readonly receivedAt: number
-  /**
-   * Whether the request gets a batch of its own. Set after a shared batch was rejected, to find the
-   * request at fault.
-   */
-  isAlone: boolean
-  /** Whether its first call takes too long for the event loop. */
-  isSlow: boolean
-}
+import type { Queued, WriteRequest } from './write-request.ts'
 
 export interface WriteQueueDeps extends LongCallDeps {
   readonly host: { readonly isStopped: boolean }
@@ -117,10 +91,9 @@ export class WriteQueue {
   /** The key layout of the latest batch. All requests in a batch must assume the same layout. */
   #layout: KeyLayout
   #queue: Queued[] = []
-  readonly #blocked = new WaitLists<Queued>()
-  readonly #blockedByName = new Map<string, Queued>()
-  /** The keys that have changed since their blocked calls were last tried. */
-  readonly #readyKeys = new Set<ByteString>()
+  #received = 0
+  readonly #blocked: BlockedWrites
+  readonly #times: TimeSequence
   /**
    * After a non-Redis write has invalidated a batch, further non-Redis writes wait here, so that
    * the retry of the batch cannot starve.
@@ -132,8 +105,10 @@ export class WriteQueue {
   /** The slow call, from the start of its evaluation until its batch has ended. */
   #long: LongWrite | undefined
 
-  constructor(replica: Replica, deps: WriteQueueDeps, layout: KeyLayout) {
+  constructor(replica: Replica, deps: WriteQueueDeps, layout: KeyLayout, times: TimeSequence) {
     this.#replica = replica
+    this.#blocked = new BlockedWrites(replica, deps)
+    this.#times = times
     this.#deps = deps
     this.#layout = layout
   }
@@ -150,20 +125,22 @@ export class WriteQueue {
     return !this.#isBusy && this.#blocked.size === 0
   }
 
-  submit({ id, program, responder, waits, since }: WriteRequest): void {
-    const name = transactionName(id)
-    const receivedAt = this.#deps.clock.monotonic()
-    this.#queue.push({
+  submit({ id, program, responder, waits, since, isLocal }: WriteRequest): void {
+    const request = {
       id,
       program,
       responder,
       waits,
       since,
-      name,
-      receivedAt,
+      isLocal,
+      name: transactionName(id),
+      number: ++this.#received,
+      receivedAt: this.#deps.clock.monotonic(),
       isAlone: false,
       isSlow: false
-    })
+    }
+    if (waits && this.#blocked.renews(request)) return
+    this.#queue.push(request)
     this.#schedule()
   }
 
@@ -178,7 +155,7 @@ export class WriteQueue {
 
   onChange(storedKey: ByteString): void {
     this.#long?.rows.onChange(storedKey)
-    if (this.#markReady(storedKey)) this.#schedule()
+    if (this.#blocked.markReady(storedKey)) this.#schedule()
   }
 
   tick(now: number): void {
@@ -187,25 +164,47 @@ export class WriteQueue {
       long.cancel()
       this.#onLongResult(long, undefined)
     }
-    for (const request of this.#blocked.all()) {
-      if (now - request.receivedAt >= POLL_MS || !this.#replica.mayServe) this.#endPoll(request)
-    }
+    this.#blocked.tick(now)
   }
 
   #schedule(): void {
     if (this.#isBusy) return
-    if (this.#queue.length + this.#readyKeys.size === 0) {
+    if (this.#queue.length === 0 && !this.#blocked.hasReadyKeys) {
       this.#resumePostponed()
       return
     }
     this.#isBusy = true
-    this.#deps.timers.soon(() => this.#deps.slices.run(() => this.#runBatch()))
+    this.#deps.timers.soon(() => this.#deps.slices.run(() => this.#beginBatch()))
   }
 
-  #runBatch(): void {
+  #beginBatch(): void {
+    const { host, slices, timers } = this.#deps
+    const lastNumber = this.#received
+    const run = (): void => this.#runBatch(lastNumber)
+    const mayServe = !host.isStopped && this.#replica.mayServe && !this.#queue[0]?.isSlow
+    const runSoon = (): void => timers.soon(() => slices.run(run))
+    if (!mayServe || !this.#blocked.confirm(() => this.#namedKeys(), runSoon)) run()
+  }
+
+  /** The keys to which the queued calls may push, as far as their arguments show. */
+  *#namedKeys(): Iterable<ByteString> {
+    for (const { database, commands } of this.#queue.flatMap(({ program }) =>
+      program.runs.flat()
+    )) {
+      for (const argv of commands) {
+        const command = this.#deps.commands.find(argv[0])
+        if (command?.isReadOnly !== false || command.spec.flags.includes('blocking')) continue
+        for (const key of commandKeys(command.spec, argv))
+          yield this.#layout.storedKey(database, key)
+      }
+    }
+  }
+
+  #runBatch(lastNumber: number): void {
     if (this.#deps.host.isStopped) return
     if (!this.#replica.mayServe) this.#redirectAll()
-    else if (this.#queue[0]?.isSlow ? this.#startLong() : this.#propose(this.#evaluate())) return
+    else if (this.#queue[0]?.isSlow ? this.#startLong() : this.#propose(this.#evaluate(lastNumber)))
+      return
     this.#endBatch()
   }
 
@@ -225,9 +224,8 @@ export class WriteQueue {
   }
 
   #redirectAll(): void {
-    this.#readyKeys.clear()
     for (const { responder } of this.#queue.splice(0)) responder.respond(this.#replica.notLeader())
-    for (const request of this.#blocked.all()) this.#endPoll(request)
+    this.#blocked.endAll()
   }
 
   #resumePostponed(): void {
@@ -244,12 +242,18 @@ export class WriteQueue {
     }
   }
 
-  #evaluate(): OpenBatch {
+  #evaluate(lastNumber: number): OpenBatch {
     this.#updateLayout()
     const { placements } = this.#layout
     const source = new LocalRows(this.#replica, false)
     const { inlineUnitsMax } = this.#deps
-    const options = { source, layout: this.#layout, isReadOnly: false, inlineUnitsMax }
+    const options = {
+      source,
+      layout: this.#layout,
+      times: this.#times,
+      isReadOnly: false,
+      inlineUnitsMax
+    }
     const batch = new Batch(new Evaluation(this.#deps, options), this.#callsMax)
     const open: OpenBatch = { batch, members: new Map() }
     const queue = this.#queue.splice(0)
@@ -259,7 +263,8 @@ export class WriteQueue {
       const mayJoin = isAlone ? request === queue[0] : !request.isAlone && !batch.isFull
       const isCompatible =
         request.program.settings.placements === placements && !open.members.has(request.name)
-      if (!mayJoin || !isCompatible || request.isSlow) this.#queue.push(request)
+      if (!mayJoin || !isCompatible || request.isSlow || request.number > lastNumber)
+        this.#queue.push(request)
       else if (this.#mustRun(request, batch.evaluation.startedAt)) this.#runQueued(request, open)
     }
     return open
@@ -283,7 +288,7 @@ export class WriteQueue {
   }
 
   #runQueued(request: Queued, open: OpenBatch): void {
-    this.#endEarlierCopy(request)
+    this.#blocked.endEarlierCopy(request)
     const { session, ackedUpTo } = request.id
     const mayDefer = request.program.reservedBytes !== undefined
     if (
@@ -316,18 +321,13 @@ export class WriteQueue {
     open.members.set(request.name, { request, steps })
   }
 
-  #endEarlierCopy({ name }: Queued): void {
-    const earlierCopy = this.#blockedByName.get(name)
-    if (earlierCopy !== undefined) this.#endPoll(earlierCopy)
-  }
-
   /** Returns false if the request need not run. */
   #startLong(): boolean {
     this.#updateLayout()
     const request = this.#queue.shift() as Queued
     if (!this.#mustRun(request, this.#deps.clock.monotonic())) return false
     probe('redis: a write runs in a worker')
-    this.#endEarlierCopy(request)
+    this.#blocked.endEarlierCopy(request)
     const { settings, runs, reservedBytes } = request.program
     const rows = new LongWriteRows(this.#replica, this.#layout)
     const long: LongWrite = { request, rows, cancel: undefined }
@@ -336,7 +336,8 @@ export class WriteQueue {
       settings,
       rows,
       partitions: this.#layout.partitions,
-      seed: this.#deps.random.below(2 ** 32),
+      seed: newSeed(this.#deps.random),
+      lastUs: this.#times.next(rows.time),
       roomBytes: Math.max(LONG_REPLY_BYTES, roomOf(reservedBytes?.[0])),
       readsMax: LISTED_READS_MAX,
       isResp3: undefined
@@ -394,38 +395,13 @@ export class WriteQueue {
 
   #markChanged({ changed }: Step): void {
     if (this.#blocked.size === 0) return
-    for (const { database, key } of changed) this.#markReady(this.#layout.storedKey(database, key))
-  }
-
-  #markReady(storedKey: ByteString): boolean {
-    const isAwaited = this.#blocked.of(storedKey).length > 0
-    if (isAwaited) this.#readyKeys.add(storedKey)
-    return isAwaited
+    for (const { database, key } of changed)
+      this.#blocked.markReady(this.#layout.storedKey(database, key))
   }
 
   #serveBlocked(open: OpenBatch): void {
-    for (const storedKey of this.#readyKeys) {
-      if (open.batch.isFull) return
-      this.#serveKey(storedKey, open)
-      this.#readyKeys.delete(storedKey)
-    }
-  }
-
-  /**
-   * Retries the calls blocked on the key until the batch is full. The rest are retried at their
-   * next poll or at the key's next change, which may come from this batch.
-   */
-  #serveKey(storedKey: ByteString, open: OpenBatch): void {
-    // If a retried call blocks again, so would the others that wait for the same type of value, so
-    // skip them. Streams are exempt, because their readers wait for different entries.
-    const emptyTypes = new Set<string | undefined>()
-    for (const request of [...this.#blocked.of(storedKey)]) {
-      const type = request.program.runs[0]?.[0]?.resumes?.type
-      if (open.batch.isFull) return
-      if (emptyTypes.has(type)) continue
-      if (this.#serve(request, open)) this.#unblock(request)
-      else if (type !== 'stream') emptyTypes.add(type)
-    }
+    if (this.#blocked.hasReadyKeys)
+      this.#blocked.serveReady(open.batch, (request) => this.#serve(request, open))
   }
 
   /** Returns false if the call still blocks. */
@@ -447,17 +423,6 @@ export class WriteQueue {
   #block(request: Queued, { database, resumes }: Call): void {
     const keys = resumes?.keys.map((key) => this.#layout.storedKey(database, key)) ?? []
     this.#blocked.add(request, keys)
-    this.#blockedByName.set(request.name, request)
-  }
-
-  #unblock(request: Queued): void {
-    this.#blocked.remove(request)
-    this.#blockedByName.delete(request.name)
-  }
-
-  #endPoll(request: Queued): void {
-    this.#unblock(request)
-    request.responder.respond(this.#replica.mayServe ? ok(0) : this.#replica.notLeader())
   }
 
   /** Returns false if the batch was not proposed. */

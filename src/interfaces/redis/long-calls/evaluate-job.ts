@@ -11,6 +11,7 @@ import type { RunnerDeps } from '../evaluation/call-runner.ts'
 import type { CommandTable } from '../evaluation/commands.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
 import { CHANGE_BYTES_MAX, Evaluation, uncommittableReply } from '../evaluation/evaluation.ts'
+import { TimeSequence } from '../evaluation/time-sequence.ts'
 import { encodeReply } from '../server/reply-encoder.ts'
 import type { Job, JobResult } from './job.ts'
 import { type Ask, JobRows } from './job-rows.ts'
@@ -44,7 +45,14 @@ export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {
   }
   const layout = new KeyLayout(settings.placements, job.partitions)
   for (;;) {
-    const evaluation = new Evaluation(deps, { source, layout, isReadOnly: false, seed: job.seed })
+    const times = new TimeSequence(job.lastUs)
+    const evaluation = new Evaluation(deps, {
+      source,
+      layout,
+      times,
+      isReadOnly: false,
+      seed: job.seed
+    })
     const { outcome } = evaluation.run(call, settings.events, job.roomBytes)
     // Encoding the changed pages reads no key, so it need not precede this.
     if (!source.verifyGuesses()) continue

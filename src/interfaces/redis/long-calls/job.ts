@@ -14,6 +14,8 @@ export interface Job {
   readonly time: number
   readonly applied: number
   readonly seed: number
+  /** See `TimeSequence`. */
+  readonly lastUs: number
   /** See `Step`. */
   readonly roomBytes: number
   readonly replyBytesMax: number

@@ -36,7 +36,7 @@ export interface AsyncRows {
 }
 
 export interface LongCall
-  extends Pick<Job, 'partitions' | 'seed' | 'roomBytes' | 'readsMax' | 'isResp3'> {
+  extends Pick<Job, 'partitions' | 'seed' | 'lastUs' | 'roomBytes' | 'readsMax' | 'isResp3'> {
   readonly call: Call
   readonly settings: Settings
   readonly rows: AsyncRows

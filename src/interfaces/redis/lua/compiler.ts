@@ -80,9 +80,10 @@ class CodeGenerator {
    * Each generated function has a temporary, `held`, for an operand that is used twice. One is
    * enough, because no Lua code runs between the two uses.
    */
-  function({ parameters, isVariadic, body }: FunctionBody): string {
+  function({ parameters, isVariadic, arg, body }: FunctionBody): string {
     const names = [...parameters.map(nameOf), ...(isVariadic ? ['...varargs'] : [])]
-    const code = this.#block(body)
+    const packed = arg && `let ${nameOf(arg.variable)}${arg.isNil ? '' : '=pack(varargs)'};`
+    const code = (packed ?? '') + this.#block(body)
     const guarded = `try{${code}return NO_VALUES}finally{execution.leave()}`
     return `((${names})=>{let held;execution.enter(${stepsOf(code)});${guarded}})`
   }
@@ -97,7 +98,7 @@ class CodeGenerator {
   #statement(statement: Statement): string {
     switch (statement.kind) {
       case 'call':
-        return `${this.#call(statement)};`
+        return `${this.#call(statement, 'statement')};`
       case 'declare':
         return this.#declare(statement.variables.map(nameOf), statement.values)
       case 'assign':
@@ -228,10 +229,10 @@ class CodeGenerator {
     return `${OPERATORS[operator]}(${a},${b},${this.#constant([originOf(left), originOf(right)])})`
   }
 
-  #call({ callee, method, args }: Call): string {
+  #call({ callee, method, args }: Call, lookUp = 'callable'): string {
     const operands = `${this.#value(callee)},`
     const origin = this.#origin(callee)
-    if (method === undefined) return `callable(${operands}${origin})(${this.#list(args)})`
+    if (method === undefined) return `${lookUp}(${operands}${origin})(${this.#list(args)})`
     const lookup = `index(held=${operands}${this.#constant(method)},${origin})`
     return `callable(${lookup},${this.#constant(`method '${method}'`)})(held,${this.#list(args)})`
   }

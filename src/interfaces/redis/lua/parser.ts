@@ -26,6 +26,7 @@ interface FunctionScope {
   readonly parent: FunctionScope | undefined
   readonly locals: Variable[]
   isVariadic: boolean
+  usesVarargs?: true
   loopDepth: number
 }
 
@@ -39,6 +40,7 @@ class Parser {
   #token: Token
   #lookahead: Token | undefined
   #scope: FunctionScope = { parent: undefined, locals: [], isVariadic: true, loopDepth: 0 }
+  readonly #used = new Set<Variable>()
   #variableCount = 0
   #nesting = 0
 
@@ -183,9 +185,14 @@ class Parser {
       } while (!scope.isVariadic && this.#accept(','))
     }
     this.#expect(')')
+    const { isVariadic } = scope
+    const parameters = [...scope.locals]
+    const variable = isVariadic ? this.#declare('arg') : undefined
     const body = this.#closed(this.#block(), 'end', opening)
     this.#scope = parent
-    return { kind: 'function', parameters: scope.locals, isVariadic: scope.isVariadic, body }
+    const parsed = { kind: 'function', parameters, isVariadic, body } as const
+    if (variable === undefined || !this.#used.has(variable)) return parsed
+    return { ...parsed, arg: { variable, isNil: scope.usesVarargs === true } }
   }
 
   #expressions(): Expression[] {
@@ -229,6 +236,7 @@ class Parser {
       case '...':
         if (!this.#scope.isVariadic) this.#fail("cannot use '...' outside a vararg function")
         this.#advance()
+        this.#scope.usesVarargs = true
         return { kind: 'varargs' }
       case '{':
         return this.#table(this.#advance())
@@ -304,7 +312,9 @@ class Parser {
   #resolve(name: string): Assignable {
     for (let scope: FunctionScope | undefined = this.#scope; scope; scope = scope.parent) {
       const variable = scope.locals.findLast((local) => local.name === name)
-      if (variable !== undefined) return variable
+      if (variable === undefined) continue
+      this.#used.add(variable)
+      return variable
     }
     return { kind: 'global', name }
   }

@@ -1,9 +1,13 @@
 import { execution } from './execution.ts'
 import { toNumber } from './numbers.ts'
 import * as operators from './operators.ts'
+import type { LuaFunction } from './values.ts'
 import { all, first, isTruthy, NO_VALUES, raise, Table, type Value } from './values.ts'
 
 const LOOP_VALUES = ['initial value', 'limit', 'step']
+
+/** For some functions, a cheaper one that a call statement uses, since it discards the results. */
+export const STATEMENT_FORMS = new WeakMap<LuaFunction, LuaFunction>()
 
 /** Everything that generated code can refer to, apart from its constants and the Lua globals. */
 export const RUNTIME = {
@@ -18,8 +22,21 @@ export const RUNTIME = {
   greaterOrEqual: (a: Value, b: Value) => operators.lessOrEqual(b, a),
   list: (values: Value[]) => new Table(values),
   record,
+  pack,
+  statement: (value: Value, origin?: string) => {
+    const callee = operators.callable(value, origin)
+    return STATEMENT_FORMS.get(callee) ?? callee
+  },
   range: (values: readonly Value[]) =>
     values.map((value, at) => toNumber(value) ?? raise(`'for' ${LOOP_VALUES[at]} must be a number`))
+}
+
+/** Builds the table `arg` of a function with `...`. */
+function pack(values: Value[]): Table {
+  const { length } = values
+  const table = new Table(values)
+  table.set('n', length)
+  return table
 }
 
 /**

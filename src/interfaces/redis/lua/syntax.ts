@@ -23,6 +23,8 @@ export interface FunctionBody {
   readonly kind: 'function'
   readonly parameters: readonly Variable[]
   readonly isVariadic: boolean
+  /** The local `arg`, if the function uses it. It is nil if the function also uses `...`. */
+  readonly arg?: { readonly variable: Variable; readonly isNil: boolean }
   readonly body: Block
 }
 

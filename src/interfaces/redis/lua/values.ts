@@ -1,4 +1,5 @@
 import { execution } from './execution.ts'
+import { inKeyOrder } from './key-order.ts'
 
 /**
  * `undefined` is nil, and `null` is the only userdata, `cjson.null`. Each character of a string is
@@ -22,6 +23,12 @@ const LONG_KEY_BYTES = 1_024
 
 /** Up to this many keys, comparing each one is faster than creating a Map. */
 const LINEAR_KEYS_MAX = 8
+
+/**
+ * `next` visits up to this many keys in key order. Sorting more would make it too slow to ask
+ * whether a growing table is empty.
+ */
+const SORTED_KEYS_MAX = 64
 
 /** An error that `pcall` can catch. Lua allows any value as an error. */
 export class LuaError extends Error {
@@ -126,8 +133,14 @@ export class Table {
     return this.#hash?.after(undefined)
   }
 
+  /** Yields the list, and then the other entries in key order. */
   *entries(): Generator<readonly [Value, Value]> {
-    for (let entry = this.next(undefined); entry; entry = this.next(entry[0])) yield entry
+    const { list } = this
+    for (let at = 0; at < list.length; at++) {
+      execution.charge(1)
+      if (list[at] !== undefined) yield [at + 1, list[at]]
+    }
+    yield* this.#hash?.sorted() ?? []
   }
 
   /** Makes the table read-only, so that scripts can share it. */
@@ -158,7 +171,7 @@ function isIndex(key: Value, length: number): boolean {
   return typeof key === 'number' && key >= 1 && key <= length && Number.isInteger(key)
 }
 
-/** Entries in insertion order. A removed key keeps its slot, so that a traversal can continue. */
+/** The entries outside the list. A removed key keeps its slot, so that a traversal can continue. */
 class HashPart {
   /** The position of each key in `#entries`. A small table has none, and is searched linearly. */
   #slots: Map<Value, number> | undefined
@@ -166,6 +179,8 @@ class HashPart {
   #entries: Value[] = []
   size = 0
   #lastSlot = 0
+  /** False once a key has been added, which also ends all traversals. */
+  #isSorted = false
 
   get(key: Value): Value {
     const slot = this.#slotOf(key)
@@ -200,7 +215,20 @@ class HashPart {
     return this.#traversalSlot(key) !== undefined
   }
 
+  sorted(): readonly (readonly [Value, Value])[] {
+    const entries = this.#entries
+    const present: (readonly [Value, Value])[] = []
+    for (let slot = 0; slot < entries.length; slot += 2)
+      if (entries[slot + 1] !== undefined) present.push([entries[slot], entries[slot + 1]])
+    execution.charge(entries.length)
+    return present.length > 1 ? inKeyOrder(present) : present
+  }
+
   after(key: Value): readonly [Value, Value] | undefined {
+    if (key === undefined && !this.#isSorted && this.#entries.length <= 2 * SORTED_KEYS_MAX) {
+      this.#rebuild(this.sorted())
+      this.#isSorted = true
+    }
     const entries = this.#entries
     for (let slot = (this.#traversalSlot(key) ?? -2) + 2; slot < entries.length; slot += 2) {
       execution.charge(1)
@@ -231,6 +259,7 @@ class HashPart {
 
   #add(key: Value, value: Value): void {
     const entries = this.#entries
+    this.#isSorted = false
     this.#slots?.set(key, entries.length)
     entries.push(key, value)
     if (this.#slots !== undefined || entries.length <= 2 * LINEAR_KEYS_MAX) return
@@ -238,6 +267,12 @@ class HashPart {
     for (let slot = 0; slot < entries.length; slot += 2) {
       if (entries[slot] !== undefined) this.#slots.set(entries[slot], slot)
     }
+  }
+
+  #rebuild(entries: readonly (readonly [Value, Value])[]): void {
+    this.#entries = []
+    this.#slots = undefined
+    for (const [key, value] of entries) this.#add(key, value)
   }
 
   #compact(): void {

@@ -4,6 +4,8 @@ import { formatDouble, parseInteger } from '../engine/numbers.ts'
 import type { CallContext } from '../evaluation/context.ts'
 import { execution } from '../lua/execution.ts'
 import { type Arguments, functionsOf, library } from '../lua/library/arguments.ts'
+import { STATEMENT_FORMS } from '../lua/runtime.ts'
+import type { LuaFunction } from '../lua/values.ts'
 import { LuaError, NO_VALUES, Table, type Value } from '../lua/values.ts'
 import { REDIS_VERSION, REDIS_VERSION_NUMBER } from '../version.ts'
 import { toLua } from './conversion.ts'
@@ -31,13 +33,9 @@ const REPLICATION_MODES = { REPL_NONE: 0, REPL_AOF: 1, REPL_SLAVE: 2, REPL_REPLI
 
 /** The table `redis`. `current` returns the call of the running script. */
 export function redisLibrary(current: () => ScriptCall): Table {
-  return library(
+  const table = library(
     {
-      call: ({ values }) => {
-        const reply = runCommand(current(), values)
-        if (isTagged(reply) && reply.kind === 'error') raiseReply(reply.text)
-        return toLua(reply, current().isResp3)
-      },
+      call: ({ values }) => toLua(raiseErrors(runCommand(current(), values)), current().isResp3),
       pcall: ({ values }) => toLua(runCommand(current(), values), current().isResp3),
       error_reply: (args) => Table.of({ err: withErrorCode(onlyString(args)) }),
       status_reply: (args) => Table.of({ ok: onlyString(args) }),
@@ -57,6 +55,19 @@ export function redisLibrary(current: () => ScriptCall): Table {
     },
     { ...LOAD_TIME_MEMBERS, ...REPLICATION_MODES }
   )
+  // A `PUBLISH` whose reply is discarded needs no count of its receivers.
+  STATEMENT_FORMS.set(table.get('call') as LuaFunction, (...values) => {
+    raiseErrors(runCommand(current(), values, true))
+    return NO_VALUES
+  }).set(table.get('pcall') as LuaFunction, (...values) => {
+    runCommand(current(), values, true)
+    return NO_VALUES
+  })
+  return table
+}
+
+function raiseErrors(reply: Reply): Reply {
+  return isTagged(reply) && reply.kind === 'error' ? raiseReply(reply.text) : reply
 }
 
 export function raiseReply(text: string): never {
@@ -73,7 +84,7 @@ function withErrorCode(message: string): string {
 }
 
 /** Converts the numbers in `values` to strings in place. */
-function runCommand(call: ScriptCall, values: Value[]): Reply {
+function runCommand(call: ScriptCall, values: Value[], isUnread = false): Reply {
   let bytes = 0
   for (let at = 0; at < values.length; at++) {
     const value = values[at]
@@ -88,7 +99,7 @@ function runCommand(call: ScriptCall, values: Value[]): Reply {
   const refusal = refusalOf(call, argv)
   if (refusal !== undefined) return errorReply(refusal)
   execution.reserveStack()
-  const reply = call.context.run(argv)
+  const reply = call.context.run(argv, isUnread)
   // Check after every command, because some take long without reporting their work.
   execution.check()
   return reply

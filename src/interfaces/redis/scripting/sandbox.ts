@@ -55,7 +55,6 @@ export class Sandbox {
   readonly #measure: MeasureUsage
   readonly #globals = this.#createGlobals()
   #state: RunState | undefined
-  #seedCount = 0
 
   constructor(chunkName: string, measure: MeasureUsage) {
     this.#chunkName = chunkName
@@ -127,7 +126,7 @@ export class Sandbox {
       bit: BIT_LIBRARY,
       cjson: jsonLibrary(() => (this.#current.json ??= { ...JSON_DEFAULTS })),
       cmsgpack: MSGPACK_LIBRARY,
-      math: mathLibrary(() => (this.#current.random ??= new Rand48(this.#nextSeed()))),
+      math: mathLibrary(() => (this.#current.random ??= this.#newGenerator())),
       os: library({ clock: () => execution.elapsedMs / 1_000 }),
       string: STRING_LIBRARY,
       struct: STRUCT_LIBRARY,
@@ -140,8 +139,9 @@ export class Sandbox {
     return globals.freeze()
   }
 
-  #nextSeed(): number {
-    return this.#current.context.nowMs ^ Math.imul(++this.#seedCount, 0x9e37_79b1)
+  #newGenerator(): Rand48 {
+    const draw = (): number => Math.floor(this.#current.context.random() * 2 ** 24)
+    return new Rand48(draw() * 2 ** 24 + draw())
   }
 
   #loadString(args: Arguments): Results {

@@ -1,8 +1,11 @@
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import { toBytes } from '../../../client/redis/byte-string.ts'
 import { isTagged, type Reply } from '../../../client/redis/reply.ts'
 import type { Action, Need } from '../../../core/auth/permissions.ts'
+import { describeNeed, needIn } from '../../../core/auth/permissions.ts'
 import { fail } from '../engine/arguments.ts'
 import { commandKeys } from '../engine/command.ts'
+import { isErrorReply } from '../executor/node-commands.ts'
 import type { Client, Request } from './client.ts'
 
 // The permissions on keys are checked where a command is evaluated, because a script may use any
@@ -52,20 +55,50 @@ export function mayMonitor({ caller }: Client): boolean {
 export function audit(client: Client, request: Request, reply: Reply | undefined): void {
   const { caller, server } = client
   if (!server.access.isActive) return
-  const error =
-    reply !== undefined && isTagged(reply) && reply.kind === 'error' ? reply.text : undefined
-  const isRefused =
-    error?.startsWith('NOPERM ') === true && request.command.runLocally === undefined
+  if (request.command.runLocally === undefined && auditRefusal(client, request, [request], reply))
+    return
   const action = actionOf(request)
-  if (!isRefused && !caller.isAudited(action)) return
+  if (!caller.isAudited(action)) return
   const permission = action.category === 'read' ? 'read' : 'write'
-  const needs = commandKeys(request.command, request.argv).map(
-    (key): Need => ({ permission, key: server.executor.storedKey(request.database, key) })
-  )
-  const id = client.requestId(request.number)
-  if (isRefused) caller.recordRefusal({ ...action, needs }, failure('forbidden', ''), id)
-  else if (reply === undefined) caller.record({ ...action, needs }, 'unknown_outcome', id)
-  else caller.record({ ...action, needs }, error === undefined ? 'ok' : 'error', id)
+  const needs = storedKeysOf(client, request).map((key): Need => ({ permission, key }))
+  const outcome = reply === undefined ? 'unknown_outcome' : isErrorReply(reply) ? 'error' : 'ok'
+  caller.record({ ...action, needs }, outcome, client.requestId(request.number))
+}
+
+/**
+ * Audits the reply to a call if it is a refusal, and returns whether it is. Only its text shows the
+ * refused key, which a script or `SORT` need not name. The line has the first of `commands` that
+ * does name the key, and otherwise `call`.
+ */
+export function auditRefusal(
+  client: Client,
+  call: Request,
+  commands: readonly Request[],
+  reply: Reply | undefined
+): boolean {
+  const isError = reply !== undefined && isTagged(reply) && reply.kind === 'error'
+  if (!isError || !reply.text.startsWith('NOPERM ')) return false
+  const message = toBytes(reply.text).toString()
+  const record = (request: Request, needs: readonly Need[]): true => {
+    const id = client.requestId(request.number)
+    client.caller.recordRefusal({ ...actionOf(request), needs }, failure('forbidden', ''), id)
+    return true
+  }
+  const refused = needIn(message)
+  if (refused === undefined) return record(call, [])
+  for (const request of commands) {
+    const needs = storedKeysOf(client, request).map((key) => ({
+      permission: refused.permission,
+      key
+    }))
+    const named = needs.find((need) => message.endsWith(describeNeed(need)))
+    if (named !== undefined) return record(request, [named])
+  }
+  return record(call, [refused])
+}
+
+function storedKeysOf({ server }: Client, { command, argv, database }: Request): Uint8Array[] {
+  return commandKeys(command, argv).map((key) => server.executor.storedKey(database, key))
 }
 
 export function actionOf({ command, argv }: Request): Action {

@@ -8,10 +8,11 @@ import type { Argv, ByteString, Reply } from '../../../client/redis/reply.ts'
 import type { AccessControl } from '../../../core/auth/access-control.ts'
 import type { Caller } from '../../../core/auth/caller.ts'
 import type { CommandSpec } from '../engine/command.ts'
+import type { SubscriptionKind } from '../evaluation/call-subscriptions.ts'
 import type { RedisExecutor, RedisSession } from '../executor/api.ts'
 import type { DisconnectReason, ServerStats } from './metrics.ts'
 import type { SentinelEvents } from './sentinel-events.ts'
-import type { Subscriber, SubscriptionKind, Subscriptions } from './subscriptions.ts'
+import type { Subscriber, Subscriptions } from './subscriptions.ts'
 
 export interface ServerDeps {
   readonly executor: RedisExecutor

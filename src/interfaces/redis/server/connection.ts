@@ -1,9 +1,10 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import type { RedisKey } from '../../../client/redis/key-layout.ts'
 import { type Argv, type ByteString, errorReply, type Reply } from '../../../client/redis/reply.ts'
 import { actionOf, audit, refusalText } from './authorization.ts'
 import { Client, type ClientLink, type Request, type ServerState } from './client.ts'
 import { CLOSED_SOCKET, type ClientSocket, ConnectionOutput } from './connection-output.ts'
-import { checkRequest, replyForError, runLocally } from './dispatch.ts'
+import { checkRequest, replyForError, runForScript, runLocally } from './dispatch.ts'
 import type { DisconnectReason } from './metrics.ts'
 import { encodeReply } from './reply-encoder.ts'
 import { ProtocolError, RequestParser, sizeOf } from './request-parser.ts'
@@ -77,6 +78,7 @@ export class Connection implements ClientLink {
     this.client = new Client(id, server, this)
     this.client.session.flow = this.#output
     this.client.session.protocol = this.client
+    this.client.session.runLocally = (argv, done) => runForScript(this.client, argv, done)
   }
 
   onData(chunk: Buffer): void {
@@ -118,6 +120,13 @@ export class Connection implements ClientLink {
   push(items: readonly Reply[]): void {
     this.#output.append(encodeReply({ kind: 'push', items }, this.client.isResp3))
     this.#schedule()
+  }
+
+  mayRead({ database, key }: RedisKey): boolean {
+    const { access, executor } = this.#server
+    if (!access.isActive) return true
+    const need = { permission: 'read', key: executor.storedKey(database, key) } as const
+    return this.client.caller.check([need]) === undefined
   }
 
   publish(message: PublishedMessage): void {
@@ -328,7 +337,7 @@ export class Connection implements ClientLink {
   #finish({ request, queued, stopWatchingToken }: InFlight, reply: Reply | undefined): void {
     stopWatchingToken?.()
     if (queued === undefined) audit(this.client, request, reply)
-    else auditAll(this.client, queued, reply)
+    else auditAll(this.client, request, queued, reply)
   }
 
   #count({ command }: Request, reply: Reply, startedAt: number): void {

@@ -1,8 +1,9 @@
 import { type Argv, errorReply, type Reply, ReplyError } from '../../../client/redis/reply.ts'
 import { commandName, fail, failArity } from '../engine/arguments.ts'
 import { hasValidArity } from '../engine/command.ts'
+import type { OnReply } from '../executor/api.ts'
 import { audit, authorizeRequest } from './authorization.ts'
-import type { Client, LocalResult, Request } from './client.ts'
+import type { Client, Command, LocalResult, Request } from './client.ts'
 import { SCRIPT_FLUSH } from './commands/server.ts'
 import { UNSUPPORTED_COMMANDS } from './commands/unsupported.ts'
 
@@ -51,6 +52,13 @@ export function runLocally(client: Client, request: Request): LocalResult {
   } catch (error) {
     return finish(replyForError(error))
   }
+}
+
+/** Runs a local command, such as `INFO`, that a script of the client has called. */
+export function runForScript(client: Client, argv: Argv, done: OnReply): void {
+  const command = client.server.commands.get(commandName(argv)) as Command
+  const request = { command, argv, database: client.database, number: client.requestCount }
+  void Promise.resolve(runLocally(client, request)).then((reply) => done(reply ?? null))
 }
 
 /** Any error other than a ReplyError is a bug, and is thrown again. */

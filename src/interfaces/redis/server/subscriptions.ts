@@ -1,13 +1,16 @@
+import type { RedisKey } from '../../../client/redis/key-layout.ts'
 import type { ByteString, Reply } from '../../../client/redis/reply.ts'
 import { matchesGlob } from '../engine/glob.ts'
+import type { SubscriptionKind, SubscriptionRow } from '../evaluation/call-subscriptions.ts'
+import { keyOfEvent } from '../evaluation/keyspace-events.ts'
 import type { SharedText } from './connection-output.ts'
 import { encodeReply } from './reply-encoder.ts'
 
 /** The prefix that each kind of subscription gives to the names of its commands and messages. */
 export const SUBSCRIPTION_PREFIXES = { channel: '', pattern: 'p', shard: 's' } as const
-export type SubscriptionKind = keyof typeof SUBSCRIPTION_PREFIXES
 
 export interface Subscriber {
+  mayRead(key: RedisKey): boolean
   publish(message: PublishedMessage): void
 }
 
@@ -49,6 +52,20 @@ export class Subscriptions {
     }
   }
 
+  /** The subscriptions that receive messages of these channels, or all if there are none. */
+  rows(channels: readonly ByteString[]): SubscriptionRow[] {
+    return (Object.keys(this.#byKind) as SubscriptionKind[]).flatMap((kind) => {
+      const byName = this.#byKind[kind]
+      const isWanted = (pattern: ByteString): boolean =>
+        channels.length === 0 || channels.some((channel) => matchesGlob(pattern, channel))
+      const names =
+        kind === 'pattern' || channels.length === 0
+          ? [...byName.keys()].filter(isWanted)
+          : channels.filter((channel) => byName.has(channel))
+      return names.map((name) => [kind, name, byName.get(name)?.size ?? 0] as const)
+    })
+  }
+
   /** Returns the number of receivers. */
   deliver(
     channel: ByteString,
@@ -57,18 +74,29 @@ export class Subscriptions {
     allowsPattern?: (pattern: ByteString) => boolean
   ): number {
     if (isSharded) return send(this.#byKind.shard.get(channel), ['smessage', channel, message])
-    let count = send(this.#byKind.channel.get(channel), ['message', channel, message])
+    const named = keyOfEvent(channel, message)
+    let count = send(this.#byKind.channel.get(channel), ['message', channel, message], named)
     for (const [pattern, subscribers] of this.#byKind.pattern) {
       if (matchesGlob(pattern, channel) && allowsPattern?.(pattern) !== false)
-        count += send(subscribers, ['pmessage', pattern, channel, message])
+        count += send(subscribers, ['pmessage', pattern, channel, message], named)
     }
     return count
   }
 }
 
-function send(subscribers: ReadonlySet<Subscriber> | undefined, items: readonly Reply[]): number {
+/** A keyspace event reaches only those who may read the key that it names. */
+function send(
+  subscribers: ReadonlySet<Subscriber> | undefined,
+  items: readonly Reply[],
+  named?: RedisKey
+): number {
   if (subscribers === undefined) return 0
   const message = new PublishedMessage(items)
-  for (const subscriber of subscribers) subscriber.publish(message)
-  return subscribers.size
+  let count = 0
+  for (const subscriber of subscribers) {
+    if (named !== undefined && !subscriber.mayRead(named)) continue
+    subscriber.publish(message)
+    count++
+  }
+  return count
 }

@@ -1,6 +1,7 @@
+import type { Argv } from '../../../client/redis/reply.ts'
 import { isArrayReply, OK, type Reply, statusReply } from '../../../client/redis/reply.ts'
 import { fail } from '../engine/arguments.ts'
-import { audit } from './authorization.ts'
+import { audit, auditRefusal } from './authorization.ts'
 import type { Client, Command, Request, Transaction } from './client.ts'
 import { commandGroup } from './commands/definition.ts'
 import { runLocally } from './dispatch.ts'
@@ -63,13 +64,14 @@ export function isDataOnly({ hasFailed, requests }: Transaction): boolean {
   return !hasFailed && requests.every(({ command }) => command.runLocally === undefined)
 }
 
-/** Writes an audit line for each command of a transaction. */
+/** Writes an audit line for each command of a transaction, or a single one for its refusal. */
 export function auditAll(
   client: Client,
+  exec: Request,
   requests: readonly Request[],
   reply: Reply | undefined
 ): void {
-  if (!client.server.access.isActive) return
+  if (!client.server.access.isActive || auditRefusal(client, exec, requests, reply)) return
   for (const [at, request] of requests.entries()) {
     audit(client, request, reply !== undefined && isArrayReply(reply) ? reply[at] : reply)
   }
@@ -85,7 +87,7 @@ function discard(client: Client): Reply {
  * Runs the data commands atomically, and then the commands that this node handles locally. `SELECT`
  * runs in both passes.
  */
-async function execMixed(client: Client): Promise<Reply> {
+async function execMixed(client: Client, argv: Argv): Promise<Reply> {
   const { requests, hasFailed } = client.transaction ?? fail('ERR EXEC without MULTI')
   client.transaction = undefined
   if (hasFailed) {
@@ -103,7 +105,9 @@ async function execMixed(client: Client): Promise<Reply> {
     )
   )
   if (!isArrayReply(result)) {
-    auditAll(client, remote, result)
+    const command = client.server.commands.get('exec') as Command
+    const exec = { command, argv, database: client.database, number: client.requestCount }
+    auditAll(client, exec, remote, result)
     return result
   }
   const replies: Reply[] = []

@@ -24,10 +24,11 @@ const RANDOM_MAX = 2 ** 31 - 1
 
 /** The generator lrand48 of POSIX, so that a seed gives the same sequence as in Redis. */
 export class Rand48 {
-  #state = 0n
+  #state: bigint
 
-  constructor(seed: number) {
-    this.seed(seed)
+  /** `state` has 48 bits. */
+  constructor(state: number) {
+    this.#state = BigInt(state)
   }
 
   seed(seed: number): void {

@@ -4,12 +4,14 @@ import { channelName } from '../../../../client/redis/key-layout.ts'
 import type { Argv, ByteString, Reply } from '../../../../client/redis/reply.ts'
 import type { Action, Need } from '../../../../core/auth/permissions.ts'
 import { commandName, fail, SYNTAX_ERROR } from '../../engine/arguments.ts'
-import { matchesGlob } from '../../engine/glob.ts'
+import { literalPrefix, matchesGlob } from '../../engine/glob.ts'
+import type { SubscriptionKind } from '../../evaluation/call-subscriptions.ts'
+import { keyOfEvent } from '../../evaluation/keyspace-events.ts'
 import { subcommands } from '../../subcommands.ts'
 import { authorize } from '../authorization.ts'
 import type { Client, LocalResult } from '../client.ts'
 import { isSentinelChannel } from '../sentinel-events.ts'
-import { SUBSCRIPTION_PREFIXES, type SubscriptionKind } from '../subscriptions.ts'
+import { SUBSCRIPTION_PREFIXES } from '../subscriptions.ts'
 import { commandGroup, type Queries, queryCluster } from './definition.ts'
 
 const SUBSCRIPTIONS_MAX = 100_000
@@ -46,7 +48,9 @@ export const PUBSUB_COMMANDS = [
 ]
 
 export const PUBSUB_QUERIES: Queries = Object.assign(
-  {},
+  {
+    subscriptions: ({ subscriptions }, channels) => subscriptions.rows(channels)
+  } satisfies Queries,
   ...KINDS.map(
     (kind): Queries => ({
       [`${kind}-names`]: ({ subscriptions }, [pattern = '*']) =>
@@ -115,13 +119,16 @@ function countFor({ subscriptions }: Client, kind: SubscriptionKind): number {
 }
 
 async function activeNames(
-  { server, caller }: Client,
+  { server, caller, link }: Client,
   kind: SubscriptionKind,
   args: Argv
 ): Promise<ByteString[]> {
   if (args.length > 1) fail(SYNTAX_ERROR)
   const names = new Set(await queryCluster<ByteString>(server, [`${kind}-names`, ...args]))
-  return [...names].filter((name) => caller.check([needOf(kind, name)]) === undefined)
+  return [...names].filter((name) => {
+    const named = keyOfEvent(name, undefined)
+    return caller.check([needOf(kind, name)]) === undefined && (!named || link.mayRead(named))
+  })
 }
 
 async function subscriberCounts(
@@ -148,6 +155,6 @@ function readAction(command: string, kind: SubscriptionKind, names: Argv): Actio
 /** A pattern needs the permission for everything that starts with its literal prefix. */
 function needOf(kind: SubscriptionKind, name: ByteString): Need {
   if (kind !== 'pattern') return { permission: 'read', key: toBytes(channelName(name)) }
-  const prefix = channelName(name.replace(/[*?[\\].*/s, ''))
+  const prefix = channelName(literalPrefix(name))
   return { permission: 'read', span: spanOfPrefix(new Uint8Array(toBytes(prefix))) }
 }

@@ -17,6 +17,17 @@ export const RESULTS: readonly (readonly [script: string, reply: unknown])[] = [
     ['c', 'b', 'a']
   ],
   ["return {xpcall(function() error('a', 0) end, string.upper)}", [null, 'A']],
+  ['local function f(a, ...) return {arg.n, arg[2], #arg} end return f(1, 2, 3)', [2, 3, 2]],
+  ['local function f(...) local a = ... return arg == nil end return f(1)', 1],
+  ['local function f(...) return function() return arg.n end end return f(nil, nil)()', 2],
+  ...['c payload id ts', 'ts id payload c'].flatMap((names) => {
+    const table = `local t, s = {}, '' for k in ('${names}'):gmatch('%a+') do t[k] = 1 end`
+    return [
+      [`${table} return cjson.encode(t)`, '{"id":1,"ts":1,"c":1,"payload":1}'],
+      [`${table} return cmsgpack.pack(t)`, '\x84\xa2id\x01\xa2ts\x01\xa1c\x01\xa7payload\x01'],
+      [`${table} for k in pairs(t) do s = s .. k end return s`, 'idtscpayload']
+    ] as const
+  }),
   ["return loadstring('return 1 + ...')(2)", 3],
   ['math.randomseed(10) return math.random(1000000)', 878852],
   ['return {math.frexp(48) * 4, math.ldexp(3, 4), math.fmod(-7, 3), -7 % 3}', [3, 48, -1, 2]],

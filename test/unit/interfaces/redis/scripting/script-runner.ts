@@ -21,7 +21,7 @@ export function scriptRunner(
   const write = (name: string, value: string | undefined) => void entries.set(name, value)
   const context: CallContext = {
     database: 0,
-    nowMs: 0,
+    random: () => 0,
     catalog: { cached: read, read, ensure: write, write },
     scriptMsMax: 300,
     checkPace: () => {},

@@ -42,3 +42,11 @@ test('a Lua table behaves like a Map, and can be emptied during a traversal', ()
     })
   )
 })
+
+test.each([5, 300])('the order of %i fields does not depend on their insertion', (count) => {
+  const fields = Array.from({ length: count }, (_, i) => [`field${i}`, i] as const)
+  const [first, second] = [fields, fields.toReversed()].map((each) => [
+    ...Table.of(Object.fromEntries(each)).entries()
+  ])
+  expect(first).toEqual(second)
+})

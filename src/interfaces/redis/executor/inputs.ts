@@ -1,0 +1,55 @@
+import { unreachable } from '../../../base/platform/assert.ts'
+import type { Call, Input } from '../../../client/redis/call.ts'
+import { inputName } from '../../../client/redis/call.ts'
+import { CATALOG_DATABASE } from '../../../client/redis/key-layout.ts'
+import { errorReply, isArrayReply } from '../../../client/redis/reply.ts'
+import type { OnReply, RedisSession } from './api.ts'
+import type { ExecutorDeps } from './deps.ts'
+import { isErrorReply, listKeys, scanKeys } from './node-commands.ts'
+import { failureReply } from './partition-client.ts'
+
+interface Supplier {
+  readonly deps: ExecutorDeps
+  readonly runLocally: RedisSession['runLocally']
+}
+
+const NO_SERVER = errorReply('ERR the command needs a Redis connection')
+
+/** Gets what a call needs from outside its partition, or an error. `done` is called later. */
+export function supplyInput(supplier: Supplier, call: Call, input: Input, done: OnReply): void {
+  const { deps, runLocally } = supplier
+  const { principal } = call
+  const later: OnReply = (reply) => deps.context.timers.soon(() => done(reply))
+  const withSettings = (run: () => void): void =>
+    deps.settings.refresh((failed) => (failed === undefined ? run() : done(failureReply(failed))))
+  switch (input.type) {
+    case 'keys':
+      withSettings(() => listKeys(deps, { ...input, principal }, done))
+      return
+    case 'scan':
+      withSettings(() => scanKeys(deps, { ...input, principal, type: undefined }, done))
+      return
+    case 'command':
+      if (runLocally === undefined) later(NO_SERVER)
+      else runLocally(input.argv, later)
+      return
+    case 'subscriptions': {
+      const { channels } = input
+      const [attempts = 0] = (call.inputs?.get(inputName(input)) ?? []) as readonly number[]
+      deps.broadcast.announce({ type: 'query', argv: [input.type, ...(channels ?? [])] }, (nodes) =>
+        later([attempts + 1, channels ?? null, nodes.filter(isArrayReply).flat()])
+      )
+      return
+    }
+    case 'catalog': {
+      const { name, value } = input
+      const argv = value === undefined ? ['get', name] : ['set', name, value, 'nx']
+      deps.runInternal(CATALOG_DATABASE, argv, (reply) =>
+        done(isErrorReply(reply) ? reply : (value ?? reply))
+      )
+      return
+    }
+    default:
+      unreachable(input)
+  }
+}
