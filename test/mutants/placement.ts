@@ -174,5 +174,11 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
         to: 'REPAIR_IN_PLACE_SINCE = 99'
       }
     ]
+  },
+  {
+    id: 'M1750',
+    detectedBy: 'test/simulation/storage/fewer-replicas.test.ts',
+    description: 'a log shrinks before the nodes that stay have verified their data',
+    edits: [{ file: 'src/core/placement/joint-steps.ts', from: '!isVerified(node) || ', to: '' }]
   }
 ]

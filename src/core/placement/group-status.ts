@@ -17,6 +17,10 @@ export interface GroupStatus {
   /** Returns undefined for the leader itself. */
   readonly progress: (replica: ReplicaId) => ProgressView | undefined
   readonly isDamaged: (node: NodeId) => boolean
+  /** Whether the node is reachable, and its disk responds. */
+  readonly isWorking: (node: NodeId) => boolean
+  /** Whether the node has verified its data since the number of replicas was last changed. */
+  readonly isVerified: (node: NodeId) => boolean
   readonly machineOf: (node: NodeId) => NodeId
   /** A machine without a zone counts as its own zone. */
   readonly zoneOf: (node: NodeId) => string

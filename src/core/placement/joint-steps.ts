@@ -29,14 +29,23 @@ export function nextJointStep(
   const ready = learners.filter((learner) => isReady(status, learner))
   if (ready.length === learners.length) {
     const isDone = surplus.length === 0 && learners.length === 0
-    // With fewer replicas, the intact ones could all go. So wait for repairs that are under way.
-    const isInRepair = ({ node, replica }: Member) =>
-      status.isDamaged(node) && isActive(status, replica)
-    const mustWait = desired.length < voters.length && desired.some(isInRepair)
+    const mustWait = desired.length < voters.length && !areIntact(status, desired)
     return isDone || mustWait ? undefined : changeVoters(status, desired, desired)
   }
   const restored = withEarlyPromotion(status, ready, surplus)
   return restored && changeVoters(status, restored, desired)
+}
+
+/**
+ * With fewer replicas, the intact ones could all go. So a majority of those that stay must be known
+ * to be intact, and no verification or repair may be under way.
+ */
+function areIntact(status: GroupStatus, staying: readonly Member[]): boolean {
+  const { isVerified, isDamaged, isWorking } = status
+  const others = staying.filter(({ node }) => !isVerified(node) || isDamaged(node))
+  const isUnderWay = ({ node, replica }: Member): boolean =>
+    isActive(status, replica) && isWorking(node)
+  return 2 * others.length < staying.length && !others.some(isUnderWay)
 }
 
 /**

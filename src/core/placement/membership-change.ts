@@ -17,7 +17,7 @@ const NO_DATA = new Uint8Array(0)
 
 type NodeTest = (node: NodeId) => boolean
 
-interface ChangerDeps {
+interface ChangerDeps extends Pick<GroupStatus, 'isWorking' | 'isVerified'> {
   readonly host: ReplicaHost
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
 }
@@ -40,14 +40,14 @@ export interface KnownConfiguration extends LogPosition {
  */
 export class MembershipChanger {
   readonly #host: ReplicaHost
-  readonly #isDamaged: ChangerDeps['isDamaged']
+  readonly #deps: ChangerDeps
   /** The placement that each configuration is known to match, so that a tick need not compare. */
   readonly #reached = new WeakMap<Configuration, Placement>()
   readonly #barriers = new WeakMap<LogReplica, Barrier>()
 
-  constructor({ host, isDamaged }: ChangerDeps) {
-    this.#host = host
-    this.#isDamaged = isDamaged
+  constructor(deps: ChangerDeps) {
+    this.#host = deps.host
+    this.#deps = deps
   }
 
   /**
@@ -82,7 +82,7 @@ export class MembershipChanger {
     // If the members match even with every node damaged, they have exactly the placement's ids.
     // Later damage then cannot change the result.
     if (!isSettled(configuration, placement.members, () => true)) {
-      const isDamaged = (node: NodeId): boolean => this.#isDamaged(node, group)
+      const isDamaged = (node: NodeId): boolean => this.#deps.isDamaged(node, group)
       return !isSettled(configuration, placement.members, mustReplace(isDamaged, clusterVersion))
     }
     this.#reached.set(configuration, placement)
@@ -137,7 +137,9 @@ export class MembershipChanger {
       commit: raft.commit,
       lastIndex: raft.status.lastIndex,
       progress: (replica) => raft.progress(replica),
-      isDamaged: (node) => this.#isDamaged(node, group),
+      isDamaged: (node) => this.#deps.isDamaged(node, group),
+      isWorking: this.#deps.isWorking,
+      isVerified: this.#deps.isVerified,
       machineOf,
       zoneOf: (node) => recordOf(node)?.zone || machineOf(node)
     }

@@ -260,6 +260,7 @@ export class NodeServer implements NodeComponents {
       moveTracker,
       map: () => (membership.isMember ? membership.map : undefined),
       isWorking: (node) => this.health.isWorking(node),
+      isVerified: (node) => this.health.isVerified(node),
       isDamaged: (node, group) => {
         if (node !== transport.self) return peerLinks.isDamaged(node, group)
         return host.get(group)?.damage !== undefined

@@ -16,6 +16,8 @@ export interface HealthReport {
   readonly lagging: readonly GroupId[]
   /** The voters of the moving groups that it leads. Other groups have those in the cluster map. */
   readonly voters: ReadonlyMap<GroupId, VotingNodes>
+  /** The epoch of its map, if it has verified its data for a lower number of replicas. */
+  readonly verifiedEpoch?: number
 }
 
 /** The report that is assumed for a linked node of an older version. */
@@ -31,16 +33,16 @@ const ITEMS_MAX = 131_072
 const ID_BYTES_MAX = 128
 
 /**
- * Layout: flags u8 (1 stalled, 2 stopping) · count, node ids · count, unlinked nodes · count,
- * lagging groups · count, moving groups (group · count, sets (count, nodes)). A node is an index
- * into the ids. Readers ignore any further bytes.
+ * Layout: flags u8 (1 stalled, 2 stopping, 4 verified) · count, node ids · count, unlinked nodes ·
+ * count, lagging groups · count, moving groups (group · count, sets (count, nodes)) ·
+ * verifiedEpoch, if any. A node is an index into the ids. Readers ignore any further bytes.
  */
 export function encodeHealthReport(report: HealthReport): Uint8Array {
-  const { isStalled, isStopping, unlinked, lagging, voters } = report
+  const { isStalled, isStopping, unlinked, lagging, voters, verifiedEpoch = 0 } = report
   const ids = [...new Set([...unlinked, ...[...voters.values()].flat(2)])]
   const indexes = new Map(ids.map((id, index) => [id, index]))
   const writer = new ByteWriter(64)
-    .u8((isStalled ? 1 : 0) | (isStopping ? 2 : 0))
+    .u8((isStalled ? 1 : 0) | (isStopping ? 2 : 0) | (verifiedEpoch > 0 ? 4 : 0))
     .varint(ids.length)
   const writeNodes = (nodes: readonly NodeId[]): void => {
     writer.varint(nodes.length)
@@ -55,6 +57,7 @@ export function encodeHealthReport(report: HealthReport): Uint8Array {
     writer.varint(group).varint(sets.length)
     for (const nodes of sets) writeNodes(nodes)
   }
+  if (verifiedEpoch > 0) writer.varint(verifiedEpoch)
   return writer.finish()
 }
 
@@ -72,5 +75,7 @@ export function decodeHealthReport(bytes: Uint8Array): HealthReport {
   const unlinked = list(readNode)
   const lagging = list(() => reader.varint())
   const voters = new Map(list(() => [reader.varint(), list(() => list(readNode))] as const))
-  return { isStalled: (flags & 1) !== 0, isStopping: (flags & 2) !== 0, unlinked, lagging, voters }
+  const [isStalled, isStopping] = [(flags & 1) !== 0, (flags & 2) !== 0]
+  const verified = (flags & 4) !== 0 && { verifiedEpoch: reader.varint() }
+  return { isStalled, isStopping, unlinked, lagging, voters, ...verified }
 }

@@ -40,6 +40,7 @@ import { type Identity, UnusableData } from './identity.ts'
 import { NodeRecords } from './node-record-source.ts'
 import { LOG_END_KEY, readRecord } from './node-records.ts'
 import { SavedHistories } from './saved-histories.ts'
+import { ShrinkVerifier } from './shrink-verifier.ts'
 import { StateVerifier } from './state-verifier.ts'
 import { openStates } from './stored-states.ts'
 
@@ -55,6 +56,7 @@ export interface ReplicaServices {
   readonly scans: Scans
   readonly backupReads: BackupReads
   readonly verifier: StateVerifier
+  readonly shrinkVerifier: ShrinkVerifier
   readonly damaged: DamagedReplicas
   readonly consistencyCheck: ConsistencyCheck
   readonly staleness: StalenessRounds
@@ -100,7 +102,6 @@ export function openReplicaServices(
   identity: Identity,
   deps: ReplicaServicesDeps
 ): ReplicaServices {
-  const { transport } = options
   const { diskMonitor } = deps
   const onFault = (fault: Error): void => damaged.onFault(fault)
   const log = openVerifiedLog(options, identity)
@@ -129,20 +130,32 @@ export function openReplicaServices(
     transfers.incoming.tick(now)
     staleness.tick(now)
     damaged.tick(now)
+    checks.shrinkVerifier.tick()
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
   }
   const scans = new Scans(host, cache, onFault)
   const backupReads = new BackupReads(host, cache, onFault)
+  const histories = new SavedHistories({ ...options, host, map: deps.map })
+  const checks = createChecks({ host, cache, damaged }, options, deps)
+  const readers = { scans, backupReads, staleness, histories }
+  return { log, cache, host, flusher, ...transfers, ...readers, ...checks, tick }
+}
+
+function createChecks(
+  { host, cache, damaged }: Pick<ReplicaServices, 'host' | 'cache' | 'damaged'>,
+  options: NodeDeps,
+  deps: ReplicaServicesDeps
+): Pick<ReplicaServices, 'verifier' | 'shrinkVerifier' | 'consistencyCheck' | 'damaged'> {
+  const { self } = options.transport
+  const onFault = (fault: Error): void => damaged.onFault(fault)
   const verifier = new StateVerifier({ ...options, ...deps, cache, onFault })
+  const shrinkVerifier = new ShrinkVerifier({ ...options, self, host, verifier, map: deps.map })
   const consistencyCheck = new ConsistencyCheck(host, {
-    self: transport.self,
+    self,
     broadcast: deps.broadcastDigests,
     onDamage: ({ group }, reason) => damaged.mark(group, reason)
   })
-  const histories = new SavedHistories({ ...options, host, map: deps.map })
-  const checks = { verifier, consistencyCheck, damaged }
-  const readers = { scans, backupReads, staleness, histories }
-  return { log, cache, host, flusher, ...transfers, ...readers, ...checks, tick }
+  return { verifier, shrinkVerifier, consistencyCheck, damaged }
 }
 
 function createFlusher(

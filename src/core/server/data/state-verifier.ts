@@ -3,6 +3,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { IntegrityCheck } from '../../state/integrity-check.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import type { NodeLog } from '../../storage/log/log.ts'
 import { PREFIX_BYTES } from '../../storage/store-keys.ts'
 import type { NodeDeps } from '../ports.ts'
 
@@ -71,6 +72,22 @@ export class StateVerifier {
     if (groups !== undefined) this.#verifyInBackground(groups)
   }
 
+  /** Verifies the node's log and the rows of `groups` in the background. */
+  verifyWithLog(groups: readonly GroupId[], log: NodeLog, done: () => void): void {
+    const steps = log.verify()
+    const next = (): void => {
+      if (steps.next().done) this.#verifyInBackground(groups, done)
+      else this.#schedule(next)
+    }
+    this.#schedule(next)
+  }
+
+  readonly #schedule = (read: () => void): void => {
+    this.#deps.timers.after(PAUSE_MS, () => {
+      if (!this.#deps.isClosed()) read()
+    })
+  }
+
   #verifyAgain(done: (isVerified: boolean) => void): void {
     const { cache, fatal, isClosed } = this.#deps
     // Give up while a snapshot is arriving: its rows cannot be checked yet, so the store cannot be
@@ -86,19 +103,14 @@ export class StateVerifier {
   }
 
   #verifyInBackground([group, ...rest]: readonly GroupId[], done?: () => void): void {
-    const { cache, fatal, timers, logger, isClosed } = this.#deps
+    const { cache, fatal, logger, isClosed } = this.#deps
     if (isClosed()) return
     if (group === undefined) {
       logger.log('info', 'data verified', {})
       done?.()
       return
     }
-    const schedule = (read: () => void): void => {
-      timers.after(PAUSE_MS, () => {
-        if (!isClosed()) read()
-      })
-    }
-    verifyState({ cache, fatal, schedule }, group, (damage) => {
+    verifyState({ cache, fatal, schedule: this.#schedule }, group, (damage) => {
       if (damage !== undefined) this.#deps.onFault(damage)
       this.#verifyInBackground(rest, done)
     })

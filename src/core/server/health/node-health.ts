@@ -82,6 +82,16 @@ export class NodeHealth {
     return report !== undefined && !report.isStalled && !report.isStopping
   }
 
+  /** Whether `node` has verified its data since the number of replicas was last changed. */
+  isVerified(node: NodeId): boolean {
+    const {
+      detector,
+      services: { shrinkVerifier }
+    } = this.#node
+    const source = node === this.#deps.transport.self ? shrinkVerifier : detector.reportOf(node)
+    return shrinkVerifier.accepts(source?.verifiedEpoch)
+  }
+
   /** A node that does not work stays marked as down. Registering would undo its replacement. */
   get mayRegister(): boolean {
     const isDown = this.#node.membership.record?.state === 'down'
@@ -101,7 +111,8 @@ export class NodeHealth {
       isStopping,
       unlinked: this.#unlinkedNodes(),
       lagging,
-      voters
+      voters,
+      verifiedEpoch: services.shrinkVerifier.verifiedEpoch
     }
   }
 
@@ -186,7 +197,8 @@ export class NodeHealth {
 
   #summaryOf(unlinked: readonly NodeId[], lagging: readonly GroupId[]): string {
     const silent = unlinked.filter((node) => !this.#node.detector.receivesFrom(node))
-    const flags = [this.#usesReports, this.isStalled, this.#node.stopping]
+    const isVerified = this.#node.services.shrinkVerifier.verifiedEpoch > 0
+    const flags = [this.#usesReports, this.isStalled, this.#node.stopping, isVerified]
     return `${flags} ${unlinked} ${silent.length} ${lagging}`
   }
 

@@ -78,6 +78,11 @@ export class RecordReader {
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   }
 
+  /** The length in the header at `offset`, which is not verified; 0 if there is no header. */
+  claimedLength(offset: number): number {
+    return this.bytes.length - offset < HEADER_BYTES ? 0 : this.#view.getUint32(offset, true)
+  }
+
   /** Returns undefined unless a record with a valid checksum starts at `offset`. */
   at(offset: number): RecordHeader | undefined {
     const rest = this.bytes.length - offset

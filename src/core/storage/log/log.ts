@@ -16,6 +16,7 @@ import {
 } from './log-records.ts'
 import { cursorOf, type RecoveredLog, recover, segmentName } from './log-recovery.ts'
 import type { Segment, Segments } from './log-segments.ts'
+import { verifySegments } from './log-verification.ts'
 
 const SEGMENT_BYTES = 64 * 1024 * 1024
 /**
@@ -77,6 +78,8 @@ export interface NodeLog {
    * durable.
    */
   entries(group: GroupId, from: Index, to: Index, bytesMax: number): readonly Entry[]
+  /** Reads all files again, a part in each step. A step throws LogCorrupt or DiskFault. */
+  verify(): Iterator<undefined>
   close(done: () => void): void
 }
 
@@ -287,6 +290,10 @@ class SegmentedLog implements NodeLog {
       assert(at === end, `entry ${at} is missing from the log record that should hold it`)
     }
     return out
+  }
+
+  verify(): Iterator<undefined> {
+    return verifySegments(this.#disk, this.#segments)
   }
 
   close(done: () => void): void {

@@ -62,10 +62,11 @@ export class Redundancy {
   }
 
   /**
-   * Whether the operator may set `replicas`. The cluster must cope with nodes that are gone, but it
-   * cannot avoid a node that runs with undetected damage.
+   * Whether the operator may set `replicas`. Before its upgrade, a cluster copes with nodes that
+   * are gone, but does not look for undetected damage.
    */
   canSetReplicas(replicas: number): boolean {
+    if ((this.#maps.at(-1)?.clusterVersion ?? 0) >= JOINT_CONSENSUS_SINCE) return true
     const isHidden = ({ diskLoss, absence, server, fault }: SimulatedNode): boolean =>
       diskLoss !== undefined &&
       diskLoss !== 'wipe' &&

@@ -41,6 +41,8 @@ interface Situation {
   readonly leader?: number
   readonly silent?: readonly number[]
   readonly damaged?: string
+  readonly unverified?: string
+  readonly stalled?: string
   /** Match index by replica. The default is the last index, 1,000; the configuration is at 900. */
   readonly match?: Readonly<Record<number, number>>
 }
@@ -54,6 +56,8 @@ function stepOf(situation: Situation, clusterVersion: number): string {
     commit: 990,
     lastIndex: 1_000,
     isDamaged: (node: string) => damaged.includes(node),
+    isVerified: (node: string) => !situation.unverified?.includes(node),
+    isWorking: (node: string) => !situation.stalled?.includes(node),
     machineOf: (node: string) => node.toLowerCase(),
     zoneOf: (node: string) => node.toLowerCase().charAt(0),
     progress: (replica: number) => {
@@ -159,6 +163,8 @@ const MOVE = { has: '1a 2b 3c 4d?', wants: '1a 2b 4d' }
 const TWO_MOVES = { has: '1a 2b 3c 4d? 5e?', wants: '1a 4d 5e' }
 const LEADER_LEAVES = { has: '4d? 2b 3c 1a', incoming: [4, 2, 3], wants: '4d 2b 3c' }
 
+const SHRINK = { has: '1a 2b 3c 4d 5e', wants: '1a 2b 3c' }
+
 const JOINT_CASES: readonly Case[] = [
   ['does nothing when settled', { has: '1a 2b 3c', wants: '3c 1a 2b' }, 'waits'],
   ['adds new replicas as learners', { has: '1a', wants: '1a 2b 3c' }, '1a 2b? 3c?'],
@@ -167,6 +173,13 @@ const JOINT_CASES: readonly Case[] = [
   ['replaces two voters in one change', TWO_MOVES, '1 2 3 > 1 4 5'],
   ['grows in one change', { has: '1a 2b? 3c?', wants: '1a 2b 3c' }, '1 > 1 2 3'],
   ['shrinks in one change', { has: '1a 2b 3c 4d 5e', wants: '1a 2b 3c' }, '1 2 3 4 5 > 1 2 3'],
+  ['shrinks only after a verification', { ...SHRINK, unverified: 'b' }, 'waits'],
+  [
+    'shrinks beside a stalled node',
+    { ...SHRINK, unverified: 'b', stalled: 'b' },
+    '1 2 3 4 5 > 1 2 3'
+  ],
+  ['shrinks only to a verified majority', { ...SHRINK, unverified: 'bc', stalled: 'bc' }, 'waits'],
   ['shrinks only after a repair', { has: '1a 2b 3c', wants: '1a 2b', damaged: 'b' }, 'waits'],
   ['waits for a lagging learner', { ...MOVE, match: { 4: 899 } }, 'waits'],
   ['waits for a damaged learner', { ...MOVE, damaged: 'd' }, 'waits'],
@@ -255,6 +268,8 @@ function leaderOf(has: string, wants: string) {
   const host = { logs: () => [replica] } as unknown as ReplicaHost
   const changer = new MembershipChanger({
     host,
+    isWorking: () => true,
+    isVerified: () => true,
     isDamaged: (node) => damaged.has(node)
   })
   return { raft, locations, damaged, isMoving: () => changer.moving.length > 0 }

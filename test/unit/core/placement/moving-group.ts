@@ -253,6 +253,8 @@ export class MovingGroup {
       configurationIndex,
       commit: this.#last,
       lastIndex: this.#last,
+      isWorking: () => true,
+      isVerified: () => true,
       isDamaged: this.#isDamaged,
       machineOf: (node) => node,
       zoneOf: (node) => node,

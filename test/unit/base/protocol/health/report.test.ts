@@ -10,6 +10,7 @@ const REPORT = {
   isStopping: true,
   unlinked: ['c', 'a'],
   lagging: [0, 4_096],
+  verifiedEpoch: 300,
   voters: new Map([
     [
       7,
