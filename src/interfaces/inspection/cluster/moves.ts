@@ -1,7 +1,12 @@
-import type { ClusterView } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap, ClusterView } from '../../../base/protocol/cluster-map.ts'
 import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
 import { errorOf, failure, invalid } from '../../../base/protocol/errors.ts'
-import { groupOfPartition, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import {
+  type GroupId,
+  groupOfPartition,
+  type NodeId,
+  SYSTEM_GROUP
+} from '../../../base/protocol/ids.ts'
 import type { KeyLocation, MovePlan } from '../../../base/protocol/inspection/api.ts'
 import {
   fetchPlacementStatus,
@@ -26,6 +31,8 @@ export interface PlanRequest {
   readonly added: readonly string[]
 }
 
+type SizedMove = Omit<MovePlan['moves'][number], 'sentBytes' | 'running'>
+
 const groupOf = (partition: number | null) =>
   partition === null ? SYSTEM_GROUP : groupOfPartition(partition)
 
@@ -43,15 +50,12 @@ export async function readPlan(survey: Survey, { changes, added }: PlanRequest):
     survey,
     groups.filter((group) => group !== SYSTEM_GROUP)
   )
-  const sent = new Map(placement.view.moving.map(({ group, sentBytes }) => [group, sentBytes]))
   const copiesOf = ({ partition, from, to }: (typeof planned.moves)[number]): number =>
     partition === null ? 0 : to.filter((node) => !from.includes(node)).length
-  const moves = planned.moves.map((move) => {
-    const group = groupOf(move.partition)
-    const sentBytes = sent.get(group) ?? 0
-    const bytes = Math.max(sentBytes, copiesOf(move) * (sizes.bytes[move.partition ?? 0] ?? 0))
-    return { ...move, bytes, sentBytes, running: sent.has(group) }
+  const sized = planned.moves.map((move) => {
+    return { ...move, bytes: copiesOf(move) * (sizes.bytes[move.partition ?? 0] ?? 0) }
   })
+  const moves = withProgress(sized, placement.view)
   return {
     moves,
     nodes: planned.nodes,
@@ -78,23 +82,47 @@ function prepare(placement: PlacementStatus, zones: readonly string[]): Placemen
   return { ...placement, view: { ...view, map, moving } }
 }
 
+const logOfMove = ({ placements }: ClusterMap, { partition }: SizedMove): GroupId =>
+  placements[groupOf(partition)]?.log ?? groupOf(partition)
+
+/** A log's host reports the bytes of its snapshots, which carry one partition after another. */
+export function withProgress(
+  moves: readonly SizedMove[],
+  { map, moving }: Pick<ClusterView, 'map' | 'moving'>
+): MovePlan['moves'] {
+  const unassigned = new Map(moving.map(({ group, sentBytes }) => [group, sentBytes]))
+  const last = new Map(moves.map((move) => [logOfMove(map, move), move]))
+  return moves.map((move) => {
+    const log = logOfMove(map, move)
+    const rest = unassigned.get(log)
+    if (rest === undefined) return { ...move, sentBytes: 0, running: false }
+    // The sizes are estimates, so the last partition takes whatever remains.
+    const sentBytes = last.get(log) === move ? rest : Math.min(rest, move.bytes)
+    unassigned.set(log, rest - sentBytes)
+    return { ...move, bytes: Math.max(move.bytes, sentBytes), sentBytes, running: true }
+  })
+}
+
 const remainingBytes = (moves: MovePlan['moves']): number =>
   moves.reduce((sum, { bytes, sentBytes }) => sum + bytes - sentBytes, 0)
 
 /**
  * Estimates how long the moves will take. Each node has one rate limit for the snapshots of all
- * groups that it leads, and at most `movesMax` moves run at once.
+ * groups that it leads, and at most `movesMax` logs move at once. The partitions of a log that go
+ * to the same nodes move as one log.
  */
-function estimateMs(moves: MovePlan['moves'], { map, leaders }: ClusterView): number {
+export function estimateMs(
+  moves: MovePlan['moves'],
+  { map, leaders }: Pick<ClusterView, 'map' | 'leaders'>
+): number {
   const { movesMax, moveBytesPerSecond } = map.settings
   const bySender = Map.groupBy(moves, ({ partition }) => leaders[groupOf(partition)])
+  const logs = new Set(moves.map((move) => `${logOfMove(map, move)} ${move.to.toSorted()}`))
   const bytes = Math.max(
     remainingBytes(moves) / movesMax,
     ...Array.from(bySender.values(), remainingBytes)
   )
-  return (
-    Math.ceil((1_000 * bytes) / moveBytesPerSecond) + Math.ceil(moves.length / movesMax) * MOVE_MS
-  )
+  return Math.ceil((1_000 * bytes) / moveBytesPerSecond) + Math.ceil(logs.size / movesMax) * MOVE_MS
 }
 
 /** Resolves once `node` leads the partition. It stays the leader until the next election. */
