@@ -330,9 +330,9 @@ const canStop: ClientCommand = {
   args: [NODE],
   summary: 'check whether a node can be stopped now',
   description: `Exits with 0 if every partition keeps a majority of reachable and current
-replicas without the node, with 1 if not, with 2 if NODE is unknown, and with 3
-if no node responds. All processes of the node's machine count as stopped.
-Changes nothing.`,
+replicas without the node and every broken link keeps a relay, with 1 if not,
+with 2 if NODE is unknown, and with 3 if no node responds. All processes of the
+node's machine count as stopped. Changes nothing.`,
   options: options(CLIENT_SETTINGS, [
     flag('wait', 'wait until the node can stop; exit with 1 once a --timeout flag runs out')
   ]),
@@ -369,7 +369,8 @@ const drain: ClientCommand = {
   args: [NODE],
   summary: 'move all replicas off a node',
   description: `Moves all replicas off a node, for example before maintenance. The node stays a
-member. Exits with 1 if too few nodes would remain.`,
+member. Exits with 1 if too few nodes would remain, or if it is the last relay
+of a broken link.`,
   options: options(CLIENT_SETTINGS, [WAIT]),
   examples: ['keymesh cluster drain 3fGh7KqW --wait'],
   run: async (invocation) => (await import('./cluster/change.ts')).changeNode('drain', invocation)
@@ -392,7 +393,8 @@ const removeNode: ClientCommand = {
   args: [NODE],
   summary: 'remove a node permanently',
   description: `Moves all replicas off a node, then removes it from the cluster permanently. The
-node may be down. Exits with 1 if too few nodes would remain.`,
+node may be down. Exits with 1 if too few nodes would remain, or if it is the
+last relay of a broken link.`,
   options: options(CLIENT_SETTINGS, [WAIT]),
   examples: ['keymesh cluster remove 3fGh7KqW --wait'],
   run: async (invocation) => (await import('./cluster/change.ts')).changeNode('remove', invocation)

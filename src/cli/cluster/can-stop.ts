@@ -1,6 +1,7 @@
 import type { ClusterView, NodeRecord } from '../../base/protocol/cluster-map.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { clusterStatus } from '../../core/placement/cluster-status.ts'
+import { type BrokenLink, linksThatNeed } from '../../core/placement/last-relays.ts'
 import { Majorities } from '../../core/placement/majorities.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
@@ -17,6 +18,8 @@ interface Verdict {
   readonly partitions: readonly number[]
   /** Whether the system group would. */
   readonly system: boolean
+  /** The pairs of nodes without a link that would lose their last relay. */
+  readonly links: readonly BrokenLink[]
 }
 
 export async function canStop(invocation: Invocation): Promise<CommandResult> {
@@ -43,7 +46,9 @@ function verdictOf(view: ClusterView, name: string): Verdict {
   const nodes = machineNamed(view, name)
   const groups = new Majorities(view).groupsThatNeed(new Set(nodes))
   const partitions = groups.filter((group) => group !== SYSTEM_GROUP).map(partitionOfGroup)
-  return { canStop: groups.length === 0, nodes, partitions, system: groups.includes(SYSTEM_GROUP) }
+  const links = linksThatNeed(view, new Set(nodes))
+  const canStop = groups.length + links.length === 0
+  return { canStop, nodes, partitions, system: groups.includes(SYSTEM_GROUP), links }
 }
 
 /** The processes of a machine stop together, and share their host name. */
@@ -68,17 +73,21 @@ function machineNamed(
 
 function obstacleOf(
   view: ClusterView,
-  { canStop, partitions, system }: Verdict
+  { canStop, partitions, system, links }: Verdict
 ): string | undefined {
   if (canStop) return undefined
   const losers = [
     ...(partitions.length > 0 ? [pluralize(partitions.length, 'partition', 'partitions')] : []),
     ...(system ? ['the system group'] : [])
   ]
-  const summary = summarize(clusterStatus(view))
+  const status = clusterStatus(view)
+  const pairs = links.map((link) => link.map(shortNodeNames(status)).join(' and '))
+  const cutOff = pairs.map((pair) => `${pair} have no link, and would have no relay`)
+  if (losers.length === 0) return cutOff.join('; ')
+  const summary = summarize(status)
   const reason =
     summary.state === 'healthy'
       ? 'too few replicas are on other machines'
       : describeProblems(summary).join('; ')
-  return `${losers.join(' and ')} would have no majority (${reason})`
+  return [`${losers.join(' and ')} would have no majority (${reason})`, ...cutOff].join('; ')
 }

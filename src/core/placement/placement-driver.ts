@@ -27,6 +27,8 @@ export interface ClusterHealth {
   readonly isSettled: (group: GroupId) => boolean | undefined
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
+  /** Whether two other nodes reach each other only through this one. */
+  readonly isLastRelay: (map: ClusterMap, node: NodeId) => boolean
 }
 
 /**
@@ -287,13 +289,14 @@ export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): T
 /**
  * Proposes to mark a `removing` node as removed, after which it gets no messages. Waits until every
  * group has a leader and has finished moving, since it may otherwise still have the node as a
- * voter.
+ * voter. Also waits while a link that has broken since the request needs it as a relay.
  */
-function finishRemoval({ map, isSettled }: ClusterHealth): PlacementChange | undefined {
+function finishRemoval(health: ClusterHealth): PlacementChange | undefined {
+  const { map, isSettled, isLastRelay } = health
   const { epoch, nodes, placements } = map
   const removing = nodes.filter(({ state }) => state === 'removing')
   if (removing.length === 0 || !placements.every(({ group }) => isSettled(group))) return undefined
   const needed = new Set(placements.flatMap(({ members }) => members.map(({ node }) => node)))
-  const unused = removing.find(({ id }) => !needed.has(id))
+  const unused = removing.find(({ id }) => !needed.has(id) && !isLastRelay(map, id))
   return unused === undefined ? undefined : { type: 'mark-removed', epoch, node: unused.id }
 }

@@ -9,6 +9,7 @@ import {
 } from '../../base/protocol/ids.ts'
 import { parseRejection } from '../../client/operations/cluster-admin.ts'
 import { applyClusterChange, candidateNodes } from '../state/cluster.ts'
+import { relayRefusal } from './last-relays.ts'
 import { targetOf } from './placement-driver.ts'
 
 interface PlannedMove {
@@ -47,6 +48,8 @@ export function computePlan(
   for (const change of changes) {
     const changed = applyClusterChange(map, change)
     if (typeof changed === 'string') return parseRejection(changed)
+    const refusal = relayRefusal({ ...view, map }, change)
+    if (refusal !== undefined) return parseRejection(`too_few_nodes: ${refusal}`)
     map = changed
   }
   return diffPlacements(map, now, targetOf(map, candidateNodes(map.nodes)))

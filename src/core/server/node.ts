@@ -214,6 +214,7 @@ export class NodeServer implements NodeComponents {
       transactions: this.transactions,
       onLeadership: (group) => this.localClient.setLeader(group, this.deps.transport.self),
       versions: this.versions,
+      checkChange: (change) => this.health.rejectionReason(change),
       map: () => this.membership.map,
       isClosed: () => this.#isClosed,
       localReplicas: () => this.localReplicas
@@ -260,6 +261,7 @@ export class NodeServer implements NodeComponents {
       moveTracker,
       map: () => (membership.isMember ? membership.map : undefined),
       isWorking: (node) => this.health.isWorking(node),
+      isLastRelay: (map, node) => this.health.isLastRelay(map, node),
       isVerified: (node) => this.health.isVerified(node),
       isDamaged: (node, group) => {
         if (node !== transport.self) return peerLinks.isDamaged(node, group)

@@ -1,12 +1,13 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { canStopResult } from '../../../src/cli/cluster/can-stop.ts'
 import { runTransaction } from '../../../src/client/operations/transaction.ts'
 import type { TransactionOutcome } from '../../../src/client/operations/transaction-steps.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { clusterStatus } from '../../../src/core/placement/cluster-status.ts'
 import { Majorities } from '../../../src/core/placement/majorities.ts'
+import { computePlan } from '../../../src/core/placement/preview.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
@@ -146,11 +147,10 @@ test('a single replica with large values moves across the link', () => {
   }
   const value = new Uint8Array(100_000)
   for (const key of KEYS) call({ kind: 'mutate', operation: { type: 'put', key, value } })
+  expect(requestChange(cluster, { type: 'drain', node: 'node1' })).toBe('')
   cut(cluster)
-  for (const node of ['node1', 'node2']) {
-    const operation = { type: 'change-cluster', change: { type: 'drain', node } } as const
-    call({ kind: 'mutate', group: SYSTEM_GROUP, operation })
-  }
+  expect(statusAt(cluster, 3).nodes[1]?.replicas).toBeGreaterThan(0)
+  expect(requestChange(cluster, { type: 'drain', node: 'node2' })).toBe('')
   expect(cluster.runTo(30_000, () => statusAt(cluster, 3).nodes[2]?.leads === 4)).toBe(true)
   expect(cluster.runTo(10_000, () => placementProblem(cluster) === undefined)).toBe(true)
 })
@@ -236,4 +236,40 @@ test('a node with one link stays current, and its peer may not stop', () => {
   nodeOf(cluster, 2).kill()
   cluster.run(4_000)
   for (const number of [3, 5]) expectServed(cluster, serverOf(cluster, number).localClient)
+})
+
+test('the last relay of a broken link can neither stop, nor be drained or removed', () => {
+  const cluster = startHealthy(5)
+  // Only node1 reaches both node2 and node3, and every group keeps a majority without it.
+  cluster.network.partition(['node2'], ['node4'])
+  const heal = cluster.network.partition(['node3'], ['node2', 'node5'])
+  cluster.run(8_000)
+  const stop = canStopResult(poll(cluster), 'node1')
+  expect(stop.json()).toMatchObject({ canStop: false, links: [['node2', 'node3']] })
+  expect(stop.plain()).toContain('node2 and node3 have no link, and would have no relay')
+  const refusal = 'node node1 is the last relay between node2 and node3'
+  for (const type of ['drain', 'remove'] as const) {
+    const change = { type, node: 'node1' }
+    expect(requestChange(cluster, change)).toContain(refusal)
+    const placement = { view: poll(cluster), waiting: [], isSettled: true }
+    expect(computePlan(placement, [change])).toMatchObject({ code: 'too_few_nodes' })
+  }
+  heal()
+  cluster.run(10_000)
+  expect(requestChange(cluster, { type: 'drain', node: 'node1' })).toBe('')
+})
+
+test('a removal waits for a link that breaks after it has begun', () => {
+  const cluster = startHealthy(3, { replicas: 1 })
+  const stateOf = () => statusAt(cluster, 2).nodes.find(({ id }) => id === 'node1')?.state
+  // Holds back the moves, until the broken link has been noticed.
+  nodeOf(cluster, 1).store.delayMs = 5_000
+  expect(requestChange(cluster, { type: 'remove', node: 'node1' })).toBe('')
+  const heal = cluster.network.partition(['node2'], ['node3'])
+  cluster.run(4_000)
+  nodeOf(cluster, 1).store.delayMs = 0
+  cluster.run(20_000)
+  expect([stateOf(), [...serverOf(cluster, 1).host.logs()].length]).toEqual(['removing', 0])
+  heal()
+  expect(cluster.runTo(20_000, () => stateOf() === 'removed')).toBe(true)
 })

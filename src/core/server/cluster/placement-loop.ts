@@ -46,6 +46,7 @@ interface PlacementLoopDeps {
   readonly moveTracker: MoveTracker
   readonly map: () => ClusterMap | undefined
   readonly isWorking: (node: NodeId) => boolean
+  readonly isLastRelay: (map: ClusterMap, node: NodeId) => boolean
   readonly isVerified: (node: NodeId) => boolean
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean

@@ -1,4 +1,5 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   type DigestClaim,
@@ -72,6 +73,7 @@ interface ReplicaServicesDeps extends DamageDeps {
   readonly transactions: TransactionDeps
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
+  readonly checkChange: (change: ClusterChange) => string | undefined
   readonly relays: Relays
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
   readonly startQueued: () => boolean
@@ -195,7 +197,9 @@ function createHost(
     transactions: deps.transactions,
     limits,
     onElected: deps.onLeadership,
-    checkOperation: (operation) => deps.versions.rejectionReason(operation),
+    checkOperation: (operation) =>
+      deps.versions.rejectionReason(operation) ??
+      (operation.type === 'change-cluster' ? deps.checkChange(operation.change) : undefined),
     clusterVersion: () => deps.versions.cluster,
     syncStallMs: limits.syncStallMs
   })

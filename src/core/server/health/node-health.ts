@@ -1,4 +1,5 @@
 import type { ClusterMap, ClusterView } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
 import { HEALTH_REPORTS_SINCE } from '../../../base/protocol/formats.ts'
 import { encodeHealth } from '../../../base/protocol/health/frames.ts'
 import {
@@ -6,7 +7,8 @@ import {
   type HealthReport,
   type VotingNodes
 } from '../../../base/protocol/health/report.ts'
-import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { linksThatNeed, relayRefusal } from '../../placement/last-relays.ts'
 import { voterSetsOf } from '../../raft/configuration.ts'
 import type { Configuration } from '../../raft/types.ts'
 import type { Replica } from '../../replication/replica.ts'
@@ -137,6 +139,17 @@ export class NodeHealth {
       versions: versions.ofNodes(nodes),
       reports
     }
+  }
+
+  /** Why the system group's leader must not propose `change`, if the links forbid it. */
+  rejectionReason(change: ClusterChange): string | undefined {
+    const map = this.#node.services.host.get(SYSTEM_GROUP)?.state.clusterMap()
+    const isLeaving = change.type === 'drain' || change.type === 'remove'
+    return map && isLeaving ? relayRefusal(this.viewOf(map), change) : undefined
+  }
+
+  isLastRelay(map: ClusterMap, node: NodeId): boolean {
+    return linksThatNeed(this.viewOf(map), new Set([node])).length > 0
   }
 
   /** Reacts to broken links, and sends a report at once if a problem has begun or ended. */

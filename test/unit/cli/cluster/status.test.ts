@@ -212,7 +212,8 @@ test('a node can stop if all groups keep a majority of current replicas', () => 
     canStop: false,
     nodes: [B],
     partitions: [0],
-    system: false
+    system: false,
+    links: []
   })
   expect(canStopResult(lagging, C).exitCode).toBe(0)
   expect(canStopResult({ ...healthy, full: [C] }, A).exitCode).toBe(1)

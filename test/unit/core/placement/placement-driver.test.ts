@@ -13,6 +13,7 @@ test('no move to an unreachable node starts', () => {
       isWorking: (node) => node !== silent,
       isSettled: () => true,
       isDamaged: () => false,
+      isLastRelay: () => false,
       hasDiskSpace: () => true
     })
     return JSON.stringify(change ?? {})
@@ -34,6 +35,7 @@ test('movesMax holds even if an existing member is low on disk space', () => {
       isWorking: () => true,
       isSettled: (group) => !begun.has(group),
       isDamaged: () => false,
+      isLastRelay: () => false,
       hasDiskSpace: (node) => node !== low
     })
     if (change?.type !== 'place') return 0
@@ -61,6 +63,7 @@ test.each([
   const health = {
     isSettled: () => undefined,
     isDamaged: () => false,
+    isLastRelay: () => false,
     hasDiskSpace: () => true
   }
   const now = map.settings.replaceAfterMs
@@ -72,7 +75,13 @@ test('a merge waits until a node that has returned has had time to catch up', ()
   const nodes = all.map((id) => nodeRecord(id))
   const map = clusterMap(nodes, [all, all, all], { clusterVersion: 3 })
   const driver = new PlacementDriver()
-  const health = { map, isSettled: () => true, isDamaged: () => false, hasDiskSpace: () => true }
+  const health = {
+    map,
+    isSettled: () => true,
+    isDamaged: () => false,
+    isLastRelay: () => false,
+    hasDiskSpace: () => true
+  }
   let now = 0
   for (; now < 30_000; now += 500) {
     const isWorking = (node: string): boolean => node !== 'c' || now > 10_000
