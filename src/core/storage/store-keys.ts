@@ -40,6 +40,7 @@ export const keyOfValueIndexKey = (key: Uint8Array): Uint8Array => key.subarray(
 export const valueIndexRange = (file: number): KeyRange =>
   prefixRange(valueIndexKey(file, Uint8Array.of()))
 
+export const VALUE_INDEX_PREFIX: Uint8Array = Uint8Array.of(0x00, VALUE_INDEX)
 export const POINTERS: KeyRange = prefixRange(Uint8Array.of(0x00, POINTER))
 export const STALE_MARKERS: KeyRange = prefixRange(Uint8Array.of(0x00, STALE))
 

@@ -41,6 +41,8 @@ interface DamagedReplicasDeps extends DamageDeps, Pick<NodeDeps, 'timers' | 'log
 export class DamagedReplicas {
   readonly #deps: DamagedReplicasDeps
   #repairCheckAt = 0
+  /** Further damage in marked logs. One block can concern all partitions, and saving is slow. */
+  readonly #unsaved = new Map<LogReplica, readonly GroupId[]>()
 
   constructor(deps: DamagedReplicasDeps) {
     this.#deps = deps
@@ -66,7 +68,7 @@ export class DamagedReplicas {
     const replica = host.logOf(group)
     if (replica === undefined || host.isStopped) return
     if (replica.damage !== undefined) {
-      this.#save(replica, foundIn)
+      this.#unsaved.set(replica, [...new Set([...(this.#unsaved.get(replica) ?? []), ...foundIn])])
       return
     }
     replica.markDamaged(reason)
@@ -117,6 +119,10 @@ export class DamagedReplicas {
   }
 
   tick(now: number): void {
+    for (const [replica, foundIn] of this.#unsaved) {
+      if (this.#deps.host.getLog(replica.group) === replica) this.#save(replica, foundIn)
+      this.#unsaved.delete(replica)
+    }
     for (const group of this.#deps.marks().damaged) {
       const replica = this.#deps.host.getLog(group)
       if (replica?.damage !== undefined) this.#handOverLog(replica)

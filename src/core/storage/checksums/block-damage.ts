@@ -1,14 +1,24 @@
 import type { DiskFault } from '../../../base/platform/disk.ts'
 import type { StateStore } from '../../../base/platform/state-store.ts'
-import { ByteReader, compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import {
+  ByteReader,
+  compareBytes,
+  equalBytes,
+  Malformed,
+  startsWith
+} from '../../../base/protocol/bytes.ts'
+import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import {
   currentGeneration,
   groupOfStateKey,
   groupRange,
+  keyOfValueIndexKey,
   PREFIX_BYTES,
-  statePrefix
+  pointerKey,
+  statePrefix,
+  VALUE_INDEX_PREFIX
 } from '../store-keys.ts'
 import { fixed32At } from '../workarounds/little-endian.ts'
 import { BlockReader } from '../workarounds/table-reader.ts'
@@ -62,15 +72,13 @@ export class BlockDamage {
     const first = after ?? table.span.start
     const largest = withoutSuffix(table.largest)
     const last = compareBytes(upTo, largest) < 0 ? upTo : largest
-    const [firstGroup, lastGroup] = [groupAt(first), groupAt(last)]
     const store = this.#store
-    if (store === undefined || firstGroup === undefined || lastGroup === undefined) return false
+    const groups = store && (groupsOfRows(store, first, last) ?? groupsOfIndex(store, first, last))
+    if (store === undefined || groups === undefined) return false
     if (!isInOrder(bytes, first, last)) return false
     this.#known.add(name)
-    for (let group = firstGroup; group <= lastGroup; group++) {
-      // Earlier generations are being deleted. A later one is a snapshot that is still arriving.
+    for (const group of groups) {
       const prefix = statePrefix(group, currentGeneration(store, group))
-      if (compareBytes(last, prefix) < 0 || compareBytes(first, groupRange(group).lt) >= 0) continue
       this.#report(prefix, new StateDamaged(group, `${name} does not match its checksum`))
     }
     return true
@@ -84,6 +92,42 @@ export class BlockDamage {
     }
   }
 }
+
+/**
+ * The groups that may have rows from `first` to `last`. Undefined if other records may be there.
+ */
+function groupsOfRows(
+  store: Pick<StateStore, 'get'>,
+  first: Uint8Array,
+  last: Uint8Array
+): readonly GroupId[] | undefined {
+  const [firstGroup, lastGroup] = [groupAt(first), groupAt(last)]
+  if (firstGroup === undefined || lastGroup === undefined) return undefined
+  return groupsFrom(firstGroup, lastGroup).filter((group) => {
+    // Earlier generations are being deleted. A later one is a snapshot that is still arriving.
+    const prefix = statePrefix(group, currentGeneration(store, group))
+    return compareBytes(last, prefix) >= 0 && compareBytes(first, groupRange(group).lt) < 0
+  })
+}
+
+/**
+ * The same for the index of the value files. Without its record, a value would be deleted with its
+ * file. A rebuilt replica has new values with new records, and a false record is just dropped.
+ */
+function groupsOfIndex(
+  store: Pick<StateStore, 'get'>,
+  first: Uint8Array,
+  last: Uint8Array
+): readonly GroupId[] | undefined {
+  if (![first, last].every((key) => startsWith(key, VALUE_INDEX_PREFIX))) return undefined
+  const [from, to] = [keyOfValueIndexKey(first), keyOfValueIndexKey(last)]
+  const isOneFile = from.length > 0 && startsWith(last, first.subarray(0, -from.length))
+  const groups = isOneFile ? groupsOfRows(store, from, to) : undefined
+  return (groups ?? groupsFrom(0, GROUPS_MAX)).filter((group) => store.get(pointerKey(group)))
+}
+
+const groupsFrom = (first: GroupId, last: GroupId): GroupId[] =>
+  Array.from({ length: Math.min(last, GROUPS_MAX) - first + 1 }, (_, i) => first + i)
 
 /** Also accepts the shortened keys of a table's index. Undefined for a key outside all groups. */
 function groupAt(key: Uint8Array): GroupId | undefined {

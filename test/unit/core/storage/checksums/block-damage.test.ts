@@ -18,7 +18,8 @@ import {
   pointerKey,
   prefixRange,
   stateKey,
-  statePrefix
+  statePrefix,
+  valueIndexKey
 } from '../../../../../src/core/storage/store-keys.ts'
 import { closeStore } from '../../../../../src/node/lifecycle.ts'
 import { scaled } from '../../../../scale.ts'
@@ -60,14 +61,14 @@ beforeAll(async () => {
 afterAll(() => fs.rmSync(root, { recursive: true }))
 
 /** Opens a copy of the store whose table was passed through `change`. */
-function openDamaged(change: (table: Buffer) => void, isVerified = true) {
+function openDamaged(change: (table: Buffer) => void, isVerified = true, source = original) {
   const directory = fs.mkdtempSync(path.join(root, 'copy-'))
-  fs.cpSync(original, directory, { recursive: true })
+  fs.cpSync(source, directory, { recursive: true })
   const [name = ''] = fs.readdirSync(directory).filter((one) => one.endsWith('.ldb'))
   const table = fs.readFileSync(path.join(directory, name))
   change(table)
   fs.writeFileSync(path.join(directory, name), table)
-  if (!isVerified) fs.rmSync(path.join(directory, 'VERIFIED'))
+  if (!isVerified) fs.rmSync(path.join(directory, 'VERIFIED'), { force: true })
   return open(directory)
 }
 
@@ -137,6 +138,40 @@ test('the files of an unverified store show whether its damage is confined', asy
   expect(unordered.verification.verifyFiles()?.message).toMatch(/ldb is damaged.*empty data/)
   await Promise.all([confined, unordered].map(closeStore))
 })
+
+test.each([
+  ['one file', 1, [2]],
+  ['several files', 200, [1, 2, 3]]
+])(
+  'damage in the index of %s is reported for the groups that it may list',
+  async (_, files, groups) => {
+    const directory = fs.mkdtempSync(path.join(root, 'index-'))
+    // Random names keep the blocks from being compressed.
+    const indexKeyOf = (group: number, i: number) =>
+      valueIndexKey(1 + (i % files), stateKey(statePrefix(group, 0), valueAt(group, `${i}`)))
+    const batch = GROUPS.flatMap((group) => [
+      { key: pointerKey(group), value: encodePointer({ generation: 0, live: true }) },
+      ...Array.from({ length: 60 }, (_, i) => ({ key: indexKeyOf(group, i), value: utf8('') }))
+    ])
+    for (const writes of [batch, [{ key: keyOf(2, 'later'), value: utf8('') }]]) {
+      const store = await openVerifiedLevel(directory)
+      await write(store, writes)
+      await closeStore(store)
+    }
+    const sorted = Array.from({ length: 60 }, (_, i) => indexKeyOf(2, i)).sort(compareBytes)
+    const end = (sorted[30] as Uint8Array).subarray(-100)
+    const store = await openDamaged(
+      (table) => table.fill(0, table.indexOf(end), table.indexOf(end) + 8),
+      false,
+      directory
+    )
+    expect(store.verification.verifyFiles()).toBeUndefined()
+    const faults: DiskFault[] = []
+    store.verification.confirm((fault) => faults.push(fault))
+    expect(faults.map(describe)).toEqual(groups)
+    await closeStore(store)
+  }
+)
 
 test('a flipped bit harms only the reported groups, or is reported for the store', async () => {
   const outcomes = new Set<number | string>()
