@@ -3,6 +3,8 @@ import type { ListenerName } from './listener-urls.ts'
 /** File descriptors reserved for LevelDB, the log, and links to nodes and clients. */
 const RESERVED_FILES = 3_500
 const FILE_SHARE_MIN = 1 / 4
+/** The part of the reserve that links leave to the storage. LevelDB maps its tables instead. */
+const STORAGE_FILES = 500
 const WEIGHTS: Readonly<Record<ListenerName, number>> = { http: 4, redis: 4, s3: 1 }
 
 /**
@@ -14,9 +16,22 @@ export function socketLimit(
   addresses: Readonly<Partial<Record<ListenerName, unknown>>>,
   filesMax = openFilesMax()
 ): number {
-  const shared = Math.max(filesMax - RESERVED_FILES, filesMax * FILE_SHARE_MIN)
+  const shared = filesMax - reserveOf(filesMax)
   const open = (Object.keys(WEIGHTS) as ListenerName[]).filter((it) => addresses[it] !== undefined)
   return Math.floor((shared * WEIGHTS[name]) / open.reduce((sum, it) => sum + WEIGHTS[it], 0))
+}
+
+const reserveOf = (filesMax: number): number =>
+  Math.min(RESERVED_FILES, filesMax * (1 - FILE_SHARE_MIN))
+
+/**
+ * Returns how many connections a libp2p address may accept. A node with users has a second address,
+ * so each gets half of what the storage leaves, or more if descriptors are plentiful.
+ */
+export function linkSocketLimit(filesMax = openFilesMax()): number {
+  const reserve = reserveOf(filesMax)
+  const links = reserve - Math.min(STORAGE_FILES, reserve / 3)
+  return Math.floor(Math.max(links / 2, filesMax / 16))
 }
 
 /** Returns the soft limit on open files, or Infinity if it is unlimited or unknown. */

@@ -5,6 +5,7 @@ import { recoverySecretOf, sha256 } from '../client/auth/cryptography.ts'
 import { CLIENT_ADDRESS_KEY } from '../client/auth/token-transport.ts'
 import type { AuditOutput } from '../core/auth/audit-log.ts'
 import type { AccessDeps, ClientAddress } from '../core/server/ports.ts'
+import { linkSocketLimit } from './connection-limits.ts'
 import { type CheckedOptions, InvalidOptions } from './options.ts'
 
 /** Rejects with InvalidOptions if the audit log cannot be opened. */
@@ -17,9 +18,12 @@ export async function openAccess(
     recoveryHash: sha256(recoverySecretOf(privateKey)),
     open: (done) => {
       const host = { privateKey, listen, announce, clusterKey: CLIENT_ADDRESS_KEY }
-      openLibp2p({ ...host, role: 'node', acceptsNodes: false }).then(done, (error) =>
-        done(errorMessage(error))
-      )
+      openLibp2p({
+        ...host,
+        role: 'node',
+        acceptsNodes: false,
+        socketsMax: linkSocketLimit()
+      }).then(done, (error) => done(errorMessage(error)))
     }
   }
   return {

@@ -19,6 +19,7 @@ import type { Backend } from '../interfaces/backend/backend.ts'
 import { createBackend } from '../interfaces/backend/node-backend.ts'
 import { metricsText } from '../interfaces/http/metrics.ts'
 import { type LoadRedis, REDIS_DATABASE_METRICS } from '../interfaces/redis/feature.ts'
+import { linkSocketLimit } from './connection-limits.ts'
 import { checkDataDirectory, cleanDataPath, markDataDirectory } from './data-directory.ts'
 import { addFeatures, type Features } from './features.ts'
 import { scheduleFileCollection } from './file-collection.ts'
@@ -241,7 +242,15 @@ async function openResources(
     const { listen, announce, clusterKey, oldClusterKey } = checked
     transport = await awaitListening(
       listen.join(', '),
-      openLibp2p({ privateKey, listen, announce, clusterKey, oldClusterKey, role: 'node' })
+      openLibp2p({
+        privateKey,
+        listen,
+        announce,
+        clusterKey,
+        oldClusterKey,
+        role: 'node',
+        socketsMax: linkSocketLimit()
+      })
     )
     for (const { address, message } of transport.listenFailures) {
       logger.log('warn', 'cannot listen on an address', { address, reason: message })

@@ -21,11 +21,15 @@ export interface Libp2pTransportOptions extends ClusterKeys {
   readonly role: Link['role']
   /** If this is false, only clients can link to this node. Default: true. */
   readonly acceptsNodes?: boolean
+  /** The most connections that each address accepts, finished or not. Default: no limit. */
+  readonly socketsMax?: number
   readonly bounds?: Partial<LinkBounds>
 }
 
 /** Connections reserved for nodes, so that clients cannot cut a node off from its quorum. */
 const NODES_MAX = 1_024
+/** The same for a low limit on sockets. */
+const CLIENT_SHARE_MAX = 0.8
 const KEY_ID_TAG = utf8('keymesh/key-id/')
 const BOUNDS: LinkBounds = {
   helloTimeoutMs: 5_000,
@@ -53,14 +57,16 @@ export interface Libp2pTransport extends Transport {
  */
 export async function openLibp2p(options: Libp2pTransportOptions): Promise<Libp2pTransport> {
   checkRuntime()
-  const bounds = { ...BOUNDS, ...options.bounds }
+  const { socketsMax = Number.POSITIVE_INFINITY } = options
+  const clientsMax = Math.min(BOUNDS.clientsMax, Math.floor(socketsMax * CLIENT_SHARE_MAX))
+  const bounds = { ...BOUNDS, clientsMax, ...options.bounds }
   const host = await openHost({
     privateKey: options.privateKey,
     listen: options.listen,
     announce: options.announce,
     connectionsMax: bounds.clientsMax + NODES_MAX,
     acceptTimeoutMs: bounds.acceptTimeoutMs,
-    tcp: corkedTcp({}, patchCounts),
+    tcp: corkedTcp(Number.isFinite(socketsMax) ? { maxConnections: socketsMax } : {}, patchCounts),
     encrypters: await encryptersOf(options)
   })
   const links = new Links(host, options.role, bounds)

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { openFilesMax, socketLimit } from '../../../src/node/connection-limits.ts'
+import { linkSocketLimit, openFilesMax, socketLimit } from '../../../src/node/connection-limits.ts'
 
 test('a single listener leaves file descriptors for the store', () => {
   const limits = [20_000, 10_000, 4_096, 1_024].map((max) => socketLimit('http', { http: {} }, max))
@@ -10,6 +10,11 @@ test('several listeners together take no more than a single one', () => {
   const all = { http: {}, redis: {}, s3: {} }
   const limits = (['http', 'redis', 's3'] as const).map((name) => socketLimit(name, all, 12_500))
   expect(limits).toEqual([4_000, 4_000, 1_000])
+})
+
+test.each([256, 1_024, 4_096, 8_192, 20_000])('all sockets leave some of %i descriptors', (max) => {
+  const sockets = socketLimit('http', { http: {} }, max) + 2 * linkSocketLimit(max)
+  expect(max - sockets).toBeGreaterThanOrEqual(Math.min(500, max / 4))
 })
 
 test('the limit on open files is read from the system', () => {

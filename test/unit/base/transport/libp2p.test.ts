@@ -1,4 +1,4 @@
-import { type AddressInfo, createServer } from 'node:net'
+import net, { type AddressInfo, createServer } from 'node:net'
 import { runInNewContext } from 'node:vm'
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
@@ -74,6 +74,20 @@ test('nodes can still connect when the client limit is reached', async () => {
   await until(() => a.links.size === 2, 'a free client slot')
   late.transport.dial(a.address())
   await until(() => late.links.size === 1, 'the client that was late')
+})
+
+test('connections that never finish their handshake count towards the socket limit', async () => {
+  const a = new Recorder(await stage.openWith({ socketsMax: 2 }), 'a')
+  const port = Number(/tcp\/(\d+)/.exec(a.address())?.[1])
+  const sockets = [1, 2, 3].map(() =>
+    net
+      .connect(port, '127.0.0.1')
+      .on('error', () => {})
+      .resume()
+  )
+  await until(() => sockets.some(({ closed }) => closed), 'the refusal')
+  expect(sockets.filter(({ closed }) => closed)).toHaveLength(1)
+  for (const socket of sockets) socket.destroy()
 })
 
 test('the prologue depends on the key and is never empty', async () => {
