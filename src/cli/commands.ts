@@ -175,6 +175,7 @@ prints both exactly. A scan is not a snapshot.`,
       setting('end', 'KEY', 'upper bound of the range (exclusive)'),
       count('limit', 'N', 'print at most N entries'),
       flag('keysOnly', 'omit the values'),
+      flag('count', 'print only the number of keys'),
       flag('reverse', 'list in descending order'),
       flag('base64url', 'read and print keys as unpadded base64url')
     ]
@@ -202,6 +203,7 @@ too old.`,
       'CURSOR',
       'resume after the event with this cursor (--json prints the cursors)'
     ),
+    flag('initial', 'first print reset, the current keys and synced; again if changes were missed'),
     flag('base64url', 'read and print keys as unpadded base64url')
   ]),
   examples: [

@@ -203,6 +203,35 @@ export type Change<V> =
       readonly staleness: number
     }
 
+/** Options of a `watch` that begins with the current keys. */
+export type InitialWatchOptions = WatchOptions & {
+  /**
+   * Begins with `reset`, a `put` for each key, and `synced`. If the watch loses its position, it
+   * does so again and never fails with `compacted`. `empty` leaves out the keys, for a program that
+   * reads them itself. With `from`, it resumes without `reset` if it can.
+   */
+  initial: boolean | 'empty'
+}
+
+/** An event of a watch with `initial`. Its `cursor` is empty until `synced`. */
+export type WatchEvent<V> =
+  | Change<V>
+  /** Forget all keys, or build a new copy of them. */
+  | { readonly type: 'reset'; readonly cursor: string }
+  /** The events since `reset` add up to the current keys. */
+  | { readonly type: 'synced'; readonly cursor: string }
+
+/** Options of `count`. `timeout` applies to each request. */
+export interface CountOptions extends Range, ReadOptions {}
+
+/** Options of `clear`. `timeout` applies to each request. */
+export interface ClearOptions extends Range, CallOptions {}
+
+/** The result of `clear`. */
+export interface Cleared {
+  readonly deleted: number
+}
+
 /** The result of `put` or `touch`. The write is on disk on a majority of the replicas. */
 export interface Written {
   /** The new revision of the key. */
@@ -239,6 +268,11 @@ export type Check<V> =
 
 /** An operation in a `txn`. A `get` sees the writes that precede it. */
 export type TxnOp<V> = Op<V> | { get: Key }
+
+/** Keeps each member of a union from having the fields of the others. */
+type OneOf<T, Field extends PropertyKey = T extends unknown ? keyof T : never> = T extends unknown
+  ? T & { [Other in Exclude<Field, keyof T>]?: never }
+  : never
 
 /** The result type of the operation `O` in a `batch` or `txn`. */
 export type ResultOf<O, V> = O extends { get: Key }
@@ -351,7 +385,7 @@ export interface Tx<V = unknown> {
    * Makes the transaction reject with `ConflictError` unless the condition holds at the commit,
    * before the transaction's own writes. Unlike a read, this needs no request of its own.
    */
-  check(condition: Check<V>): void
+  check(condition: OneOf<Check<V>>): void
   /** Makes the transaction reject with `fenced` unless the lock is still held at the commit. */
   require(lock: Fence): void
   /**
@@ -406,7 +440,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * @example
    * await kv.batch([{ put: 'a', value: 1 }, { delete: 'b' }, { increment: 'n' }])
    */
-  batch<const O extends readonly Op<V>[]>(
+  batch<const O extends readonly OneOf<Op<V>>[]>(
     ops: O,
     options?: CallOptions
   ): Promise<{ [I in keyof O]: ResultOf<O[I], V> }>
@@ -418,8 +452,8 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    *   ops: [{ put: 'seat:1', value: 'Ada' }, { increment: 'taken' }]
    * })
    */
-  txn<const O extends readonly TxnOp<V>[], const E extends readonly TxnOp<V>[] = []>(
-    request: { if?: readonly Check<V>[]; ops: O; else?: E },
+  txn<const O extends readonly OneOf<TxnOp<V>>[], const E extends readonly OneOf<TxnOp<V>>[] = []>(
+    request: { if?: readonly OneOf<Check<V>>[]; ops: O; else?: E },
     options?: CallOptions
   ): Promise<TxnResult<O, E, V>>
   /**
@@ -445,6 +479,13 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   ): AsyncIterableIterator<Entry<T>>
   /** Iterates over a range in byte order, without transferring the values. */
   scan(options: ScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
+  /** Counts the keys of a range, by default all. It takes as long as a scan with `keysOnly`. */
+  count(options?: CountOptions): Promise<number>
+  /**
+   * Deletes the keys of a range one by one, not atomically; keys written meanwhile may remain. It
+   * refuses to delete all keys of the cluster. After a failure, call it again.
+   */
+  clear(options: ClearOptions): Promise<Cleared>
   /**
    * Iterates over the changes of a key or range until the loop is left. The watch starts at the
    * first `next()` with a `progress` event. Every change acknowledged after that is delivered
@@ -454,7 +495,11 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    *   if (change.type === 'put') console.log(change.key, change.value)
    * }
    */
-  watch<T extends V = V>(options: WatchOptions): AsyncIterableIterator<Change<T>>
+  watch<T extends V = V>(
+    options: OneOf<WatchOptions> & { initial?: false }
+  ): AsyncIterableIterator<Change<T>>
+  /** Iterates over the current keys, and then over their changes. No key goes back in time. */
+  watch<T extends V = V>(options: OneOf<InitialWatchOptions>): AsyncIterableIterator<WatchEvent<T>>
   /**
    * Acquires the advisory lock named `key`, which is independent of any value under that key.
    * Waiters are served in order. Rejects with `LockedError` when `wait` runs out.
@@ -514,33 +559,4 @@ export interface RedisDatabase {
   getEntry(key: Key, options?: CallOptions): Promise<RedisEntry | undefined>
   /** Reads a value of any size in parts. The value may change between two parts. */
   pages(key: Key, options?: CallOptions): AsyncIterableIterator<RedisEntry>
-}
-
-/** Options of `connect`, which also accepts a `codec`. */
-export interface ConnectOptions {
-  /** Nodes to connect to first; one reachable node is enough. Default: `127.0.0.1:7101`. */
-  seeds?: Multiaddr | readonly Multiaddr[]
-  /**
-   * The cluster's pre-shared key: 64 hex digits or 32 bytes. While the key is being changed, pass
-   * both keys as `'NEW,OLD'`.
-   */
-  clusterKey?: string | Uint8Array
-  /**
-   * The token that `keymesh user add` printed. With it, `seeds` must be client addresses (default:
-   * `127.0.0.1:7201`), and `clusterKey` is not used.
-   */
-  token?: string | undefined
-  /** Time limit in milliseconds for `connect` and, by default, for each call. Default: 5,000. */
-  timeout?: number
-  /**
-   * Whether `connect` retries until `timeout` while no node is reachable. If false, it rejects as
-   * soon as every seed has failed once. Default: true.
-   */
-  wait?: boolean
-  /** The consistency of reads that do not specify one. Default: `strong`. */
-  consistency?: Consistency
-  /** Whether calls on one key retry while the node is overloaded. Default: true. */
-  retryOverloaded?: boolean
-  /** Cancels `connect`. Has no effect once the client is connected. */
-  signal?: AbortSignal
 }

@@ -12,7 +12,7 @@ import {
   parseClusterKeys,
   type Transport
 } from '../base/transport/transport.ts'
-import type { Codec, ConnectOptions, KeyMesh, Multiaddr } from './api.ts'
+import type { Codec, Consistency, KeyMesh, Multiaddr } from './api.ts'
 import {
   checkCodec,
   checkConsistency,
@@ -25,6 +25,7 @@ import { jsonOrText } from './codecs.ts'
 import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
 import { RequestRouter } from './routing/request-router.ts'
 import type { RouterTransport } from './routing/types.ts'
+import { traceConnections } from './tracing.ts'
 
 const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
   'seeds',
@@ -47,6 +48,35 @@ const HTTP_TOKEN_ADVICE =
   "A node's HTTP token works only on its HTTP and Redis ports. Get a token from " +
   '"keymesh user add", or run "keymesh auth recover NAME --data DIR" on a node for an admin ' +
   'token. Before "keymesh auth enable", connect without a token'
+
+/** Options of `connect`, which also accepts a `codec`. */
+export interface ConnectOptions {
+  /** Nodes to connect to first; one reachable node is enough. Default: `127.0.0.1:7101`. */
+  seeds?: Multiaddr | readonly Multiaddr[]
+  /**
+   * The cluster's pre-shared key: 64 hex digits or 32 bytes. While the key is being changed, pass
+   * both keys as `'NEW,OLD'`.
+   */
+  clusterKey?: string | Uint8Array
+  /**
+   * The token that `keymesh user add` printed. With it, `seeds` must be client addresses (default:
+   * `127.0.0.1:7201`), and `clusterKey` is not used.
+   */
+  token?: string | undefined
+  /** Time limit in milliseconds for `connect` and, by default, for each call. Default: 5,000. */
+  timeout?: number
+  /**
+   * Whether `connect` retries until `timeout` while no node is reachable. If false, it rejects as
+   * soon as every seed has failed once. Default: true.
+   */
+  wait?: boolean
+  /** The consistency of reads that do not specify one. Default: `strong`. */
+  consistency?: Consistency
+  /** Whether calls on one key retry while the node is overloaded. Default: true. */
+  retryOverloaded?: boolean
+  /** Cancels `connect`. Has no effect once the client is connected. */
+  signal?: AbortSignal
+}
 
 interface ClientConnection {
   /** A started router that has received the cluster map. */
@@ -114,7 +144,7 @@ export async function openClient(
     const router = new RequestRouter({
       random: systemRandom(),
       seeds,
-      transport,
+      transport: traceConnections(transport),
       timers: realTimers,
       clock: realClock,
       ...(onOutOfReach === undefined ? {} : { onOutOfReach })

@@ -10,18 +10,21 @@ export type {
   CallOptions,
   Change,
   Check,
+  Cleared,
+  ClearOptions,
   Codec,
   Condition,
-  ConnectOptions,
   Consistency,
   Counted,
   CounterOptions,
+  CountOptions,
   Deleted,
   DeleteOptions,
   Entry,
   Fence,
   GetOptions,
   IncrementOptions,
+  InitialWatchOptions,
   Key,
   KeyEntry,
   KeyMesh,
@@ -43,14 +46,18 @@ export type {
   TxnOp,
   TxnResult,
   TxScanOptions,
+  WatchEvent,
   Watching,
   WatchOptions,
   Written
 } from './api.ts'
 export { bytes, json, text } from './codecs.ts'
-export { connect } from './connect.ts'
+export { type ConnectOptions, connect } from './connect.ts'
 export { type HoldOptions, hold } from './hold.ts'
 export { type Locks, lockAll } from './locks.ts'
+export { mirror } from './mirror.ts'
+export type { Mirror, MirrorChanges, MirrorOptions } from './mirror-api.ts'
 export { msgpack } from './msgpack.ts'
 export { partitionOf, placementHash } from './placement.ts'
 export type { RedisEntry, RedisFields, RedisText, RedisValue } from './redis/value-types.ts'
+export type { CallTrace, ConnectionEvent } from './tracing.ts'

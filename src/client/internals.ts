@@ -13,6 +13,8 @@ export interface ClientInternals<V> {
   /** The operations that `close` waits for. */
   readonly pending: WaitGroup
   isClosed(): boolean
+  /** `close` ends each of these. */
+  readonly watches: Set<{ return(): unknown }>
   /** Throws `closed` once `close` has been called. */
   checkOpen(): void
 }

@@ -16,14 +16,18 @@ import type {
   CallOptions,
   Change,
   Check,
+  Cleared,
+  ClearOptions,
   Codec,
   Consistency,
   Counted,
+  CountOptions,
   Deleted,
   DeleteOptions,
   Entry,
   GetOptions,
   IncrementOptions,
+  InitialWatchOptions,
   Key,
   KeyEntry,
   KeyMesh,
@@ -41,6 +45,7 @@ import type {
   Tx,
   TxnOp,
   TxnResult,
+  WatchEvent,
   WatchOptions,
   Written
 } from './api.ts'
@@ -61,6 +66,7 @@ import { checkLockOptions, LockHandle, leaseCheck, lockCheck, lockStatusOf } fro
 import { Namespace } from './namespace.ts'
 import { type CallContext, createCallContext } from './operations/call-context.ts'
 import { type FencedOutcome, writeFenced } from './operations/fenced-write.ts'
+import type { OpenWatchItem } from './operations/initial-watcher.ts'
 import type { LockManager } from './operations/lock-manager.ts'
 import type { LockOutcome } from './operations/lock-renewal.ts'
 import { type ReadManyOutcome, readMany } from './operations/snapshot-read.ts'
@@ -70,13 +76,14 @@ import type {
   TransactionOutcome,
   TransactionRequest
 } from './operations/transaction-steps.ts'
-import type { WatchItem } from './operations/watcher.ts'
 import { toPromise, unexpectedReply } from './promises.ts'
+import { clearRange, countKeys } from './ranges.ts'
 import { RedisReader, type RedisReaderDeps } from './redis.ts'
 import type { RequestRouter } from './routing/request-router.ts'
 import type { CallKind, CallOf, CallOutcome, OnOutcome } from './routing/types.ts'
 import { runtimeOf } from './runtime.ts'
 import { checkScan, iterateScan, partitionCount, scanDecoder, scanTarget } from './scan.ts'
+import { traceCalls } from './tracing.ts'
 import { countedOf, type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
 import { runCallback } from './transaction-callback.ts'
 import { checkWatch, decodeChange, WatchIterator } from './watch.ts'
@@ -135,7 +142,7 @@ interface SharedState {
   readonly pending: WaitGroup
   readonly locks: LockManager
   readonly runtime: Runtime
-  readonly watches: Set<Pick<WatchIterator<unknown>, 'return'>>
+  readonly watches: ClientInternals<unknown>['watches']
 }
 
 /** The `Pick` makes the compiler ask for a public method for each type of write. */
@@ -163,6 +170,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       namespace: this.#namespace,
       timeoutMs: this.#defaults.timeoutMs,
       pending: this.#shared.pending,
+      watches: this.#shared.watches,
       isClosed: () => this.#shared.isClosed,
       checkOpen: () => void this.#checkOptions(undefined, [])
     }
@@ -173,7 +181,8 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   }
 
   async get<T extends V = V>(key: Key, options?: GetOptions): Promise<T | undefined> {
-    return (await this.getEntry<T>(key, options))?.value
+    const decoder = this.#namespace.decoderFor(key)
+    return decoder.entry<T>(await this.#read(key, options))?.value
   }
 
   async getEntry<T extends V = V>(key: Key, options?: GetOptions): Promise<Entry<T> | undefined> {
@@ -304,6 +313,14 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return iterateScan(this.#context, query, { timeoutMs, signal, decode })
   }
 
+  count(options: CountOptions = {}): Promise<number> {
+    return countKeys(this[INTERNALS], options, this.#defaults.consistency)
+  }
+
+  clear(options: ClearOptions): Promise<Cleared> {
+    return this.#shared.pending.track(() => clearRange(this[INTERNALS], options))
+  }
+
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W> {
     const namespace = this.#namespace.child(prefix, options)
     return new KeyMeshClient(this.#context, this.#defaults, namespace, this.#shared)
@@ -342,14 +359,19 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return lockStatusOf((await this.#call({ kind: 'lock-view', ...lock }, checked)).view)
   }
 
-  watch<T extends V = V>(options: WatchOptions): AsyncIterableIterator<Change<T>> {
+  watch<T extends V = V>(
+    options: WatchOptions & { initial?: false }
+  ): AsyncIterableIterator<Change<T>>
+  watch<T extends V = V>(options: InitialWatchOptions): AsyncIterableIterator<WatchEvent<T>>
+  watch<T extends V = V>(options: WatchOptions): AsyncIterableIterator<WatchEvent<T>> {
     const { watches } = this.#shared
     this.#checkOptions(undefined, [])
     const { signal, ...request } = checkWatch(this.#namespace, options)
     const { timeoutMs } = this.#defaults
-    const decode = (item: WatchItem): Change<T> => decodeChange<V, T>(this.#namespace, item)
+    const decode = (item: OpenWatchItem): WatchEvent<T> => decodeChange<V, T>(this.#namespace, item)
     const iteratorOptions = { decode, signal, onEnd: () => void watches.delete(watch) }
-    const watch = new WatchIterator(this.#context, { ...request, timeoutMs }, iteratorOptions)
+    const spec = { ...request, timeoutMs, checksPermission: true }
+    const watch = new WatchIterator(this.#context, spec, iteratorOptions)
     watches.add(watch)
     return watch
   }
@@ -443,6 +465,11 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     )
   }
 }
+
+traceCalls(KeyMeshClient.prototype, {
+  iterators: ['scan', 'watch'],
+  except: ['namespace', 'redis']
+})
 
 function stepsOf(prepared: readonly ParsedStep[]): TransactionRequest['steps'] {
   return prepared.map(({ step }) => step)

@@ -8,6 +8,7 @@ import { DATABASES } from './redis/key-layout.ts'
 import type { RemoteRedis } from './redis/remote-call.ts'
 import type { ValueOutcome, ValuePage } from './redis/value-reader.ts'
 import type { RedisEntry, RedisValue } from './redis/value-types.ts'
+import { traceCalls } from './tracing.ts'
 
 export interface RedisReaderDeps {
   readonly context: CallContext
@@ -43,7 +44,7 @@ export class RedisReader implements RedisDatabase {
     key: Key,
     options?: CallOptions
   ): Promise<T | undefined> {
-    return (await this.getEntry(key, options))?.value as T | undefined
+    return (await this.#read(key, undefined, options))?.entry.value as T | undefined
   }
 
   async getEntry(key: Key, options?: CallOptions): Promise<RedisEntry | undefined> {
@@ -82,3 +83,5 @@ export class RedisReader implements RedisDatabase {
     return outcome.value
   }
 }
+
+traceCalls(RedisReader.prototype, { prefix: 'redis.', iterators: ['pages'] })

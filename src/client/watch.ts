@@ -2,14 +2,21 @@ import { errorOf, type Failure, invalid } from '../base/protocol/errors.ts'
 import { groupOfPartition } from '../base/protocol/ids.ts'
 import { partitionOf } from '../base/protocol/partitioning.ts'
 import { keyAfter } from '../base/protocol/scan.ts'
-import type { Change, Key, Range, WatchOptions } from './api.ts'
-import { checkNames, checkSignal, groupsOf } from './arguments.ts'
+import type { Key, Range, WatchEvent, WatchOptions } from './api.ts'
+import { checkNames, checkSignal, describeArgument, groupsOf } from './arguments.ts'
 import type { Namespace } from './namespace.ts'
-import { type WatchContext, Watcher, type WatchItem, type WatchSpec } from './operations/watcher.ts'
+import {
+  type OpenWatch,
+  type OpenWatchItem,
+  type OpenWatchSpec,
+  openWatch
+} from './operations/initial-watcher.ts'
+import type { WatchContext, WatchSpec } from './operations/watcher.ts'
 
-const WATCH_OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'signal'] as const
+const WATCH_OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'initial', 'signal'] as const
 
-export interface CheckedWatch extends Pick<WatchSpec, 'span' | 'groupsOf' | 'from'> {
+export interface CheckedWatch
+  extends Pick<OpenWatchSpec, 'span' | 'groupsOf' | 'from' | 'initial'> {
   readonly signal: AbortSignal | undefined
 }
 
@@ -22,7 +29,7 @@ interface Reader<T> {
 
 interface WatchIteratorOptions<T> {
   /** An exception from this function ends the watch. */
-  readonly decode: (item: WatchItem) => T
+  readonly decode: (item: OpenWatchItem) => T
   readonly signal: AbortSignal | undefined
   /** Called once when the watch ends, for any reason. */
   readonly onEnd: () => void
@@ -30,16 +37,21 @@ interface WatchIteratorOptions<T> {
 
 const DONE = { done: true, value: undefined } as const
 
-export function checkWatch<V>(namespace: Namespace<V>, options: WatchOptions): CheckedWatch {
+export function checkWatch<V>(
+  namespace: Namespace<V>,
+  options: WatchOptions & { initial?: boolean | 'empty' }
+): CheckedWatch {
   checkNames(options, WATCH_OPTIONS)
-  const { from, signal, ...target } = options
+  const { from, initial, signal, ...target } = options
   if ('from' in options && typeof from !== 'string') {
     throw invalid('the option "from" must be the cursor of a change; omit it to start now')
   }
-  return { ...resolveTarget(namespace, target), from, signal: checkSignal(signal) }
+  if (initial !== undefined && typeof initial !== 'boolean' && initial !== 'empty')
+    throw invalid(`initial must be true, false or "empty", not ${describeArgument(initial)}`)
+  return { ...resolveTarget(namespace, target), from, initial, signal: checkSignal(signal) }
 }
 
-function resolveTarget<V>(
+export function resolveTarget<V>(
   namespace: Namespace<V>,
   target: Range | { readonly key: Key }
 ): Pick<WatchSpec, 'span' | 'groupsOf'> {
@@ -58,8 +70,11 @@ function resolveTarget<V>(
   }
 }
 
-export function decodeChange<V, T extends V>(namespace: Namespace<V>, item: WatchItem): Change<T> {
-  if (item.type === 'progress') return item
+export function decodeChange<V, T extends V>(
+  namespace: Namespace<V>,
+  item: OpenWatchItem
+): WatchEvent<T> {
+  if (item.type !== 'change') return item
   const { change, cursor } = item
   const { revision, value, attributes, expired } = change
   const decoder = namespace.decoderForStored(change.key)
@@ -74,7 +89,7 @@ export function decodeChange<V, T extends V>(namespace: Namespace<V>, item: Watc
 
 /** The iterator returned by `kv.watch`. The watch starts at the first `next`. */
 export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, undefined> {
-  readonly #watcher: Watcher
+  readonly #watcher: OpenWatch
   readonly #options: WatchIteratorOptions<T>
   readonly #readers: Reader<T>[] = []
   #state: 'new' | 'open' | 'over' = 'new'
@@ -82,9 +97,9 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
   #pendingError: { readonly reason: unknown } | undefined
   readonly #onAbort = (): void => this.#abort(this.#options.signal?.reason)
 
-  constructor(context: WatchContext, request: WatchSpec, options: WatchIteratorOptions<T>) {
+  constructor(context: WatchContext, request: OpenWatchSpec, options: WatchIteratorOptions<T>) {
     this.#options = options
-    this.#watcher = new Watcher(context, request, () => this.#deliver())
+    this.#watcher = openWatch(context, request, () => this.#deliver())
   }
 
   [Symbol.asyncIterator](): this {

@@ -1,5 +1,6 @@
 import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
+import { CLIENT_MUTANTS } from './client.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { INSPECTION_MUTANTS } from './inspection.ts'
 import { LEASE_MUTANTS } from './leases.ts'
@@ -31,6 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...STATE_MUTANTS,
   ...SCAN_MUTANTS,
   ...BACKUP_MUTANTS,
+  ...CLIENT_MUTANTS,
   ...FILE_MUTANTS,
   ...ROUTING_MUTANTS,
   ...SERVER_MUTANTS,

@@ -116,6 +116,7 @@ export const PURE_MODULES: ReadonlySet<string> = new Set([
   'xxhash-wasm',
   'tinyqueue',
   'typebox/schema',
+  'node:diagnostics_channel',
   'node:stream',
   'node:zlib'
 ])

@@ -196,6 +196,36 @@ export async function checkCompileErrors({ kv, users, entry }: Fixtures): Promis
   await keymesh.connect({ seed: '/ip4/1.2.3.4/tcp/1' })
 }
 
+export async function checkRejectedOptions({ kv }: Fixtures): Promise<void> {
+  // @ts-expect-error touch has its ttl as an argument
+  await kv.touch('a', 5, { ttl: 5 })
+  // @ts-expect-error only a counter has bounds
+  await kv.batch([{ put: 'a', value: 1, max: 5 }])
+  // @ts-expect-error a delete takes no ttl
+  await kv.txn({ ops: [{ delete: 'a', ttl: 5 }] })
+  // @ts-expect-error two operations in one
+  await kv.txn({ ops: [], else: [{ get: 'a', delete: 'a' }] })
+  // @ts-expect-error two conditions in one
+  await kv.txn({ if: [{ key: 'a', revision: 1, exists: true }], ops: [] })
+  // @ts-expect-error either a key or a range
+  kv.watch({ key: 'a', prefix: 'a' })
+  // @ts-expect-error either a key or a range
+  await keymesh.mirror(kv, { key: 'a', prefix: 'a' })
+  // @ts-expect-error a transaction has its conditions in tx.check
+  await kv.transaction((tx) => Promise.resolve(tx.increment('a', 1, { ifRevision: 1 })))
+}
+
+/** Arguments of the exported types stay valid, and a plain watch has no new events. */
+export async function checkExportedTypes<V>(
+  kv: keymesh.KeyMesh<V>,
+  given: { ops: keymesh.Op<V>[]; if: keymesh.Check<V>[]; watch: keymesh.WatchOptions }
+): Promise<void> {
+  await kv.batch(given.ops)
+  await kv.txn({ if: given.if, ops: given.ops })
+  for await (const { type } of kv.watch(given.watch))
+    same<Identical<typeof type, 'put' | 'delete' | 'progress'>>()
+}
+
 export function checkErrorNarrowing(error: unknown): number | string | undefined {
   if (error instanceof keymesh.ConflictError) {
     const code: 'conflict' = error.code

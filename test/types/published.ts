@@ -166,6 +166,19 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
     options?: CallOptions
   ): Promise<TxnResult<O, E, V>>
   transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R>
+  count(options?: Range & ReadOptions): Promise<number>
+  clear(options: Range & CallOptions): Promise<{ readonly deleted: number }>
+  watch<T extends V = V>(
+    options: (Range | { key: Key }) & {
+      from?: string
+      signal?: AbortSignal
+      initial: boolean | 'empty'
+    }
+  ): AsyncIterableIterator<
+    | Change<T>
+    | { readonly type: 'reset'; readonly cursor: string }
+    | { readonly type: 'synced'; readonly cursor: string }
+  >
   watch<T extends V = V>(
     options: (Range | { key: Key }) & { from?: string; signal?: AbortSignal }
   ): AsyncIterableIterator<Change<T>>

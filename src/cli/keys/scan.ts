@@ -1,9 +1,18 @@
 import { Buffer } from 'node:buffer'
-import type { Consistency, Entry, KeyEntry, KeyMesh, ScanOptions } from '../../client/api.ts'
+import type {
+  Consistency,
+  CountOptions,
+  Entry,
+  KeyEntry,
+  KeyMesh,
+  ScanOptions
+} from '../../client/api.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
+import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
 import type { Invocation, StreamedResult } from '../result.ts'
+import { type CommandResult, EXIT } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { jsonList, type ListFormat, lines, printItems } from '../streamed-output.ts'
 import { formatBytes } from '../table.ts'
@@ -11,16 +20,26 @@ import { formatBytes } from '../table.ts'
 type ScanItem = Entry<Uint8Array> | KeyEntry
 
 /** Prints entries as they arrive. */
-export async function scan({ values, connection, signal }: Invocation): Promise<StreamedResult> {
+export async function scan(invocation: Invocation): Promise<StreamedResult | CommandResult> {
+  const { values, connection, signal } = invocation
   const isBase64url = values.get('base64url') === true
   const range = parseRange(values, isBase64url)
   const consistency = (values.get('consistency') as Consistency | undefined) ?? 'strong'
+  if (values.get('count') === true) return await count(invocation, { ...range, consistency })
   const isJson = values.get('json') === true
   const format = isJson ? jsonFormat(isBase64url) : textFormat(isBase64url)
   return await withClient(connection, signal, async (kv, call) => {
     const entries = startScan(kv, values, { ...range, ...call, consistency })
     return await printItems(entries, format)
   })
+}
+
+async function count(invocation: Invocation, range: CountOptions): Promise<CommandResult> {
+  const { values, connection, signal } = invocation
+  if (values.has('limit') || values.get('reverse') === true || values.get('keysOnly') === true)
+    throw new InvalidOptions('--count cannot be combined with --limit, --reverse or --keys-only')
+  const keys = await withClient(connection, signal, (kv, call) => kv.count({ ...range, ...call }))
+  return { json: () => ({ count: keys }), plain: () => String(keys), exitCode: EXIT.done }
 }
 
 function jsonFormat(isBase64url: boolean): ListFormat<ScanItem> {

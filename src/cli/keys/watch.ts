@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Change, WatchOptions } from '../../client/api.ts'
+import type { WatchEvent, WatchOptions } from '../../client/api.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
@@ -16,7 +16,11 @@ export async function watch(invocation: Invocation): Promise<StreamedResult> {
   const from = values.get('from') as string | undefined
   const formatChange = values.get('json') === true ? jsonLine : plainLine
   return await withClient(connection, signal, async (kv) => {
-    const changes = kv.watch({ ...target, ...(from === undefined ? {} : { from }), signal })
+    const start = {
+      ...(from === undefined ? {} : { from }),
+      initial: values.get('initial') === true
+    }
+    const changes = kv.watch({ ...target, ...start, signal })
     for await (const change of changes) {
       if (!(await writeStdout(formatChange(change, isBase64url)))) break
     }
@@ -34,10 +38,11 @@ function parseTarget({ args, values }: Invocation, isBase64url: boolean): WatchO
   return { prefix: parseKeyPart('--prefix', prefix ?? '', isBase64url) }
 }
 
-function jsonLine(change: Change<Uint8Array>, isBase64url: boolean): string {
+function jsonLine(change: WatchEvent<Uint8Array>, isBase64url: boolean): string {
   const { type, cursor } = change
   if (type === 'progress')
     return `${JSON.stringify({ type, cursor, staleness: change.staleness })}\n`
+  if (type === 'reset' || type === 'synced') return `${JSON.stringify({ type, cursor })}\n`
   const { keyBytes, revision } = change
   const key = isBase64url ? Buffer.from(keyBytes).toString('base64url') : jsonBytes(keyBytes)
   const details =
@@ -49,8 +54,9 @@ function jsonLine(change: Change<Uint8Array>, isBase64url: boolean): string {
   return `${JSON.stringify({ type, key, ...details, revision, cursor })}\n`
 }
 
-function plainLine(change: Change<Uint8Array>, isBase64url: boolean): string {
+function plainLine(change: WatchEvent<Uint8Array>, isBase64url: boolean): string {
   if (change.type === 'progress') return ''
+  if (change.type === 'reset' || change.type === 'synced') return `${change.type}\n`
   const { keyBytes } = change
   const key = isBase64url ? Buffer.from(keyBytes).toString('base64url') : formatBytes(keyBytes)
   if (change.type === 'put') return `put\t${key}\t${formatBytes(change.value)}\n`

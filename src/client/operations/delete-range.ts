@@ -20,7 +20,8 @@ export type DeleteRangeOutcome = {
 
 /**
  * Scans the span and deletes its keys one by one, not atomically. Keys that are written during the
- * call may remain. `timeoutMs` covers the whole operation.
+ * call may remain. `timeoutMs` applies to each request. Unless `deadline` is set, it also covers
+ * the whole operation.
  */
 export function deleteRange(
   context: Pick<CallContext, 'call' | 'clock' | 'timers'>,
@@ -28,7 +29,7 @@ export function deleteRange(
   options: StreamOptions,
   done: (outcome: DeleteRangeOutcome) => void
 ): Cancel {
-  const deadline = context.clock.monotonic() + options.timeoutMs
+  const { deadline = context.clock.monotonic() + options.timeoutMs } = options
   const order = { reverse: false, keysOnly: true, limit: undefined } as const
   const query = { groups, span, ...order, consistency: 'strong' } as const
   const deletion = new Deletion(context, { ...options, deadline }, done)
@@ -93,7 +94,9 @@ class Deletion {
 
   #advance(): void {
     while (!this.#isDone && this.#inFlight < DELETES_IN_FLIGHT_MAX && this.#keys.length > 0) {
-      this.#delete(this.#keys.pop() as Uint8Array)
+      const requestDeadline = this.#context.clock.monotonic() + this.#options.timeoutMs
+      const deadline = Math.min(this.#options.deadline, requestDeadline)
+      this.#delete(this.#keys.pop() as Uint8Array, deadline)
     }
     if (this.#isDone || this.#isScanning || this.#keys.length > 0) return
     if (!this.#isScanDone) this.#readMore()
@@ -119,8 +122,8 @@ class Deletion {
     })
   }
 
-  #delete(key: Uint8Array): void {
-    const timeoutMs = this.#options.deadline - this.#context.clock.monotonic()
+  #delete(key: Uint8Array, deadline: number): void {
+    const timeoutMs = deadline - this.#context.clock.monotonic()
     if (timeoutMs <= 0) {
       this.fail(
         failure('timeout', `the timeout of ${Math.round(this.#options.timeoutMs)} ms has passed.`)
@@ -135,18 +138,18 @@ class Deletion {
       hasCompleted = true
       this.#inFlight--
       this.#cancels.delete(cancel)
-      this.#onOutcome(key, outcome)
+      this.#onOutcome(key, deadline, outcome)
     })
     if (!hasCompleted) this.#cancels.add(cancel)
   }
 
-  #onOutcome(key: Uint8Array, outcome: CallOutcome<'mutate'>): void {
+  #onOutcome(key: Uint8Array, deadline: number, outcome: CallOutcome<'mutate'>): void {
     if (!outcome.ok) {
       this.#isInDoubt ||= outcome.failure.outcome === 'unknown'
       const { retryAfterMs = OVERLOADED_RETRY_MS, code } = outcome.failure
       const isOverloaded = code === 'overloaded' && !this.#isDone
-      if (isOverloaded && this.#context.clock.monotonic() + retryAfterMs < this.#options.deadline) {
-        this.#retryAfter(key, retryAfterMs)
+      if (isOverloaded && this.#context.clock.monotonic() + retryAfterMs < deadline) {
+        this.#retryAfter(key, deadline, retryAfterMs)
       } else this.fail(outcome.failure)
       return
     }
@@ -160,12 +163,12 @@ class Deletion {
     this.#applied.set(group, Math.max(applied, this.#applied.get(group) ?? 0))
   }
 
-  #retryAfter(key: Uint8Array, waitMs: number): void {
+  #retryAfter(key: Uint8Array, deadline: number, waitMs: number): void {
     this.#inFlight++
     const cancel = this.#context.timers.after(waitMs, () => {
       this.#cancels.delete(cancel)
       this.#inFlight--
-      if (!this.#isDone) this.#delete(key)
+      if (!this.#isDone) this.#delete(key, deadline)
     })
     this.#cancels.add(cancel)
   }

@@ -27,6 +27,8 @@ interface Poll extends WatchQuery {
   readonly graceMs: number
   /** Whether `holdMs` may be raised to LONG_HOLD_MS. */
   readonly mayHoldLong: boolean
+  /** The watch needs its new positions soon, even if none of its keys change. */
+  readonly isUrgent?: boolean
   /** Called whenever a heartbeat shows that the node still holds the poll. */
   readonly onHeld: () => void
 }
@@ -34,7 +36,14 @@ interface Poll extends WatchQuery {
 /** Calls `send` any number of times for `poll`, and `done` with the outcome for the watch. */
 export type PollSender = (poll: Poll, send: WatchPolls['send'], done: Done) => Cancel
 
-export const sendOnce: PollSender = (poll, send, done) => send(poll, done)
+/** A `PollSender` for any request that returns changes. */
+export type Sender = <Request>(
+  request: Request,
+  send: (request: Request, done: Done) => Cancel,
+  done: Done
+) => Cancel
+
+export const sendOnce: Sender = (request, send, done) => send(request, done)
 
 interface NodePolls {
   shortCount: number

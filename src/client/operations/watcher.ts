@@ -1,17 +1,11 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import type { Random } from '../../base/platform/random.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { BACKUPS_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
-import {
-  LONG_HOLD_SINCE,
-  type WatchedChange,
-  type WatchPage,
-  type WatchVerdict
-} from '../../base/protocol/watch.ts'
+import { LONG_HOLD_SINCE, type WatchedChange, type WatchPage } from '../../base/protocol/watch.ts'
 import type { CallOutcome } from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
 import {
@@ -23,6 +17,14 @@ import {
   type WatchPosition,
   type WatchScope
 } from './watch-cursor.ts'
+import {
+  type GroupFeed,
+  isCompacted,
+  membersOf,
+  NodePicker,
+  newFeed,
+  recordMiss
+} from './watch-feeds.ts'
 import { POLL_TIMES, type PollSender, sendOnce, WatchPolls } from './watch-polls.ts'
 import { PositionReader } from './watch-positions.ts'
 
@@ -42,16 +44,9 @@ const PAGE_BYTES = 256 * 1024
 /** Polling pauses while this many bytes are buffered. */
 const BUFFER_BYTES = 256 * 1024
 /** How often a watch emits a `progress` item: twice as often as documented, to allow for delays. */
-const PROGRESS_MS = 5_000
+export const PROGRESS_MS = 5_000
 /** The retry interval while no replica of a group can be polled. */
 const IDLE_RETRY_MS = 100
-
-const MISS_RETRY_MS = 400
-/**
- * After one replica reports `compacted`, the watch waits this long for unavailable replicas, which
- * may still have the changes. The wait is long enough for a healthy replica to find its leader.
- */
-const UNAVAILABLE_MS = 3_000
 
 export type WatchContext = Pick<CallContext, 'call' | 'clock' | 'timers' | 'random' | 'view'>
 
@@ -64,6 +59,8 @@ export interface WatchSpec {
   /** Applies only to starting the watch. */
   readonly timeoutMs: number
   readonly preferredNode?: NodeId | undefined
+  /** Makes a node check the permission before the watch starts. Reading positions needs none. */
+  readonly checksPermission?: boolean
   /** By default each poll is sent once. */
   readonly sendPoll?: PollSender
 }
@@ -74,46 +71,11 @@ export type WatchItem =
   /** `staleness`: the longest time, in ms, for which a group has had no replica that answers. */
   | { readonly type: 'progress'; readonly cursor: string; readonly staleness: number }
 
-export type OpenWatch = Pick<Watcher, 'start' | 'take' | 'failure' | 'close'>
-
 interface BufferedChange {
   readonly feed: GroupFeed
   readonly change: WatchedChange
   readonly bytes: number
   readonly positionAfter: WatchPosition
-}
-
-interface GroupFeed {
-  readonly group: GroupId
-  /** The next poll requests the changes after this position. */
-  after: number
-  /**
-   * How many changes at position `after + 1` to skip, because an earlier watch already delivered
-   * them.
-   */
-  skip: number
-  cursorPart: string
-  buffered: number
-  node: NodeId | undefined
-  isInFlight: boolean
-  /** When a replica that is up to date last answered, on the monotonic clock. */
-  confirmedAt: number
-  /**
-   * The value of the watcher's page counter when this feed last received changes. The feed with the
-   * lowest value is polled first.
-   */
-  lastPage: number
-  /** A replica has confirmed that it can resume from the starting position. */
-  isConfirmed: boolean
-  /** The replicas that failed to serve this feed since the last successful poll. */
-  readonly misses: Map<NodeId, Miss>
-}
-
-interface Miss {
-  readonly verdict: Exclude<WatchVerdict, 'ok' | 'ahead'> | 'silent'
-  /** The replica is not polled before this time. */
-  readonly until: number
-  readonly since: number
 }
 
 interface Shared {
@@ -124,7 +86,7 @@ interface Shared {
 /** Watches share their requests if they have the same context object, and so the same caller. */
 const sharedByContext = new WeakMap<WatchContext, Shared>()
 
-function sharedOf(context: WatchContext): Shared {
+export function sharedOf(context: WatchContext): Shared {
   const known = sharedByContext.get(context)
   const shared = known ?? { positions: new PositionReader(context), polls: new WatchPolls(context) }
   sharedByContext.set(context, shared)
@@ -184,6 +146,17 @@ export class Watcher {
       scope,
       this.#feeds.map(({ cursorPart }) => cursorPart)
     )
+  }
+
+  /** The longest time, in ms, for which a group has had no replica that answers. */
+  get staleness(): number {
+    const now = this.#context.clock.monotonic()
+    return Math.round(now - this.#feeds.reduce((min, feed) => Math.min(min, feed.confirmedAt), now))
+  }
+
+  /** Up to where the changes of each group have been fetched. */
+  get positions(): ReadonlyMap<GroupId, number> {
+    return new Map(this.#feeds.map(({ group, after }) => [group, after]))
   }
 
   start(): void {
@@ -253,12 +226,7 @@ export class Watcher {
       this.#isProgressDue = true
       this.#notify()
     })
-    const now = this.#context.clock.monotonic()
-    const confirmedAt = this.#feeds.reduce(
-      (oldest, feed) => Math.min(oldest, feed.confirmedAt),
-      now
-    )
-    return { type: 'progress', cursor: this.cursor, staleness: Math.round(now - confirmedAt) }
+    return { type: 'progress', cursor: this.cursor, staleness: this.staleness }
   }
 
   /**
@@ -286,9 +254,17 @@ export class Watcher {
       const { byGroup } = positions
       this.#feeds = groups.map((group) => newFeed(group, { position: byGroup.get(group) ?? 0 }))
       this.#markConfirmed(this.#feeds)
-      this.#onStarted()
+      if (this.#spec.checksPermission) this.#checkPermission()
+      else this.#onStarted()
     })
     this.#calls.add(cancel)
+  }
+
+  /** Permissions apply to the span, so the poll of one group answers for all. */
+  #checkPermission(): void {
+    for (const feed of this.#feeds.slice(1)) feed.isConfirmed = true
+    this.#startDeadline = this.#context.clock.monotonic() + this.#spec.timeoutMs
+    this.#pollAll()
   }
 
   #onStarted(): void {
@@ -305,7 +281,9 @@ export class Watcher {
   get #startPollTimes(): typeof POLL_TIMES {
     const shareMs = (this.#spec.timeoutMs * START_SHARE) / 2
     const graceMs = Math.ceil(Math.min(Math.max(shareMs, START_MS_MIN), POLL_TIMES.graceMs))
-    return { holdMs: Math.floor(Math.min(shareMs, POLL_TIMES.holdMs)), graceMs }
+    // Only the positions of a cursor may be ahead of the cluster, which takes a wait to find out.
+    const holdMs = this.#spec.from === undefined ? 0 : Math.min(shareMs, POLL_TIMES.holdMs)
+    return { holdMs: Math.floor(holdMs), graceMs }
   }
 
   #pollAll(): void {
@@ -502,98 +480,5 @@ export class Watcher {
 
   #notify(): void {
     if (!this.#isDone && !this.#isTaking) this.#onReadable()
-  }
-}
-
-function membersOf(map: ClusterMap | undefined, group: GroupId): readonly NodeId[] {
-  const placement = map?.placements.find((one) => one.group === group)
-  return placement?.members.map(({ node }) => node) ?? []
-}
-
-export function newFeed(group: GroupId, start: WatchPosition): GroupFeed {
-  const { position, count } = start
-  return {
-    group,
-    after: count === undefined ? position : position - 1,
-    skip: count ?? 0,
-    cursorPart: formatPosition(start),
-    buffered: 0,
-    node: undefined,
-    isInFlight: false,
-    confirmedAt: 0,
-    lastPage: 0,
-    isConfirmed: false,
-    misses: new Map()
-  }
-}
-
-export function recordMiss(
-  feed: GroupFeed,
-  node: NodeId,
-  verdict: Miss['verdict'],
-  now: number
-): void {
-  const before = feed.misses.get(node)
-  // Restart the UNAVAILABLE_MS wait when a node first replies `compacted`. Only from then on is the
-  // group known to have a leader, which the other replicas need in order to answer.
-  const isNewlyCompacted = verdict === 'compacted' && before?.verdict !== verdict
-  const since = isNewlyCompacted ? now : (before?.since ?? now)
-  feed.misses.set(node, { verdict, until: now + MISS_RETRY_MS, since })
-  feed.node = undefined
-}
-
-/**
- * Whether the feed's next changes are gone, so that the watch must fail with `compacted`. That is
- * so if every replica has reported `compacted`. If only some have, the rest must have stayed
- * unavailable for `unavailableMs`, because they might still have the changes.
- */
-export function isCompacted(
-  { misses }: GroupFeed,
-  members: readonly NodeId[],
-  { now, unavailableMs = UNAVAILABLE_MS }: { readonly now: number; readonly unavailableMs?: number }
-): boolean {
-  let compactedAt = Number.POSITIVE_INFINITY
-  let unavailableAt = Number.NEGATIVE_INFINITY
-  for (const node of members) {
-    const miss = misses.get(node)
-    if (miss === undefined) return false
-    if (miss.verdict === 'compacted') compactedAt = Math.min(compactedAt, miss.since)
-    else unavailableAt = Math.max(unavailableAt, miss.since)
-  }
-  if (compactedAt === Number.POSITIVE_INFINITY) return false
-  return (
-    unavailableAt === Number.NEGATIVE_INFINITY ||
-    now - Math.max(compactedAt, unavailableAt) >= unavailableMs
-  )
-}
-
-/** Chooses the replica to poll. A random offset spreads watches over the nodes. */
-class NodePicker {
-  readonly #preferredNode: NodeId | undefined
-  readonly #offset: number
-
-  constructor(preferredNode: NodeId | undefined, random: Random) {
-    this.#preferredNode = preferredNode
-    this.#offset = random.below(0x1_0000)
-  }
-
-  /**
-   * Picks a node that has not recently failed for this group. Prefers the nodes in `serving`, which
-   * this watch already polls for other groups.
-   */
-  choose(
-    { misses }: GroupFeed,
-    members: readonly NodeId[],
-    serving: ReadonlySet<NodeId>,
-    now: number
-  ): NodeId | undefined {
-    const eligible = members.filter((node) => (misses.get(node)?.until ?? 0) <= now)
-    if (eligible.length < 2) return eligible[0]
-    const untried = eligible.filter((node) => !misses.has(node))
-    const from = untried.length > 0 ? untried : eligible
-    if (this.#preferredNode !== undefined && from.includes(this.#preferredNode))
-      return this.#preferredNode
-    const known = from.find((node) => serving.has(node))
-    return known ?? [...from].sort()[this.#offset % from.length]
   }
 }

@@ -4,12 +4,12 @@ import type { ClusterMap, ClusterView } from '../../base/protocol/cluster-map.ts
 import { failure } from '../../base/protocol/errors.ts'
 import type { ClusterId, NodeId } from '../../base/protocol/ids.ts'
 import type { FencedChange, FencedOutcome } from '../../client/operations/fenced-write.ts'
+import type { OpenWatch, OpenWatchSpec } from '../../client/operations/initial-watcher.ts'
 import type { LockOutcome, LockSpec } from '../../client/operations/lock-renewal.ts'
 import type {
   TransactionOutcome,
   TransactionRequest
 } from '../../client/operations/transaction-steps.ts'
-import type { OpenWatch, WatchSpec } from '../../client/operations/watcher.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { RequestOptions } from '../../client/routing/types.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
@@ -45,7 +45,7 @@ export interface Backend {
   ): Cancel
   /** Creates a watch without starting it. Returns undefined while the node is starting. */
   watch(
-    request: Omit<WatchSpec, 'preferredNode'>,
+    request: Omit<OpenWatchSpec, 'preferredNode'>,
     onUpdate: () => void,
     trace?: string
   ): OpenWatch | undefined

@@ -1,7 +1,7 @@
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { writeFenced } from '../../client/operations/fenced-write.ts'
+import { openWatch } from '../../client/operations/initial-watcher.ts'
 import { runTransaction } from '../../client/operations/transaction.ts'
-import { Watcher } from '../../client/operations/watcher.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import { createLocalContext } from '../../core/server/local-client.ts'
 import { type NodeServer, readinessProblems } from '../../core/server/node.ts'
@@ -29,7 +29,7 @@ export function createBackend(server: NodeServer): NodeBackend {
     transact: (request, call, done) => runTransaction(context, request, call, done),
     lock: (request, call, done) => locks.acquire(request, call, done),
     watch: (request, onChanges) => {
-      return new Watcher(
+      return openWatch(
         context,
         { ...request, preferredNode: server.localTransport.self },
         onChanges

@@ -300,6 +300,7 @@ function createKeyHandlers(
     increment: (request, reply) => keys.write('increment', request, reply),
     touch: (request, reply) => keys.write('touch', request, reply),
     scan: (request, reply) => scans.read(request, reply),
+    count: (request, reply) => scans.count(request, reply),
     deleteRange: (request, reply) => scans.delete(request, reply)
   } satisfies Partial<Handlers>
 }

@@ -88,3 +88,9 @@ export function packetName({ brokerId, brokerCounter = 0 }: Packet): string {
 }
 
 export const brokerOfName = (name: string): string => name.slice(0, name.lastIndexOf('/'))
+
+/**
+ * Returns a put of an empty value. The revision of that put marks a position among the changes
+ * under `prefix`.
+ */
+export const bookmarkOf = (prefix: string) => ({ put: `${prefix}~`, value: new Uint8Array(0) })

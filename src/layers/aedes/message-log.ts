@@ -1,6 +1,5 @@
-import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { bookmarkOf, Feed, type KeyChange } from './feed.ts'
-import { decode, encode, MESSAGES } from './layout.ts'
+import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { bookmarkOf, decode, encode, MESSAGES } from './layout.ts'
 import type { Store } from './store.ts'
 
 const BATCHES = `${MESSAGES}/`
@@ -8,6 +7,7 @@ const BATCH_BYTES_MAX = 256 * 1024
 const PENDING_BYTES_MAX = 64 * 1024 * 1024
 /** How many missed batches are fetched at a time. */
 const READ_AHEAD = 32
+const RETRY_MS = 250
 
 export interface LogReader {
   /** Receives the messages of the other writers, each once and in commit order. */
@@ -32,7 +32,7 @@ export class MessageLog {
   readonly #store: Store
   readonly #retentionMs: number
   readonly #reader: LogReader
-  readonly #feed: Feed
+  readonly #stop = new AbortController()
   readonly #ownPrefix: string
   readonly #pending: Batch[] = []
   /** Includes the batch that is being written. */
@@ -47,20 +47,21 @@ export class MessageLog {
     this.#retentionMs = retentionMs
     this.#reader = reader
     this.#ownPrefix = `${BATCHES}${store.uniqueId()}/`
-    this.#feed = new Feed(store, MESSAGES, {
-      load: (revision) => this.#catchUp(revision),
-      apply: (change) => this.#apply(change),
-      fail: (error) => reader.fail(error)
-    })
   }
 
   async open(): Promise<void> {
     await this.#store.claim()
-    await this.#feed.start()
+    await new Promise<void>((resolve, reject) => {
+      this.#follow(resolve).catch((error) => {
+        if (this.#stop.signal.aborted) resolve()
+        else if (this.#revision === undefined) reject(error)
+        else this.#reader.fail(error)
+      })
+    })
   }
 
   close(): void {
-    this.#feed.close()
+    this.#stop.abort()
   }
 
   /** Throws `overloaded` unless the log can take `bytes` more. */
@@ -102,8 +103,32 @@ export class MessageLog {
     await Promise.allSettled([this.#store.kv.batch([bookmarkOf(MESSAGES)])])
   }
 
-  async #apply(change: KeyChange): Promise<void> {
-    if (change.type === 'put' && change.key.startsWith(BATCHES)) await this.#receive(change)
+  async #follow(onCurrent: () => void): Promise<never> {
+    for (;;) {
+      try {
+        await this.#watch(onCurrent)
+      } catch (error) {
+        if (!isTemporary(error)) throw error
+        await this.#store.kv.runtime.sleep(RETRY_MS, { signal: this.#stop.signal })
+      }
+    }
+  }
+
+  /**
+   * The watch loads no keys: only the missed batches are needed, and in the order of their writes.
+   */
+  async #watch(onCurrent: () => void): Promise<void> {
+    const { kv, options } = this.#store
+    const { signal } = this.#stop
+    for await (const event of kv.watch({ prefix: MESSAGES, initial: 'empty', signal })) {
+      if (event.type === 'reset') {
+        const [{ revision }] = await kv.batch([bookmarkOf(MESSAGES)], options)
+        await this.#catchUp(revision)
+        onCurrent()
+      } else if (event.type === 'put' && event.key.startsWith(BATCHES)) {
+        if (event.revision > (this.#revision ?? 0)) await this.#receive(event)
+      }
+    }
   }
 
   async #receive(batch: { key: string; value: Uint8Array; revision: number }): Promise<void> {
@@ -132,4 +157,8 @@ export class MessageLog {
     }
     this.#revision = end
   }
+}
+
+function isTemporary(error: unknown): boolean {
+  return error instanceof KeyMeshError && (error.retryable || error.code === 'unknown_outcome')
 }

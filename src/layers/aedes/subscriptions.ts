@@ -1,14 +1,23 @@
 import { QlobberDedup } from 'qlobber'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import type { Op } from '../../client/api.ts'
+import type { Entry, Op } from '../../client/api.ts'
+import { mirror } from '../../client/mirror.ts'
 import type { ClientSubscription, Subscription } from './api.ts'
-import { bookmarkOf, Feed, type KeyChange } from './feed.ts'
-import { checkSize, clientTag, decode, encode, SUBSCRIPTIONS, TOPIC_BYTES_MAX } from './layout.ts'
+import {
+  bookmarkOf,
+  checkSize,
+  clientTag,
+  decode,
+  encode,
+  SUBSCRIPTIONS,
+  TOPIC_BYTES_MAX
+} from './layout.ts'
 import type { Store } from './store.ts'
 import { checkTopic, isHiddenFrom, MQTT_SYNTAX } from './topics.ts'
 
 const ROWS = `${SUBSCRIPTIONS}/`
 const BOOKMARK = bookmarkOf(SUBSCRIPTIONS)
+const CLOSED = failure('closed', 'the persistence is closed')
 
 /**
  * The subscriptions of persistent sessions. Each broker matches topics against a copy in memory.
@@ -16,7 +25,7 @@ const BOOKMARK = bookmarkOf(SUBSCRIPTIONS)
  */
 export class Subscriptions {
   readonly #store: Store
-  readonly #feed: Feed
+  readonly #stop = new AbortController()
   readonly #byKey = new Map<string, ClientSubscription>()
   /**
    * Holds only the subscriptions with QoS 1 or 2, because no messages are queued for the others.
@@ -31,20 +40,28 @@ export class Subscriptions {
 
   constructor(store: Store) {
     this.#store = store
-    this.#feed = new Feed(store, SUBSCRIPTIONS, {
-      load: (revision) => this.#load(revision),
-      apply: (change) => this.#apply(change),
-      fail: (error) => this.#fail(error)
+  }
+
+  async open(): Promise<void> {
+    const { kv, options } = this.#store
+    const limits = { ...options, maxBytes: Number.MAX_SAFE_INTEGER, signal: this.#stop.signal }
+    const stored = await mirror(kv, { prefix: SUBSCRIPTIONS, ...limits })
+    const follow = async (): Promise<never> => {
+      for (const key of stored.keys()) this.#apply(key, stored.getEntry(key))
+      for await (const changes of stored.changes()) {
+        for (const [key, entry] of changes) this.#apply(key, entry)
+      }
+      throw errorOf(CLOSED)
+    }
+    follow().catch((error) => {
+      stored.close()
+      this.#fail(error)
     })
   }
 
-  open(): Promise<void> {
-    return this.#feed.start()
-  }
-
   close(): void {
-    this.#feed.close()
-    this.#fail(errorOf(failure('closed', 'the persistence is closed')))
+    this.#fail(errorOf(CLOSED))
+    this.#stop.abort(this.#error)
   }
 
   async add(clientId: string, subscriptions: readonly Subscription[]): Promise<void> {
@@ -114,31 +131,19 @@ export class Subscriptions {
     }
   }
 
-  async #load(revision: number): Promise<void> {
-    const rows = new Map<string, ClientSubscription>()
-    for await (const { key, value } of this.#store.scan(ROWS)) rows.set(key, decode(value))
-    this.#byKey.clear()
-    this.#matcher.clear()
-    for (const [key, subscription] of rows) this.#insert(key, subscription)
-    this.#advance(revision)
-  }
-
-  #apply(change: KeyChange): void {
-    if (change.key === BOOKMARK.put) return this.#advance(change.revision)
-    const previous = this.#byKey.get(change.key)
+  #apply(key: string, entry: Entry<Uint8Array> | undefined): void {
+    if (key === BOOKMARK.put) {
+      this.#revision = entry?.revision ?? this.#revision
+      this.#onChange?.()
+      return
+    }
+    const previous = this.#byKey.get(key)
     if (previous !== undefined) this.#matcher.remove(previous.topic, previous)
-    if (change.type === 'put') this.#insert(change.key, decode(change.value))
-    else this.#byKey.delete(change.key)
-  }
-
-  #insert(key: string, subscription: ClientSubscription): void {
+    this.#byKey.delete(key)
+    if (entry === undefined) return
+    const subscription = decode<ClientSubscription>(entry.value)
     this.#byKey.set(key, subscription)
     if (subscription.qos > 0) this.#matcher.add(subscription.topic, subscription)
-  }
-
-  #advance(revision: number): void {
-    this.#revision = revision
-    this.#onChange?.()
   }
 
   #fail(error: unknown): void {

@@ -56,7 +56,7 @@ export class LiveQuery implements AsyncIterableIterator<Row[]> {
         if (!(error instanceof KeyMeshError) || this.#shown === undefined) throw error
         this.#signal?.throwIfAborted()
         if (error.code === 'closed') return
-        if (!error.retryable && error.code !== 'compacted') throw error
+        if (!error.retryable) throw error
         await this.#open.table.store.runtime.sleep(RETRY_DELAY_MS)
       }
     }

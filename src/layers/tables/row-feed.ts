@@ -1,5 +1,5 @@
 import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
-import type { Change } from '../../client/api.ts'
+import type { Change, WatchEvent } from '../../client/api.ts'
 import { nameOfKey } from '../../client/operations/transaction-steps.ts'
 import type { StoredTable } from './stored-table.ts'
 
@@ -50,12 +50,15 @@ export class Subscription {
 }
 
 interface Watch {
-  readonly changes: AsyncIterableIterator<Change<Uint8Array>>
+  readonly changes: AsyncIterableIterator<WatchEvent<Uint8Array>>
   readonly subscriptions: Set<Subscription>
   isStarted: boolean
 }
 
-/** Shares one watch on a table's rows among its live queries, for as long as there are any. */
+/**
+ * Shares one watch on a table's rows among its live queries, for as long as there are any. It loads
+ * no rows, because a query may need only a few of a large table.
+ */
 export class RowFeed {
   readonly #table: StoredTable
   #watch: Watch | undefined
@@ -82,7 +85,7 @@ export class RowFeed {
 
   #start(): Watch {
     const { store, layout } = this.#table
-    const changes = store.watch({ prefix: layout.allRows })
+    const changes = store.watch({ prefix: layout.allRows, initial: 'empty' })
     const watch = { changes, subscriptions: new Set<Subscription>(), isStarted: false }
     const fail = (error: unknown): void => {
       if (this.#watch === watch) this.#watch = undefined
@@ -96,9 +99,11 @@ export class RowFeed {
 
 async function distribute(watch: Watch): Promise<void> {
   for await (const change of watch.changes) {
-    if (!watch.isStarted) for (const subscription of watch.subscriptions) subscription.invalidate()
-    watch.isStarted = true
-    if (change.type === 'progress') continue
+    if (change.type === 'reset') {
+      watch.isStarted = true
+      for (const subscription of watch.subscriptions) subscription.invalidate()
+    }
+    if (change.type !== 'put' && change.type !== 'delete') continue
     const name = nameOfKey(change.keyBytes)
     for (const subscription of watch.subscriptions) subscription.add(name, change)
   }

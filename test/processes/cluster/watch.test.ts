@@ -79,11 +79,16 @@ interface Event {
 }
 
 /** Reads events until `enough` changes have arrived, then disconnects. */
-async function events(url: string, enough: number, lastId?: string): Promise<Event[]> {
+async function events(
+  url: string,
+  enough: number,
+  lastId?: string,
+  query = 'prefix=h:'
+): Promise<Event[]> {
   const controller = new AbortController()
   const headers = lastId === undefined ? {} : { 'last-event-id': lastId }
   const { signal } = controller
-  const response = await fetch(`${url}/v1/watch?prefix=h:`, { headers, signal })
+  const response = await fetch(`${url}/v1/watch?${query}`, { headers, signal })
   expect(response.status).toBe(200)
   const all: Event[] = []
   let text = ''
@@ -121,4 +126,34 @@ test('an HTTP watch resumes on another node after its last event', async () => {
   expect((await get(first, 'h:0')).status).toBe(200)
   const bad = await fetch(`${first}/v1/watch?prefix=h:&from=1-00000000-8-1.1.1.1.1.1.1.1`)
   expect(bad.status).toBe(400)
+})
+
+test('HTTP counts to a bound, counts a range, and watches from the current keys', async () => {
+  const [url = ''] = cluster.urls
+  const post = async (path: string, body: object, key: string) => {
+    const request = { body: JSON.stringify(body), headers: { 'idempotency-key': key } }
+    const response = await fetch(url + path, { method: 'POST', ...request })
+    return { status: response.status, ...((await response.json()) as object) }
+  }
+  const limit = { ttl: 600_000, max: 1 }
+  const hit = (key: string) => post('/v1/kv/i:hits/increment', limit, key)
+  const ops = [{ increment: 'i:other' }, { increment: 'i:hits', ...limit }]
+  const refusals = async () => [await hit('second'), await post('/v1/txn', { ops }, 'third')]
+  expect(await hit('first')).toMatchObject({ value: 1 })
+  const refused = await refusals()
+  const error = { code: 'out_of_bounds', key: 'i:hits', value: 1, expiresIn: expect.any(Number) }
+  expect(refused).toMatchObject([0, 1].map(() => ({ status: 409, error })))
+  // A retry gets the first result, although there is room now.
+  await put(url, 'i:hits', '0')
+  expect(await refusals()).toEqual(refused)
+
+  for (let i = 0; i < 20; i++) await put(url, `i:${i}`, 'x'.repeat(100_000))
+  expect(await (await fetch(`${url}/v1/count?prefix=i:`)).json()).toEqual({ count: 21 })
+  const query = 'prefix=i:&initial=true'
+  const loaded = await events(url, 23, undefined, query)
+  expect(loaded.map(({ type }) => type)).toEqual(['reset', ...Array(21).fill('put'), 'synced'])
+  expect(loaded.filter(({ id }) => id !== '')).toHaveLength(1)
+  await put(url, 'i:0', 'new')
+  const resumed = await events(url, 1, loaded.at(-1)?.id, query)
+  expect(resumed.at(-1)).toMatchObject({ type: 'put', data: { value: 'new' } })
 })

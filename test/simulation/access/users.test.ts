@@ -9,6 +9,8 @@ import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
 import { policyCall } from '../../../src/client/auth/administration.ts'
 import { publicKeyOf, sha256 } from '../../../src/client/auth/cryptography.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
+import { createCallContext } from '../../../src/client/operations/call-context.ts'
+import { openWatch } from '../../../src/client/operations/initial-watcher.ts'
 import type { LockOutcome } from '../../../src/client/operations/lock-renewal.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { type NodeServer, readinessProblems } from '../../../src/core/server/node.ts'
@@ -308,4 +310,24 @@ test('the audit log has logins, writes, refusals and changes, and can be require
     caller?.authorize({ call: 'transaction', category: 'read', needs: [range('a'), ...others] })
   }
   expect(secured.audit.filter(({ address }) => address === 'repeats')).toHaveLength(3)
+})
+
+test('a forbidden watch fails before it starts', () => {
+  const secured = new SecuredCluster('forbidden watch').enable()
+  const context = createCallContext(secured.connect('ada'))
+  secured.cluster.run(1_000)
+  const firstOf = (prefix: string, initial: boolean): unknown => {
+    const target = { span: spanOfPrefix(utf8(prefix)), groupsOf: () => [1, 2] }
+    const spec = { ...target, timeoutMs: 5_000, initial, checksPermission: true }
+    return awaitResult(secured.cluster, (done) => {
+      const watch = openWatch(context, spec, () => {
+        done(watch.take()?.type ?? watch.failure?.code)
+        watch.close()
+      })
+      watch.start()
+    })
+  }
+  expect([firstOf('bob/', false), firstOf('bob/', true)]).toEqual(['forbidden', 'forbidden'])
+  expect([firstOf('ada/', false), firstOf('ada/', true)]).toEqual(['progress', 'reset'])
+  expect(secured.audit).toContainEqual(expect.objectContaining({ event: 'refusal', call: 'watch' }))
 })

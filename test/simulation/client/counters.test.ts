@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { OutOfBoundsError } from '../../../src/base/protocol/errors.ts'
-import { errorOf, keyIn, LOG_COUNTS, runProgram } from './program.ts'
+import { errorOf, keyIn, LOG_COUNTS, ONE_NODE, runProgram } from './program.ts'
 
 const [FIRST, SECOND, THIRD] = [keyIn(0, 'k'), keyIn(1, 'k'), keyIn(2, 'k')]
 
 test('a counter keeps the TTL of its creation, and stops at its bound', async () => {
-  await runProgram('window', {}, async ({ clients: [kv], runtime }) => {
+  await runProgram('window', ONE_NODE, async ({ clients: [kv], runtime }) => {
     const hit = () => kv.namespace('hits:').increment('ada', 1, { ttl: 1_000, max: 2 })
     expect(await hit()).toMatchObject({ value: 1, expiresIn: 1_000 })
     await runtime.sleep(600)
@@ -28,7 +28,7 @@ test('a counter keeps the TTL of its creation, and stops at its bound', async ()
 })
 
 test.each(LOG_COUNTS)('a crossed bound undoes a whole transaction: %i logs', async (logs) => {
-  await runProgram('transfer', { logs }, async ({ clients: [kv] }) => {
+  await runProgram('transfer', { ...ONE_NODE, logs }, async ({ clients: [kv] }) => {
     await kv.batch([FIRST, SECOND, THIRD].map((key) => ({ increment: key, by: 5, ttl: 60_000 })))
     for (const [from, to] of [
       [FIRST, THIRD],
@@ -58,7 +58,7 @@ test.each(LOG_COUNTS)('a crossed bound undoes a whole transaction: %i logs', asy
 })
 
 test.each(LOG_COUNTS)('a bound does not reject on an outdated read: %i logs', async (logs) => {
-  await runProgram('price', { logs }, async ({ clients: [kv, other] }) => {
+  await runProgram('price', { ...ONE_NODE, logs }, async ({ clients: [kv, other] }) => {
     for (const [price, balance] of [
       [FIRST, THIRD],
       [THIRD, FIRST]
@@ -76,7 +76,7 @@ test.each(LOG_COUNTS)('a bound does not reject on an outdated read: %i logs', as
 })
 
 test.each(LOG_COUNTS)('a bound does not reject in an outdated branch: %i logs', async (logs) => {
-  await runProgram('branch', { logs }, async ({ clients: [kv, other], runtime }) => {
+  await runProgram('branch', { ...ONE_NODE, logs }, async ({ clients: [kv, other], runtime }) => {
     const outcomes = new Set<unknown>()
     for (let round = 0; round < 24; round++) {
       const [isOpen, stock] = round % 2 === 0 ? [FIRST, THIRD] : [THIRD, FIRST]

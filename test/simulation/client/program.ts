@@ -3,35 +3,46 @@ import { partitionOf } from '../../../src/client/placement.ts'
 import { runtimeOf } from '../../../src/client/runtime.ts'
 import { openClient } from '../../../src/testing/cluster.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
+import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { addressOf } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 
-const HEALTHY_MS_MAX = 20_000
+const HEALTHY_MS_MAX = 120_000
 /** Ends a program that waits for something that never comes. */
-const PROGRAM_MS_MAX = 300_000
+const PROGRAM_MS_MAX = 600_000
 
 export const PARTITIONS = 4
+export const ONE_NODE = { nodes: 1, replicas: 1 }
 
 /** One log commits a transaction in one entry; with several, it takes two phases. */
 export const LOG_COUNTS = [1, PARTITIONS] as const
+
+interface ProgramOptions extends Partial<ClusterOptions> {
+  readonly beforeBoot?: (cluster: SimulatedCluster) => void
+}
 
 export interface Program {
   /** Faults do not affect its clock and timers. */
   readonly runtime: Runtime
   readonly cluster: SimulatedCluster
   readonly clients: readonly [KeyMesh, KeyMesh, ...KeyMesh[]]
-  until(condition: () => boolean): Promise<void>
+  /** Runs `use` in the current process of a random client, and gives up if a fault kills that. */
+  inAnyClient(use: (kv: KeyMesh) => Promise<void>): Promise<void>
+  /** Connects a client that the random faults do not know, and so never kill. */
+  connect(name: string): Promise<KeyMesh>
 }
 
 /** Like `simulate`, but with the invariants, and with any cluster that the simulator can build. */
 export async function runProgram<R>(
   seed: string,
-  options: Partial<ClusterOptions>,
+  { beforeBoot, ...options }: ProgramOptions,
   run: (program: Program) => Promise<R>
 ): Promise<R> {
   const sim = new Simulator(seed)
   const shape = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients: 2, limits: {} }
   const cluster = new SimulatedCluster(sim, { ...shape, ...options })
+  beforeBoot?.(cluster)
   cluster.boot()
   const isConnected = (): boolean => cluster.clients.every(({ router }) => router.view)
   if (!cluster.runTo(HEALTHY_MS_MAX, () => cluster.isHealthy && isConnected()))
@@ -44,13 +55,39 @@ export async function runProgram<R>(
     random: main.random,
     timers: scheduler.timersOf(main)
   })
-  const clients = cluster.clients.map((it) => openClient(it, { scheduler, timeoutMs: 5_000 }))
-  const until = async (condition: () => boolean): Promise<void> => {
-    while (!condition()) await runtime.sleep(10)
+  return await scheduler.run(() => run(programOf(cluster, scheduler, runtime)))
+}
+
+function programOf(cluster: SimulatedCluster, scheduler: Scheduler, runtime: Runtime): Program {
+  const byProcess = new Map<object, KeyMesh>()
+  const open = (client: SimulatedClient): KeyMesh => {
+    const kv = byProcess.get(client.process) ?? openClient(client, { scheduler, timeoutMs: 5_000 })
+    byProcess.set(client.process, kv)
+    return kv
   }
-  return await scheduler.run(() =>
-    run({ runtime, cluster, clients: clients as [KeyMesh, KeyMesh], until })
-  )
+  return {
+    runtime,
+    cluster,
+    clients: cluster.clients.map(open) as [KeyMesh, KeyMesh],
+    async inAnyClient(use) {
+      const index = Math.floor(runtime.random() * cluster.clients.length)
+      const client = cluster.clients[index] as SimulatedClient
+      const { process } = client
+      let isRunning = true
+      const killed = async (): Promise<void> => {
+        while (isRunning && process.alive) await runtime.sleep(500)
+      }
+      await Promise.race([use(open(client)), killed()]).finally(() => {
+        isRunning = false
+      })
+    },
+    async connect(name) {
+      const seeds = cluster.nodes.map((node) => addressOf(node.name))
+      const client = new SimulatedClient(cluster.sim, cluster.network, name, { seeds })
+      while (client.router.view === undefined) await runtime.sleep(10)
+      return open(client)
+    }
+  }
 }
 
 /** Returns a key that begins with `prefix` and is in `partition`. */

@@ -249,7 +249,7 @@ test('an increment has a TTL or bounds only after the upgrade', () => {
   expect(new Set(codes())).toEqual(new Set(['too_few_nodes']))
   for (const node of cluster.nodes) replace(cluster, node, 3)
   expect(new Set(codes())).toEqual(new Set(['too_few_nodes']))
-  expect(requestChange(cluster, UPGRADE)).toBe('')
+  expect(requestChange(cluster, { type: 'upgrade', version: 3 })).toBe('')
   cluster.run(1_000)
   expect(new Set(codes())).toEqual(new Set(['ok']))
   expect(cluster.network.malformed).toEqual([])

@@ -16,6 +16,7 @@ test('the package exports exactly the documented values', () => {
     'hold',
     'json',
     'lockAll',
+    'mirror',
     'msgpack',
     'partitionOf',
     'placementHash',

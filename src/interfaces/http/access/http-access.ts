@@ -38,6 +38,7 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   increment: 'user',
   touch: 'user',
   scan: 'user',
+  count: 'user',
   deleteRange: 'user',
   watch: 'user',
   txn: 'user',

@@ -97,6 +97,11 @@ export const SCAN_RESPONSE = {
   headers: ['keymesh-session', 'keymesh-staleness-ms']
 } as const satisfies ResponseShape
 
+export const COUNT_RESPONSE = {
+  description: 'The number of keys.',
+  content: json(strictObject(['count'], { count: { type: 'integer', minimum: 0 } }))
+} as const satisfies ResponseShape
+
 export const DELETE_RANGE_RESPONSE = {
   description: 'The number of keys that were deleted. The deletions are durable.',
   content: json(strictObject(['deleted'], { deleted: { type: 'integer', minimum: 0 } })),
@@ -108,9 +113,16 @@ export const WATCH_QUERY = {
   prefix: { ...RANGE.prefix, description: 'Watch all keys with this prefix, which may be empty.' },
   from: {
     type: 'string',
-    pattern: '^[0-9a-z._~-]+$',
+    pattern: '^[0-9a-z._~-]*$',
     title: 'the id of a watch event',
     description: 'Resume after the event with this id. By default the watch starts now.'
+  },
+  initial: {
+    type: 'boolean',
+    default: false,
+    description:
+      'Begin with the events `reset`, a `put` for each key, and `synced`, and repeat them in ' +
+      'place of `compacted`. Their `id` is empty until `synced`.'
   }
 } as const
 

@@ -22,6 +22,7 @@ import {
 } from './locks.ts'
 import { GET_REDIS_VALUE } from './redis.ts'
 import {
+  COUNT_RESPONSE,
   cursor,
   DELETE_RANGE_RESPONSE,
   delimiter,
@@ -214,6 +215,17 @@ export const API = {
     headers: SESSION_HEADERS,
     responses: { 200: SCAN_RESPONSE },
     errors: ['too_few_nodes', 'unavailable', 'timeout']
+  },
+  count: {
+    method: 'GET',
+    path: '/v1/count',
+    head: true,
+    summary: 'Count the keys of a range',
+    description: 'It reads every key of the range, and is not a snapshot.',
+    query: { ...KEY_QUERY, ...RANGE },
+    headers: {},
+    responses: { 200: COUNT_RESPONSE },
+    errors: ['unavailable', 'timeout']
   },
   deleteRange: {
     method: 'DELETE',

@@ -36,8 +36,9 @@ export class SharedPolls {
 
   /** `done` is not called after cancellation. */
   readonly send: PollSender = (poll, send, done) => {
-    // A poll for no bytes validates a cursor, and only its own answer can do that.
-    if (poll.bytesMax === 0) return send(poll, done)
+    // A poll for no bytes validates a cursor, and only its own answer can do that. An urgent
+    // one must not join a poll that the node holds.
+    if (poll.bytesMax === 0 || poll.isUrgent) return send(poll, done)
     let isCancelled = false
     let cancelOwn: Cancel | undefined
     const receive: Done = (outcome) => {

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realTimers } from '../../../base/platform/system.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
-import type { WatchItem } from '../../../client/operations/watcher.ts'
+import type { OpenWatchItem } from '../../../client/operations/initial-watcher.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import type { Encoding } from '../url-keys.ts'
 
@@ -40,10 +40,12 @@ export class LargeData {
 }
 
 /** Returns a server-sent event in two parts. The second is the same for all watches. */
-export function formatEvent(item: WatchItem, encoding: Encoding): [string, string | LargeData] {
+export function formatEvent(item: OpenWatchItem, encoding: Encoding): [string, string | LargeData] {
   const { cursor } = item
   if (item.type === 'progress')
     return [`event: progress\nid: ${cursor}\n`, `data: {"staleness":${item.staleness}}\n\n`]
+  // An EventSource ignores an event without data.
+  if (item.type !== 'change') return [`event: ${item.type}\nid: ${cursor}\n`, 'data: {}\n\n']
   const { change } = item
   const encoded = encodedChanges[encoding ?? 'text']
   let data = encoded.get(change)

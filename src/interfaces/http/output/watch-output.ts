@@ -4,7 +4,7 @@ import { GUARANTEED_BYTES } from '../../../base/platform/output-budget.ts'
 import { realTimers } from '../../../base/platform/system.ts'
 import { TurnAllowance } from '../../../base/platform/turn-allowance.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
-import type { PollSender } from '../../../client/operations/watch-polls.ts'
+import type { Sender } from '../../../client/operations/watch-polls.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
 import type { ResponseOutput } from './response-output.ts'
 import { pagesOf } from './shared-polls.ts'
@@ -40,8 +40,8 @@ export class WatchOutput {
     return this.#openOutput()
   }
 
-  /** Sends a poll. If its reply does not fit, waits for the budget and sends it again. */
-  readonly send: PollSender = (poll, send, done) => {
+  /** Sends a poll or a scan. If its reply does not fit, waits for the budget and sends it again. */
+  readonly send: Sender = (poll, send, done) => {
     let cancel: Cancel | undefined
     const repeat = (release: Cancel): void => {
       cancel = send(poll, (outcome) => {

@@ -9,6 +9,7 @@ import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { isKnownExpired } from '../../../base/protocol/read.ts'
 import { type KeySpan, keyAfter, type ScanEntry } from '../../../base/protocol/scan.ts'
 import { groupsOf, type KeyRange } from '../../../client/arguments.ts'
+import { type CountOutcome, countRange } from '../../../client/operations/count-range.ts'
 import { deleteRange } from '../../../client/operations/delete-range.ts'
 import { PAGES_IN_FLIGHT_MAX, type ScanContext } from '../../../client/operations/scan.ts'
 import { type MergedPage, scanPage } from '../../../client/operations/scan-page.ts'
@@ -44,6 +45,7 @@ const STREAMED_VALUE_BYTES_MIN = 64 * 1024
 
 const READERS = {
   scan: requestReader(API.scan),
+  count: requestReader(API.count),
   deleteRange: requestReader(API.deleteRange)
 } as const
 const BUSY = failure(
@@ -73,6 +75,8 @@ export class ScanRoutes {
   readonly #backend: BackendOf
   readonly #list: (reply: FastifyReply) => void
   readonly #slots = new ScanSlots(realClock, realTimers)
+  /** The pages of a count are outside the output budget, so counts take turns. */
+  readonly #countSlots = new ScanSlots(realClock, realTimers)
 
   /** `list` serves the scans that have a delimiter. */
   constructor(backend: BackendOf, list: (reply: FastifyReply) => void) {
@@ -125,6 +129,34 @@ export class ScanRoutes {
         reply.type('application/json; charset=utf-8').send(body)
       }
     )
+  }
+
+  count(request: FastifyRequest, reply: FastifyReply): void {
+    const { query, timeoutMs } = READERS.count(request)
+    const backend = this.#backend(request)
+    const range = rangeOf(query, query.encoding)
+    const groups = groupsIn(backend, range)
+    if (groups === undefined) {
+      sendError(reply, NO_MAP)
+      return
+    }
+    const scan = { groups, span: range.span, consistency: 'strong' } as const
+    const deadline = realClock.monotonic() + timeoutMs
+    const options = { timeoutMs, deadline, trace: traceOf(request) }
+    const start = (finish: (outcome: CountOutcome) => void): Cancel =>
+      this.#countSlots.acquire(
+        timeoutMs,
+        (_, done) =>
+          countRange(contextOf(backend), scan, options, (outcome) => {
+            done()
+            finish(outcome)
+          }),
+        () => finish({ ok: false, failure: BUSY })
+      )
+    runCancellable(reply, start, (outcome) => {
+      if (outcome.ok) reply.send({ count: outcome.count })
+      else sendError(reply, outcome.failure)
+    })
   }
 
   delete(request: FastifyRequest, reply: FastifyReply): void {

@@ -7,8 +7,9 @@ import { groupOfPartition } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { groupsOf } from '../../../client/arguments.ts'
-import type { PollSender } from '../../../client/operations/watch-polls.ts'
-import type { OpenWatch, WatchSpec } from '../../../client/operations/watcher.ts'
+import type { OpenWatch } from '../../../client/operations/initial-watcher.ts'
+import type { PollSender, Sender } from '../../../client/operations/watch-polls.ts'
+import type { WatchSpec } from '../../../client/operations/watcher.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
@@ -57,9 +58,9 @@ export class WatchRoutes {
 
   watch(request: FastifyRequest, reply: FastifyReply): void {
     const { query, headers, timeoutMs } = read(request)
-    const { encoding } = query
+    const { encoding, initial } = query
     const from = headers['last-event-id'] ?? query.from
-    const spec = { ...watchTarget(query, encoding), timeoutMs, from }
+    const spec = { ...watchTarget(query, encoding), timeoutMs, from, initial }
     if (request.method === 'HEAD') {
       // Bypass Fastify, which would add a Content-Length that the real stream does not have.
       startEventStream(reply).end()
@@ -71,7 +72,8 @@ export class WatchRoutes {
       watch: (sendWithinBudget, onUpdate) => {
         const sendPoll: PollSender = (poll, send, done) =>
           sendWithinBudget(poll, (each, finish) => this.#polls.send(each, send, finish), done)
-        return this.#backend(request).watch({ ...spec, sendPoll }, onUpdate, traceOf(request))
+        const senders = { sendPoll, sendScan: sendWithinBudget }
+        return this.#backend(request).watch({ ...spec, ...senders }, onUpdate, traceOf(request))
       },
       onEnd: () => this.#streams.delete(stream)
     })
@@ -100,7 +102,7 @@ interface EventStreamOptions {
   readonly encoding: Encoding
   readonly output: () => ResponseOutput
   /** Returns undefined while the node is starting. */
-  readonly watch: (sendPoll: PollSender, onUpdate: () => void) => OpenWatch | undefined
+  readonly watch: (send: Sender, onUpdate: () => void) => OpenWatch | undefined
   readonly onEnd: () => void
 }
 

@@ -1,18 +1,13 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { utf8Text } from '../../../../src/base/protocol/bytes.ts'
-import {
-  isCompacted,
-  newFeed,
-  recordMiss,
-  type WatchContext,
-  type WatchItem,
-  type WatchSpec
-} from '../../../../src/client/operations/watcher.ts'
+import type { OpenWatchItem } from '../../../../src/client/operations/initial-watcher.ts'
+import { isCompacted, newFeed, recordMiss } from '../../../../src/client/operations/watch-feeds.ts'
+import type { WatchContext, WatchSpec } from '../../../../src/client/operations/watcher.ts'
 import { WatchIterator } from '../../../../src/client/watch.ts'
 import { cursorAt, EVERYTHING, pageOf, putAt, watchContext } from './watch-context.ts'
 
-const format = (item: WatchItem): string =>
+const format = (item: OpenWatchItem): string =>
   item.type === 'change' ? (utf8Text(item.change.key) ?? '') : item.type
 
 const read = (context: WatchContext, request: WatchSpec): WatchIterator<string> =>

@@ -3,11 +3,8 @@ import { afterEach, expect, test } from 'vitest'
 import { silentLogger } from '../../../../../src/base/platform/logger.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { type Failure, failure } from '../../../../../src/base/protocol/errors.ts'
-import type {
-  OpenWatch,
-  WatchItem,
-  WatchSpec
-} from '../../../../../src/client/operations/watcher.ts'
+import type { OpenWatch } from '../../../../../src/client/operations/initial-watcher.ts'
+import type { WatchItem, WatchSpec } from '../../../../../src/client/operations/watcher.ts'
 import { STARTING_BACKEND } from '../../../../../src/interfaces/backend/backend.ts'
 import { type HttpServer, startHttpServer } from '../../../../../src/interfaces/http/server.ts'
 import { poll, RawHttp, rawRequest } from '../raw-http.ts'

@@ -1,0 +1,53 @@
+import { invalid } from '../base/protocol/errors.ts'
+import type { Cleared, ClearOptions, Consistency, CountOptions, Range } from './api.ts'
+import { checkNames, checkOptions, groupsOf, type OptionName } from './arguments.ts'
+import type { ClientInternals } from './internals.ts'
+import { type CountOutcome, countRange } from './operations/count-range.ts'
+import { type DeleteRangeOutcome, deleteRange } from './operations/delete-range.ts'
+import { toPromise } from './promises.ts'
+import { partitionCount } from './scan.ts'
+
+const BOUNDS = ['prefix', 'start', 'end'] as const
+
+/** Implements `kv.count`. */
+export async function countKeys<V>(
+  client: ClientInternals<V>,
+  options: CountOptions,
+  defaultConsistency: Consistency
+): Promise<number> {
+  const names = ['signal', 'timeout', 'consistency'] as const
+  const { span, groups, signal, timeoutMs, consistency } = checkRange(client, options, names)
+  const query = { span, groups, consistency: consistency ?? defaultConsistency }
+  const { count } = await toPromise<CountOutcome>(signal, (done) =>
+    countRange(client.context, query, { timeoutMs }, done)
+  )
+  return count
+}
+
+/** Implements `kv.clear`. */
+export async function clearRange<V>(
+  client: ClientInternals<V>,
+  options: ClearOptions
+): Promise<Cleared> {
+  const { span, groups, signal, timeoutMs } = checkRange(client, options, ['signal', 'timeout'])
+  // An unset variable must not widen the range.
+  const unset = BOUNDS.find((name) => name in options && options[name] === undefined)
+  if (unset !== undefined) throw invalid(`${unset} is undefined; give it a value, or omit it`)
+  if (span.start.length === 0 && span.end === undefined)
+    throw invalid('the range has all keys of the cluster; give a prefix, or clear a namespace')
+  const limits = { timeoutMs, deadline: Number.POSITIVE_INFINITY }
+  const { deleted } = await toPromise<DeleteRangeOutcome>(signal, (done) =>
+    deleteRange(client.context, { groups, span }, limits, done)
+  )
+  return { deleted }
+}
+
+function checkRange<V>(client: ClientInternals<V>, options: Range, names: readonly OptionName[]) {
+  client.checkOpen()
+  checkNames(options, [...BOUNDS, ...names])
+  const { prefix: _prefix, start: _start, end: _end, ...call } = options
+  const { signal, timeout: timeoutMs = client.timeoutMs, consistency } = checkOptions(call, names)
+  const range = client.namespace.range(options)
+  const groups = groupsOf(range, partitionCount(client.context))
+  return { span: range.span, groups, signal, timeoutMs, consistency }
+}

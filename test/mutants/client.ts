@@ -1,0 +1,83 @@
+import type { Edit, Mutant } from './mutant.ts'
+
+const COUNTERS = 'test/simulation/client/counters.test.ts'
+const MIRROR = 'test/simulation/client/mirror.test.ts'
+const LOAD = 'src/client/operations/watch-load.ts'
+
+const mutant = (id: string, description: string, detectedBy: string, edit: Edit): Mutant => ({
+  id,
+  description,
+  detectedBy,
+  edits: [edit]
+})
+
+/** Counters with bounds, watches that begin with the current keys, and mirrors. */
+export const CLIENT_MUTANTS: readonly Mutant[] = [
+  mutant('M1850', 'an increment ignores its maximum', COUNTERS, {
+    file: 'src/base/protocol/key-operation.ts',
+    from: 'sum >= min && sum <= max',
+    to: 'sum >= min'
+  }),
+  mutant('M1851', 'every increment restarts the TTL of its counter', COUNTERS, {
+    file: 'src/core/state/keys.ts',
+    from: 'current === undefined ? expiry(operation.ttlMs, time) : current.expiresAt',
+    to: 'expiry(operation.ttlMs, time) ?? current?.expiresAt'
+  }),
+  mutant('M1852', 'a transaction adds up increments that have bounds', COUNTERS, {
+    file: 'src/client/pending-writes.ts',
+    from: ' || hasBounds(last) || hasBounds(increment)',
+    to: ''
+  }),
+  mutant('M1853', 'a bound rejects a callback whose reads are outdated', COUNTERS, {
+    file: 'src/client/transaction-callback.ts',
+    from: "(await this.#areReadsCurrent(input)) ? why : 'moved'",
+    to: 'why'
+  }),
+  mutant('M1854', 'a bound rejects a branch whose conditions are outdated', COUNTERS, {
+    file: 'src/client/operations/transaction.ts',
+    from: "isSame ? aborted : 'moved'",
+    to: 'aborted'
+  }),
+  mutant(
+    'M1855',
+    'bounds are sent before the upgrade',
+    'test/simulation/cluster/versions.test.ts',
+    {
+      file: 'src/base/protocol/formats.ts',
+      from: 'const BOUNDS_SINCE = 3',
+      to: 'const BOUNDS_SINCE = 2'
+    }
+  ),
+  mutant('M1856', 'a watch repeats changes that its scan has shown', MIRROR, {
+    file: LOAD,
+    from: 'return revision > (this.#ahead.get(nameOfKey(key))?.revision ?? 0)',
+    to: 'return true'
+  }),
+  mutant('M1857', 'a watch drops changes while a page is in flight', MIRROR, {
+    file: 'src/client/operations/initial-watcher.ts',
+    from: '    if (load.isScanning) return undefined\n',
+    to: `    if (load.isScanning) while (watcher.take() !== undefined);
+    if (load.isScanning) return undefined
+`
+  }),
+  mutant('M1858', 'a watch is synced before it has caught up with its scan', MIRROR, {
+    file: LOAD,
+    from: '(positions.get(group) ?? 0) >= end',
+    to: 'true'
+  }),
+  mutant('M1859', 'a mirror keeps the keys that were deleted while it was cut off', MIRROR, {
+    file: 'src/client/mirror.ts',
+    from: 'this.#loading = { byName: new Map(), bytes: 0 }',
+    to: 'this.#loading = { byName: new Map(this.#current.byName), bytes: 0 }'
+  }),
+  mutant('M1860', 'a mirror reports a part of a transaction', MIRROR, {
+    file: 'src/client/mirror.ts',
+    from: 'iterator.add(name, before, after)',
+    to: 'iterator.add(name, before, after), iterator.deliver()'
+  }),
+  mutant('M1861', 'a forbidden watch starts', 'test/simulation/access/users.test.ts', {
+    file: 'src/client/operations/watcher.ts',
+    from: 'if (this.#spec.checksPermission)',
+    to: 'if (false)'
+  })
+]

@@ -1,0 +1,76 @@
+import { channel, tracingChannel } from 'node:diagnostics_channel'
+import { expect, test } from 'vitest'
+import type { TransportHandlers } from '../../../src/base/transport/transport.ts'
+import { type CallTrace, traceConnections } from '../../../src/client/tracing.ts'
+import { errorOf, ONE_NODE, runProgram } from './program.ts'
+
+test('count and clear cover their range, however long that takes', async () => {
+  await runProgram('clear', ONE_NODE, async ({ clients: [kv], runtime }) => {
+    const keys = ['a', 'c', ...Array.from({ length: 900 }, (_, i) => `b/${1_000 + i}`)]
+    await kv.batch(keys.map((put) => ({ put, value: 1 })))
+    const view = kv.namespace('b/')
+    expect([await kv.count(), await view.count({ start: '1800' })]).toEqual([902, 100])
+    const unset = { prefix: undefined as never }
+    for (const refused of [kv.clear({}), kv.clear({ prefix: '' }), view.clear(unset)].map(errorOf))
+      expect(await refused).toMatchObject({ code: 'invalid_argument' })
+    expect(await view.clear({ end: '1010' })).toEqual({ deleted: 10 })
+    const [startedAt, timeout] = [runtime.monotonic(), 30]
+    expect(await view.clear({ timeout })).toEqual({ deleted: 890 })
+    expect(runtime.monotonic() - startedAt).toBeGreaterThan(timeout)
+    expect(await kv.count()).toBe(2)
+  })
+})
+
+test('each call is traced once, without its keys and values', async () => {
+  const lines: string[] = []
+  const messages: CallTrace[] = []
+  const note = (event: string) => (message: object) => {
+    messages.push(message as CallTrace)
+    lines.push(`${event} ${(message as CallTrace).call}`)
+  }
+  const ignore = (): void => {}
+  const handlers = { start: note('start'), asyncEnd: note('end'), error: note('error') }
+  const subscriber = { ...handlers, end: ignore, asyncStart: ignore }
+  tracingChannel('keymesh:call').subscribe(subscriber)
+  await runProgram('tracing', ONE_NODE, async ({ clients: [kv], runtime }) => {
+    await kv.put('secret', 'secret')
+    expect(await kv.namespace('sec').get('ret')).toBe('secret')
+    await errorOf(kv.touch('none', 5))
+    for await (const { value } of kv.scan()) expect(value).toBe('secret')
+    await runtime.sleep(1)
+    for await (const _ of kv.watch({})) break
+    await runtime.sleep(1)
+  }).finally(() => tracingChannel('keymesh:call').unsubscribe(subscriber))
+  expect(lines.join(', ')).toBe(
+    'start put, end put, start get, end get, start touch, error touch, end touch, ' +
+      'start scan, end scan, start watch, end watch'
+  )
+  expect(JSON.stringify(messages)).not.toContain('secret')
+  expect(messages[0]?.args).toEqual(['secret', 'secret'])
+})
+
+test('a link is reported when it is lost and restored, but not when the client closes', () => {
+  const events: unknown[] = []
+  const onEvent = (event: unknown): void => void events.push(event)
+  const ignore = (): void => {}
+  const quiet = { hello: () => new Uint8Array(), up: ignore, frame: ignore, down: ignore }
+  let handlers: TransportHandlers = { ...quiet, dialFailed: ignore }
+  const start = (traced: TransportHandlers): void => {
+    handlers = traced
+  }
+  const links = { start, dial: ignore, send: () => true, close: ignore, stop: ignore }
+  const transport = traceConnections(links)
+  const link = { peer: 'a', role: 'node', hello: new Uint8Array(), address: '' } as const
+  channel('keymesh:connection').subscribe(onEvent)
+  transport.start(handlers)
+  handlers.up(link)
+  handlers.down('a', 'reset')
+  handlers.up(link)
+  transport.stop(ignore)
+  handlers.down('a', 'stopped')
+  channel('keymesh:connection').unsubscribe(onEvent)
+  expect(events).toEqual([
+    { type: 'lost', node: 'a', reason: 'reset' },
+    { type: 'restored', node: 'a' }
+  ])
+})
