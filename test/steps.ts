@@ -16,8 +16,8 @@ export interface Step {
 }
 
 /** `npm test` simulates seeds 1 to SHORT_SEEDS, and `npm run test:long` the following ones. */
-export const SHORT_SEEDS = 5
-const LONG_SEEDS = 195
+export const SHORT_SEEDS = 3
+const LONG_SEEDS = 197
 const MUTANT_SHARDS = 6
 
 /** The Debian packages that parts of `npm run test:long` need. */
@@ -58,7 +58,7 @@ export function shortSteps(seedCount: number): Step[] {
   return [
     { name: 'types', command: ['npm', 'run', '--silent', 'typecheck'], isBackground: true },
     { name: 'lint', command: ['biome', 'check', '--error-on-warnings'], isBackground: true },
-    { ...seeds(1, seedCount), isBackground: true },
+    { ...seeds(1, seedCount, '--workers', '1'), isBackground: true },
     { ...vitest('simulation', ['simulation']), isBackground: true },
     vitest('processes', ['processes']),
     vitest('in-process', IN_PROCESS)
@@ -90,8 +90,9 @@ function vitest(name: string, suites: readonly string[], ...args: readonly strin
   return { name, suites, command: ['vitest', 'run', ...projects, ...args] }
 }
 
-function seeds(first: number, count: number): Step {
-  const command = ['node', 'test/simulation/run.ts', '--from', `${first}`, '--seeds', `${count}`]
+function seeds(first: number, count: number, ...args: readonly string[]): Step {
+  const range = ['--from', `${first}`, '--seeds', `${count}`]
+  const command = ['node', 'test/simulation/run.ts', ...range, ...args]
   return { name: 'seeds', command, printsCounts: true }
 }
 

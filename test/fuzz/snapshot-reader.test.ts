@@ -16,6 +16,7 @@ import { loadSavedState } from '../../src/core/state/meta.ts'
 import { LOCK_PREFIX, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../src/core/state/row-keys.ts'
 import { StateMachine } from '../../src/core/state/state-machine.ts'
 import type { SnapshotWriter } from '../../src/core/storage/cache/write-back-cache.ts'
+import { longTest } from '../long-test.ts'
 import { scaled } from '../scale.ts'
 import { MapTable } from '../unit/core/state/fixture.ts'
 import { byteCorruption } from './corruption.ts'
@@ -140,7 +141,7 @@ function receivePage(bytes: Uint8Array): readonly StateEntry[] | undefined {
   return ended === 'complete' ? kept : undefined
 }
 
-test('an accepted snapshot can be opened, read and written', async () => {
+longTest('an accepted snapshot can be opened, read and written', async () => {
   let acceptedCount = 0
   await fuzz(
     800,

@@ -22,8 +22,11 @@ interface Verdict {
   readonly line: string
 }
 
-/** A search that exceeds its time by this much is killed; its mutant does not count as caught. */
-const GRACE_SECONDS = 120
+/**
+ * A search is killed when it has run this much longer than its CPU time, which allows for a busy
+ * machine. Its mutant does not count as caught.
+ */
+const GRACE_SECONDS = 600
 /** A mutant that uses a name that does not exist fails every seed, and proves nothing. */
 const UNKNOWN_NAME = /is not (defined|a function|a constructor)/
 

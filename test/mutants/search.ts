@@ -6,7 +6,7 @@ import { runSeed } from '../simulation/harness/seed.ts'
 await loadHash()
 
 // `node test/mutants/search.ts --from K --seeds N --seconds S [--locks]` runs seeds K, K+1, … until
-// one fails or the time is up, and prints one line of JSON.
+// one fails or it has used S seconds of CPU time, and prints one line of JSON.
 
 /** How long faults are injected in each seed, in simulated time. */
 const CHAOS_MS = 4_000
@@ -20,12 +20,11 @@ const { values } = parseArgs({
   }
 })
 
-const startedAt = performance.now()
 let seedCount = 0
 let simulatedMs = 0
 let failure: { seed: number; message: string } | undefined
 const from = Number(values.from)
-const isTimeUp = (): boolean => performance.now() - startedAt > Number(values.seconds) * 1_000
+const isTimeUp = (): boolean => process.cpuUsage().user > Number(values.seconds) * 1e6
 for (let seed = from; seed < from + Number(values.seeds) && !isTimeUp(); seed++) {
   const report = values.locks ? runLockSeed(String(seed)) : runSeed(String(seed), CHAOS_MS)
   seedCount++

@@ -7,9 +7,9 @@ import type { Readable } from 'node:stream'
 import { setTimeout as wait } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
+import { longTest } from '../../long-test.ts'
 import { spawnCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 
 // A stalled or closed output pipe must not block a node, or keep a command from exiting.
 

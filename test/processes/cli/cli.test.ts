@@ -14,10 +14,10 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import { COMMANDS } from '../../../src/cli/commands.ts'
+import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { type RunOptions, runCommand, spawnCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 
 // Runs the command against a one-node cluster and checks its output and exit code.
 

@@ -5,8 +5,8 @@ import { createServer } from 'node:net'
 import { join, resolve } from 'node:path'
 import process from 'node:process'
 import { afterAll, beforeEach, expect, test } from 'vitest'
+import { longTest } from '../../long-test.ts'
 import { NodeSandbox } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 
 // Runs `keymesh dev` in a project that has the package installed, and runs the examples it prints.
 

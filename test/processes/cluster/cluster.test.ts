@@ -4,10 +4,10 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { waitForLeaders } from '../../../cluster/nodes.ts'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
+import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import { Load } from '../load.ts'
-import { longTest } from '../long-test.ts'
 
 // Kills and restarts the processes of a three-node cluster.
 

@@ -7,10 +7,10 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
+import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { runCommand, spawnCommand, WAITING_NOTICE } from '../command.ts'
 import { NodeSandbox } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 
 // Tests locks through the client, HTTP and the command line, while holders and nodes fail.
 

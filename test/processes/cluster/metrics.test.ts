@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { connect } from '../../../src/client/connect.ts'
+import { longTest } from '../../long-test.ts'
 import {
   decreasedSeries,
   parseMetrics,
@@ -8,7 +9,6 @@ import {
   total
 } from '../../unit/interfaces/http/metrics-parser.ts'
 import { get, NodeSandbox, put } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 
 // Compares the metrics of a running cluster with the requests and faults of the test.
 

@@ -2,10 +2,10 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
+import { longTest } from '../../long-test.ts'
 import { ClientLoad } from '../client-load.ts'
 import { BIN, runCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 import { releasedBuild } from '../released.ts'
 
 // Runs nodes, data and clients of the released build together with the current build. `npm test --

@@ -3,10 +3,10 @@ import { isBuiltin } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as NodeModule from '../../../src/node/index.ts'
+import { longTest } from '../../long-test.ts'
 import { brokenLinks } from '../../tidy/pages.ts'
 import { Consumer } from '../consumer.ts'
 import { NodeSandbox } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 
 // Tests the packed tarball from a separate project: contents, types, imports and bundling.
 

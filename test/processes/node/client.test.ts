@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
+import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { NodeSandbox } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 
 // Tests authentication, cancellation and validation of the built client against a real node.
 

@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
 import { afterAll, expect, test } from 'vitest'
+import { longTest } from '../../long-test.ts'
 import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
 import { NodeSandbox, READY_MS_MAX, type TextResponse } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 import { SmallDisk } from './small-disk.ts'
 
 // On a full disk a node keeps running and rejects writes until space is available again.

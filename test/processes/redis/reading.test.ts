@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { connect } from '../../../src/client/connect.ts'
+import { longTest } from '../../long-test.ts'
 import { NodeSandbox } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 import { numbered, type SampleNode, startSampleNode, writeSamples } from './sample-node.ts'
 
 const sandbox = new NodeSandbox()

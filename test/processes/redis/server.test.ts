@@ -4,10 +4,10 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { allCommands } from '../../../src/interfaces/redis/server/redis-server.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
+import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { createCertificate } from '../certificates.ts'
 import { NodeSandbox } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 import { RawClient } from './raw-client.ts'
 
 const { createNode } = (await import(

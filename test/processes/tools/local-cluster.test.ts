@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
+import { longTest } from '../../long-test.ts'
 import { get, NodeSandbox, put } from '../harness.ts'
-import { longTest } from '../long-test.ts'
 
 // Tests the program behind `npm run cluster`.
 

@@ -1,4 +1,5 @@
 import { assert, expect, test } from 'vitest'
+import { longTest } from '../../long-test.ts'
 import { startCluster } from '../harness/cluster.ts'
 
 // Goal: the work of an idle node grows only with the number of its peers.
@@ -18,7 +19,7 @@ function start(seed: string) {
   return { cluster, hosts, followers, stalenessOf }
 }
 
-test('idle nodes share frames and ReadIndex rounds between their groups', () => {
+longTest('idle nodes share frames and ReadIndex rounds between their groups', () => {
   const { cluster, hosts } = start('frames')
   const rounds = () => hosts.reduce((sum, { readIndex }) => sum + readIndex.rounds, 0)
   const before = { frames: cluster.network.sent.frames, rounds: rounds() }
@@ -30,7 +31,7 @@ test('idle nodes share frames and ReadIndex rounds between their groups', () => 
   expect(frames / NODES / (NODES - 1) / SECONDS).toBeLessThanOrEqual(23)
 })
 
-test('followers look active again right after a quorum check', () => {
+longTest('followers look active again right after a quorum check', () => {
   const { cluster, hosts } = start('active')
   const leaders = hosts.flatMap((host) => [...host.replicas()].filter(({ isLeader }) => isLeader))
   const inactive = () =>
@@ -47,7 +48,7 @@ test('followers look active again right after a quorum check', () => {
   }
 })
 
-test('an idle follower is stale by about a second', () => {
+longTest('an idle follower is stale by about a second', () => {
   const { cluster, followers, stalenessOf } = start('idle')
   for (let i = 0; i < 100; i++) {
     cluster.run(30)

@@ -22,6 +22,7 @@ import { Survey } from '../../../src/interfaces/inspection/cluster/survey.ts'
 import type { ClusterDeps } from '../../../src/interfaces/inspection/ports.ts'
 import { decodeJson, type Reports } from '../../../src/interfaces/inspection/queries.ts'
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
+import { longTest } from '../../long-test.ts'
 import {
   awaitResult,
   fill,
@@ -124,7 +125,7 @@ test.each([
   expect(Math.max(...rows.slice(0, 3))).toBeLessThan(60)
 })
 
-test('a silent node does not take the time that the others need for their locks', async () => {
+longTest('a silent node does not take the time that the others need for their locks', async () => {
   const { cluster, inspection, inspect, call } = await start('silent node', 3, { partitions: 64 })
   for (let i = 0; i < 300; i++) call(acquire(`${1_000 + i}`, 'owner'))
   const [own, slow, silent] = cluster.nodes.map(({ name }) => name) as [string, string, string]

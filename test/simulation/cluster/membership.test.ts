@@ -4,6 +4,7 @@ import { groupOfPartition, type NodeId } from '../../../src/base/protocol/ids.ts
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import {
   fill,
@@ -18,7 +19,7 @@ import {
 
 const FIRST_PARTITION = groupOfPartition(0)
 
-test('a joining node gets its share of replicas and no key is lost', () => {
+longTest('a joining node gets its share of replicas and no key is lost', () => {
   const cluster = startCluster('joins', 4, 1)
   fill(cluster, 40)
   cluster.nodes[3]?.boot()
@@ -92,7 +93,7 @@ test('before the upgrade, a damaged replica is replaced on the same node', () =>
   expect(cluster.divergence).toBe(undefined)
 })
 
-test('an unreachable node is replaced, and gets replicas again on return', () => {
+longTest('an unreachable node is replaced, and gets replicas again on return', () => {
   const cluster = startCluster('gives up', 4, 0)
   fill(cluster, 20)
   const set = { type: 'set', settings: { replaceAfterMs: 10_000 } } as const

@@ -13,6 +13,7 @@ import { DATA_PREFIX, META_KEY } from '../../../src/core/state/row-keys.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { longTest } from '../../long-test.ts'
 import { IS_LONG } from '../../scale.ts'
 import { PARTITIONS, RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { runTrial } from '../harness/recovery-trial.ts'
@@ -27,7 +28,7 @@ function recover(fixture: RecoveryFixture, number: number, ...siblings: number[]
   return result
 }
 
-test('the recovered cluster has the data of the survivor and can grow', () => {
+longTest('the recovered cluster has the data of the survivor and can grow', () => {
   const fixture = new RecoveryFixture('grows again')
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)

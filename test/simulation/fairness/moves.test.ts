@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { longTest } from '../../long-test.ts'
 import { hasNoMoves, replicaCounts, startCluster } from '../harness/cluster.ts'
 import { fillInBatches } from './fixture.ts'
 
@@ -23,7 +24,7 @@ function keepPutting({ clients: [client], sim }: SimulatedCluster): number[] {
   return durations
 }
 
-test('a fourth node gets its share of 32 small partitions in 2 s, and puts stay fast', () => {
+longTest('a fourth node gets its share of 32 small partitions in 2 s, and puts stay fast', () => {
   const cluster = startCluster('small moves', 4, 1, { partitions: 32 })
   cluster.run(2_000)
   const durations = keepPutting(cluster)

@@ -4,6 +4,7 @@ import { MembershipFaults } from '../../../src/testing/simulation/faults/members
 import { Redundancy } from '../../../src/testing/simulation/faults/redundancy.ts'
 import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { longTest } from '../../long-test.ts'
 import { requestChange } from '../harness/cluster.ts'
 
 /** Three nodes with four partitions, and two spare nodes. */
@@ -48,7 +49,7 @@ test('reports each kind of placement problem until it is resolved', () => {
   expect([...problems].sort()).toEqual(['members', 'missing', 'planner', 'removing'])
 })
 
-test('placement converges after every kind of membership fault', () => {
+longTest('placement converges after every kind of membership fault', () => {
   const seen = new Set<string>()
   for (let seed = 0; seed < 12 && seen.size < 8; seed++) {
     const cluster = startCluster(`drawn ${seed}`)

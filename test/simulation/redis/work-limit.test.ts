@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { longTest } from '../../long-test.ts'
 import { startCluster } from '../harness/cluster.ts'
 import { Connection, numbered } from './connection.ts'
 
@@ -12,7 +13,7 @@ test('a command that would read gigabytes is refused and changes nothing', () =>
   expect(connection.run('get target')).toBe('kept')
 })
 
-test('a transaction that lists the keys thousands of times is refused', () => {
+longTest('a transaction that lists the keys thousands of times is refused', () => {
   const cluster = startCluster('redis listing limit', 1, 0, { partitions: 1 })
   const connection = new Connection(cluster, cluster.nodes[0])
   connection.run(['mset', ...numbered('k', 2_000).flatMap((key) => [key, ''])])
@@ -50,7 +51,7 @@ test('SCAN in a script returns pages, also in a loop and after its own writes', 
   expect(redis.exec('del other', 'scan 0 match ot*')).toEqual([1, ['0', []]])
 })
 
-test('a few keys with tags do not make a large command fail', () => {
+longTest('a few keys with tags do not make a large command fail', () => {
   const cluster = startCluster('tags in a large command', 1, 0, { partitions: 4 })
   const redis = new Connection(cluster)
   const keys = [...numbered('k', 3_000), '{a}', '{b}', '{c}', '{d}']

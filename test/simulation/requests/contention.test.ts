@@ -10,6 +10,7 @@ import type { CallOperation } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { routerContext } from '../harness/callers.ts'
 
@@ -72,7 +73,7 @@ test('fifty clients read and write the same two keys, and all commit', () => {
   expect(seen.sort((a, b) => a - b)).toEqual(Array.from(seen, (_, i) => i))
 })
 
-test('continuous writes do not starve a transaction that reads the key', () => {
+longTest('continuous writes do not starve a transaction that reads the key', () => {
   const cluster = startCluster('without a pause', 6)
   const [reader, ...writers] = cluster.clients as [SimulatedClient, ...SimulatedClient[]]
   const write = (client: SimulatedClient): void => {

@@ -6,6 +6,7 @@ import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { awaitResult, startCluster as startHealthyCluster } from '../harness/cluster.ts'
 
@@ -55,7 +56,7 @@ const logBytes = ({ server }: SimulatedNode): number => server?.services.log.byt
 const oldest = ({ disk }: SimulatedNode): string | undefined =>
   disk.list().find((name) => name.endsWith('.segment'))
 
-test('idle groups do not pin log segments', () => {
+longTest('idle groups do not pin log segments', () => {
   const cluster = startCluster('idle groups', { nodes: 3, partitions: 1, kept: 10 })
   const before = cluster.nodes.map(oldest)
   const answered = putContinuously(cluster, 'key')
@@ -78,7 +79,7 @@ test('the size limit overrides the number of entries to keep', () => {
 })
 
 /** Without a majority, entries can be neither applied nor dropped. */
-test('a group without a majority does not pin log segments', () => {
+longTest('a group without a majority does not pin log segments', () => {
   const cluster = startCluster('stuck group', { nodes: 5, partitions: 16, kept: 10 })
   const victim = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
   const stuck = victim?.server?.host.get(1)

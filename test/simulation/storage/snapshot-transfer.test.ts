@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { longTest } from '../../long-test.ts'
 import { awaitResult, fill, hasNoMoves, requestChange, startCluster } from '../harness/cluster.ts'
 
 // Goal: a long snapshot transfer respects its rate limit and completes despite interruptions.
@@ -77,7 +78,7 @@ test('a transfer starts over when the receiver restarts', () => {
   expect(cluster.divergence).toBe(undefined)
 })
 
-test('a receiver with a hung disk does not block transfers to other nodes', () => {
+longTest('a receiver with a hung disk does not block transfers to other nodes', () => {
   const cluster = new SimulatedCluster(new Simulator('hung'), {
     nodes: 5,
     replicas: 5,

@@ -21,6 +21,7 @@ import {
   until
 } from '../../../contract/libp2p-fixture.ts'
 import { Recorder } from '../../../contract/transport-harness.ts'
+import { longTest } from '../../../long-test.ts'
 
 let stage: Libp2pFixture
 const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
@@ -260,7 +261,7 @@ test('a skipped patch warns once', async () => {
   ])
 })
 
-test('repeated crossing dials and closes leave one link per pair', async () => {
+longTest('repeated crossing dials and closes leave one link per pair', async () => {
   const all: Recorder[] = []
   for (let i = 0; i < 4; i++) all.push(new Recorder(await stage.open('node'), `node ${i}`))
   const dialAll = (): void => {

@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { decodeNodeRecord, encodeNodeRecord } from '../../../../src/base/protocol/cluster-map.ts'
 import type { PlannedNode } from '../../../../src/core/placement/balancing.ts'
 import { plan, planSystem } from '../../../../src/core/placement/planner.ts'
+import { scaled } from '../../../scale.ts'
 
 const anyMachines = fc.array(
   fc.record({
@@ -41,7 +42,7 @@ test('replicas are spread over zones, then over machines, from any earlier place
         expect(distinct(machines.map((m) => zones[m]))).toBe(Math.min(replicas, distinct(zones)))
       }
     }),
-    { seed: 1, numRuns: 200 }
+    { seed: 1, numRuns: scaled(60, 200) }
   )
 })
 

@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type PlannedNode, sharesOf } from '../../../../src/core/placement/balancing.ts'
 import { initialPlacement, type Plan, plan } from '../../../../src/core/placement/planner.ts'
+import { longTest } from '../../../long-test.ts'
 import { scaled } from '../../../scale.ts'
 
 // The rules of `plan` hold for clusters that grow and shrink at random.
@@ -204,7 +205,7 @@ test('a small zone holds every partition, and the other zones share evenly', () 
   expect(shares[6]?.bound).toBe(64)
 })
 
-test('a thousand nodes are planned within a second', () => {
+longTest('a thousand nodes are planned within a second', () => {
   const nodes = nodesIn(Array.from({ length: 1_000 }, (_, i) => `zone ${i % 5}`))
   const settings = { partitions: 4_096, replicas: 3 }
   const first = plan({ nodes: nodes.slice(0, 100), settings, current: [] })

@@ -4,6 +4,7 @@ import { z } from 'zod'
 import { checkDefinition, defineTable } from '../../../../src/layers/tables/definition.ts'
 import { ROW_CODEC, type Row } from '../../../../src/layers/tables/row.ts'
 import { RowSchema } from '../../../../src/layers/tables/row-schema.ts'
+import { longTest } from '../../../long-test.ts'
 
 // In these tests, `extra` is a field that newer code has added and the schema does not know.
 
@@ -140,7 +141,7 @@ test('edits of an array give what they would give without a validator', async ()
   await fc.assert(property, { numRuns: 50 })
 })
 
-test('5,000 similar elements are all changed and moved within seconds', async () => {
+longTest('5,000 similar elements are all changed and moved within seconds', async () => {
   const stored = Array.from({ length: 5_000 }, (_, i) => ({ ...A, sku: `${i % 7}`, extra: i % 11 }))
   const change = (old: typeof stored) => old.slice(1).map((one) => ({ ...one, count: 2 }))
   const row = await updateRow({ items }, { items: stored }, { items: change(stored) })

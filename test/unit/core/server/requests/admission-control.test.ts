@@ -7,6 +7,7 @@ import {
   PREPARE_EXTRA_BYTES,
   REQUEST_BOUNDS
 } from '../../../../../src/core/server/requests/admission-control.ts'
+import { scaled } from '../../../../scale.ts'
 
 const WINDOW_MS = 100
 const MIB = 1024 * 1024
@@ -178,5 +179,5 @@ test('never admits above the limit, and the limit stays within its bounds', () =
       expect(limiter.limit).toBeLessThanOrEqual(10_000)
     }
   })
-  fc.assert(property, { numRuns: 50 })
+  fc.assert(property, { numRuns: scaled(10, 50) })
 })

@@ -21,6 +21,7 @@ import { injectReplicaFault } from '../../../../../src/testing/simulation/faults
 import { Swarm } from '../../../../../src/testing/simulation/faults/swarm.ts'
 import type { SimulatedNode } from '../../../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
+import { longTest } from '../../../../long-test.ts'
 
 interface Fixture extends FaultContext {
   /** Ends all active faults. */
@@ -178,7 +179,7 @@ function keepWriting({ clients }: SimulatedCluster): void {
   }
 }
 
-test('a new leader overwrites the unsynced entries of an isolated one', () => {
+longTest('a new leader overwrites the unsynced entries of an isolated one', () => {
   const fixture = setUp(3, 'strand')
   const { cluster } = fixture
   const { nodes, network } = cluster
@@ -213,7 +214,7 @@ function inTime({ cluster: { sim }, random }: Fixture): FaultContext['later'] {
     void sim.schedule(process, between(random, duration), label, undo)
 }
 
-test('snapshots race with log replication on a slow node', () => {
+longTest('snapshots race with log replication on a slow node', () => {
   const probes = recordProbes()
   const rare = [
     'replication: an obsolete incoming snapshot is aborted',

@@ -1,5 +1,5 @@
 import { type TestFunction, test } from 'vitest'
-import { IS_LONG } from '../scale.ts'
+import { IS_LONG } from './scale.ts'
 
 /**
  * Defines a test that only `npm run test:long` runs. No later test of the file may depend on it.
