@@ -45,7 +45,7 @@ export class RedisFeature implements Feature {
     const { kind, body } = active.request
     if (kind === 'mutate' && operationTypeOf(body) !== 'evaluate') {
       const submit = (): void => this.#node.requestHandler.mutate(replica, body, active)
-      return this.#service?.leader.postpones(replica, submit) ?? false
+      return this.#service?.leader.postpones(replica, body, submit) ?? false
     }
     if (kind !== 'mutate' && kind !== 'evaluate' && kind !== 'await-keys') return false
     const sender = this.#node.peerLinks.callerOf(active.from)

@@ -1,6 +1,10 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { encodeCommand } from '../../../src/base/protocol/command.ts'
+import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, startCluster } from '../harness/cluster.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'
@@ -98,4 +102,36 @@ test('a slow read of a collection returns it whole, encoded for its connection',
   redis.session.protocol = { isResp3: false }
   const text = members.map((member) => `$${member.length}\r\n${member}\r\n`).join('')
   expect(redis.run('lrange list 0 -1')).toBe(`*12000\r\n${text}`)
+})
+
+test('transactions within its log do not starve a script that reads their key', () => {
+  const limits = { redisInlineUnitsMax: LARGE_BYTES - 100_000 }
+  const cluster = startCluster('one entry', 1, 0, { partitions: 2, logs: 1, replicas: 1, limits })
+  const redis = new Connection(cluster)
+  put(cluster, 'large', 'x'.repeat(LARGE_BYTES))
+  redis.run('set first 1')
+  const server = cluster.nodes[0]?.server as NodeServer
+  const first = utf8('{redis:0}first')
+  const groupOf = (key: Uint8Array) => groupOfPartition(partitionOf(key, 2))
+  const other = numbered('k', 9)
+    .map(utf8)
+    .find((key) => groupOf(key) !== groupOf(first))
+  // The transactions go to the other partition.
+  const parts = [other as Uint8Array, first].map((key) => {
+    const writes = [{ type: 'put', key, value: utf8('2') } as const]
+    return { group: groupOf(key), knownApplied: 1, checks: [], writes }
+  })
+  const operation = { type: 'transact', inOrder: false, parts } as const
+  const pending = redis.send(copying(100))
+  for (let seq = 1; seq < 300 && pending.reply === undefined; seq++) {
+    const command = { session: 'a'.repeat(32), seq, ackedUpTo: 0, knownApplied: 1, operation }
+    const call = {
+      kind: 'forward',
+      group: parts[0]?.group ?? 0,
+      command: encodeCommand(command)
+    } as const
+    server.call(call, { timeoutMs: 5_000 }, () => {})
+    cluster.run(10)
+  }
+  expect(pending.reply).toBe(0)
 })

@@ -1,8 +1,8 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { LARGE_BYTES_MIN, LargeKeys } from '../../../base/platform/large-keys.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { decodeCommand } from '../../../base/protocol/command.ts'
-import { groupName, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
+import { type GroupId, groupName, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { type Call, newCall } from '../../../client/redis/call.ts'
@@ -105,8 +105,15 @@ export class LeaderService {
     } else if (query !== undefined) this.#serveQuery(replica, query, responder, isLocal)
   }
 
-  postpones(replica: Replica, submit: () => void): boolean {
-    return this.#partitions.get(replica)?.writes.postpones(submit) ?? false
+  /** A transaction within a log reaches its other partitions without a command of their own. */
+  postpones(replica: Replica, command: Uint8Array, submit: () => void): boolean {
+    if (this.#partitions.get(replica)?.writes.postpones(submit)) return true
+    if (operationTypeOf(command) !== 'transact') return false
+    for (const [{ log, group }, { writes }] of this.#partitions) {
+      if (writes.isPostponing && log === replica.log && hasPart(command, group))
+        return writes.postpones(submit)
+    }
+    return false
   }
 
   onChange(replica: Replica, change: KeyChange): void {
@@ -263,5 +270,16 @@ function withoutRenumbering(responder: Responder): Responder {
       )
     },
     isExpired: (now) => responder.isExpired(now)
+  }
+}
+
+/** False for a malformed command, which the request handler rejects. */
+function hasPart(command: Uint8Array, group: GroupId): boolean {
+  try {
+    const { operation } = decodeCommand(command)
+    return operation.type === 'transact' && operation.parts.some((part) => part.group === group)
+  } catch (error) {
+    if (error instanceof Malformed) return false
+    throw error
   }
 }

@@ -144,6 +144,10 @@ export class WriteQueue {
     this.#schedule()
   }
 
+  get isPostponing(): boolean {
+    return this.#postponed !== undefined
+  }
+
   /**
    * Holds back a non-Redis command while a batch is being retried, and calls `submit` afterwards.
    * Returns whether the command was held back.
