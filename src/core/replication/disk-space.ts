@@ -4,7 +4,8 @@ import type { DiskLevel } from '../../base/protocol/limits.ts'
 import { spaceOf } from '../../base/protocol/operations.ts'
 import { voterSetsOf } from '../raft/configuration.ts'
 import { isQuorum } from '../raft/quorum.ts'
-import type { Message } from '../raft/types.ts'
+import type { Entry, Message } from '../raft/types.ts'
+import { decodeBody } from '../state/log-entry.ts'
 import { type ReplyContent, rejected } from './commands.ts'
 import type { LogView } from './replica-view.ts'
 
@@ -21,10 +22,13 @@ export interface DiskSpace {
 }
 
 /**
- * Entries up to this size are accepted even when the disk is `full`. This covers time updates and a
- * new leader's empty entry.
+ * A new leader's empty entry and time updates are accepted even when the disk is `full`, because
+ * reads wait for them. In a shared log, a time update has an empty command for each such read.
  */
-const SMALL_ENTRY_BYTES_MAX = 16
+function isNeededByReads({ kind, data }: Entry): boolean {
+  if (kind !== 'command') return kind === 'empty'
+  return decodeBody(data).commands.every(({ length }) => length === 0)
+}
 
 /**
  * Rejects a write unless the leader and a majority of the voters have disk space. If only the
@@ -65,10 +69,9 @@ export function diskSpaceRejection(
 export function mustDropAppend(log: LogView, message: Message, diskSpace: DiskSpace): boolean {
   const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged
   if (!isLow || message.type !== 'append' || log.group === SYSTEM_GROUP) return false
-  const sizes = message.entries.map(({ data }) => data.length)
-  if (sizes.every((size) => size <= SMALL_ENTRY_BYTES_MAX)) return false
+  if (message.entries.every(isNeededByReads)) return false
   if (diskSpace.level !== 'full') return true
   const leader = log.nodeOf(message.from)
   if (leader === undefined || diskSpace.levelOf(leader) !== 'full') return true
-  return sizes.reduce((sum, size) => sum + size, 0) > diskSpace.spareBytes
+  return message.entries.reduce((sum, { data }) => sum + data.length, 0) > diskSpace.spareBytes
 }

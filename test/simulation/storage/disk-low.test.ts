@@ -22,10 +22,11 @@ const LIMITS = {
 }
 const AMPLE_BYTES = 1_024 * KIB
 
-function startCluster(seed: string, nodes = 3): SimulatedCluster {
+function startCluster(seed: string, nodes = 3, logs = 4): SimulatedCluster {
   const cluster = new SimulatedCluster(new Simulator(seed), {
     nodes,
     partitions: 4,
+    logs,
     replicas: 3,
     clients: 1,
     limits: LIMITS
@@ -197,4 +198,25 @@ test('a node with a low disk drops the entries kept for lagging followers', () =
   expect(Math.min(...logs())).toBeGreaterThan(30 * KIB)
   for (const node of cluster.nodes) setFreeBytes(node, 80 * KIB)
   expect(cluster.runTo(3_000, () => Math.max(...logs()) < 3 * LIMITS.segmentBytes)).toBe(true)
+})
+
+test('many reads of expired keys in a shared log succeed although its followers are full', () => {
+  const cluster = startCluster('expired', 3, 1)
+  const client = cluster.clients[0] as SimulatedClient
+  const keys = Array.from({ length: 12 }, (_, i) => utf8(`k${i}`))
+  for (const key of keys)
+    client.call(
+      { kind: 'mutate', operation: { type: 'put', key, value: key, ttlMs: 4_000 } },
+      1_000,
+      () => {}
+    )
+  cluster.run(500)
+  for (const node of cluster.nodes)
+    if (!node.server?.host.get(1)?.isLeader) setFreeBytes(node, 20 * KIB)
+  cluster.run(4_000)
+  const outcomes: boolean[] = []
+  for (const key of keys)
+    client.call({ kind: 'get', key, consistency: 'strong' }, 2_000, ({ ok }) => outcomes.push(ok))
+  cluster.run(3_000)
+  expect(outcomes).toEqual(keys.map(() => true))
 })
