@@ -344,6 +344,7 @@ export class LogReplica implements ReplicaLog {
   #matchReplicas(): void {
     for (const [group, replica] of this.#replicas) {
       if (this.states.get(group) !== undefined) continue
+      replica.close()
       replica.moves++
       this.#replicas.delete(group)
     }

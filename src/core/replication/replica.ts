@@ -95,6 +95,7 @@ export class Replica implements ReplicaView, Proposer {
   readonly writePause: WritePause
   readonly #deps: ReplicaDeps
   #movedAt = Number.NEGATIVE_INFINITY
+  #closedFor: string | undefined
 
   constructor(log: ReplicaLog, state: StateMachine, deps: ReplicaDeps) {
     this.group = state.group
@@ -130,7 +131,7 @@ export class Replica implements ReplicaView, Proposer {
   }
 
   get damage(): string | undefined {
-    return this.log.damage
+    return this.#closedFor ?? this.log.damage
   }
 
   get isLeader(): boolean {
@@ -146,8 +147,7 @@ export class Replica implements ReplicaView, Proposer {
   }
 
   get isReadable(): boolean {
-    const { damage, installing } = this.log
-    return damage === undefined && !installing && this.state.applied.index > 0
+    return this.damage === undefined && !this.log.installing && this.state.applied.index > 0
   }
 
   get clusterVersion(): number {
@@ -258,6 +258,11 @@ export class Replica implements ReplicaView, Proposer {
   setState(state: StateMachine): void {
     this.state = state
     this.lockWaits.attach(state)
+  }
+
+  /** Call when a snapshot has dropped the state. Reads that were deferred must not use it. */
+  close(): void {
+    this.#closedFor = 'the partition has left the log'
   }
 
   moveTo(log: ReplicaLog, wasLeader: boolean): void {

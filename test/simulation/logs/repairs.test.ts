@@ -1,8 +1,11 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
-import { equalBytes } from '../../../src/base/protocol/bytes.ts'
+import { equalBytes, utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
+import { decodeRead } from '../../../src/base/protocol/read.ts'
+import type { ReplyContent } from '../../../src/core/replication/commands.ts'
 import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
 import { dataKey } from '../../../src/core/state/row-keys.ts'
 import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -165,4 +168,21 @@ test('an outdated release does not let a snapshot delete a voter', () => {
   expect(serverOf(follower).host.getLog(source)?.id).toBe(id)
   Reflect.deleteProperty(log, 'receive')
   fixture.expectLogs(1)
+})
+
+test('a deferred read is redirected once a snapshot has dropped its partition', () => {
+  const fixture = new LogsFixture('deferred read', 1, SHORT_LOG)
+  const { follower } = fixture
+  const { host } = serverOf(follower)
+  const replica = host.get(4) as Replica
+  const heal = fixture.isolate(follower)
+  fixture.setLogs(2)
+  fixture.outrun()
+  heal()
+  fixture.stopWhen(() => host.get(4) !== replica)
+  const codes: string[] = []
+  const respond = ({ code, body }: ReplyContent) =>
+    codes.push(code || `ok: ${utf8Text(decodeRead(body).record?.value ?? utf8('absent'))}`)
+  host.followerReads.readEventual(replica, keyIn(4), { respond, isExpired: () => false })
+  expect(codes).toEqual(['not_leader'])
 })
