@@ -80,7 +80,8 @@ test('a script learns who listens, and may call PUBSUB and INFO', async () => {
   expect(await run("return call('publish', 'room:1' .. call('time')[2], '')")).toBe(1)
   expect(
     await run(
-      "return {call('pubsub', 'numsub', 'room:2', 'x'), call('pubsub', 'channels', '*m:1'), call('pubsub', 'numpat')}"
+      "return {call('pubsub', 'numsub', 'room:2', 'x'), " +
+        "call('pubsub', 'channels', '*m:1'), call('pubsub', 'numpat')}"
     )
   ).toEqual([['room:2', 1, 'x', 0], ['room:1'], 1])
   expect(await run("return call('info', 'server')")).toContain('redis_version:')

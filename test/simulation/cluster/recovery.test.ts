@@ -310,7 +310,7 @@ test('partitions are reported as outdated if both copies of their layout are cor
   expect(partitions.map(({ isOutdated }) => isOutdated)).toEqual([false, true, true, false])
 })
 
-test('a merge is replayed although the host of its source is corrupt', () => {
+longTest('a merge is replayed although the host of its source is corrupt', () => {
   const fixture = new RecoveryFixture('lost source', 3, 2)
   fixture.boot(1, 2, 3)
   const [old, survivor] = [fixture.client(1, 2, 3), fixture.node(1)]

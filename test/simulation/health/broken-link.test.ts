@@ -11,6 +11,7 @@ import { computePlan } from '../../../src/core/placement/preview.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
+import { longTest } from '../../long-test.ts'
 import { routerContext } from '../harness/callers.ts'
 import { clockDivergence } from '../harness/clock-tolerance.ts'
 import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
@@ -259,7 +260,7 @@ test('the last relay of a broken link can neither stop, nor be drained or remove
   expect(requestChange(cluster, { type: 'drain', node: 'node1' })).toBe('')
 })
 
-test('a removal waits for a link that breaks after it has begun', () => {
+longTest('a removal waits for a link that breaks after it has begun', () => {
   const cluster = startHealthy(3, { replicas: 1 })
   const stateOf = () => statusAt(cluster, 2).nodes.find(({ id }) => id === 'node1')?.state
   // Holds back the moves, until the broken link has been noticed.

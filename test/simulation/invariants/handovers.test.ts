@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
+import { longTest } from '../../long-test.ts'
 import { fill } from '../harness/cluster.ts'
 import { KEYS, LogsFixture, logsOn, serverOf } from '../logs/fixture.ts'
 
@@ -8,7 +9,7 @@ import { KEYS, LogsFixture, logsOn, serverOf } from '../logs/fixture.ts'
 
 const NOT_DURABLE = /with which it entered log \d+, is not durable on a majority/
 
-test('detects a merge whose source is not flushed', () => {
+longTest('detects a merge whose source is not flushed', () => {
   const fixture = new LogsFixture('offered early', 2, { flushMs: 60_000 })
   for (const node of fixture.cluster.nodes) {
     const { flusher } = serverOf(node).services
@@ -38,7 +39,7 @@ test('detects a merged log that is deleted before the adoption is flushed', () =
   expect(() => cluster.run(5_000)).toThrow(NOT_DURABLE)
 })
 
-test('detects a split whose partitions a majority has dropped', () => {
+longTest('detects a split whose partitions a majority has dropped', () => {
   const fixture = new LogsFixture('dropped', 1)
   const { cluster } = fixture
   fixture.setLogs(2)

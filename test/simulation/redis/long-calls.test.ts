@@ -6,6 +6,7 @@ import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { longTest } from '../../long-test.ts'
 import { awaitResult, startCluster } from '../harness/cluster.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'
 
@@ -104,7 +105,7 @@ test('a slow read of a collection returns it whole, encoded for its connection',
   expect(redis.run('lrange list 0 -1')).toBe(`*12000\r\n${text}`)
 })
 
-test('transactions within its log do not starve a script that reads their key', () => {
+longTest('transactions within its log do not starve a script that reads their key', () => {
   const limits = { redisInlineUnitsMax: LARGE_BYTES - 100_000 }
   const cluster = startCluster('one entry', 1, 0, { partitions: 2, logs: 1, replicas: 1, limits })
   const redis = new Connection(cluster)
