@@ -69,6 +69,7 @@ export const LISTENERS: { readonly [N in ListenerName]: OpenListener<N> } = {
           clock: realClock,
           timers: realTimers,
           measure: measureProcess,
+          slowMs: options.slowMs,
           hasToken: options.httpToken !== undefined,
           host: new URL(announcedUrl(url, addresses()) || url).hostname.replace(/^\[|\]$/g, '')
         })

@@ -1,6 +1,8 @@
 import { BACKUP_CODECS, type BackupOperation } from './backup/operation.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { CLUSTER_CODEC, type ClusterOperation } from './cluster-operation.ts'
+import type { FlushSections, SweepSections } from './evaluation/databases.ts'
+import { SECTION_CODECS } from './evaluation/databases.ts'
 import { EVALUATION_CODECS, type EvaluationOperation } from './evaluation/operations.ts'
 import {
   IDEMPOTENT_REQUEST_BYTES_MAX,
@@ -56,6 +58,8 @@ export type Operation =
   | LockOperation
   | EvaluationOperation
   | SweepOperation
+  | FlushSections
+  | SweepSections
   | ClusterOperation
   | BackupOperation
   | LogOperation
@@ -67,6 +71,7 @@ const CODEC = new UnionCodec<Operation>({
   ...TRANSACTION_CODECS,
   ...LOCK_CODECS,
   ...EVALUATION_CODECS,
+  ...SECTION_CODECS,
   ...BACKUP_CODECS,
   sweep: SWEEP_CODEC,
   'change-cluster': CLUSTER_CODEC,

@@ -142,6 +142,9 @@ export const LARGE_PARTS_SINCE = 3
 /** The first version in which a leader may ask for a page of `SCAN`. */
 export const SCAN_INPUTS_SINCE = 3
 
+/** The first version in which partitions count and flush the keys of Redis databases. */
+export const SECTIONS_SINCE = OPERATIONS['flush-sections'].since
+
 /** The first version in which a leader may ask for subscriptions, or for a reply such as `INFO`. */
 export const NODE_INPUTS_SINCE = 3
 

@@ -113,7 +113,9 @@ export const OPERATIONS = {
     since: 2,
     space: ({ writes }) => (writes.every(({ type }) => type === 'delete') ? 'frees' : 'grows')
   },
-  'sweep-pages': { ...INTERNAL, since: 2, space: 'frees' }
+  'sweep-pages': { ...INTERNAL, since: 2, space: 'frees' },
+  'flush-sections': { ...INTERNAL, since: 3, space: 'frees', traffic: 'writes' },
+  'sweep-sections': { ...INTERNAL, since: 3, space: 'frees' }
 } as const satisfies {
   readonly [Type in Operation['type']]: OperationRule<Operation & { readonly type: Type }>
 }

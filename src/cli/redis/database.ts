@@ -1,9 +1,10 @@
 import { formatRoundedSize } from '../../base/platform/units.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { DATABASES } from '../../base/protocol/evaluation/databases.ts'
 import { PAGES_SINCE, upgradeRequiredMessage } from '../../base/protocol/formats.ts'
 import { partitionOfGroup } from '../../base/protocol/ids.ts'
 import { toPromise } from '../../client/promises.ts'
-import { DATABASES, KeyLayout, OVERSIZED_ADVICE } from '../../client/redis/key-layout.ts'
+import { KeyLayout, OVERSIZED_ADVICE } from '../../client/redis/key-layout.ts'
 import { type DatabaseSize, decodeSize, encodeQuery } from '../../client/redis/messages.ts'
 import { decodeAnswer, type Fallible } from '../../client/redis/remote-call.ts'
 import {

@@ -1,7 +1,7 @@
 import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { DATABASES } from '../../base/protocol/evaluation/databases.ts'
 import { keyPart } from '../../client/arguments.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
-import { DATABASES } from '../../client/redis/key-layout.ts'
 import type { RedisEntry } from '../../client/redis/value-types.ts'
 import { RedisReader } from '../../client/redis.ts'
 import { redisJson } from '../../interfaces/http/json-bytes.ts'

@@ -57,12 +57,19 @@ export interface Message {
   readonly replyIndex?: number | undefined
 }
 
+/** How many keys the reading commands have found, and not found. */
+export interface Lookups {
+  readonly hits: number
+  readonly misses: number
+}
+
 export interface Completed {
   readonly type: 'completed'
   readonly reply: Reply
   /** The Pub/Sub messages to publish once the call has taken effect. */
   readonly messages: readonly Message[]
   readonly hasChangedCatalog: boolean
+  readonly lookups?: Lookups | undefined
 }
 
 export interface Waiting {
@@ -113,8 +120,8 @@ export function newCall(database: number, commands: readonly Argv[], principal: 
   }
 }
 
-export function completed(reply: Reply): Completed {
-  return { type: 'completed', reply, messages: NO_MESSAGES, hasChangedCatalog: false }
+export function completed(reply: Reply, lookups?: Lookups): Completed {
+  return { type: 'completed', reply, messages: NO_MESSAGES, hasChangedCatalog: false, lookups }
 }
 
 export function inputName(input: Input): string {

@@ -1,9 +1,10 @@
+import type { Section } from '../../base/protocol/evaluation/databases.ts'
+import { DATABASES, sectionOf } from '../../base/protocol/evaluation/databases.ts'
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
 import { toBytes } from './byte-string.ts'
 import type { ByteString } from './reply.ts'
 
-export const DATABASES = 16
 /** The hidden database that holds scripts, function libraries and settings. */
 export const CATALOG_DATABASE = DATABASES
 
@@ -65,6 +66,19 @@ export class KeyLayout {
   groupOf(database: number, key: ByteString): GroupId {
     if (this.#isAtHome(database, key)) return this.homeGroup(database)
     return this.groupOfStored(spreadPrefix(database) + key)
+  }
+
+  /** The sections that hold the database's keys. The first is the one without tags. */
+  sectionsOf(database: number): readonly Section[] {
+    if (this.isUnset(database)) return []
+    return [
+      sectionOf(database, this.isSpread(database) ? 'spread' : 'home'),
+      sectionOf(database, 'tagged')
+    ]
+  }
+
+  get groups(): readonly GroupId[] {
+    return Array.from({ length: this.partitions }, (_, partition) => groupOfPartition(partition))
   }
 
   homeGroup(database: number): GroupId {

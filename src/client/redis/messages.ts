@@ -3,6 +3,7 @@ import { Malformed } from '../../base/protocol/bytes.ts'
 import type { Answer } from '../../base/protocol/evaluation/operations.ts'
 import { readSession, writeSession } from '../../base/protocol/ids.ts'
 import type { Confirmation } from '../../base/protocol/read.ts'
+import type { Completed, Lookups } from './call.ts'
 import { type Call, ELSEWHERE, type Message, type Outcome, type WatchedKey } from './call.ts'
 import {
   Decoder,
@@ -88,6 +89,8 @@ export type Query =
       readonly program: Program
     }
   | { readonly type: 'size'; readonly database: number }
+  /** The numbers of keys in all databases. From cluster version 3 on. */
+  | { readonly type: 'count' }
   /**
    * A long poll. It gets an empty reply when any key's revision differs from the given one, or when
    * it times out.
@@ -98,8 +101,8 @@ export type Query =
 export const POLL_MS = 2_000
 
 // These values are encoded as their index, so never reorder them.
-const QUERIES: readonly Query['type'][] = ['read', 'fetch', 'wait', 'await-change', 'size']
-const OUTCOMES: readonly Outcome['type'][] = [
+const QUERIES: readonly Query['type'][] = ['read', 'fetch', 'wait', 'await-change', 'size', 'count']
+const OUTCOMES: readonly (Outcome['type'] | 'completed-with-lookups')[] = [
   'completed',
   'waiting',
   'catalog',
@@ -110,7 +113,8 @@ const OUTCOMES: readonly Outcome['type'][] = [
   'large-reply',
   'scan',
   'command',
-  'subscriptions'
+  'subscriptions',
+  'completed-with-lookups'
 ]
 const FETCH_MODES: readonly FetchMode[] = ['heads', 'revisions', 'watch']
 const BLOCKED_TYPES: readonly Blocked['type'][] = ['list', 'zset', 'stream']
@@ -134,6 +138,8 @@ export function encodeQuery(query: Query): Uint8Array {
       encoder.number(seq).number(ackedUpTo).number(knownApplied).number(query.since)
       return writeProgram(encoder, query.program).finish()
     }
+    case 'count':
+      return encoder.finish()
     case 'size':
       return encoder.number(query.database).finish()
     case 'await-change':
@@ -172,6 +178,8 @@ export function decodeQuery(bytes: Uint8Array): Query {
       }
       return { type, id, since: decoder.number(), program: readProgram(decoder) }
     }
+    case 'count':
+      return { type }
     case 'size':
       return { type, database: decoder.number(CATALOG_DATABASE) }
     case 'await-change': {
@@ -192,8 +200,10 @@ export function decodeSize(body: Uint8Array): DatabaseSize {
   return { bytes: decoder.number(), isOversized: decoder.boolean() }
 }
 
-export function encodeOutcomes(outcomes: Outcomes): Uint8Array {
-  return new Encoder().list(outcomes, (encoder, run) => encoder.list(run, writeOutcome)).finish()
+/** Only nodes can read `lookups`, from cluster version 3 on. */
+export function encodeOutcomes(outcomes: Outcomes, withLookups = false): Uint8Array {
+  const write = withLookups ? writeWithLookups : writeOutcome
+  return new Encoder().list(outcomes, (encoder, run) => encoder.list(run, write)).finish()
 }
 
 export function decodeOutcomes(bytes: Uint8Array): Outcomes {
@@ -211,7 +221,7 @@ export function callBytes({ commands, principal, watched, resumes, inputs }: Cal
 /** An upper bound of the encoded size. */
 export function outcomeBytes(outcome: Outcome): number {
   if (outcome.type !== 'completed') return encodeOutcomes([[outcome]]).length
-  let bytes = replyBytes(outcome.reply) + 8
+  let bytes = replyBytes(outcome.reply) + (outcome.lookups === undefined ? 8 : 20)
   for (const { channel, payload } of outcome.messages) bytes += channel.length + payload.length + 16
   return bytes
 }
@@ -314,12 +324,34 @@ export function readMessage(decoder: Decoder): Message {
   }
 }
 
+function writeWithLookups(encoder: Encoder, outcome: Outcome): Encoder {
+  if (outcome.type !== 'completed' || outcome.lookups === undefined)
+    return writeOutcome(encoder, outcome)
+  const { hits, misses } = outcome.lookups
+  encoder.number(OUTCOMES.indexOf('completed-with-lookups')).number(hits).number(misses)
+  return writeCompleted(encoder, outcome)
+}
+
+function writeCompleted(encoder: Encoder, outcome: Completed): Encoder {
+  encoder.reply(outcome.reply).list(outcome.messages, writeMessage)
+  return encoder.boolean(outcome.hasChangedCatalog)
+}
+
+function readCompleted(decoder: Decoder, lookups: Lookups | undefined): Completed {
+  return {
+    type: 'completed',
+    reply: decoder.reply(),
+    messages: decoder.list(readMessage),
+    hasChangedCatalog: decoder.boolean(),
+    lookups
+  }
+}
+
 function writeOutcome(encoder: Encoder, outcome: Outcome): Encoder {
   encoder.number(OUTCOMES.indexOf(outcome.type))
   switch (outcome.type) {
     case 'completed':
-      encoder.reply(outcome.reply).list(outcome.messages, writeMessage)
-      return encoder.boolean(outcome.hasChangedCatalog)
+      return writeCompleted(encoder, outcome)
     case 'waiting':
       writeBlocked(encoder, outcome.blocked)
       return encoder
@@ -357,12 +389,9 @@ function readOutcome(decoder: Decoder): Outcome {
   const type = decoder.choice(OUTCOMES)
   switch (type) {
     case 'completed':
-      return {
-        type,
-        reply: decoder.reply(),
-        messages: decoder.list(readMessage),
-        hasChangedCatalog: decoder.boolean()
-      }
+      return readCompleted(decoder, undefined)
+    case 'completed-with-lookups':
+      return readCompleted(decoder, { hits: decoder.number(), misses: decoder.number() })
     case 'waiting':
       return {
         type,

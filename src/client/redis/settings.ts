@@ -1,11 +1,11 @@
 import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { DATABASES } from '../../base/protocol/evaluation/databases.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import type { RequestOptions } from '../routing/types.ts'
 import { toByteString, toBytes } from './byte-string.ts'
 import {
   arePlacements,
   CATALOG_DATABASE,
-  DATABASES,
   homePrefix,
   NO_PLACEMENTS,
   PLACEMENT,

@@ -21,6 +21,7 @@ import type { Index } from '../raft/types.ts'
 import { runUnlessDamaged } from '../state/damage.ts'
 import type { HeldKey } from '../state/intents.ts'
 import { decodeRecord, hasShortHeader, withoutValue } from '../state/keys.ts'
+import type { FlushedKeys } from '../state/redis-databases.ts'
 import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../state/row-keys.ts'
 import type { RangeOptions, RangePage } from '../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
@@ -62,6 +63,7 @@ interface ReadPoint {
   /** The group clock, which may be ahead of `time`. */
   readonly now: number
   readonly heldKeys: readonly HeldKey[]
+  readonly flushed: FlushedKeys
 }
 
 /**
@@ -321,7 +323,13 @@ function readPointOf({ replica, request, consistency }: Scan): ReadPoint {
   const { transactions } = state
   const heldKeys = transactions.holdsAny ? transactions.heldIn(request) : []
   const now = consistency === 'strong' ? clock.now() : clock.peek()
-  return { applied: state.applied.index, time: state.time, now, heldKeys }
+  return {
+    applied: state.applied.index,
+    time: state.time,
+    now,
+    heldKeys,
+    flushed: state.databases.flushed
+  }
 }
 
 function sendPage({ responder, onPage }: Scan, served: ServedPage): void {
@@ -340,9 +348,9 @@ function singleKeyPage(answer: ReplyContent, key: Uint8Array, request: ScanReque
 }
 
 /**
- * Filters out expired keys and applies the page limits. A key may have expired by the clock before
- * any log entry records that time. An `eventual` scan skips such a key. Other scans end the page
- * before it.
+ * Filters out expired and flushed keys and applies the page limits. A key may have expired by the
+ * clock before any log entry records that time. An `eventual` scan skips such a key. Other scans
+ * end the page before it.
  */
 function visiblePage(
   rows: RangePage,
@@ -357,6 +365,7 @@ function visiblePage(
   for (const [at, stored] of rows.entries) {
     const key = userKeyOf(at)
     const { value, revision, expiresAt, attributes } = decodeRecord(stored)
+    if (point.flushed.has(key, revision)) continue
     if (expiresAt !== undefined) {
       const since = heldKeys.size === 0 ? undefined : heldKeys.get(keyText(key))?.since
       if ((since ?? point.time) >= expiresAt) continue

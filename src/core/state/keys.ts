@@ -8,6 +8,7 @@ import {
 } from '../../base/protocol/attributes.ts'
 import { definedFields } from '../../base/protocol/backup/records.ts'
 import { ByteReader, Malformed } from '../../base/protocol/bytes.ts'
+import type { SweepSections } from '../../base/protocol/evaluation/databases.ts'
 import type { PageChange, PagedFields } from '../../base/protocol/evaluation/pages.ts'
 import { type DataOperation, isWithinBounds, WRITES } from '../../base/protocol/key-operation.ts'
 import type { KeyResult, OutOfBounds } from '../../base/protocol/result.ts'
@@ -17,6 +18,8 @@ import { LeaseIndex } from './lease-index.ts'
 import { hashItem, type MultisetHash } from './multiset-hash.ts'
 import { Pages } from './pages.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
+import type { SavedDatabases } from './redis-databases.ts'
+import { RedisDatabases } from './redis-databases.ts'
 import {
   BACKUP_PREFIX,
   DATA_PREFIX,
@@ -107,20 +110,25 @@ export interface KeyChange {
 export type ChangeListener = (change: KeyChange) => void
 
 export class Keys {
-  /** The number of stored keys, including expired keys that have not been swept yet. */
+  /** The number of stored keys, including expired and flushed ones that await their sweep. */
   count: number
   listener: ChangeListener | undefined
   readonly expiries: ExpiryIndex
   readonly leases: LeaseIndex
   readonly pages: Pages
   readonly creations: KeyCreations
+  readonly databases: RedisDatabases
   readonly #table: Table
   readonly #hash: MultisetHash
 
   constructor(
     table: Table,
     hash: MultisetHash,
-    saved: { readonly count: number; readonly appliedIndex: number }
+    saved: {
+      readonly count: number
+      readonly appliedIndex: number
+      readonly databases?: SavedDatabases | undefined
+    }
   ) {
     this.#table = table
     this.#hash = hash
@@ -128,13 +136,18 @@ export class Keys {
     this.leases = new LeaseIndex(table, hash)
     this.pages = new Pages(table, hash)
     this.count = saved.count
+    this.databases = new RedisDatabases(saved.databases)
     this.creations = new KeyCreations(saved.appliedIndex)
   }
 
-  /** Returns undefined if the key is absent or has expired at `time`. */
+  /** Returns undefined if the key is absent, flushed, or has expired at `time`. */
   read(key: Uint8Array, time: number): KeyRecord | undefined {
     const stored = this.#table.get(dataLookup(key))
-    return stored === undefined ? undefined : unlessExpired(decodeRecord(stored), time)
+    if (stored === undefined) return undefined
+    const record = decodeRecord(stored)
+    return this.databases.flushed.has(key, record.revision)
+      ? undefined
+      : unlessExpired(record, time)
   }
 
   /** Returns the record even if it has expired. */
@@ -144,7 +157,7 @@ export class Keys {
 
   apply(operation: DataOperation, context: CommandContext): KeyResult {
     const rowKey = dataKey(operation.key)
-    const stored = this.#table.get(rowKey)
+    const stored = this.#load(operation.key, rowKey, context)
     const record = stored && decodeRecord(stored)
     const current = record && unlessExpired(record, context.time)
     if (operation.ifRevision !== undefined) {
@@ -170,7 +183,7 @@ export class Keys {
 
   expire(key: Uint8Array, context: CommandPosition): void {
     const rowKey = dataKey(key)
-    const stored = this.#table.get(rowKey)
+    const stored = this.#load(key, rowKey, context)
     if (stored === undefined) return
     const record = decodeRecord(stored)
     const current = unlessExpired(record, context.time)
@@ -203,15 +216,47 @@ export class Keys {
     context: CommandPosition
   ): void {
     const rowKey = dataKey(key)
-    const stored = this.#table.get(rowKey)
+    const stored = this.#load(key, rowKey, context)
     const record = stored && decodeRecord(stored)
     const isExpired = hasExpired(stored, prepared.time)
     this.#replace(
       key,
       { rowKey, stored, record, isExpired, deleteRevision: prepared.revision },
-      next,
+      this.unlessFlushed(key, next),
       context
     )
+  }
+
+  /** A flush also deletes what the transactions that were prepared before it go on to write. */
+  unlessFlushed(key: Uint8Array, next: KeyRecord | undefined): KeyRecord | undefined {
+    return next && this.databases.flushed.has(key, next.revision) ? undefined : next
+  }
+
+  sweepSections(step: SweepSections, context: CommandPosition): void {
+    this.databases.sweep(step, (key) => {
+      const stored = this.#load(key, dataKey(key), context)
+      return stored && decodeRecord(stored)
+    })
+  }
+
+  /**
+   * Returns the row of a key that is about to change. A flushed one is deleted first, with the
+   * revision of its flush.
+   */
+  #load(key: Uint8Array, rowKey: Uint8Array, context: CommandPosition): Uint8Array | undefined {
+    const stored = this.#table.get(rowKey)
+    const { flushed } = this.databases
+    if (stored === undefined || flushed.isEmpty) return stored
+    const record = decodeRecord(stored)
+    const deleteRevision = flushed.floorOf(key)
+    if (record.revision > deleteRevision) return stored
+    this.#replace(
+      key,
+      { rowKey, stored, record, isExpired: false, deleteRevision },
+      undefined,
+      context
+    )
+    return undefined
   }
 
   /** Stores `next`, or deletes the key if it is undefined. All key changes go through here. */
@@ -233,6 +278,7 @@ export class Keys {
     const storedPageSet = previous.record?.attributes?.pageSet
     if (pageSet !== storedPageSet) this.pages.reassign(key, storedPageSet, pageSet)
     if (pageSet && next?.pages !== undefined) this.pages.change(pageSet, next.pages)
+    this.databases.onChange(key, previous.record, next, isExpired)
     this.expiries.update(key, previous.record?.expiresAt, next?.expiresAt)
     this.leases.update(key, previous.record?.lease, next?.lease)
     if (next === undefined) {

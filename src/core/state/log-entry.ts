@@ -6,6 +6,7 @@ import {
   commandSince,
   isOlderVersion,
   REPLY_RESERVATIONS_SINCE,
+  SECTIONS_SINCE,
   SHARED_LOGS_SINCE
 } from '../../base/protocol/formats.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
@@ -21,6 +22,8 @@ export interface EntryBody {
   readonly flagsCounters: boolean
   /** Whether stored Redis replies keep only further replies out of a session. From version 3. */
   readonly separatesReplies: boolean
+  /** Whether partitions count the keys of Redis databases. From version 3. */
+  readonly countsDatabases: boolean
   /** The group time at which the leader proposed the entry, in Unix ms. */
   readonly time: number
   /** Encoded commands, in the order they apply; views into the entry. */
@@ -98,7 +101,14 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
   })
   reader.end()
   const separatesReplies = version >= REPLY_RESERVATIONS_SINCE
-  return { flagsCounters: version >= ATTRIBUTES_SINCE, separatesReplies, time, commands, groups }
+  return {
+    flagsCounters: version >= ATTRIBUTES_SINCE,
+    separatesReplies,
+    countsDatabases: version >= SECTIONS_SINCE,
+    time,
+    commands,
+    groups
+  }
 }
 
 /** A lower bound of the cluster version at which the entry was proposed. */

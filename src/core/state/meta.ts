@@ -5,6 +5,8 @@ import type { Index, Term } from '../raft/types.ts'
 import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
 import { readRole, writeRole } from './log-layout.ts'
 import { hashItem, MultisetHash, readMultisetHash } from './multiset-hash.ts'
+import type { SavedDatabases } from './redis-databases.ts'
+import { readDatabases, writeDatabases } from './redis-databases.ts'
 import { META_KEY } from './row-keys.ts'
 import { addRows, type Row } from './rows.ts'
 import { loadSessions, type Session } from './sessions.ts'
@@ -29,6 +31,7 @@ export interface Meta {
   readonly dataHash: MultisetHash
   readonly sessionHash: MultisetHash
   readonly role?: LogRole
+  readonly databases?: SavedDatabases | undefined
   /** Stored only for a guest. */
   readonly copy?: LayoutCopy | undefined
 }
@@ -56,16 +59,22 @@ export interface SavedState {
 const META_VERSION = 2
 /** The format of a record with a role. It needs cluster version 3. */
 const ROLE_META_VERSION = 3
+/** The same two formats with the counts of Redis databases. They need cluster version 3 too. */
+const DATABASES_META_VERSION = 4
+const FULL_META_VERSION = 5
 
 /**
  * Layout: version u8 · index, term, counter, time, configurationIndex varints · configuration with
  * its length · keys, sessions, minKnownApplied varints · data and session hashes 4 × u32 · role ·
- * hash of the preceding bytes 2 × u32.
+ * databases · hash of the preceding bytes 2 × u32.
  */
 export function encodeMeta(meta: Meta): Uint8Array {
   const writer = new ByteWriter(96 + meta.configuration.length)
+  const versions = meta.databases
+    ? ([DATABASES_META_VERSION, FULL_META_VERSION] as const)
+    : ([META_VERSION, ROLE_META_VERSION] as const)
   writer
-    .u8(meta.role === undefined ? META_VERSION : ROLE_META_VERSION)
+    .u8(versions[meta.role === undefined ? 0 : 1])
     .varint(meta.index)
     .varint(meta.term)
     .varint(meta.counter)
@@ -74,6 +83,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
   meta.dataHash.write(writer)
   meta.sessionHash.write(writer)
   if (meta.role !== undefined) writeRole(writer, meta.role, meta.copy)
+  if (meta.databases !== undefined) writeDatabases(writer, meta.databases)
   const [a, b] = hashItem(META_KEY, writer.written, 0)
   writer.u32(a >>> 0).u32(b >>> 0)
   return stateSlab.copy(writer.finish())
@@ -82,8 +92,9 @@ export function encodeMeta(meta: Meta): Uint8Array {
 export function decodeMeta(bytes: Uint8Array): Meta {
   const reader = new ByteReader(bytes)
   const version = reader.u8()
-  if (version !== META_VERSION && version !== ROLE_META_VERSION)
+  if (version < META_VERSION || version > FULL_META_VERSION)
     throw new Malformed('unknown meta version')
+  const hasRole = version === ROLE_META_VERSION || version === FULL_META_VERSION
   const meta = {
     index: reader.varint(),
     term: reader.varint(),
@@ -96,7 +107,8 @@ export function decodeMeta(bytes: Uint8Array): Meta {
     minKnownApplied: reader.varint(),
     dataHash: readMultisetHash(reader),
     sessionHash: readMultisetHash(reader),
-    ...(version === ROLE_META_VERSION && readRole(reader))
+    ...(hasRole && readRole(reader)),
+    ...(version >= DATABASES_META_VERSION && { databases: readDatabases(reader) })
   }
   const [a, b] = hashItem(META_KEY, bytes.subarray(0, reader.offset), 0)
   const isIntact = reader.u32() === a >>> 0 && reader.u32() === b >>> 0

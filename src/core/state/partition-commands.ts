@@ -17,7 +17,7 @@ import type { Blocked, Transactions } from './transactions.ts'
 /** Proposed by the leader itself. These operations are idempotent and need no session. */
 export type ExpiryOperation = Extract<
   Operation,
-  { readonly type: 'expire' | 'checkpoint-locks' | 'sweep' | 'purge-backup' }
+  { readonly type: 'expire' | 'checkpoint-locks' | 'sweep' | 'sweep-sections' | 'purge-backup' }
 >
 
 export interface Parts {
@@ -36,7 +36,11 @@ const DONE: Result = { type: 'done' }
 export function isExpiry(operation: Operation): operation is ExpiryOperation {
   const { type } = operation
   return (
-    type === 'expire' || type === 'checkpoint-locks' || type === 'sweep' || type === 'purge-backup'
+    type === 'expire' ||
+    type === 'checkpoint-locks' ||
+    type === 'sweep' ||
+    type === 'sweep-sections' ||
+    type === 'purge-backup'
   )
 }
 
@@ -47,6 +51,7 @@ export function runExpiry(
 ): Result {
   if (operation.type === 'expire') return expireLocks(parts, operation, context)
   if (operation.type === 'sweep') sweepKeys(parts, operation.keys, context)
+  else if (operation.type === 'sweep-sections') parts.keys.sweepSections(operation, context)
   else if (operation.type === 'checkpoint-locks') {
     for (const entry of operation.entries) parts.locks.checkpoint(entry)
   } else {

@@ -9,8 +9,8 @@ import {
   type Operation
 } from '../../base/protocol/command.ts'
 import {
-  EVALUATION_CODECS,
-  type EvaluationOperation
+  type EvaluationOperation,
+  isEvaluation
 } from '../../base/protocol/evaluation/operations.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { isDataOperation } from '../../base/protocol/key-operation.ts'
@@ -47,6 +47,7 @@ import {
   runExpiry,
   runLock
 } from './partition-commands.ts'
+import type { RedisDatabases } from './redis-databases.ts'
 import { META_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
 import {
@@ -172,7 +173,8 @@ export class StateMachine {
     this.backups = new Backups(options.table, backupRows, () => this.#time)
     this.#keys = new Keys(this.backups, this.#hash, {
       count: meta?.keys ?? 0,
-      appliedIndex: meta?.index ?? 0
+      appliedIndex: meta?.index ?? 0,
+      databases: meta?.databases
     })
     const limits = { ...STATE_LIMITS, ...options.limits }
     this.#sessions = new Sessions(limits, saved.sessions, meta?.minKnownApplied ?? 0)
@@ -251,6 +253,10 @@ export class StateMachine {
     return this.#keys.expiries
   }
 
+  get databases(): RedisDatabases {
+    return this.#keys.databases
+  }
+
   get pages(): Pages {
     return this.#keys.pages
   }
@@ -315,12 +321,13 @@ export class StateMachine {
   /** Call before `run` or `admit`, for the commands of one entry. */
   beginEntry(
     { index, term }: LogPosition,
-    { time, flagsCounters, separatesReplies }: EntryBody
+    { time, flagsCounters, separatesReplies, countsDatabases }: EntryBody
   ): void {
     this.#separatesReplies = separatesReplies
     this.#flagsCounters = flagsCounters
     this.#advance(index, term)
     if (time > this.#time) this.#time = time
+    if (countsDatabases && !this.#system) this.databases.begin(this.#counter, this.keyCount > 0)
     this.#sessions.evict(index, this.#time)
     this.#idempotencyKeys.evict(this.#time)
     this.locks.beginEntry(this.#counter)
@@ -396,6 +403,7 @@ export class StateMachine {
       dataHash: this.#hash.plus(this.transactions.hash()).plus(this.locks.hash()),
       sessionHash: this.#sessions.hash(),
       role: this.#role,
+      databases: this.databases.saved,
       copy
     })
     this.#table.set(META_KEY, meta)
@@ -524,6 +532,9 @@ export class StateMachine {
         const apply = () => this.#idempotencyKeys.runOnce(operation.idempotency, context.time, run)
         return this.#writeUnlessBlocked(operation.operation.key, apply)
       }
+      case 'flush-sections':
+        this.databases.flush(operation.sections, context.number)
+        return DONE
       case 'tick':
         return DONE
       case 'register-node':
@@ -585,8 +596,4 @@ export class StateMachine {
   #rejected(code: Rejection): FinalResult {
     return { type: 'rejected', code, applied: this.#applied.index }
   }
-}
-
-function isEvaluation(operation: Operation): operation is EvaluationOperation {
-  return Object.hasOwn(EVALUATION_CODECS, operation.type)
 }

@@ -149,7 +149,9 @@ export class Transactions {
   }
 
   heldIn(span: KeySpan): readonly HeldKey[] {
-    return this.#prepared.heldIn(span)
+    const held = this.#prepared.heldIn(span)
+    if (this.#keys.databases.flushed.isEmpty) return held
+    return held.map((one) => ({ ...one, intent: this.intentOn(one.key) }))
   }
 
   /** The transaction that must be decided before `key` may expire. */
@@ -158,7 +160,9 @@ export class Transactions {
   }
 
   intentOn(key: Uint8Array): Intent | undefined {
-    return this.#prepared.intentOn(key)
+    const intent = this.#prepared.intentOn(key)
+    if (intent === undefined || this.#keys.databases.flushed.isEmpty) return intent
+    return { part: intent.part, next: this.#keys.unlessFlushed(key, intent.next) }
   }
 
   /** The transaction or pessimistic lock that blocks writes to `key`. */

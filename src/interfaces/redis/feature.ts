@@ -101,6 +101,14 @@ export class RedisFeature implements Feature {
       estimateBytes: (group, range, done) => {
         if (!host.isStopped) this.#node.services.cache.estimateBytes(group, range, done)
       },
+      readRange: (group, options, done) => {
+        const { cache, damaged } = this.#node.services
+        if (host.isStopped) return
+        cache.readRange(group, options, (fault, page) => {
+          if (fault !== undefined) damaged.onFault(fault)
+          if (!host.isStopped) done(page)
+        })
+      },
       access: this.#node.access,
       send,
       sendToAll: (frame) => health.nodesInReach().filter((peer) => send(peer, frame))

@@ -19,6 +19,8 @@ import { TimeSlices } from './evaluation/time-slices.ts'
 import type { NodeListener, OnReply, RedisExecutor, RedisSession } from './executor/api.ts'
 import { type Announcement, Broadcast, type BroadcastDeps } from './executor/broadcast.ts'
 import type { ExecutorDeps } from './executor/deps.ts'
+import type { KeyspaceStats } from './executor/key-counts.ts'
+import { KeyCounts } from './executor/key-counts.ts'
 import { deleteKeys } from './executor/node-commands.ts'
 import { failureReply, PartitionClient } from './executor/partition-client.ts'
 import { Pipeline } from './executor/pipeline.ts'
@@ -27,12 +29,13 @@ import { SessionPool } from './executor/session-pool.ts'
 import { SettingsCache } from './executor/settings-cache.ts'
 import { DatabaseSizes, type SizeDeps } from './leader/database-sizes.ts'
 import { LeaderService } from './leader/leader-service.ts'
+import type { CountDeps } from './leader/partition-counts.ts'
 import type { Workers } from './long-calls/job.ts'
 import type { LongCallDeps } from './long-calls/long-call.ts'
 import { scriptCommands } from './scripting/commands.ts'
 
 /** What a node provides to its Redis service. */
-export interface RedisDeps extends BroadcastDeps, SizeDeps {
+export interface RedisDeps extends BroadcastDeps, CountDeps, SizeDeps {
   readonly context: CallContext
   /** These timers stop with the node, unlike those of `context`. */
   readonly timers: Timers
@@ -65,6 +68,7 @@ export class RedisService implements RedisExecutor {
   readonly leader: LeaderService
   readonly broadcast: Broadcast
   readonly databaseSizes: DatabaseSizes
+  readonly lookups = { hits: 0, misses: 0 }
   readonly #deps: ExecutorDeps
   #listener: NodeListener | undefined
   readonly #scheduled: Pipeline[] = []
@@ -82,7 +86,8 @@ export class RedisService implements RedisExecutor {
       host,
       partitions,
       access,
-      databaseSizes
+      databaseSizes,
+      readRange: node.readRange
     })
     this.broadcast = new Broadcast(node, (announcement, answer) =>
       this.#onAnnouncement(announcement, answer)
@@ -94,6 +99,8 @@ export class RedisService implements RedisExecutor {
       settings,
       broadcast: this.broadcast,
       client: new PartitionClient(node, () => settings.settings),
+      keyCounts: new KeyCounts({ ...node, settings }),
+      lookups: this.lookups,
       cursors: new ScanCursors(random),
       // The offset keeps apart the readings that different nodes make in the same millisecond.
       times: new TimeSequence(0, 100 + random.below(800)),
@@ -111,6 +118,10 @@ export class RedisService implements RedisExecutor {
 
   openSession(): RedisSession {
     return new Pipeline(this.#deps, this.#schedule, false)
+  }
+
+  keyspaceStats(done: (stats: KeyspaceStats) => void): void {
+    this.#deps.keyCounts.stats(done)
   }
 
   storedKey(database: number, key: ByteString): Uint8Array {

@@ -66,6 +66,45 @@ test.each<[string, string | RegExp]>([
   await client.send(commands).expect(replies)
 })
 
+test('INFO has the fields that exporters parse', async () => {
+  const client = new Redis(String(node.redis), { db: 9 })
+  const read = async (): Promise<Record<string, string>> =>
+    Object.fromEntries((await client.info()).split('\r\n').map((line) => line.split(':')))
+  const before = await read()
+  await client
+    .multi()
+    .set('a', 1, 'EX', 100)
+    .set('b', 1, 'EX', 300)
+    .set('c', 1, 'PX', 1)
+    .set('{d}', 1)
+    .exec()
+  await client.mget('a', 'b', 'absent')
+  await expect
+    .poll(async () => (await read()).expired_keys)
+    .toBe(`${Number(before.expired_keys) + 1}`)
+  const after = await read()
+  client.disconnect()
+  const growth = (name: string): number => Number(after[name]) - Number(before[name])
+  expect(after.db9).toMatch(/^keys=3,expires=2,avg_ttl=(19\d{4}|200000)$/)
+  expect(['keyspace_hits', 'keyspace_misses'].map(growth)).toEqual([2, 1])
+  for (const name of ['total_net_input_bytes', 'total_net_output_bytes', 'used_cpu_user'])
+    expect(growth(name), name).toBeGreaterThan(0)
+  expect(Number(after.used_memory_peak)).toBeGreaterThanOrEqual(Number(after.used_memory_rss))
+})
+
+test('SLOWLOG lists slow commands, but neither waits nor passwords', async () => {
+  using client = new RawClient(node.redis)
+  await client.send('config set slowlog-log-slower-than 0; slowlog reset').expect('+OK +OK')
+  await client.send('auth x; blpop none 0.01; get behind').expect(/\*-1 \$-1$/)
+  await client.send(`set slow ${'x'.repeat(200)}`).expect('+OK')
+  await client.send('config set slowlog-log-slower-than -1; slowlog len').expect('+OK :1')
+  const argv = ['set', 'slow', `${'x'.repeat(128)}... (72 more bytes)`]
+  const [id, micros] = [expect.any(Number), expect.any(Number)]
+  const seconds = expect.closeTo(Date.now() / 1_000, -2)
+  const address = `127.0.0.1:${client.socket.localPort}`
+  expect(await redis.slowlog('GET')).toEqual([[id, seconds, micros, argv, address, '']])
+})
+
 test('a script learns who listens, and may call PUBSUB and INFO', async () => {
   using listener = new RawClient(node.redis)
   await listener.send('subscribe room:1 room:2; psubscribe room:[12]*').expect(/:3$/)

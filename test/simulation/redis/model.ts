@@ -129,4 +129,22 @@ const streams: Model = ({ a, element }) => [
   call(['xlen', a], (x) => x.length)
 ]
 
-export const MODELS = { strings, lists, sets, hashes, sortedSets, streams, anyType } as const
+/** For a database that has only these two keys, in one partition. */
+const wholeDatabase: Model = () => [
+  call(['dbsize'], (x, y) => Math.sign(x.length) + Math.sign(y.length)),
+  call(['flushdb'], (x, y) => {
+    for (const elements of [x, y]) elements.length = 0
+    return 'OK'
+  })
+]
+
+export const MODELS = {
+  strings,
+  lists,
+  sets,
+  hashes,
+  sortedSets,
+  streams,
+  anyType,
+  wholeDatabase
+} as const

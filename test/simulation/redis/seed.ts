@@ -5,6 +5,7 @@ import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { awaitQuiescence, awaitRecovery, settle } from '../harness/liveness.ts'
 import { drawShape } from '../harness/shape.ts'
+import { checkFrozenNode, checkKeyCounts } from './final-checks.ts'
 import { RedisWorkload } from './workload.ts'
 
 const CALM_MS = 1_000
@@ -43,8 +44,13 @@ export function runRedisSeed(seed: number): number {
   workload.stop()
   settle(cluster, SETTLED_MS_MAX, unanswered)
   // A cluster that was never upgraded refuses all Redis commands.
-  if (cluster.intactNodes.some(({ server }) => server?.versions.cluster !== 1)) workload.readAll()
+  const hasRedis = cluster.intactNodes.some(({ server }) => server?.versions.cluster !== 1)
+  if (hasRedis) workload.readAll()
   settle(cluster, SETTLED_MS_MAX, unanswered)
+  if (hasRedis) {
+    checkKeyCounts(cluster)
+    checkFrozenNode(cluster, sim.random.fork('frozen'))
+  }
   const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...shape.limits }
   awaitQuiescence(cluster, logBytesMax + segmentBytes)
   const [malformed] = cluster.network.malformed

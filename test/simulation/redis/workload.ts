@@ -1,4 +1,6 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { DATABASES } from '../../../src/base/protocol/evaluation/databases.ts'
+import { SECTIONS_SINCE } from '../../../src/base/protocol/formats.ts'
 import type { Reply } from '../../../src/client/redis/reply.ts'
 import { updateSettings, withPlacement } from '../../../src/client/redis/settings.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
@@ -43,6 +45,7 @@ export class RedisWorkload implements Workload {
   readonly #pairs: Pair[] = []
   readonly #active: Pair[] = []
   #moment = 0
+  #unusedDatabase = SPREAD_DATABASE + 1
 
   constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {
     this.#cluster = cluster
@@ -111,10 +114,15 @@ export class RedisWorkload implements Workload {
       return
     }
     const isSwapped = workers.random.below(2) === 0
-    const type = workers.random.below(8) === 0 ? 'anyType' : pair.type
+    const { server } = workers.oneOf(this.#cluster.nodes)
+    // Before the upgrade, these commands scan and are not atomic.
+    const mayFlush =
+      pair.database > SPREAD_DATABASE && (server?.versions.cluster ?? 0) >= SECTIONS_SINCE
+    const rare = mayFlush && workers.random.below(3) > 0 ? 'wholeDatabase' : 'anyType'
+    const type = workers.random.below(mayFlush ? 4 : 8) === 0 ? rare : pair.type
     const call = workers.oneOf(this.#callsOf(pair, type, isSwapped))
     const end = this.#record(pair, call, isSwapped)
-    this.#send(workers.oneOf(this.#cluster.nodes).server, pair, call, (outcome) => {
+    this.#send(server, pair, call, (outcome) => {
       end(outcome)
       done()
     })
@@ -129,10 +137,12 @@ export class RedisWorkload implements Workload {
     if (active && history.length < CALLS_PER_PAIR_MAX && open.length < OPEN_CALLS_PER_PAIR_MAX)
       return active
     const id = this.#pairs.length
+    const isAlone = this.#unusedDatabase < DATABASES && random.below(3) === 0
+    const shared = random.below(3) === 0 ? SPREAD_DATABASE : 0
     const pair: Pair = {
       type: this.#workers.oneOf(TYPES),
-      database: random.below(3) === 0 ? SPREAD_DATABASE : 0,
-      keys: [`a${id}`, random.below(3) === 0 ? `{b${id}}` : `b${id}`],
+      database: isAlone ? this.#unusedDatabase++ : shared,
+      keys: [`a${id}`, !isAlone && random.below(3) === 0 ? `{b${id}}` : `b${id}`],
       history: new Set()
     }
     this.#pairs.push(pair)
@@ -213,5 +223,7 @@ export class RedisWorkload implements Workload {
 function outcomeOf(reply: PlainReply): Parameters<End>[0] {
   if (typeof reply !== 'string') return { reply }
   if (/^-(TRYAGAIN|ERR too_few_nodes)/.test(reply)) return 'failed'
-  return reply.startsWith('-ERR unknown_outcome') ? 'unknown' : { reply }
+  return /^-ERR (unknown_outcome|the command failed, but may have)/.test(reply)
+    ? 'unknown'
+    : { reply }
 }

@@ -83,6 +83,12 @@ export const EVALUATION_CODECS: Codecs<EvaluationOperation> = {
   }
 }
 
+export function isEvaluation(operation: {
+  readonly type: string
+}): operation is EvaluationOperation {
+  return Object.hasOwn(EVALUATION_CODECS, operation.type)
+}
+
 function batchSize({ reads, writes, answers }: StoreBatch): number {
   let size = 48
   for (const { key } of reads) size += key.length + 10

@@ -21,7 +21,8 @@ import {
 import { decodeRecord } from '../../state/keys.ts'
 import { pageSpan } from '../../state/pages.ts'
 import { HASH_BYTES } from '../../state/record-hash.ts'
-import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX } from '../../state/row-keys.ts'
+import type { FlushedKeys } from '../../state/redis-databases.ts'
+import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX, userKeyOf } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../commands.ts'
@@ -34,7 +35,7 @@ interface RowRange {
   readonly lt: Uint8Array
   readonly headBytes: number
   /** Returns undefined for a row that backups omit. */
-  readonly decode: (row: Uint8Array) => Version | undefined
+  readonly decode: (rowKey: Uint8Array, row: Uint8Array) => Version | undefined
 }
 
 /** The maximum number of concurrent reads. Each uses two threads and up to 2 MiB. */
@@ -91,7 +92,7 @@ export class BackupReads {
    */
   #readRows(replica: Replica, backup: OpenBackup, query: RowsQuery, responder: Responder): void {
     const { index } = replica.state.applied
-    const rows = rangeOf(query)
+    const rows = rangeOf(query, replica.state.backups.flushedAtCut(backup))
     const { position } = backup
     const ranges = [rows, { gte: savedKey(position, rows.gte), lt: savedKey(position, rows.lt) }]
     const pages: (RangePage | undefined)[] = []
@@ -135,7 +136,7 @@ function hasOwner({ state }: Replica, backup: OpenBackup, { owner }: RowsQuery):
   )
 }
 
-function rangeOf({ owner, prefix, start, knownUpTo }: RowsQuery): RowRange {
+function rangeOf({ owner, prefix, start, knownUpTo }: RowsQuery, flushed: FlushedKeys): RowRange {
   const within = (head: Uint8Array, gte: Uint8Array, lt: Uint8Array) => {
     const from = concatBytes([head, start])
     return { gte: compareBytes(from, gte) > 0 ? from : gte, lt, headBytes: head.length }
@@ -144,14 +145,15 @@ function rangeOf({ owner, prefix, start, knownUpTo }: RowsQuery): RowRange {
     const { gte, lt } = pageSpan(owner.pageSet)
     return {
       ...within(concatBytes([PAGE_PREFIX, pageSetBytes(owner.pageSet)]), gte, lt),
-      decode: (row) => ({ revision: 0, content: { value: row.subarray(HASH_BYTES) } })
+      decode: (_, row) => ({ revision: 0, content: { value: row.subarray(HASH_BYTES) } })
     }
   }
-  const decode = (row: Uint8Array): Version | undefined => {
+  const decode = (rowKey: Uint8Array, row: Uint8Array): Version | undefined => {
     const record = decodeRecord(row)
     // A backup has no locks, so nothing would ever delete a restored key that was leased.
     if (record.lease !== undefined) return undefined
     const { revision } = record
+    if (flushed.has(userKeyOf(rowKey), revision)) return undefined
     return { revision, content: revision <= knownUpTo ? { ...record, value: NO_VALUE } : record }
   }
   return { ...within(DATA_PREFIX, ...dataSpan(spanOfPrefix(prefix))), decode }
@@ -171,8 +173,8 @@ function encodeRows(
   let [next] = ends.filter((end) => end !== undefined).sort(compareBytes)
   const rows: CutRow[] = []
   let bytes = 0
-  const versionOf = (row: Uint8Array | undefined): Version | undefined => {
-    const version = row && decode(row)
+  const versionOf = (rowKey: Uint8Array, row: Uint8Array | undefined): Version | undefined => {
+    const version = row && decode(rowKey, row)
     bytes += VERSION_BYTES + (version?.content.value.length ?? 0)
     return version
   }
@@ -185,8 +187,8 @@ function encodeRows(
     bytes += rowKey.length
     rows.push({
       key: rowKey.subarray(headBytes),
-      stored: versionOf(stored),
-      intent: intent && { ...intent, next: versionOf(intent.next) }
+      stored: versionOf(rowKey, stored),
+      intent: intent && { ...intent, next: versionOf(rowKey, intent.next) }
     })
   }
   return encodeBackupReply({ type: 'rows', rows, next: next?.subarray(headBytes) }, bytes + 256)

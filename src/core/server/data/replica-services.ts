@@ -21,6 +21,7 @@ import type { PartitionOwners } from '../../replication/snapshots/incoming-snaps
 import { IncomingSnapshots } from '../../replication/snapshots/incoming-snapshots.ts'
 import { Snapshots } from '../../replication/snapshots/snapshots.ts'
 import { StalenessRounds } from '../../replication/staleness.ts'
+import { DATABASE_PASSES } from '../../replication/sweeping/database-passes.ts'
 import { ENDED_BACKUPS } from '../../replication/sweeping/ended-backups.ts'
 import { EXPIRED_KEYS } from '../../replication/sweeping/expired-keys.ts'
 import { Sweeper } from '../../replication/sweeping/sweeper.ts'
@@ -45,7 +46,7 @@ import { ShrinkVerifier } from './shrink-verifier.ts'
 import { StateVerifier } from './state-verifier.ts'
 import { openStates } from './stored-states.ts'
 
-const SWEEP_JOBS = [EXPIRED_KEYS, UNREFERENCED_PAGES, ENDED_BACKUPS]
+const SWEEP_JOBS = [EXPIRED_KEYS, UNREFERENCED_PAGES, ENDED_BACKUPS, DATABASE_PASSES]
 
 export interface ReplicaServices {
   readonly log: NodeLog

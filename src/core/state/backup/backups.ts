@@ -17,6 +17,7 @@ import { type CommandPosition, encodeRecord, type Keys } from '../keys.ts'
 import { MultisetHash } from '../multiset-hash.ts'
 import { Pages } from '../pages.ts'
 import { HASH_BYTES } from '../record-hash.ts'
+import { decodeFlushed, encodeFlushed, FlushedKeys } from '../redis-databases.ts'
 import {
   DATA_PREFIX,
   dataKey,
@@ -32,6 +33,7 @@ import {
   CUT_ROW,
   decodeSavedRow,
   encodeSavedRow,
+  FLUSHED_ROW,
   type OpenBackup,
   type SavedRow,
   savedKey
@@ -93,6 +95,11 @@ export class Backups implements Table {
     return this.#table.get(savedKey(position, CUT_ROW))?.subarray(HASH_BYTES)
   }
 
+  flushedAtCut({ position }: OpenBackup): FlushedKeys {
+    const row = this.#table.get(savedKey(position, FLUSHED_ROW))
+    return row === undefined ? new FlushedKeys() : decodeFlushed(row.subarray(HASH_BYTES))
+  }
+
   rowAtCut({ position }: OpenBackup, rowKey: Uint8Array): SavedRow {
     const saved = this.#table.get(savedKey(position, rowKey))
     return saved ? decodeSavedRow(saved) : { stored: this.#table.get(rowKey), intent: undefined }
@@ -150,6 +157,8 @@ export class Backups implements Table {
     const keys = prefix.length === 0 ? parts.keys.count : 0
     const cut = encodeBackupReply({ type: 'cut', position, settledUpTo, time, keys, committed })
     this.#rows.add(savedKey(position, CUT_ROW), cut)
+    const { flushed } = parts.keys.databases
+    if (!flushed.isEmpty) this.#rows.add(savedKey(position, FLUSHED_ROW), encodeFlushed(flushed))
     return DONE
   }
 

@@ -9,7 +9,7 @@ import {
   readVersions,
   writeVersions
 } from '../../../base/protocol/backup/query.ts'
-import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import type { PageSet } from '../../../base/protocol/evaluation/pages.ts'
 import { type ClusterId, readSession, writeSession } from '../../../base/protocol/ids.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
@@ -17,6 +17,7 @@ import { decodeRecord } from '../keys.ts'
 import type { MultisetHash } from '../multiset-hash.ts'
 import { checkPageRow } from '../pages.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
+import { decodeFlushed } from '../redis-databases.ts'
 import { BACKUP_PREFIX, DATA_PREFIX } from '../row-keys.ts'
 import type { Table } from '../rows.ts'
 
@@ -54,6 +55,8 @@ export type SavedRow = RowVersions<Uint8Array>
 
 /** Passed to `savedKey` for the row that describes the partition at the start of a backup. */
 export const CUT_ROW = new Uint8Array(0)
+/** The same for the row with the flushes whose keys were still stored then. */
+export const FLUSHED_ROW = Uint8Array.of(0x64)
 const SAVED_HEAD_BYTES = 9
 const VERSION = 1
 
@@ -124,6 +127,7 @@ export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
   const original = originalKey(rowKey)
   if (rowKey.length === BACKUP_PREFIX.length) decodeRegistry(row)
   else if (original.length === 0) decodeBackupReply(row.subarray(HASH_BYTES))
+  else if (equalBytes(original, FLUSHED_ROW)) decodeFlushed(row.subarray(HASH_BYTES))
   else {
     const { stored, intent } = decodeSavedRow(row)
     for (const version of [stored, intent?.next].filter((one) => one !== undefined)) {

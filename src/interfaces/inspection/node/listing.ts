@@ -2,6 +2,7 @@ import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import type { KeyRecord } from '../../../core/state/keys.ts'
 import { decodeRecord, hasShortHeader, withoutValue } from '../../../core/state/keys.ts'
 import { dataSpan, keyText, userKeyOf } from '../../../core/state/row-keys.ts'
 import type { RangePage } from '../../../core/storage/cache/range-read.ts'
@@ -31,8 +32,15 @@ interface Cursor {
 }
 
 const rowsBelow = (prefix: KeyText) => dataSpan(spanOfPrefix(keyBytes(prefix)))
-const isLive = (stored: Uint8Array, now: number): boolean =>
-  now < (decodeRecord(stored).expiresAt ?? Number.POSITIVE_INFINITY)
+
+type IsLive = (rowKey: Uint8Array, record: KeyRecord) => boolean
+
+function livenessIn({ clock, state }: Replica): IsLive {
+  const now = clock.peek()
+  const { flushed } = state.databases
+  return (rowKey, { revision, expiresAt = Number.POSITIVE_INFINITY }) =>
+    now < expiresAt && !flushed.has(userKeyOf(rowKey), revision)
+}
 
 /**
  * Lists one page of keys and folders from several replicas. A folder of any size costs one seek per
@@ -91,14 +99,16 @@ export class Listing {
       finish()
       return
     }
-    const now = replica.clock.peek()
+    const isLive = livenessIn(replica)
     const skip = (rowKey: Uint8Array, stored: Uint8Array): Uint8Array | undefined => {
       const folder = this.#folderOf(keyText(userKeyOf(rowKey)))
-      return folder !== undefined && isLive(stored, now) ? this.#endOf(folder) : undefined
+      return folder !== undefined && isLive(rowKey, decodeRecord(stored))
+        ? this.#endOf(folder)
+        : undefined
     }
     const range = { gte: keyBytes(progress.next), lt: keyBytes(lt), skip }
     this.#reader.read(replica, { range, limit: rows }, (page) => {
-      const found = this.#keysOf(page, now)
+      const found = this.#keysOf(page, isLive)
       const folder = found.at(-1)?.folder
       const reached = page.next === undefined ? lt : keyText(page.next)
       const afterFolder = folder === undefined ? reached : keyText(this.#endOf(folder))
@@ -112,15 +122,16 @@ export class Listing {
     })
   }
 
-  /** Leaves out expired keys, and all but the first key of each folder. */
-  #keysOf({ entries }: RangePage, now: number): readonly FoundKey[] {
+  /** Leaves out expired and flushed keys, and all but the first key of each folder. */
+  #keysOf({ entries }: RangePage, isLive: IsLive): readonly FoundKey[] {
     const found: FoundKey[] = []
     for (const [rowKey, stored] of entries) {
       const key = keyText(userKeyOf(rowKey))
       const folder = this.#folderOf(key)
       if (folder !== undefined && folder === found.at(-1)?.folder) continue
-      const { value, revision, expiresAt } = decodeRecord(stored)
-      if (expiresAt === undefined || now < expiresAt)
+      const record = decodeRecord(stored)
+      const { value, revision, expiresAt } = record
+      if (isLive(rowKey, record))
         found.push({ key, folder, size: value.length, revision, expiresAt })
     }
     return found
@@ -181,8 +192,8 @@ export function countKeys(
   const range = { gte, lt, isHeadEnough: hasShortHeader }
   const options = { range, limit: rowsMax, project: withoutValue }
   reader.read(replica, options, ({ entries, next }) => {
-    const now = replica.clock.peek()
-    const keys = entries.filter(([, stored]) => isLive(stored, now)).length
+    const isLive = livenessIn(replica)
+    const keys = entries.filter(([rowKey, stored]) => isLive(rowKey, decodeRecord(stored))).length
     if (next === undefined) {
       done({ keys, accuracy: 'exact' })
       return

@@ -60,7 +60,7 @@ export const DATA_COMMANDS: ReadonlyMap<string, DataCommand> = new Map(
  * those from the rows and hooks of `db`, propagate.
  */
 export function runCommand(db: Keyspace, command: DataCommand, argv: Argv): Reply | Blocked {
-  db.reportsMisses = command.flags.includes('readonly')
+  db.setReading(command.flags.includes('readonly'))
   try {
     if (!hasValidArity(command, argv)) failArity(command.name)
     return command.run(db, argv)
@@ -70,7 +70,7 @@ export function runCommand(db: Keyspace, command: DataCommand, argv: Argv): Repl
     if (error instanceof Malformed) return errorReply(`ERR the value is damaged: ${error.message}`)
     throw error
   } finally {
-    db.reportsMisses = false
+    db.setReading(false)
   }
 }
 

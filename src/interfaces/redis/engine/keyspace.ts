@@ -56,8 +56,11 @@ interface OpenValue {
  * values stay decoded in memory until `flush`, so a page that many commands change is encoded once.
  */
 export class Keyspace {
-  /** While this is set, looking up an absent key raises the event `keymiss`. */
-  reportsMisses = false
+  /** The keys that reading commands have found, and not found. */
+  hits = 0
+  misses = 0
+  #isReading = false
+  #lastReadKey: ByteString | undefined
   readonly #rows: Rows
   readonly #hooks: KeyspaceHooks
   readonly #openByDatabase: Map<ByteString, OpenValue>[] = []
@@ -98,6 +101,12 @@ export class Keyspace {
     const total = this.#unreportedWork + units
     this.#unreportedWork = total < WORK_UNITS_PER_REPORT ? total : 0
     if (total >= WORK_UNITS_PER_REPORT) this.#hooks.onWork(total)
+  }
+
+  /** During a reading command, lookups are counted, and a miss raises the event `keymiss`. */
+  setReading(isReading: boolean): void {
+    this.#isReading = isReading
+    this.#lastReadKey = undefined
   }
 
   select(database: number): void {
@@ -255,8 +264,17 @@ export class Keyspace {
     this.#hooks.onRead(this.#database, key)
     this.charge(KEY_LOOKUP_UNITS + key.length)
     const found = this.#open?.get(key) ?? this.#selected.head(key)
-    if (found === undefined && this.reportsMisses) this.notify(key, 'miss', 'keymiss')
+    if (this.#isReading && key !== this.#lastReadKey) this.#countRead(key, found !== undefined)
     return found
+  }
+
+  #countRead(key: ByteString, isHit: boolean): void {
+    this.#lastReadKey = key
+    if (isHit) this.hits++
+    else {
+      this.misses++
+      this.notify(key, 'miss', 'keymiss')
+    }
   }
 
   #decodeString(bytes: Uint8Array): ByteString {

@@ -5,6 +5,7 @@ import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
 import {
   NODE_INPUTS_SINCE,
   SCAN_INPUTS_SINCE,
+  SECTIONS_SINCE,
   upgradeRequiredMessage
 } from '../../../base/protocol/formats.ts'
 import {
@@ -149,13 +150,24 @@ export class CallRunner implements DatabaseContext, Catalog {
   /** Throws an Interruption whose reason is an Outcome if the call cannot finish. */
   finish(roomBytes: number): Completed | Waiting {
     if (this.#inlineLimit?.admitsNothing) interrupt(TOO_SLOW)
+    const { keyspace } = this.#shared
+    keyspace.hits = 0
+    keyspace.misses = 0
     const result = this.#runCall()
     this.#subscriptions?.verifyGuesses()
     if (isBlocked(result)) return this.#waiting(result)
     const bytes = roomBytes === Number.POSITIVE_INFINITY ? 0 : replyBytes(result)
     if (bytes > roomBytes) interrupt({ type: 'large-reply', bytes })
     const hasChangedCatalog = this.#hasChangedCatalog
-    return { type: 'completed', reply: result, messages: this.#messages, hasChangedCatalog }
+    const { hits, misses } = keyspace
+    const lookups = hits + misses === 0 ? undefined : { hits, misses }
+    return {
+      type: 'completed',
+      reply: result,
+      messages: this.#messages,
+      hasChangedCatalog,
+      lookups
+    }
   }
 
   #runCall(): Reply | Blocked {
@@ -343,6 +355,20 @@ export class CallRunner implements DatabaseContext, Catalog {
       else keys.delete(key)
     }
     return [...keys]
+  }
+
+  countKeys(): number {
+    const { database } = this
+    const { deps, draft } = this.#shared
+    const isListed = this.supplied({ type: 'keys', database, pattern: '*' }) !== undefined
+    if (isListed || deps.clusterVersion() < SECTIONS_SINCE)
+      return this.listKeys(database, '*').length
+    let count = Number(this.askNode(['dbsize']))
+    this.charge(this.changed.length * LISTED_KEY_UNITS)
+    const changed = this.changed.filter((one) => one.database === database)
+    for (const key of new Set(changed.map((one) => one.key)))
+      count += Number(this.#keyspace().has(key)) - Math.sign(draft.committedRevision(database, key))
+    return Math.max(0, count)
   }
 
   scan(request: ScanRequest): ScanReply {

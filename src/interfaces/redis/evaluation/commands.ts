@@ -1,4 +1,4 @@
-import { DATABASES } from '../../../client/redis/key-layout.ts'
+import { DATABASES } from '../../../base/protocol/evaluation/databases.ts'
 import {
   type Argv,
   type Blocked,
@@ -25,6 +25,8 @@ export interface DatabaseContext extends CallContext {
    * writes.
    */
   listKeys(database: number, pattern: ByteString): readonly ByteString[]
+  /** The same for their number, in the selected database. */
+  countKeys(): number
   scan(request: ScanRequest): ScanReply
   clearDatabase(database: number): void
   /** Sends the message after the commit. Returns its receivers as of shortly before the call. */
@@ -66,7 +68,7 @@ const DATABASE_COMMANDS: readonly (readonly [
   ['keys', 'generic', 2, READ, (context, argv) => keysOf(context, argv[1])],
   ['scan', 'generic', -2, READ, scan],
   ['randomkey', 'generic', 1, READ, randomKey],
-  ['dbsize', 'server', 1, READ, (context) => keysOf(context).length],
+  ['dbsize', 'server', 1, READ, (context) => context.countKeys()],
   ['flushdb', 'server', -1, WRITE, flush],
   ['flushall', 'server', -1, WRITE, flush],
   ['time', 'server', 1, ['fast'], time],

@@ -1,6 +1,8 @@
 import type { Reservation } from '../../../base/platform/output-budget.ts'
+import type { Lookups } from '../../../client/redis/call.ts'
 import type { Argv, ByteString, Reply } from '../../../client/redis/reply.ts'
 import type { CommandSpec } from '../engine/command.ts'
+import type { KeyspaceStats } from './key-counts.ts'
 
 export type OnReply = (reply: Reply) => void
 
@@ -67,7 +69,10 @@ export interface NodeListener {
 export interface RedisExecutor {
   /** The commands that `run` and `exec` accept, by their names in lower case. */
   readonly commands: ReadonlyMap<string, CommandSpec>
+  /** The sums over the calls of this node's connections. */
+  readonly lookups: Lookups
   openSession(): RedisSession
+  keyspaceStats(done: (stats: KeyspaceStats) => void): void
   /**
    * Returns the key under which a Redis key is stored, using the database placements that this node
    * currently knows.

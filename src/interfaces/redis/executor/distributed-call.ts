@@ -168,6 +168,7 @@ export class DistributedCall {
       lastUs: this.#lastUs,
       roomBytes: Number.POSITIVE_INFINITY,
       readsMax: Number.POSITIVE_INFINITY,
+      withLookups: true,
       isResp3: this.#caller.isResp3
     }
     evaluateLong(this.#deps, long, (result) => {

@@ -5,7 +5,7 @@ import { CATALOG_DATABASE } from '../../../client/redis/key-layout.ts'
 import { errorReply, isArrayReply } from '../../../client/redis/reply.ts'
 import type { OnReply, RedisSession } from './api.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { isErrorReply, listKeys, scanKeys } from './node-commands.ts'
+import { countKeys, isErrorReply, listKeys, scanKeys } from './node-commands.ts'
 import { failureReply } from './partition-client.ts'
 
 interface Supplier {
@@ -30,7 +30,9 @@ export function supplyInput(supplier: Supplier, call: Call, input: Input, done: 
       withSettings(() => scanKeys(deps, { ...input, principal, type: undefined }, done))
       return
     case 'command':
-      if (runLocally === undefined) later(NO_SERVER)
+      if (input.argv[0] === 'dbsize')
+        withSettings(() => countKeys(deps, { ...input, principal }, done))
+      else if (runLocally === undefined) later(NO_SERVER)
       else runLocally(input.argv, later)
       return
     case 'subscriptions': {

@@ -1,3 +1,10 @@
+import type { Failure } from '../../../base/protocol/errors.ts'
+import type { Section } from '../../../base/protocol/evaluation/databases.ts'
+import { prefixOfSection } from '../../../base/protocol/evaluation/databases.ts'
+import { SECTIONS_SINCE } from '../../../base/protocol/formats.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { toByteString } from '../../../client/redis/byte-string.ts'
 import type { Call } from '../../../client/redis/call.ts'
 import { replyBytes } from '../../../client/redis/codec.ts'
 import {
@@ -13,7 +20,7 @@ import { isStatus, parseFlush, parseScan, type ScanOptions } from '../evaluation
 import type { OnReply } from './api.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { KeyScan, type KeySelection, type OnEnded } from './key-scan.ts'
-import { failureReply, forAll } from './partition-client.ts'
+import { CALL_OPTIONS, failureReply, forAll } from './partition-client.ts'
 import { SCAN_START, segmentOf } from './scan-cursors.ts'
 
 /**
@@ -29,14 +36,11 @@ const TOO_MANY_KEYS = errorReply(
 const SCAN_COUNT_MAX = 16_384
 const SAMPLE_KEYS = 128
 
-/**
- * The commands that cover a whole database. The node that receives one runs it by scanning the
- * keys.
- */
+/** The commands that cover a whole database. The node that receives one runs it. */
 export const NODE_COMMANDS: ReadonlyMap<string, NodeCommand> = new Map<string, NodeCommand>([
   ['keys', (deps, call, [, pattern = ''], done) => listKeys(deps, { ...call, pattern }, done)],
   ['scan', (deps, call, argv, done) => scanKeys(deps, { ...call, ...parseScan(argv) }, done)],
-  ['dbsize', countKeys],
+  ['dbsize', (deps, call, _, done) => countKeys(deps, call, done)],
   ['randomkey', randomKey],
   ['flushdb', flush],
   ['flushall', flush]
@@ -67,22 +71,42 @@ export function deleteKeys(
       proceed(isErrorReply(reply) ? reply : undefined)
     )
   }
-  new KeyScan(deps, { database, pattern, principal: '' }).forEach(onKeys, (error) => {
-    if (error === undefined || !isTagged(error) || error.kind !== 'error') return done(error)
-    done(
-      errorReply(`ERR the command failed, but may have deleted some of the keys (${error.text})`)
-    )
-  })
+  new KeyScan(deps, { database, pattern, principal: '' }).forEach(onKeys, (error) =>
+    done(error && partlyDeleted(error))
+  )
 }
 
-function countKeys(deps: ExecutorDeps, call: Call, _: Argv, done: OnReply): void {
-  let count = 0
-  const onKeys = (keys: readonly ByteString[], proceed: OnEnded): void => {
-    count += keys.length
-    proceed()
+/** Needs a scan only before the upgrade, or if the user may read just a part of the keys. */
+export function countKeys(
+  deps: ExecutorDeps,
+  scope: Omit<KeySelection, 'pattern'>,
+  done: OnReply
+): void {
+  const scan = (): void => {
+    let count = 0
+    const onKeys = (keys: readonly ByteString[], proceed: OnEnded): void => {
+      count += keys.length
+      proceed()
+    }
+    new KeyScan(deps, { ...scope, pattern: '*' }).forEach(onKeys, (error) => done(error ?? count))
   }
-  new KeyScan(deps, { ...call, pattern: '*' }).forEach(onKeys, (error) => done(error ?? count))
+  const sections = deps.settings.layout.sectionsOf(scope.database)
+  const readable = sections.filter((section) => readsWhole(deps, scope.principal, section))
+  const readsPart = (section: Section): boolean =>
+    deps.access.readableParts(scope.principal, spanOfPrefix(prefixOfSection(section))).length > 0
+  if (readable.length === 0 || sections.some((at) => !readable.includes(at) && readsPart(at)))
+    scan()
+  else {
+    deps.keyCounts.count(readable, (keys) => {
+      if (!keys.ok) done(failureReply(keys.failure))
+      else if (keys.value === undefined) scan()
+      else done(keys.value)
+    })
+  }
 }
+
+const readsWhole = (deps: ExecutorDeps, principal: string, section: Section): boolean =>
+  deps.denial(principal, 'read', toByteString(prefixOfSection(section))) === undefined
 
 function flush(deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply): void {
   const databases = [...parseFlush(argv, call.database)]
@@ -92,8 +116,37 @@ function flush(deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply): void 
     if (error !== undefined || database === undefined) done(error ?? OK)
     else deleteKeys(deps, database, '*', flushNext)
   }
+  const onSettings = (failed: Failure | undefined): void => {
+    if (failed !== undefined) done(failureReply(failed))
+    else if (deps.clusterVersion() < SECTIONS_SINCE) flushNext()
+    else flushSections(deps, databases, done)
+  }
   if (denial !== undefined) done(errorReply(denial))
-  else deps.settings.refresh((failed) => flushNext(failed && failureReply(failed)))
+  else deps.settings.refresh(onSettings)
+}
+
+/** Each partition drops its keys with one command. Keys with a tag can be in any partition. */
+function flushSections(
+  { context, settings }: ExecutorDeps,
+  databases: readonly number[],
+  done: OnReply
+): void {
+  const { layout } = settings
+  const sections = databases.flatMap((database) => layout.sectionsOf(database))
+  const operation = { type: 'flush-sections', sections } as const
+  const flushIn = (group: GroupId, onEnded: (failed?: Failure) => void): void => {
+    context.call({ kind: 'mutate', group, operation }, CALL_OPTIONS, (outcome) =>
+      onEnded(outcome.ok ? undefined : outcome.failure)
+    )
+  }
+  forAll(sections.length === 0 ? [] : layout.groups, flushIn, (failed) =>
+    done(failed === undefined ? OK : partlyDeleted(failureReply(failed)))
+  )
+}
+
+function partlyDeleted(error: Reply): Reply {
+  if (!isTagged(error) || error.kind !== 'error') return error
+  return errorReply(`ERR the command failed, but may have deleted some of the keys (${error.text})`)
 }
 
 export function scanKeys(

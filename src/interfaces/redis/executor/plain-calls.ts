@@ -1,5 +1,6 @@
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
+import type { Lookups } from '../../../client/redis/call.ts'
 import { type Call, completed } from '../../../client/redis/call.ts'
 import { type Argv, OK } from '../../../client/redis/reply.ts'
 import type { CallOperation } from '../../../client/routing/types.ts'
@@ -10,6 +11,8 @@ const MS_PER_UNIT: ReadonlyMap<string, number> = new Map([
   ['ex', 1_000],
   ['px', 1]
 ])
+const HIT: Lookups = { hits: 1, misses: 0 }
+const MISS = completed(null, { hits: 0, misses: 1 })
 const ORDINARY_TTL = /^[1-9]\d{0,9}$/
 
 /**
@@ -31,7 +34,8 @@ export function submitRun(deps: ExecutorDeps, run: Run): void {
       deps.context.timers.soon(fail)
     } else if (outcome.kind !== 'get') run.onOutcomes([completed(OK)])
     else if (outcome.record?.attributes?.pageSet !== undefined) deps.client.submit(run)
-    else run.onOutcomes([completed(outcome.record ? toByteString(outcome.record.value) : null)])
+    else if (outcome.record === undefined) run.onOutcomes([MISS])
+    else run.onOutcomes([completed(toByteString(outcome.record.value), HIT)])
   })
 }
 

@@ -193,11 +193,15 @@ export class Task {
   }
 
   #complete(outcome: Completed): void {
-    const { reply, messages, hasChangedCatalog } = outcome
+    const { reply, messages, hasChangedCatalog, lookups } = outcome
     const { deps, isQuiet } = this.#owner
+    if (lookups !== undefined && !isQuiet) {
+      deps.lookups.hits += lookups.hits
+      deps.lookups.misses += lookups.misses
+    }
     if (isQuiet || (messages.length === 0 && !hasChangedCatalog)) this.settle(reply)
     else if (hasChangedCatalog) {
-      const rest = { ...outcome, hasChangedCatalog: false }
+      const rest = { ...outcome, hasChangedCatalog: false, lookups: undefined }
       deps.broadcast.announce({ type: 'catalog-changed' }, () => this.#complete(rest))
     } else if (isArrayReply(reply) && messages.some(({ replyIndex }) => replyIndex !== undefined)) {
       publishAndCount(deps.broadcast, messages, (receivers) => {

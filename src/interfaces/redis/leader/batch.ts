@@ -71,3 +71,6 @@ export const roomOf = (reservedBytes = Number.POSITIVE_INFINITY): number =>
 export function outcomesOf(runs: readonly (readonly Step[])[]): Outcomes {
   return runs.map((steps) => steps.map(({ outcome }) => outcome))
 }
+
+/** Only the programs of Redis connections have reservations, from cluster version 3 on. */
+export const wantsLookups = ({ reservedBytes }: Program): boolean => reservedBytes !== undefined

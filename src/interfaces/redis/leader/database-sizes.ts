@@ -1,14 +1,10 @@
 import type { Logger } from '../../../base/platform/logger.ts'
 import type { KeyRange } from '../../../base/platform/state-store.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
+import { DATABASES } from '../../../base/protocol/evaluation/databases.ts'
 import { type GroupId, partitionOfGroup } from '../../../base/protocol/ids.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
-import {
-  DATABASES,
-  homePrefix,
-  type KeyLayout,
-  OVERSIZED_ADVICE
-} from '../../../client/redis/key-layout.ts'
+import { homePrefix, type KeyLayout, OVERSIZED_ADVICE } from '../../../client/redis/key-layout.ts'
 import type { DatabaseSize } from '../../../client/redis/messages.ts'
 import type { ReplicaHost } from '../../../core/replication/replica-host.ts'
 import { ALL_PAGES_SPAN } from '../../../core/state/pages.ts'

@@ -29,6 +29,8 @@ import { SLICE_MS } from '../evaluation/time-slices.ts'
 import { ChangePolls } from './change-polls.ts'
 import type { DatabaseSizes } from './database-sizes.ts'
 import { LocalRows } from './local-rows.ts'
+import type { CountDeps } from './partition-counts.ts'
+import { answerCount } from './partition-counts.ts'
 import { ReadQueue } from './read-queue.ts'
 import { evaluateReads, fetchRows } from './reads.ts'
 import { WriteQueue, type WriteQueueDeps } from './write-queue.ts'
@@ -46,7 +48,7 @@ interface Write {
   readonly program: Program
 }
 
-interface LeaderDeps extends WriteQueueDeps {
+interface LeaderDeps extends WriteQueueDeps, CountDeps {
   readonly access: Pick<AccessControl, 'checkPrincipal'>
   readonly databaseSizes: DatabaseSizes
   partitions(): number
@@ -142,7 +144,8 @@ export class LeaderService {
       const key = (hasRows && query.storedKeys[0]) || ''
       const fetch = (paced: Responder): void => fetchRows(replica, query, paced)
       replica.leaderReads.confirm(responder, () => this.#pace(replica, responder, key, fetch))
-    } else if (query.type === 'size') {
+    } else if (query.type === 'count') answerCount(this.#deps, replica, responder)
+    else if (query.type === 'size') {
       this.#deps.databaseSizes.measure(query.database, replica.group, (size) =>
         responder.respond(ok(0, encodeSize(size)))
       )

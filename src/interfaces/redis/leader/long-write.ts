@@ -23,6 +23,7 @@ export class LongWriteRows implements AsyncRows {
   readonly #layout: KeyLayout
   readonly #rows: LocalRows
   readonly #term: number
+  readonly #flushes: number
   /** The page set of each key that has been loaded. */
   readonly #loaded = new Map<ByteString, string>()
   #firstExpiryAt = Number.POSITIVE_INFINITY
@@ -33,14 +34,16 @@ export class LongWriteRows implements AsyncRows {
     this.#layout = layout
     this.#rows = new LocalRows(replica, false)
     this.#term = replica.raft.currentTerm
+    this.#flushes = replica.state.databases.flushCount
     this.time = this.#rows.time
     this.applied = this.#rows.applied
   }
 
   /** Changes are reported only while the replica leads. */
   get hasChanged(): boolean {
-    const { isLeader, raft } = this.#replica
-    return this.#hasChanged || !isLeader || raft.currentTerm !== this.#term
+    const { isLeader, raft, state } = this.#replica
+    const wasFlushed = state.databases.flushCount !== this.#flushes
+    return this.#hasChanged || wasFlushed || !isLeader || raft.currentTerm !== this.#term
   }
 
   onChange(storedKey: ByteString): void {

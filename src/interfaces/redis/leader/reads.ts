@@ -8,7 +8,7 @@ import { runUnlessDamaged } from '../../../core/state/damage.ts'
 import { unlessExpired } from '../../../core/state/keys.ts'
 import type { Evaluation } from '../evaluation/evaluation.ts'
 import { ABSENT_KEY, encodeFetchedRows, type FetchedKey } from '../evaluation/fetched-rows.ts'
-import { BATCH_CALLS_MAX, Batch, outcomesOf } from './batch.ts'
+import { BATCH_CALLS_MAX, Batch, outcomesOf, wantsLookups } from './batch.ts'
 import { headOf } from './local-rows.ts'
 
 type Fetch = Extract<Query, { readonly type: 'fetch' }>
@@ -24,7 +24,7 @@ export function evaluateReads(evaluation: Evaluation, program: Program): ReplyCo
   // itself. That call has the oversized reply, because a large reply ends the batch.
   const tooLarge = batch.replyBytes > REPLY_BYTES_MAX ? steps.flat().at(-1) : undefined
   if (tooLarge !== undefined) tooLarge.outcome = ELSEWHERE
-  return ok(evaluation.source.applied, encodeOutcomes(outcomesOf(steps)))
+  return ok(evaluation.source.applied, encodeOutcomes(outcomesOf(steps), wantsLookups(program)))
 }
 
 /**

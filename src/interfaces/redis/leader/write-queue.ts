@@ -28,7 +28,7 @@ import {
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 import type { TimeSequence } from '../evaluation/time-sequence.ts'
 import { evaluateLong, type LongCallDeps, type LongResult } from '../long-calls/long-call.ts'
-import { BATCH_CALLS_MAX, Batch, outcomesOf, roomOf } from './batch.ts'
+import { BATCH_CALLS_MAX, Batch, outcomesOf, roomOf, wantsLookups } from './batch.ts'
 import { BlockedWrites } from './blocked-writes.ts'
 import { LocalRows } from './local-rows.ts'
 import { LongWriteRows } from './long-write.ts'
@@ -344,6 +344,7 @@ export class WriteQueue {
       lastUs: this.#times.next(rows.time),
       roomBytes: Math.max(LONG_REPLY_BYTES, roomOf(reservedBytes?.[0])),
       readsMax: LISTED_READS_MAX,
+      withLookups: wantsLookups(request.program),
       isResp3: undefined
     }
     this.#long = long
@@ -447,7 +448,7 @@ export class WriteQueue {
     }
     this.#callsMax = Math.min(BATCH_CALLS_MAX, 2 * this.#callsMax)
     const answers = Array.from(members.values(), ({ request, steps }) =>
-      answerOf(request, encodeOutcomes(outcomesOf(steps)))
+      answerOf(request, encodeOutcomes(outcomesOf(steps), wantsLookups(request.program)))
     )
     this.#store({ changes, answers, requests })
     return true

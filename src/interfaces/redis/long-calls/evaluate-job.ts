@@ -91,7 +91,7 @@ function resultOf(
     answers: []
   }
   return {
-    outcome: encodeOutcomes([[outcome]]),
+    outcome: encodeOutcomes([[outcome]], job.withLookups),
     isWaiting: outcome.type === 'waiting',
     changes: leaderCommand({ type: 'store-batch', ...batch }).slice(),
     changeBytes,

@@ -23,6 +23,8 @@ export interface Job {
   readonly clusterVersion: number
   /** If the call has only read more keys than this, they are left out of its changes. */
   readonly readsMax: number
+  /** See `encodeOutcomes`. */
+  readonly withLookups: boolean
   /** If defined, large replies are returned as text in this version of the protocol. */
   readonly isResp3: boolean | undefined
 }

@@ -36,7 +36,10 @@ export interface AsyncRows {
 }
 
 export interface LongCall
-  extends Pick<Job, 'partitions' | 'seed' | 'lastUs' | 'roomBytes' | 'readsMax' | 'isResp3'> {
+  extends Pick<
+    Job,
+    'partitions' | 'seed' | 'lastUs' | 'roomBytes' | 'readsMax' | 'withLookups' | 'isResp3'
+  > {
   readonly call: Call
   readonly settings: Settings
   readonly rows: AsyncRows

@@ -15,7 +15,8 @@ const ADMIN_SUBCOMMANDS: ReadonlyMap<string, readonly string[]> = new Map([
   ['client', ['kill', 'unblock']],
   ['config', ['set', 'resetstat']],
   ['function', ['delete', 'flush', 'load', 'restore']],
-  ['script', ['flush']]
+  ['script', ['flush']],
+  ['slowlog', ['reset']]
 ])
 const ERROR_CODES: Readonly<Record<string, string>> = {
   unauthenticated: 'NOAUTH',

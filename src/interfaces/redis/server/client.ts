@@ -12,7 +12,17 @@ import type { SubscriptionKind } from '../evaluation/call-subscriptions.ts'
 import type { RedisExecutor, RedisSession } from '../executor/api.ts'
 import type { DisconnectReason, ServerStats } from './metrics.ts'
 import type { SentinelEvents } from './sentinel-events.ts'
+import type { SlowLog } from './slow-log.ts'
 import type { Subscriber, Subscriptions } from './subscriptions.ts'
+
+export interface ProcessStats {
+  readonly id: number
+  readonly residentBytes: number
+  readonly residentBytesPeak: number
+  readonly systemBytes: number
+  readonly userCpuSeconds: number
+  readonly systemCpuSeconds: number
+}
 
 export interface ServerDeps {
   readonly executor: RedisExecutor
@@ -22,6 +32,8 @@ export interface ServerDeps {
   readonly logger: Logger
   readonly output: OutputBudget
   readonly measure: MeasureUsage
+  readonly processStats: () => ProcessStats
+  readonly slowMs: number
   /** Whether the node has an HTTP token. Clients then need a token even if there are no users. */
   readonly hasToken: boolean
   /** The address at which clients reach this node. */
@@ -43,6 +55,7 @@ export interface ServerState extends ServerDeps {
   readonly sentinelEvents: SentinelEvents
   readonly settings: Map<string, ByteString>
   readonly stats: ServerStats
+  readonly slowLog: SlowLog
 }
 
 /** Undefined means that the command has sent its replies with `push`, or has none. */

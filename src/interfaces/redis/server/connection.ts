@@ -1,11 +1,13 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { RedisKey } from '../../../client/redis/key-layout.ts'
 import { type Argv, type ByteString, errorReply, type Reply } from '../../../client/redis/reply.ts'
+import { commandName } from '../engine/arguments.ts'
 import { actionOf, audit, refusalText } from './authorization.ts'
 import { Client, type ClientLink, type Request, type ServerState } from './client.ts'
 import { CLOSED_SOCKET, type ClientSocket, ConnectionOutput } from './connection-output.ts'
 import { checkRequest, replyForError, runForScript, runLocally } from './dispatch.ts'
 import type { DisconnectReason } from './metrics.ts'
+import { REJECTED } from './metrics.ts'
 import { encodeReply } from './reply-encoder.ts'
 import { ProtocolError, RequestParser, sizeOf } from './request-parser.ts'
 import type { PublishedMessage } from './subscriptions.ts'
@@ -60,6 +62,7 @@ export class Connection implements ClientLink {
   #window = WINDOW_START
   /** A command with `runLocally` that waits until all commands in flight are answered. */
   #waiting: Request | undefined
+  #blockingEndedAt = Number.NEGATIVE_INFINITY
   #isSuspended = false
   #isScheduled = false
   #isReading = true
@@ -82,6 +85,7 @@ export class Connection implements ClientLink {
   }
 
   onData(chunk: Buffer): void {
+    this.#server.stats.inputBytes.add(chunk.length, this.#server.clock.monotonic())
     if (this.#state !== 'open') return
     this.#parser.push(chunk)
     this.#advance()
@@ -238,8 +242,9 @@ export class Connection implements ClientLink {
     const { client } = this
     const waiting = this.#waiting
     this.#waiting = undefined
+    let argv: Argv | undefined
     try {
-      const argv = waiting?.argv ?? this.#parser.next(!client.needsLogin)
+      argv = waiting?.argv ?? this.#parser.next(!client.needsLogin)
       if (argv === undefined) return false
       if (isHttp(argv)) this.disconnect('http_request')
       else this.#start(checkRequest(client, argv))
@@ -251,7 +256,7 @@ export class Connection implements ClientLink {
       } else {
         const reply = replyForError(error)
         this.#reply(reply)
-        this.#server.stats.record('rejected', reply, 0)
+        this.#countRejection(commandName(argv ?? []), reply)
         if (client.transaction !== undefined) client.transaction.hasFailed = true
       }
     }
@@ -329,7 +334,10 @@ export class Connection implements ClientLink {
       WINDOW_MAX,
       Math.ceil(WINDOW_BYTES_MAX / encoded.length)
     )
-    this.#count(command.request, reply, command.startedAt)
+    const tookMs = this.#count(command.request, reply, command.startedAt)
+    if (command.request.command.flags.includes('blocking'))
+      this.#blockingEndedAt = command.startedAt + tookMs
+    else if (this.#server.slowLog.isSlow(tookMs)) this.#logSlow(command, tookMs)
     this.#finish(command, reply)
     this.#schedule()
   }
@@ -340,9 +348,33 @@ export class Connection implements ClientLink {
     else auditAll(this.client, request, queued, reply)
   }
 
-  #count({ command }: Request, reply: Reply, startedAt: number): void {
+  /** Returns the command's duration in ms. */
+  #count({ command }: Request, reply: Reply, startedAt: number): number {
     const { stats, clock } = this.#server
-    stats.record(command.name, reply, clock.monotonic() - startedAt)
+    const now = clock.monotonic()
+    stats.record(command.name, reply, now - startedAt)
+    stats.commandRate.add(1, now)
+    return now - startedAt
+  }
+
+  #countRejection(name: string, reply: Reply): void {
+    const { stats, commands } = this.#server
+    stats.record(REJECTED, reply, 0)
+    if (commands.has(name)) stats.rejections.set(name, (stats.rejections.get(name) ?? 0) + 1)
+  }
+
+  /** Leaves out a command that may only have waited behind a blocking one. */
+  #logSlow({ request: { argv }, startedAt }: InFlight, tookMs: number): void {
+    if (startedAt < this.#blockingEndedAt) return
+    const { slowLog, clock } = this.#server
+    slowLog.add({
+      seconds: Math.floor(clock.wall() / 1_000),
+      tookUs: Math.round(tookMs * 1_000),
+      argv,
+      address: `${this.remoteHost}:${this.remotePort}`,
+      clientName: this.client.attributes.name,
+      principal: this.client.caller.principal
+    })
   }
 
   #reply(reply: Reply): void {

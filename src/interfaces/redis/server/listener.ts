@@ -1,11 +1,12 @@
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import net, { type AddressInfo, type Socket } from 'node:net'
+import { totalmem } from 'node:os'
 import tls from 'node:tls'
 import type { Logger } from '../../../base/platform/logger.ts'
 import { progressOf } from '../../../base/platform/socket-progress.ts'
 import type { Certificates } from '../../../base/transport/tls/certificates.ts'
-import type { ServerDeps } from './client.ts'
+import type { ProcessStats, ServerDeps } from './client.ts'
 import type { ClientSocket } from './connection-output.ts'
 import { REDIS_SERVER_METRICS, ServerStats } from './metrics.ts'
 import { RedisServer } from './redis-server.ts'
@@ -92,11 +93,17 @@ export class RedisListener {
     return new URL(`${certificates === undefined ? 'redis' : 'rediss'}://${host}:${this.#port}`)
   }
 
-  serve(deps: Omit<ServerDeps, 'port' | 'runId' | 'clientsMax'>): void {
+  serve(deps: Omit<ServerDeps, 'port' | 'runId' | 'clientsMax' | 'processStats'>): void {
     if (this.#closed !== undefined) return
     const clientsMax = Math.min(CLIENTS_MAX, Math.floor(this.#options.socketsMax * CLIENT_SHARE))
     this.#server = new RedisServer(
-      { ...deps, clientsMax, port: this.#port, runId: randomBytes(20).toString('hex') },
+      {
+        ...deps,
+        clientsMax,
+        processStats,
+        port: this.#port,
+        runId: randomBytes(20).toString('hex')
+      },
       this.stats
     )
     for (const socket of this.#early) attach(socket, this.#server)
@@ -112,6 +119,19 @@ export class RedisListener {
     }, graceMs)
     await this.#closed
     clearTimeout(timer)
+  }
+}
+
+function processStats(): ProcessStats {
+  const { maxRSS, userCPUTime, systemCPUTime } = process.resourceUsage()
+  const residentBytes = process.memoryUsage.rss()
+  return {
+    id: process.pid,
+    residentBytes,
+    residentBytesPeak: Math.max(residentBytes, maxRSS * 1_024),
+    systemBytes: totalmem(),
+    userCpuSeconds: userCPUTime / 1e6,
+    systemCpuSeconds: systemCPUTime / 1e6
   }
 }
 

@@ -5,14 +5,17 @@ import {
   type Metric,
   OperationMetrics
 } from '../../../base/platform/metrics.ts'
-
 import { isTagged, type Reply } from '../../../client/redis/reply.ts'
+import { RecentRate } from './recent-rate.ts'
 
 /**
  * The most distinct error codes that are counted. A limit is needed because scripts can invent
  * codes.
  */
 const ERROR_CODES_MAX = 128
+
+/** The name under which refused requests are counted among the commands. */
+export const REJECTED = 'rejected'
 
 export class ServerStats {
   /** By command name, with the outcomes `ok` and `error`. */
@@ -30,6 +33,12 @@ export class ServerStats {
   acceptedConnections = 0
   /** The number of error replies by their code, for `INFO`. */
   readonly errors = new Map<string, number>()
+
+  /** By command name, the requests that were refused before they ran. */
+  readonly rejections = new Map<string, number>()
+  readonly commandRate = new RecentRate()
+  readonly inputBytes = new RecentRate()
+  readonly outputBytes = new RecentRate()
 
   record(command: string, reply: Reply, ms: number): void {
     const isError = isTagged(reply) && reply.kind === 'error'

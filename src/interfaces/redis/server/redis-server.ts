@@ -9,11 +9,13 @@ import { INFO_COMMANDS } from './commands/info.ts'
 import { INTROSPECTION_COMMANDS } from './commands/introspection.ts'
 import { PUBSUB_COMMANDS, PUBSUB_QUERIES } from './commands/pubsub.ts'
 import { SERVER_COMMANDS } from './commands/server.ts'
+import { SLOW_LOG_COMMANDS } from './commands/slow-log.ts'
 import { Connection } from './connection.ts'
 import type { ClientSocket } from './connection-output.ts'
 import { findEndpoints } from './endpoints.ts'
 import type { ServerStats } from './metrics.ts'
 import { isSentinelChannel, SentinelEvents } from './sentinel-events.ts'
+import { SlowLog } from './slow-log.ts'
 import { Subscriptions } from './subscriptions.ts'
 import { TRANSACTION_COMMANDS } from './transactions.ts'
 
@@ -29,6 +31,7 @@ const LOCAL_COMMANDS: readonly Command[] = [
   ...INTROSPECTION_COMMANDS,
   ...PUBSUB_COMMANDS,
   ...SERVER_COMMANDS,
+  ...SLOW_LOG_COMMANDS,
   ...TRANSACTION_COMMANDS
 ]
 const QUERIES = new Map(
@@ -63,6 +66,7 @@ export class RedisServer {
         publish: (channel, message) =>
           state.subscriptions.deliver(channel, message, false, isSentinelChannel)
       }),
+      slowLog: new SlowLog(deps.slowMs),
       settings: new Map()
     }
     this.#state = state
@@ -78,14 +82,18 @@ export class RedisServer {
 
   /** Returns undefined if the connection is refused. */
   accept(socket: ClientSocket): Connection | undefined {
-    const { clients, clientsMax, stats } = this.#state
+    const { clients, clientsMax, clock, stats } = this.#state
     if (clients.size >= clientsMax) {
       stats.disconnects.connection_limit++
       socket.write('-ERR max number of clients reached\r\n')
       socket.end()
       return undefined
     }
-    const connection = new Connection(++this.#lastClientId, this.#state, socket)
+    const write: ClientSocket['write'] = (bytes) => {
+      stats.outputBytes.add(bytes.length, clock.monotonic())
+      socket.write(bytes)
+    }
+    const connection = new Connection(++this.#lastClientId, this.#state, { ...socket, write })
     clients.set(connection.client.id, connection.client)
     stats.acceptedConnections++
     return connection

@@ -51,6 +51,18 @@ export class KeyHistories {
     }
   }
 
+  /** Records a deletion whose revision is not known. */
+  remove(key: string): void {
+    const versions = this.#of(key)
+    const last = versions.at(-1) as Version
+    if (last.exists) versions.push({ at: this.now(), revision: last.revision, exists: false })
+  }
+
+  /** Treats the key like one with a TTL. */
+  ignore(key: string): void {
+    this.#withTtl.add(key)
+  }
+
   isKnown({ key, revision }: KeyChange): boolean {
     return this.#of(key).some((version) => version.revision === revision)
   }

@@ -1,5 +1,10 @@
 import type { BackupOperation } from '../../../base/protocol/backup/operation.ts'
 import { type Command, decodeCommand, sessionOf } from '../../../base/protocol/command.ts'
+import {
+  type FlushSections,
+  type Section,
+  sectionOfKey
+} from '../../../base/protocol/evaluation/databases.ts'
 import { ONLY_IF_UNCHANGED, type StoreBatch } from '../../../base/protocol/evaluation/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
@@ -29,6 +34,7 @@ type Unchecked =
   | 'change-cluster'
   | 'sweep'
   | 'sweep-pages'
+  | 'sweep-sections'
   | 'evaluate'
   | 'change-log'
 
@@ -172,6 +178,8 @@ export class TransactionInvariants {
         return this.#onWrite(step, operation.operation)
       case 'store-batch':
         return this.#onBatch(step, operation)
+      case 'flush-sections':
+        return this.#onFlush(step, operation)
       case 'transact':
         return this.#onTransact(step, operation)
       case 'create':
@@ -223,6 +231,21 @@ export class TransactionInvariants {
     const part = partOf({ checks, writes }, results)
     this.#checkFree(parts, 'a batch', part)
     this.#applyParts(this.#of(command), [part])
+  }
+
+  /**
+   * A prepared transaction counts as preceding the flush, although it may commit later. The history
+   * of its keys cannot express that, so they are not checked any further.
+   */
+  #onFlush({ parts, command }: ExecutedCommand, { sections }: FlushSections): void {
+    const name = transactionName(command)
+    if (parts.isFinished(name)) return
+    parts.end(name)
+    for (const [key, section] of parts.redisKeys) {
+      if (!sections.includes(section)) continue
+      if (parts.isHeld(key)) this.keys.ignore(key)
+      else this.keys.remove(key)
+    }
   }
 
   #onTransact(step: ExecutedCommand, operation: Of<'transact'>): void {
@@ -367,6 +390,7 @@ export class TransactionInvariants {
   }
 
   #checkFree(parts: Parts, name: string, part: Part): void {
+    parts.noteRedisKeys(part)
     const conflict = parts.conflictOf(name, part)
     if (conflict === undefined) return
     const keys = [...part.written, ...part.checks.map(({ key }) => key)].join(', ')
@@ -448,6 +472,7 @@ class Parts {
   /** The revision counter at `checkedIndex`. */
   counter = 0
   readonly group: GroupId
+  readonly redisKeys = new Map<string, Section>()
   readonly #open = new Map<string, Part>()
   /** Transactions that this group has rejected or resolved. */
   readonly #finished = new Set<string>()
@@ -462,6 +487,17 @@ class Parts {
 
   get(name: string): Part | undefined {
     return this.#open.get(name)
+  }
+
+  noteRedisKeys({ written }: Part): void {
+    for (const key of written) {
+      const section = sectionOfKey(Buffer.from(key, 'latin1'))
+      if (section !== undefined) this.redisKeys.set(key, section)
+    }
+  }
+
+  isHeld(key: string): boolean {
+    return [...this.#open.values()].some((part) => isHeld(part, key))
   }
 
   open(name: string, part: Part): void {

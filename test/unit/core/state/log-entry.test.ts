@@ -11,6 +11,7 @@ test('an entry body round-trips', () => {
       expect(decodeBody(encodeBody(time, original, version))).toEqual({
         flagsCounters,
         separatesReplies: version > 2,
+        countsDatabases: version > 2,
         time,
         commands: original
       })

@@ -75,6 +75,7 @@ export class PartitionFixture {
   readonly table = new MapTable()
   machine: StateMachine
   time = 1_000
+  clusterVersion = 1
 
   constructor() {
     this.machine = this.#open()
@@ -85,7 +86,11 @@ export class PartitionFixture {
     const index = this.machine.applied.index + 1
     const numbers = { session: A, seq, ackedUpTo: 0, knownApplied: index - 1 }
     const bytes = encodeCommand({ ...numbers, operation, ...more })
-    return this.machine.apply(index, 1, encodeBody(this.time, [bytes]))[0] as ApplyResult
+    return this.machine.apply(
+      index,
+      1,
+      encodeBody(this.time, [bytes], this.clusterVersion)
+    )[0] as ApplyResult
   }
 
   /** Like `run`, but unwraps the result. */

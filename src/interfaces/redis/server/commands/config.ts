@@ -1,15 +1,17 @@
-import { DATABASES } from '../../../../client/redis/key-layout.ts'
+import { DATABASES } from '../../../../base/protocol/evaluation/databases.ts'
 import { pairsOf } from '../../../../client/redis/pairs.ts'
 import { type Argv, isTagged, mapReply, OK, type Reply } from '../../../../client/redis/reply.ts'
-import { fail, failArity } from '../../engine/arguments.ts'
+import { SLOW_REQUESTS_MAX } from '../../../../core/server/recording/requests.ts'
+import { fail, failArity, integer } from '../../engine/arguments.ts'
 import { matchesGlob } from '../../engine/glob.ts'
 import { subcommands } from '../../subcommands.ts'
 import type { Client, LocalResult, ServerState } from '../client.ts'
 import { COMMAND_BYTES_MAX } from '../request-parser.ts'
 import { commandGroup } from './definition.ts'
 
-/** The only setting with an effect. It applies to the whole cluster. */
+/** The two settings with an effect. The first applies to the whole cluster. */
 const KEYSPACE_EVENTS = 'notify-keyspace-events'
+const SLOW_THRESHOLD = 'slowlog-log-slower-than'
 
 /** These settings describe how KeyMesh behaves. `CONFIG SET` accepts only the values given here. */
 const fixedSettingsOf = ({ clientsMax }: ServerState) =>
@@ -24,6 +26,7 @@ const fixedSettingsOf = ({ clientsMax }: ServerState) =>
     'min-replicas-to-write': 0,
     'proto-max-bulk-len': COMMAND_BYTES_MAX,
     save: '',
+    'slowlog-max-len': SLOW_REQUESTS_MAX,
     timeout: 0
   })
 
@@ -77,6 +80,7 @@ async function get({ server }: Client, patterns: Argv): Promise<Reply> {
   const isWanted = (name: string) =>
     patterns.some((pattern) => matchesGlob(pattern.toLowerCase(), name))
   const settings = new Map([...fixedSettingsOf(server), ...TUNING_DEFAULTS, ...server.settings])
+  settings.set(SLOW_THRESHOLD, `${server.slowLog.thresholdUs}`)
   if (isWanted(KEYSPACE_EVENTS)) {
     const flags = await new Promise<Reply>((resolve) => server.executor.keyspaceEvents(resolve))
     if (typeof flags !== 'string') return flags
@@ -98,11 +102,16 @@ async function set({ server }: Client, args: Argv): Promise<Reply> {
   }
   for (const [name, value] of changes)
     if (TUNING_DEFAULTS.has(name)) server.settings.set(name, value)
+    else if (name === SLOW_THRESHOLD) server.slowLog.thresholdUs = Number(value)
   return OK
 }
 
 function checkChange(server: ServerState, name: string, value: string): void {
   if (name === KEYSPACE_EVENTS) return
+  if (name === SLOW_THRESHOLD) {
+    integer(value, `ERR CONFIG SET failed: ${name} must be a number`)
+    return
+  }
   if (TUNING_DEFAULTS.has(name)) {
     if (!/^-?\d{1,20}([kmg]?b?)$/i.test(value))
       fail(`ERR CONFIG SET failed: ${name} must be a number`)

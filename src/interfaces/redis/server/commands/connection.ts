@@ -1,5 +1,5 @@
+import { DATABASES } from '../../../../base/protocol/evaluation/databases.ts'
 import { TOKEN_PREFIX } from '../../../../client/auth/token.ts'
-import { DATABASES } from '../../../../client/redis/key-layout.ts'
 import { type Argv, OK, type Reply, statusReply } from '../../../../client/redis/reply.ts'
 import type { LoginResult } from '../../../../core/auth/access-control.ts'
 import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../../engine/arguments.ts'

@@ -1,0 +1,138 @@
+import { expect, test } from 'vitest'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { longTest } from '../../long-test.ts'
+import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
+import { Connection, homeLeader, numbered, spread } from './connection.ts'
+
+const NO_BYTES = new Uint8Array(0)
+
+function start(name: string, options: Partial<ClusterOptions> = {}) {
+  const cluster = startCluster(name, 1, 0, { partitions: 2, replicas: 1, ...options })
+  return [cluster, new Connection(cluster)] as const
+}
+
+function fill(redis: Connection, count: number): void {
+  for (const keys of [numbered('key', count - 10), numbered('{', 10).map((key) => `${key}}`)])
+    expect(redis.run(['mset', ...keys.flatMap((key) => [key, ''])])).toBe('OK')
+}
+
+function restart(cluster: SimulatedCluster): Connection {
+  for (const node of cluster.nodes) {
+    node.kill()
+    node.version = undefined
+    node.boot()
+  }
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  return new Connection(cluster)
+}
+
+const call = (cluster: SimulatedCluster, operation: CallOperation): CallOutcome =>
+  awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 5_000, done))
+
+/** Returns the replies, and fails if the node has scanned for them. */
+function withoutScans<T>({ nodes: [node] }: SimulatedCluster, run: () => T): T {
+  const scans = () => node?.server?.requestLog.stats.self.kinds.get('scan')?.latency.count
+  const before = scans()
+  const replies = run()
+  expect(scans()).toBe(before)
+  return replies
+}
+
+const storedKeys = (cluster: SimulatedCluster): number =>
+  [...(cluster.nodes[0]?.server?.host.replicas() ?? [])].reduce(
+    (n, { state }) => n + state.keyCount,
+    0
+  )
+
+test('DBSIZE and FLUSHDB need no scan, and a restart interrupts neither', () => {
+  const [cluster, redis] = start('flush')
+  fill(redis, 3_000)
+  redis.pipeline(['set brief 1 px 1', 'sadd set a', 'move set 2'])
+  // No Redis command finds this key, because the database is not spread.
+  const operation = { type: 'put', key: utf8('redis:0:plain'), value: NO_BYTES } as const
+  call(cluster, { kind: 'mutate', operation })
+  const commands = ['dbsize', 'flushdb', 'dbsize', 'set key7 new', 'mget key7 key8 {1}', 'dbsize']
+  expect(withoutScans(cluster, () => redis.pipeline(commands))).toEqual([
+    3_000,
+    'OK',
+    0,
+    'OK',
+    ['new', null, null],
+    1
+  ])
+  expect(
+    withoutScans(cluster, () => redis.exec('set a 1', 'del key7', 'set b 1', 'dbsize'))
+  ).toEqual(['OK', 1, 'OK', 2])
+  expect(storedKeys(cluster)).toBeGreaterThan(1_000)
+  const restarted = restart(cluster)
+  expect(restarted.pipeline(['dbsize', 'keys *', 'exists key999'])).toEqual([2, ['a', 'b'], 0])
+  // The other three are the settings, the plain key, and the one in database 2.
+  expect(cluster.runTo(5_000, () => storedKeys(cluster) === 5)).toBe(true)
+})
+
+test('other interfaces and later backups do not see flushed keys, but earlier backups do', () => {
+  const [cluster, redis] = start('backups')
+  const { group } = homeLeader(cluster).replica
+  const begin = (digit: string) => {
+    const ref = { id: digit.repeat(32), prefix: utf8('{redis:0}key19') }
+    call(cluster, {
+      kind: 'mutate',
+      group,
+      operation: { type: 'backup', step: 'begin', pauseMs: 0, ...ref }
+    })
+    const limits = { start: NO_BYTES, knownUpTo: 0, entriesMax: 512, bytesMax: 100_000 }
+    const query = { type: 'rows', owner: undefined, ...ref, ...limits } as const
+    return (): unknown => {
+      const outcome = call(cluster, { kind: 'backup', group, query })
+      if (!outcome.ok || outcome.kind !== 'backup' || outcome.reply.type !== 'rows') return outcome
+      return outcome.reply.rows.filter(({ stored }) => stored !== undefined).length
+    }
+  }
+  fill(redis, 2_010)
+  const earlier = begin('a')
+  redis.pipeline(['flushdb', 'set key199 new'])
+  const later = begin('b')
+  const scan = {
+    start: utf8('{redis:0}key198'),
+    end: utf8('{redis:0}key2'),
+    reverse: false,
+    keysOnly: true,
+    entriesMax: 100,
+    bytesMax: 10_000
+  }
+  const outcome = call(cluster, { kind: 'scan', group, scan, consistency: 'eventual' })
+  const entries = outcome.ok && outcome.kind === 'scan' ? outcome.page.entries : []
+  expect(entries.map(({ key }) => utf8Text(key))).toEqual(['{redis:0}key199'])
+  expect(storedKeys(cluster)).toBeGreaterThan(900)
+  expect([earlier(), later()]).toEqual([111, 1])
+  expect(cluster.runTo(5_000, () => storedKeys(cluster) === 2)).toBe(true)
+  expect([earlier(), later()]).toEqual([111, 1])
+})
+
+longTest('the keys that version 2 has written are counted after the upgrade', () => {
+  const [cluster, old] = start('upgrade', { version: 2 })
+  spread(cluster, 1)
+  for (const database of [0, 1, 2]) {
+    old.database = database
+    fill(old, database === 1 ? 900 : 3_000)
+  }
+  const redis = restart(cluster)
+  expect(requestChange(cluster, { type: 'upgrade', version: 3 })).toBe('')
+  const flusher = new Connection(cluster)
+  flusher.database = 2
+  for (let i = 0; i < 40; i++) {
+    redis.pipeline([
+      `del key${i * 70}`,
+      `set key${i * 70 + 1} x ex 900`,
+      `mset new${i} 1 key${i}x 1`
+    ])
+    if (i === 10) flusher.run('flushdb')
+    cluster.run(15)
+  }
+  cluster.run(2_000)
+  const restarted = restart(cluster)
+  const sizes = (): unknown => restarted.exec('dbsize', 'select 1', 'dbsize', 'select 2', 'dbsize')
+  expect(withoutScans(cluster, sizes)).toEqual([3_040, 'OK', 900, 'OK', 0])
+})
