@@ -1,4 +1,6 @@
 import { parseArgs } from 'node:util'
+import type { KeyMesh } from 'keymesh'
+import { queue } from 'keymesh/queue'
 import { openTables } from 'keymesh/tables'
 import { UserError } from './arguments.ts'
 import { audit } from './books.ts'
@@ -10,17 +12,30 @@ import {
   startDemoCluster
 } from './demo-cluster.ts'
 import { type OrderReport, placeOrders } from './order-load.ts'
+import { Payments, WORKERS } from './payments.ts'
 import type { ProcessCluster } from './process-cluster.ts'
 import { formatCount } from './progress.ts'
 import { runInSandbox, type Sandbox } from './sandbox.ts'
-import { CUSTOMERS, type Order, type OrderResult, PRODUCTS, range, Shop, TABLES } from './shop.ts'
+import {
+  CHARGES,
+  CUSTOMERS,
+  type Order,
+  type OrderResult,
+  PRODUCTS,
+  range,
+  Shop,
+  TABLES
+} from './shop.ts'
 
-// `npm run demo:orders` places orders, each a transaction over four tables, while one of three
-// nodes is killed and restarted. An audit then checks stock, payments and receipts.
+// `npm run demo:orders` places orders, each a transaction over four tables and a queue. Other
+// processes charge them through a slow and unreliable provider. Meanwhile one of these workers and
+// one of three nodes are killed and restarted. An audit then checks stock, payments and receipts.
 
 /** Fractions of the orders that are complete when the last node is killed and restarted. */
 const KILL_AT = 0.3
 const RESTART_AT = 0.6
+/** The fraction at which a payment worker is killed. */
+const KILL_WORKER_AT = 0.8
 const ORDERS_MAX = 1_000_000
 
 async function main(sandbox: Sandbox): Promise<number> {
@@ -28,16 +43,22 @@ async function main(sandbox: Sandbox): Promise<number> {
   const cluster = await startDemoCluster(sandbox)
   const kv = await connectTo(cluster.seeds)
   try {
-    const shop = new Shop(await openTables(kv, TABLES), initialStateFor(orders))
+    const payments = new Payments(sandbox)
+    await payments.start(cluster.seeds)
+    const shop = new Shop(await openTables(kv, TABLES), queue(kv, CHARGES), initialStateFor(orders))
     await shop.open()
     console.log(`${PRODUCTS} products, ${formatCount(shop.initial.units)} units of each; \
 ${CUSTOMERS} customers with ${formatCount(shop.initial.money)} each; ${NODES} nodes`)
     const report = await placeOrders(shop, orders, [
       { at: KILL_AT, run: async () => killLastNode(cluster) },
-      { at: RESTART_AT, run: () => restartLastNode(cluster) }
+      { at: RESTART_AT, run: () => restartLastNode(cluster) },
+      { at: KILL_WORKER_AT, run: async () => payments.replaceWorker() }
     ])
     printReport(shop, report)
-    const isBalanced = await auditThroughEachNode(cluster, shop, report)
+    await payments.finish(kv)
+    const placed = orders.filter(({ id }) => report.results[id] === 'placed')
+    const arePaid = await auditPayments(kv, payments, placed)
+    const isBalanced = (await auditThroughEachNode(cluster, shop, report)) && arePaid
     console.log(isBalanced ? '\nthe books balance' : '\nthe books do not balance')
     return isBalanced ? 0 : 1
   } finally {
@@ -86,6 +107,15 @@ ${RESTART_AT * 100} %
   ${formatCount(conflicts)} callbacks ran again after a conflict; ${retries} calls \
 were retried by the demo
   ${formatCount(snapshots)} snapshots of stock and till were checked meanwhile`)
+}
+
+async function auditPayments(kv: KeyMesh, payments: Payments, placed: readonly Order[]) {
+  const { requests, repeats } = payments.provider
+  const { totals, discrepancies } = await payments.audit(kv, placed)
+  console.log(`  ${WORKERS} payment workers, one killed (SIGKILL) at ${KILL_WORKER_AT * 100} %, \
+sent ${formatCount(requests)} requests; ${formatCount(repeats)} repeated a charge`)
+  console.log([`  payments: ${totals}`, ...discrepancies].join('\n    '))
+  return discrepancies.length === 0
 }
 
 /** Audits the books once for each node, with a new client that has only that node as its seed. */

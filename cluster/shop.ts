@@ -1,4 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
+import type { Tx } from 'keymesh'
+import type { Queue } from 'keymesh/queue'
 import { defineTable, type RowOf, type Tables, type TablesTx } from 'keymesh/tables'
 import { z } from 'zod'
 import { isRetryable } from './demo-cluster.ts'
@@ -21,6 +23,16 @@ export type Order = RowOf<typeof receipts>
 /** With `no stock` and `no money`, the order was declined and nothing was written. */
 export type OrderResult = 'placed' | 'no stock' | 'no money'
 
+/** The job that asks the payment service to charge an order. */
+export interface Charge {
+  readonly order: number
+  readonly customer: number
+  readonly amount: number
+}
+
+export const CHARGES = 'charges'
+/** The prefix of the amounts that the payment service has received, by order. */
+export const RECEIVED = 'received/'
 export const PRODUCTS = 100
 export const CUSTOMERS = 200
 /** Delay before a retry. An election takes about a second. */
@@ -29,9 +41,13 @@ const PAUSE_MS = 100
 const ATTEMPTS_MAX = 100
 
 export const priceOf = (product: number): number => 3 + (product % 20)
+export const amountOf = ({ units, product }: Order): number => units * priceOf(product)
 export const range = (length: number): number[] => Array.from({ length }, (_, i) => i)
 
-/** Stock, tills, accounts and receipts are spread over the partitions and updated atomically. */
+/**
+ * Stock, tills, the customers' remaining credit and receipts are spread over the partitions. An
+ * order updates them and adds the job for its payment, atomically.
+ */
 export class Shop {
   /** The units of each product and the money of each customer before the first order. */
   readonly initial: { readonly units: number; readonly money: number }
@@ -40,8 +56,10 @@ export class Shop {
   /** Number of transaction callbacks that ran again after a conflict. */
   conflicts = 0
   readonly #db: Books
+  readonly #charges: Queue<Charge>
 
-  constructor(db: Books, initial: Shop['initial']) {
+  constructor(db: Books, charges: Queue<Charge>, initial: Shop['initial']) {
+    this.#charges = charges
     this.#db = db
     this.initial = initial
   }
@@ -58,8 +76,8 @@ export class Shop {
 
   /** A retry after an unknown outcome is safe, because the transaction reads the receipt first. */
   place(order: Order): Promise<OrderResult> {
-    const paid = order.units * priceOf(order.product)
-    return this.#transaction(async (tx) => {
+    const paid = amountOf(order)
+    return this.#transaction(async (tx, keys) => {
       const [receipt, stock, till, account] = await Promise.all([
         tx.receipts.get(order),
         tx.stock.get({ id: order.product }),
@@ -73,6 +91,7 @@ export class Shop {
       await tx.tills.update(till, { amount: till.amount + paid })
       await tx.accounts.update(account, { amount: account.amount - paid })
       await tx.receipts.insert(order)
+      this.#charges.add(keys, { order: order.id, customer: order.customer, amount: paid })
       return 'placed'
     })
   }
@@ -86,12 +105,12 @@ export class Shop {
   }
 
   /** `run` must be idempotent. */
-  async #transaction<T>(run: (tx: TablesTx<typeof TABLES>) => Promise<T>): Promise<T> {
+  async #transaction<T>(run: (tx: TablesTx<typeof TABLES>, keys: Tx) => Promise<T>): Promise<T> {
     for (let attempts = 1; ; attempts++) {
       try {
-        return await this.#db.transaction((tx, { attempt }) => {
-          if (attempt > 1) this.conflicts++
-          return run(tx)
+        return await this.#db.transaction((tx, keys) => {
+          if (keys.attempt > 1) this.conflicts++
+          return run(tx, keys)
         })
       } catch (error) {
         if (attempts >= ATTEMPTS_MAX || !isRetryable(error)) throw error

@@ -1,4 +1,4 @@
-import { errorOf, type Failure, failure } from '../base/protocol/errors.ts'
+import { errorOf, type Failure, failure, invalid } from '../base/protocol/errors.ts'
 import { SCANNED_KEYS_MAX } from '../base/protocol/range-check.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { LockCheck, WorkCheck } from '../base/protocol/transaction.ts'
@@ -215,6 +215,12 @@ export class TxView<V> implements Tx<V> {
   constructor(attempt: Attempt, namespace: Namespace<V>) {
     this.#attempt = attempt
     this.#namespace = namespace
+  }
+
+  /** Returns a view of the same attempt in `namespace`, whatever the namespace of `tx`. */
+  static rebase<V, W>(tx: Tx<V>, namespace: Namespace<W>): Tx<W> {
+    if (tx instanceof TxView) return new TxView(tx.#attempt, namespace)
+    throw invalid('the first argument must be the "tx" that kv.transaction passes to its callback')
   }
 
   get signal(): AbortSignal {

@@ -1,5 +1,6 @@
 import type { NodeServer } from '../core/server/node.ts'
 import { InspectionFeature } from '../interfaces/inspection/feature.ts'
+import { QueueFeature } from '../interfaces/queues/feature.ts'
 import { type LoadRedis, RedisFeature } from '../interfaces/redis/feature.ts'
 
 export interface Features {
@@ -14,6 +15,6 @@ export interface Features {
 export function addFeatures(server: NodeServer, loadRedis: LoadRedis): Features {
   const redis = new RedisFeature(server, loadRedis)
   const features = { redis, inspection: new InspectionFeature(server, () => redis.databaseSizes) }
-  server.features.push(...Object.values(features))
+  server.features.push(...Object.values(features), new QueueFeature(server))
   return features
 }

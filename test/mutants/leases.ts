@@ -4,6 +4,9 @@ const LEASES = 'src/core/state/leases.ts'
 const LOCKS = 'src/core/state/locks.ts'
 const STATE_TEST = 'test/unit/core/state/leases.test.ts'
 const HOLD_TEST = 'test/simulation/recipes/hold.test.ts'
+const CLAIM = 'src/layers/queue/claim.ts'
+const DISPATCH_TEST = 'test/simulation/recipes/dispatch.test.ts'
+const QUEUE_TEST = 'test/simulation/recipes/queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
   return { id, description, detectedBy, edits: [edit] }
@@ -44,5 +47,30 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     file: 'src/client/hold.ts',
     from: 'if (!(await this.#renew())) this.#grant = await this.#acquire()',
     to: 'this.#grant = await this.#acquire()'
+  }),
+  mutant('M1810', 'a job is completed without its lock', QUEUE_TEST, {
+    file: CLAIM,
+    from: 'for (const check of this.#checks) own.check(check)',
+    to: ''
+  }),
+  mutant('M1811', 'the attempt of a worker that crashes is not counted', QUEUE_TEST, {
+    file: CLAIM,
+    from: 'return this.#write([count], {',
+    to: 'return this.#write([{ delete: count.put }], {'
+  }),
+  mutant('M1812', 'a job whose completion has failed is removed', QUEUE_TEST, {
+    file: 'src/layers/queue/handler-call.ts',
+    from: "(error: unknown) => ({ type: 'failed', error })",
+    to: "() => ({ type: 'returned' })"
+  }),
+  mutant('M1813', 'a leader keeps the queues of an earlier term', DISPATCH_TEST, {
+    file: 'src/interfaces/queues/feature.ts',
+    from: 'if (isServed && replica.term === partition.term) return partition',
+    to: 'if (isServed || replica.term >= partition.term) return partition'
+  }),
+  mutant('M1814', 'an idle worker does not look for the new leader', QUEUE_TEST, {
+    file: 'src/layers/queue/worker.ts',
+    from: 'if (!this.#knowsLeader) await this.#store.findLeader(signal)',
+    to: ''
   })
 ]

@@ -24,8 +24,8 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['placement'],
     ['server']
   ],
-  layers: [['aedes', 'files', 'tables'], ['backup']],
-  interfaces: [['inspection', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
+  layers: [['aedes', 'files', 'queue', 'tables'], ['backup']],
+  interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
   testing: [['simulation']]
 }
 
@@ -50,6 +50,7 @@ export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
   'src/layers/files/index.ts',
   'src/layers/aedes/index.ts',
+  'src/layers/queue/index.ts',
   'src/node/index.ts',
   'src/layers/tables/index.ts',
   'src/testing/index.ts',

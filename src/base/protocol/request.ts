@@ -72,6 +72,8 @@ export const REQUESTS = {
   inspect: { ...NODE, tag: 17, since: 2, sender: 'node' },
   /** Step[] → StepReply[], for the partitions of one log. Each step is admitted by itself. */
   steps: { ...REPLICA, tag: 29, since: 3, sender: 'node' },
+  /** JobRequest → the ids of jobs, from the leader. */
+  'await-jobs': { ...REPLICA, tag: 31, since: 3, isLongPoll: true },
   /** LockSetRequest → LockSetStatus or nothing, from the leader. */
   'lock-set': { ...REPLICA, tag: 28, since: 3, isLongPoll: true }
 } as const satisfies Record<string, RequestRule>
@@ -80,6 +82,10 @@ export type RequestKind = keyof typeof REQUESTS
 export type RequestKindWith<Facts> = {
   [Kind in RequestKind]: (typeof REQUESTS)[Kind] extends Facts ? Kind : never
 }[RequestKind]
+
+/** The long polls that clients keep open for as long as nothing happens. */
+export const waitsIdly = (kind: RequestKind): boolean =>
+  kind === 'watch' || kind === 'await-grant' || kind === 'await-jobs'
 
 /** A request from a router to a node, on a client link or a link between nodes. */
 export interface Request {

@@ -8,6 +8,7 @@ import { decodeLockView, writeLockEntryId, writeLockName } from '../../base/prot
 import { decodeLockSetStatus, encodeLockSetRequest } from '../../base/protocol/lock-set.ts'
 import { encodeMergedScan } from '../../base/protocol/merged-scan.ts'
 import { keyOf } from '../../base/protocol/operations.ts'
+import { decodeJobIds, encodeJobRequest } from '../../base/protocol/queue.ts'
 import type { Reply, RequestKind } from '../../base/protocol/request.ts'
 import { encodeScan } from '../../base/protocol/scan.ts'
 import { decodeStepReplies, encodeSteps } from '../../base/protocol/step-batch.ts'
@@ -103,6 +104,12 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
     target: ownKey,
     encode: (entry) => encoded(writeLockEntryId, entry, entry.key.length + 16),
     decode: decoded('await-grant', (body) => ({ result: readWaitEnd(body) }))
+  },
+  'await-jobs': {
+    ...read('await-jobs', NEVER),
+    target: ({ prefix }) => prefix,
+    encode: encodeJobRequest,
+    decode: decoded('await-jobs', (body) => ({ ids: decodeJobIds(body) }))
   },
   'lock-set': {
     ...read('lock-set'),

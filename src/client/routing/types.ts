@@ -18,6 +18,7 @@ import type {
 } from '../../base/protocol/lock.ts'
 import type { LockSetRequest, LockSetStatus, Priority } from '../../base/protocol/lock-set.ts'
 import type { RefusedIncrement } from '../../base/protocol/out-of-bounds.ts'
+import type { JobRequest } from '../../base/protocol/queue.ts'
 import type { ObservedExpiry, ReadRecord } from '../../base/protocol/read.ts'
 import type { Consistency, Reply, Request } from '../../base/protocol/request.ts'
 import type {
@@ -105,6 +106,7 @@ export type CallOperation =
   | ({ readonly kind: 'lock-view' } & LockName)
   /** Long-polls until the waiter gets the lock or loses its place in the lock's queue. */
   | ({ readonly kind: 'await-grant' } & LockEntryId)
+  | ({ readonly kind: 'await-jobs' } & JobRequest)
   /** Sent only to `node`; the caller handles failover. `group` is any group in the query. */
   | {
       readonly kind: 'watch'
@@ -179,6 +181,7 @@ export interface CallResults {
   'mutate-lock': Served<'mutate-lock'> & { readonly result: LockResult }
   'lock-view': Served<'lock-view'> & { readonly view: LockView }
   'await-grant': Served<'await-grant'> & { readonly result: Granted | Lost }
+  'await-jobs': Served<'await-jobs'> & { readonly ids: readonly Uint8Array[] }
   /** `status` is set only for `acquire`. */
   'lock-set': Served<'lock-set'> & { readonly status: LockSetStatus | undefined }
   watch: { readonly ok: true; readonly kind: 'watch'; readonly pages: readonly WatchPage[] }

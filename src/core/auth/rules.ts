@@ -10,9 +10,10 @@ import { type LockName, readLockName } from '../../base/protocol/lock.ts'
 import { decodeLockSetRequest, type LockSetRequest } from '../../base/protocol/lock-set.ts'
 import { decodeMergedScan } from '../../base/protocol/merged-scan.ts'
 import { isForClients } from '../../base/protocol/operations.ts'
+import { decodeJobRequest, type JobRequest } from '../../base/protocol/queue.ts'
 import type { Request } from '../../base/protocol/request.ts'
 import { REQUESTS, type RequestKind, type RequestKindWith } from '../../base/protocol/request.ts'
-import { decodeScan, type KeySpan } from '../../base/protocol/scan.ts'
+import { decodeScan, type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
 import { decodePageRequests } from '../../base/protocol/scan-batch.ts'
 import type { WorkCheck } from '../../base/protocol/transaction.ts'
 import { decodeWatchQuery } from '../../base/protocol/watch.ts'
@@ -58,6 +59,8 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
       return redisAction('read', body)
     case 'lock-set':
       return lockSetAction(decodeLockSetRequest(body))
+    case 'await-jobs':
+      return jobsAction(decodeJobRequest(body))
     case 'lock':
       return lockAction('lock-view', 'read', [readLockName(new ByteReader(body))])
     case 'await-grant':
@@ -96,6 +99,8 @@ export function actionOfCall(call: CallOperation): Action {
       return redisAction('read', call.body)
     case 'lock-set':
       return lockSetAction(call.request)
+    case 'await-jobs':
+      return jobsAction(call)
     case 'lock-view':
       return lockAction(call.kind, 'read', [call])
     case 'await-grant':
@@ -157,6 +162,13 @@ export function acquireAction({
   if (!guard) return lockAction('acquire', 'write', [{ key, guard }])
   const permission = shared ? 'read' : 'write'
   return { call: 'transaction', category: 'other', needs: [{ permission, key }] }
+}
+
+/** Needs all that a worker does, because a job that is offered is kept from other workers. */
+function jobsAction({ prefix }: JobRequest): Action {
+  const span = spanOfPrefix(prefix)
+  const needs = (['read', 'write', 'lock'] as const).map((permission) => ({ permission, span }))
+  return { call: 'work', category: 'other', needs }
 }
 
 /** Renewing and releasing need no permission: only the transaction knows its random id. */

@@ -95,8 +95,8 @@ export interface HistoryLimits {
  * state between requests, and a lost or repeated reply does no harm.
  */
 export class Watches {
-  /** Called while an entry is applied, for each change on a leader. It must not write. */
-  onChange: ((replica: Replica, change: KeyChange) => void) | undefined
+  /** Called while an entry is applied, for each change on a leader. They must not write. */
+  readonly listeners = new Set<(replica: Replica, change: KeyChange) => void>()
   /**
    * `delivered` counts the changes sent to watchers. `compacted` counts the requested positions
    * that were no longer in the history.
@@ -175,7 +175,7 @@ export class Watches {
     const history = new History(state.counter)
     state.listener = (change) => {
       history.add(change)
-      if (replica.isLeader) this.onChange?.(replica, change)
+      if (replica.isLeader) for (const listener of this.listeners) listener(replica, change)
     }
     this.#bytes -= this.#histories.get(replica)?.countedBytes ?? 0
     const seen = { term: state.applied.term, configurationIndex: state.configurationIndex }

@@ -169,6 +169,10 @@ export class Locks {
     return this.#find(lock)?.holders.some((entry) => entry.token === token) ?? false
   }
 
+  hasHolders(lock: LockName): boolean {
+    return (this.#find(lock)?.holders.length ?? 0) > 0
+  }
+
   get hasPessimisticLocks(): boolean {
     return this.#pessimisticLocks > 0
   }

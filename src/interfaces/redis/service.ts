@@ -109,7 +109,7 @@ export class RedisService implements RedisExecutor {
         new Pipeline(this.#deps, this.#schedule, true).run(database, argv, done)
       }
     }
-    node.host.watches.onChange = (replica, change) => this.#onChange(replica, change)
+    node.host.watches.listeners.add((replica, change) => this.#onChange(replica, change))
   }
 
   get commands(): ReadonlyMap<string, CommandSpec> {

@@ -41,6 +41,7 @@ longTest('publint and attw report no problems', async () => {
     ['./files', 'dist/layers/files/index.d.ts'],
     ['./aedes', 'dist/layers/aedes/index.d.ts'],
     ['./node', 'dist/node/index.d.ts'],
+    ['./queue', 'dist/layers/queue/index.d.ts'],
     ['./tables', 'dist/layers/tables/index.d.ts'],
     ['./testing', 'dist/testing/index.d.ts'],
     ['./package.json', 'package.json']
@@ -103,7 +104,7 @@ function loadedBy(entry: string): { sources: string[]; external: string[] } {
   return { sources: sources.map((file) => file.replace(/^(\.\.\/)+/, '')), external: [...external] }
 }
 
-test.each(['client', 'layers/files', 'layers/tables'])(
+test.each(['client', 'layers/files', 'layers/queue', 'layers/tables'])(
   '%s loads no package and no server',
   (entry) => {
     const { sources, external } = loadedBy(entry)
@@ -129,7 +130,7 @@ import { openFiles } from 'keymesh/files'
 import { createNode } from 'keymesh/node'
 import { DuplicateError } from 'keymesh/tables'
 const require = createRequire(import.meta.url)
-for (const path of ['', '/node', '/files', '/tables', '/aedes', '/testing']) {
+for (const path of ['', '/node', '/files', '/queue', '/tables', '/aedes', '/testing']) {
   for (const [name, value] of Object.entries(await import('keymesh' + path))) {
     if (require('keymesh' + path)[name] !== value) console.log(name, 'has two copies')
     if (typeof value === 'function' && value.name !== name) console.log(name, 'was renamed')
@@ -176,6 +177,7 @@ import type { Entry, KeyMesh } from 'keymesh'
 import type { NodeOptions } from 'keymesh/node'
 import type {} from 'keymesh/aedes'
 import type {} from 'keymesh/files'
+import type {} from 'keymesh/queue'
 import type {} from 'keymesh/tables'
 import type {} from 'keymesh/testing'
 

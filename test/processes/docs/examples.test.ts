@@ -14,7 +14,7 @@ import { substitute, Terminal } from './terminal.ts'
 
 const SEPARATOR = '--- end of example'
 /** For examples without imports of their own. */
-const PRELUDE = `import { ConflictError, lockAll, msgpack } from 'keymesh'
+const PRELUDE = `import { ConflictError, hold, lockAll, msgpack } from 'keymesh'
 import { kv } from './shared.js'
 `
 /** The declarations of the package `mqtt` refer to these. */

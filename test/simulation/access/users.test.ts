@@ -81,6 +81,7 @@ function callsBelow(prefix: string, node: string): readonly CallOperation[] {
       checks: [{ type: 'lock', key: utf8('ada/{t}'), guard: false, token: 1, leasedKey: tagged }],
       writes: [{ ...own, key: tagged }]
     },
+    { kind: 'await-jobs', prefix: tagged, countMax: 1 },
     ...[false, true].flatMap((guard): CallOperation[] => [
       { ...transact, checks: [{ type: 'lock', key, guard, token: 1 }] },
       { kind: 'lock-view', key, guard },

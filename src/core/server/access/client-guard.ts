@@ -3,6 +3,7 @@ import { operationTypeOf } from '../../../base/protocol/command.ts'
 import { CODES, type Failure } from '../../../base/protocol/errors.ts'
 import { readSession } from '../../../base/protocol/ids.ts'
 import type { Request } from '../../../base/protocol/request.ts'
+import { waitsIdly } from '../../../base/protocol/request.ts'
 import { readResult } from '../../../base/protocol/result.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
@@ -53,7 +54,7 @@ export class ClientGuard {
     const { peer, caller, access, refuse } = this.#deps
     const { principal } = caller
     const { kind } = request
-    const isLongPoll = kind === 'watch' || kind === 'await-grant'
+    const isLongPoll = waitsIdly(kind)
     if (!access.isActive) {
       // Track long polls anyway, because authentication may be enabled while they are open.
       if (isLongPoll) this.#track(request, { call: kind, category: 'other', needs: [] }, '')

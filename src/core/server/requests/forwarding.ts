@@ -12,7 +12,8 @@ import {
   encodeRelay,
   encodeRequest,
   type Reply,
-  type Request
+  type Request,
+  waitsIdly
 } from '../../../base/protocol/request.ts'
 import type { PeerId, Transport } from '../../../base/transport/transport.ts'
 import { type ReplyContent, rejected, unknown } from '../../replication/commands.ts'
@@ -121,7 +122,7 @@ export class Forwarder {
       respond(rejected('too_few_nodes', upgradeRequiredMessage(since, version)))
       return
     }
-    const isCounted = request.kind !== 'await-grant' && request.kind !== 'watch'
+    const isCounted = !waitsIdly(request.kind)
     if (!this.#admit(request, isCounted)) {
       const message = 'the node is overloaded: too many forwarded requests in progress. Retry later'
       respond(rejected('overloaded', message, OVERLOAD_RETRY))

@@ -418,6 +418,7 @@ export class RequestHandler implements RequestTracker {
         return replica.leaderReads.confirm(active, () => replica.lockWaits.awaitGrant(body, active))
       case 'evaluate':
       case 'await-keys':
+      case 'await-jobs':
         return active.respond(missingFeature(kind))
       default:
         unreachable(kind)

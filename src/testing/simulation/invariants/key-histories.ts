@@ -12,7 +12,7 @@ export interface KeyChange {
   readonly key: string
   readonly revision: number
   readonly exists: boolean
-  /** Keys with a TTL are not checked, because they can expire without a command. */
+  /** Keys with a TTL or a lease are not checked, because they can expire without a write. */
   readonly hasTtl: boolean
 }
 

@@ -531,10 +531,14 @@ export const keyNameOf = (key: Uint8Array): string =>
 
 function partOf({ checks, writes }: Work, results: readonly KeyResult[]): Part {
   const changes = new Map<string, KeyChange>()
+  const leased = checks.flatMap((check) =>
+    check.type === 'lock' && check.leasedKey ? [keyNameOf(check.leasedKey)] : []
+  )
   writes.forEach((operation, i) => {
     const result = results[i]
     const change = result === undefined ? undefined : changeOf(operation, result)
-    if (change !== undefined) changes.set(change.key, change)
+    if (change === undefined) return
+    changes.set(change.key, leased.includes(change.key) ? { ...change, hasTtl: true } : change)
   })
   return {
     // Omit lock conditions, which are verified in locks.ts, and ranges, which have no key.

@@ -1,0 +1,59 @@
+import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import { readKey } from './key-operation.ts'
+
+/**
+ * The keys of a job: its queue's prefix, one of these, and its id. The first is the longest, so
+ * every job that could be added can also have the others.
+ */
+export const JOB_KEYS = {
+  /** The job's value. The worker that has the job holds the lock of the same name. */
+  pending: 'pending/',
+  /** An empty key with a TTL. The job is not due while it exists. */
+  delay: 'delay/',
+  /** How many attempts have begun, as decimal text. */
+  tries: 'tries/',
+  /** The error of the last attempt, as text. */
+  error: 'error/',
+  /** The value of a job that has used up its attempts. */
+  dead: 'dead/'
+} as const
+
+/** Jobs per request. */
+export const JOBS_MAX = 256
+/** The leader answers within this time, with no jobs if there are none. */
+export const JOB_POLL_MS = 2_000
+
+/** Asks for jobs that are due and not locked. `prefix` must have a hash tag. */
+export interface JobRequest {
+  readonly prefix: Uint8Array
+  readonly countMax: number
+}
+
+/** Layout: prefix with its length · countMax varint. */
+export function encodeJobRequest({ prefix, countMax }: JobRequest): Uint8Array {
+  return new ByteWriter(prefix.length + 8).bytes(prefix).varint(countMax).finish()
+}
+
+/** Throws Malformed. The prefix is a view into `bytes`. */
+export function decodeJobRequest(bytes: Uint8Array): JobRequest {
+  const reader = new ByteReader(bytes)
+  const request = { prefix: readKey(reader), countMax: reader.count(JOBS_MAX) }
+  reader.end()
+  if (request.countMax === 0) throw new Malformed('the request asks for no jobs')
+  return request
+}
+
+/** Layout: count varint · ids with their lengths. */
+export function encodeJobIds(ids: readonly Uint8Array[]): Uint8Array {
+  const writer = new ByteWriter(8 + 48 * ids.length).varint(ids.length)
+  for (const id of ids) writer.bytes(id)
+  return writer.finish()
+}
+
+/** Throws Malformed. The ids are views into `bytes`. */
+export function decodeJobIds(bytes: Uint8Array): readonly Uint8Array[] {
+  const reader = new ByteReader(bytes)
+  const ids = reader.list(JOBS_MAX, () => reader.bytes())
+  reader.end()
+  return ids
+}

@@ -1,0 +1,119 @@
+import { decodeJobRequest } from '../../base/protocol/queue.ts'
+import { decodeOrReject, rejected } from '../../core/replication/commands.ts'
+import type { Replica } from '../../core/replication/replica.ts'
+import type { Feature } from '../../core/server/feature.ts'
+import type { NodeServer } from '../../core/server/node.ts'
+import type { ActiveRequest } from '../../core/server/requests/active-request.ts'
+import { runUnlessDamaged } from '../../core/state/damage.ts'
+import type { KeyChange } from '../../core/state/keys.ts'
+import { keyText } from '../../core/state/row-keys.ts'
+import { Dispatcher } from './dispatcher.ts'
+
+/** Limits per partition. Each write to the partition is compared with all its queues. */
+const QUEUES_MAX = 256
+const POLLS_PER_QUEUE_MAX = 10_000
+/** A queue is forgotten when no worker has asked for a job for this long. */
+const IDLE_MS = 30_000
+const SCAN_OPTIONS = { timeoutMs: 2_000 } as const
+
+interface Queue {
+  readonly dispatcher: Dispatcher
+  polledAt: number
+}
+
+/** The queues of a partition during one term of this node's leadership, by prefix. */
+interface Partition {
+  readonly term: number
+  readonly queues: Map<string, Queue>
+}
+
+/** Serves `await-jobs` at the leader of a queue's partition. It keeps nothing on disk. */
+export class QueueFeature implements Feature {
+  readonly #node: NodeServer
+  readonly #partitions = new Map<Replica, Partition>()
+  readonly #woken = new Set<Queue>()
+
+  constructor(node: NodeServer) {
+    this.#node = node
+  }
+
+  serve(active: ActiveRequest, replica: Replica | undefined): boolean {
+    if (active.request.kind !== 'await-jobs' || replica === undefined) return false
+    const request = decodeOrReject(active.request.body, decodeJobRequest, active)
+    if (request === undefined) return true
+    if (!replica.mayServe || this.#node.stopping) {
+      active.respond(replica.notLeader())
+      return true
+    }
+    const queue = this.#queueOf(replica, request.prefix)
+    if (queue === undefined || queue.dispatcher.pollCount >= POLLS_PER_QUEUE_MAX) {
+      const message =
+        `the partition has reached its limit of ${QUEUES_MAX} queues with workers, or of ` +
+        `${POLLS_PER_QUEUE_MAX} idle workers per queue`
+      const { index: applied } = replica.state.applied
+      active.respond(rejected('overloaded', message, { waitMs: 1_000, applied }))
+    } else {
+      queue.polledAt = this.#node.deps.clock.monotonic()
+      queue.dispatcher.poll(request.countMax, active, queue.polledAt)
+    }
+    return true
+  }
+
+  tick(now: number): void {
+    for (const replica of this.#partitions.keys()) {
+      const queues = this.#current(replica)?.queues
+      for (const [name, { dispatcher, polledAt }] of queues ?? []) {
+        runUnlessDamaged(() => dispatcher.tick(now))
+        if (now - polledAt >= IDLE_MS && dispatcher.pollCount === 0) queues?.delete(name)
+      }
+    }
+  }
+
+  /** Only a leader is told of changes, so the queues of an earlier term are dropped. */
+  #current(replica: Replica): Partition | undefined {
+    const partition = this.#partitions.get(replica)
+    if (partition === undefined) return undefined
+    const isServed = replica.mayServe && replica.isReadable && !this.#node.stopping
+    if (isServed && replica.term === partition.term) return partition
+    this.#partitions.delete(replica)
+    for (const { dispatcher } of partition.queues.values()) dispatcher.close()
+    return undefined
+  }
+
+  #queueOf(replica: Replica, prefix: Uint8Array): Queue | undefined {
+    const partition = this.#current(replica) ?? { term: replica.term, queues: new Map() }
+    this.#partitions.set(replica, partition)
+    const known = partition.queues.get(keyText(prefix))
+    if (known !== undefined || partition.queues.size >= QUEUES_MAX) return known
+    const { host, localClient, deps } = this.#node
+    host.watches.listeners.add(this.#onChange)
+    const { group, state } = replica
+    const dispatcher = new Dispatcher(prefix, {
+      state,
+      scan: (scan, done) =>
+        localClient.call(
+          { kind: 'scan', group, scan, consistency: 'strong' },
+          SCAN_OPTIONS,
+          (read) => done(read.ok ? read.page : undefined)
+        ),
+      wake: () => {
+        if (this.#woken.has(queue)) return
+        this.#woken.add(queue)
+        deps.timers.soon(() => {
+          this.#woken.delete(queue)
+          if (this.#current(replica) === partition)
+            runUnlessDamaged(() => dispatcher.dispatch(deps.clock.monotonic()))
+        })
+      }
+    })
+    const queue: Queue = { dispatcher, polledAt: 0 }
+    partition.queues.set(keyText(prefix), queue)
+    return queue
+  }
+
+  readonly #onChange = (replica: Replica, change: KeyChange): void => {
+    const queues = this.#partitions.get(replica)?.queues
+    if (queues !== undefined)
+      for (const { dispatcher } of queues.values()) dispatcher.onChange(change)
+  }
+}

@@ -1,0 +1,75 @@
+import type { CallOptions, Codec, Tx } from '../../client/api.ts'
+
+/** Options of `queue`. */
+export interface QueueOptions<T> {
+  /** The codec of the jobs' values. Default: that of the client. */
+  codec?: Codec<T>
+}
+
+/** Options of `add`. */
+export interface AddOptions {
+  /** Milliseconds from the commit until the job is due, on the cluster's clock. Default: 0. */
+  delay?: number
+}
+
+/** Options of `work`. */
+export interface WorkOptions {
+  /** How many handlers run at once, up to 1,000. Default: 1. */
+  concurrency?: number
+  /** After this many attempts, a job becomes a dead letter. A crash counts too. Default: 5. */
+  attempts?: number
+  /**
+   * Milliseconds between a failure and the second attempt. The delay doubles with each further
+   * attempt, up to an hour. Default: 1,000.
+   */
+  backoff?: number
+  /** The TTL of a job's lock: how long the jobs of a crashed worker wait. Default: 10,000. */
+  ttl?: number
+  /** A label for the locks of this worker, which the console shows. */
+  owner?: string
+  /** Stops taking jobs. `work` resolves when the running handlers have ended. */
+  signal?: AbortSignal
+}
+
+/** One attempt at a job. `V` is the value type of the client. */
+export interface Job<T, V = unknown> {
+  /** The same in every attempt. Pass it to other services as an idempotency key. */
+  readonly id: string
+  readonly value: T
+  /** The number of this attempt, starting at 1. */
+  readonly attempt: number
+  /** Aborted when the job's lock is lost or the client closes. Another worker then gets the job. */
+  readonly signal: AbortSignal
+  /**
+   * Runs a transaction that also removes the job, so its writes happen once. Rejects with `fenced`
+   * or `lock_lost` if the job is no longer this worker's. Unless it succeeds, the attempt fails.
+   */
+  complete<R>(run: (tx: Tx<V>) => Promise<R> | R): Promise<R>
+}
+
+/** A job that has used up its attempts. */
+export interface DeadLetter<T> {
+  readonly id: string
+  /** Throws `UndecodableError` if the codec cannot read it. */
+  readonly value: T
+  /** Why the last attempt failed. */
+  readonly error: string
+}
+
+/** A queue of jobs with values of type `T`. It is stored in one partition. */
+export interface Queue<T, V = unknown> {
+  /** Adds a job when `tx` commits, and returns its id. */
+  add<W>(tx: Tx<W>, value: T, options?: AddOptions): string
+  /**
+   * Calls `handler` for each job that is due, until `signal` aborts or the client closes. A job is
+   * complete when its handler returns. If the handler throws, the job is tried again. Rejects on a
+   * permanent error, such as `forbidden`, and if a handler throws after `job.complete`.
+   */
+  work(options: WorkOptions, handler: (job: Job<T, V>) => unknown): Promise<void>
+  /** Iterates over the jobs that have used up their attempts. */
+  deadLetters(options?: CallOptions): AsyncIterableIterator<DeadLetter<T>>
+  /** Gives a dead letter all its attempts again. Resolves with false if there is no such letter. */
+  retry(id: string, options?: CallOptions): Promise<boolean>
+  /** Deletes a dead letter. Resolves with false if there is no such letter. */
+  discard(id: string, options?: CallOptions): Promise<boolean>
+}

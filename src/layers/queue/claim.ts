@@ -1,0 +1,111 @@
+import { canonicalInteger } from '../../base/protocol/attributes.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import type { Check, Lock, Op, Tx } from '../../client/api.ts'
+import { isTemporary } from '../../client/promises.ts'
+import { TxView } from '../../client/transaction-attempt.ts'
+import { jobKey, NO_BYTES, type Store } from './store.ts'
+
+const ERROR_LENGTH_MAX = 2_000
+const RETRY_MS = 100
+const KEYS_OF_PENDING_JOB = ['pending', 'tries', 'error'] as const
+
+/**
+ * The writes of the worker that holds a job's lock. Each commits only while the lock is held and
+ * the job is pending, so a job is completed once, or becomes a dead letter, but never both.
+ */
+export class Claim<T, V> {
+  readonly id: Uint8Array
+  readonly lock: Lock
+  /** The encoded value. */
+  readonly value: Uint8Array
+  /** The number of this attempt. */
+  readonly attempt: number
+  readonly #store: Store<T, V>
+
+  constructor(store: Store<T, V>, job: Pick<Claim<T, V>, 'id' | 'lock' | 'value' | 'attempt'>) {
+    this.#store = store
+    this.id = job.id
+    this.lock = job.lock
+    this.value = job.value
+    this.attempt = job.attempt
+  }
+
+  /** Reads the job whose `lock` is held. Returns undefined if it is no longer pending. */
+  static async read<T, V>(store: Store<T, V>, id: Uint8Array, lock: Lock) {
+    const get = (kind: 'pending' | 'tries') =>
+      store.raw.get(jobKey(kind, id), { signal: lock.signal })
+    const [value, tries = NO_BYTES] = await Promise.all([get('pending'), get('tries')])
+    const attempt = (canonicalInteger(tries) ?? 0) + 1
+    return value && new Claim(store, { id, lock, value, attempt })
+  }
+
+  /**
+   * Counts this attempt. It precedes the handler, or a job that crashes its worker would never
+   * become a dead letter. Returns false if the job is not due after all.
+   */
+  begin(): Promise<boolean> {
+    const count = { put: jobKey('tries', this.id), value: utf8(String(this.attempt)) }
+    return this.#write([count], { key: jobKey('delay', this.id), exists: false })
+  }
+
+  /** Takes back a first attempt whose handler was never called. */
+  async undo(): Promise<void> {
+    await this.#write([{ delete: jobKey('tries', this.id) }])
+  }
+
+  /** Completes the job without other writes. */
+  async remove(): Promise<void> {
+    await this.#write(KEYS_OF_PENDING_JOB.map((kind) => ({ delete: jobKey(kind, this.id) })))
+  }
+
+  complete<R>(run: (tx: Tx<V>) => Promise<R> | R): Promise<R> {
+    const complete = async (tx: Tx<V>): Promise<R> => {
+      const own = TxView.rebase(tx, this.#store.namespace)
+      for (const check of this.#checks) own.check(check)
+      for (const kind of KEYS_OF_PENDING_JOB) own.delete(jobKey(kind, this.id))
+      return await run(tx)
+    }
+    return this.#store.kv.transaction(complete, { signal: this.lock.signal })
+  }
+
+  async postpone(error: string, delayMs: number): Promise<void> {
+    const delay = { put: jobKey('delay', this.id), value: NO_BYTES, ttl: Math.max(1, delayMs) }
+    await this.#write([delay, this.#errorWrite(error)])
+  }
+
+  async moveToDeadLetters(error: string): Promise<void> {
+    await this.#write([
+      { delete: jobKey('pending', this.id) },
+      { delete: jobKey('tries', this.id) },
+      { put: jobKey('dead', this.id), value: this.value },
+      this.#errorWrite(error)
+    ])
+  }
+
+  get #checks(): readonly Check<Uint8Array>[] {
+    const key = jobKey('pending', this.id)
+    return [
+      { lock: key, token: this.lock.token },
+      { key, exists: true }
+    ]
+  }
+
+  #errorWrite(error: string): Op<Uint8Array> {
+    const text = error.slice(0, ERROR_LENGTH_MAX).toWellFormed()
+    return { put: jobKey('error', this.id), value: utf8(text) }
+  }
+
+  /** Repeats the write for as long as the lock is held, so it must be idempotent. */
+  async #write(ops: readonly Op<Uint8Array>[], ...checks: Check<Uint8Array>[]): Promise<boolean> {
+    const { raw } = this.#store
+    const { signal } = this.lock
+    for (;;) {
+      try {
+        return (await raw.txn({ if: [...this.#checks, ...checks], ops }, { signal })).committed
+      } catch (error) {
+        if (!isTemporary(error)) throw error
+        await raw.runtime.sleep(RETRY_MS, { signal })
+      }
+    }
+  }
+}

@@ -1,0 +1,96 @@
+import { utf8Text } from '../../base/protocol/bytes.ts'
+import { invalid } from '../../base/protocol/errors.ts'
+import { hex } from '../../base/protocol/ids.ts'
+import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
+import { JOB_KEYS } from '../../base/protocol/queue.ts'
+import type { CallOptions, KeyMesh, Tx } from '../../client/api.ts'
+import { checkInteger, checkNames, checkValue, describeArgument } from '../../client/arguments.ts'
+import { TxView } from '../../client/transaction-attempt.ts'
+import type { AddOptions, DeadLetter, Job, Queue, QueueOptions, WorkOptions } from './api.ts'
+import { NO_BYTES, Store } from './store.ts'
+import { Worker } from './worker.ts'
+
+/**
+ * Returns the queue called `name`, whose keys begin with `queue/{name}/`. It need not be created.
+ * @example
+ * const mails = queue<string>(kv, 'mails')
+ * await kv.transaction(async (tx) => mails.add(tx, 'ada@example.com'))
+ * await mails.work({ concurrency: 8, signal }, (job) => send(job.value))
+ */
+export function queue<T = unknown, V = unknown>(
+  kv: KeyMesh<V>,
+  name: string,
+  options: QueueOptions<T> = {}
+): Queue<T, V> {
+  if (typeof name !== 'string' || !/^[^{}]+$/.test(name)) {
+    throw invalid(`the name of a queue must be text without braces, not ${describeArgument(name)}`)
+  }
+  return new JobQueue(new Store(kv, `queue/{${name}}/`, options))
+}
+
+class JobQueue<T, V> implements Queue<T, V> {
+  readonly #store: Store<T, V>
+  #added = 0
+
+  constructor(store: Store<T, V>) {
+    this.#store = store
+  }
+
+  add<W>(tx: Tx<W>, value: T, options: AddOptions = {}): string {
+    checkNames(options, ['delay'])
+    const ttl = checkInteger(options.delay, 'delay', 0, TTL_MS_MAX) ?? 0
+    const own = TxView.rebase(tx, this.#store.namespace)
+    const id = this.#newId(ttl)
+    own.put(JOB_KEYS.pending + id, checkValue(this.#store.codec, value))
+    if (ttl > 0) own.put(JOB_KEYS.delay + id, NO_BYTES, { ttl })
+    return id
+  }
+
+  async work(options: WorkOptions, handler: (job: Job<T, V>) => unknown): Promise<void> {
+    await new Worker(this.#store, options, handler).run()
+  }
+
+  async *deadLetters(options: CallOptions = {}): AsyncIterableIterator<DeadLetter<T>> {
+    checkNames(options, ['signal', 'timeout'])
+    const { raw, codec } = this.#store
+    for await (const entry of raw.namespace(JOB_KEYS.dead, { codec }).scan(options)) {
+      const error = await raw.namespace(JOB_KEYS.error).get(entry.keyBytes, options)
+      yield {
+        id: entry.key,
+        error: utf8Text(error ?? NO_BYTES) ?? '',
+        get value() {
+          return entry.value
+        }
+      }
+    }
+  }
+
+  retry(id: string, options?: CallOptions): Promise<boolean> {
+    return this.#removeDeadLetter(id, true, options)
+  }
+
+  discard(id: string, options?: CallOptions): Promise<boolean> {
+    return this.#removeDeadLetter(id, false, options)
+  }
+
+  async #removeDeadLetter(id: string, retries: boolean, options?: CallOptions): Promise<boolean> {
+    if (typeof id !== 'string')
+      throw invalid(`the id of a job must be a string, not ${describeArgument(id)}`)
+    return await this.#store.raw.transaction(async (tx) => {
+      const value = await tx.get(JOB_KEYS.dead + id)
+      if (value === undefined) return false
+      tx.delete(JOB_KEYS.dead + id)
+      tx.delete(JOB_KEYS.error + id)
+      if (retries) tx.put(JOB_KEYS.pending + id, value)
+      return true
+    }, options)
+  }
+
+  /** Ids sort by when the job is due. This client's clock thus affects only the order of jobs. */
+  #newId(delayMs: number): string {
+    const { runtime } = this.#store.raw
+    const digits = (number: number, length: number) => number.toString(16).padStart(length, '0')
+    const dueAt = digits(Math.max(0, Math.floor(runtime.now())) + delayMs, 12)
+    return dueAt + digits(this.#added++ % 2 ** 16, 4) + hex(runtime.randomBytes(8))
+  }
+}

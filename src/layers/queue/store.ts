@@ -1,0 +1,60 @@
+import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { invalid } from '../../base/protocol/errors.ts'
+import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
+import { JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
+import type { Codec, KeyMesh } from '../../client/api.ts'
+import { bytes } from '../../client/codecs.ts'
+import { type ClientInternals, internalsOf } from '../../client/internals.ts'
+import type { Namespace } from '../../client/namespace.ts'
+import { toPromise } from '../../client/promises.ts'
+import type { OnOutcome } from '../../client/routing/types.ts'
+import type { QueueOptions } from './api.ts'
+
+export const NO_BYTES: Uint8Array = new Uint8Array(0)
+const POLL_OPTIONS = { timeoutMs: JOB_POLL_MS + 1_000, admitted: true } as const
+
+export const jobKey = (kind: keyof typeof JOB_KEYS, id: Uint8Array): Uint8Array =>
+  concatBytes([utf8(JOB_KEYS[kind]), id])
+
+/** A client's access to the keys of one queue. */
+export class Store<T, V> {
+  readonly kv: KeyMesh<V>
+  readonly client: ClientInternals<V>
+  /** `raw` and `namespace` have the queue's prefix, and leave values encoded. */
+  readonly raw: KeyMesh<Uint8Array>
+  readonly namespace: Namespace<Uint8Array>
+  readonly values: Namespace<T>
+  readonly #prefix: Uint8Array
+
+  constructor(kv: KeyMesh<V>, prefix: string, options: QueueOptions<T>) {
+    this.kv = kv
+    this.client = internalsOf(kv, 'queue()')
+    this.raw = kv.namespace(prefix, { codec: bytes })
+    this.namespace = this.client.namespace.child(prefix, { codec: bytes })
+    this.values = this.client.namespace.child(prefix, options)
+    this.#prefix = this.namespace.fullKey('')
+    if (partitionOfPrefix(this.#prefix, 1) === undefined)
+      throw invalid(
+        'the namespace has an empty tag, {}, so the queue would not be in one partition'
+      )
+  }
+
+  get codec(): Codec<T> {
+    return this.values.codec
+  }
+
+  /** A long poll does not look for the leader, because all other calls would wait for its reply. */
+  async findLeader(signal: AbortSignal): Promise<void> {
+    await this.raw.has('', { consistency: 'strong', signal })
+  }
+
+  /** Waits for jobs that the leader offers to no other worker. Returns none after a while. */
+  async awaitJobs(countMax: number, signal: AbortSignal): Promise<readonly Uint8Array[]> {
+    this.client.checkOpen()
+    const operation = { kind: 'await-jobs', prefix: this.#prefix, countMax } as const
+    const { ids } = await toPromise(signal, (done: OnOutcome<'await-jobs'>) =>
+      this.client.context.call(operation, POLL_OPTIONS, done)
+    )
+    return ids.map((id) => new Uint8Array(id))
+  }
+}

@@ -1,0 +1,192 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { KeyMesh } from '../../../src/client/index.ts'
+import { internalsOf } from '../../../src/client/internals.ts'
+import { type Queue, queue } from '../../../src/layers/queue/index.ts'
+import { type Simulation, simulate } from '../../../src/testing/index.ts'
+
+const SMALL = { seed: 1, nodes: 1, partitions: 2 } as const
+
+async function until(sim: Simulation, condition: () => unknown): Promise<void> {
+  while (!(await condition())) await sim.sleep(50)
+}
+
+async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const all: T[] = []
+  for await (const item of items) all.push(item)
+  return all
+}
+
+const keysOf = async (kv: KeyMesh) => (await collect(kv.scan())).map(({ key }) => key)
+
+const addAll = <T>(kv: KeyMesh, jobs: Queue<T>, ...values: T[]): Promise<string[]> =>
+  kv.transaction(async (tx) => values.map((value) => jobs.add(tx, value)))
+
+test('jobs commit with their transaction, run in order, and wait for their delay', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [kv, other] = sim.clients
+    const jobs = queue<string>(kv.namespace('app/'), 'mails')
+    const aborted = kv.transaction((tx) => {
+      jobs.add(tx, 'never')
+      return Promise.reject(new Error('declined'))
+    })
+    await expect(aborted).rejects.toThrow('declined')
+    await kv.transaction(async (tx) => jobs.add(tx, 'late', { delay: 1_000 }))
+    const addedAt = sim.monotonic()
+    await addAll(kv, jobs, 'a', 'b')
+    await kv.put('app/queue/{mails}/pending/by hand', 'c')
+    const seen: [string, number][] = []
+    const working = queue<string>(other.namespace('app/'), 'mails').work({}, async (job) => {
+      seen.push([job.value, Math.floor((sim.monotonic() - addedAt + 20) / 500)])
+      if (job.value === 'a') await job.complete((tx) => tx.put('sent', job.id))
+    })
+    await until(sim, async () => seen.length === 4 && (await keysOf(kv)).length === 1)
+    expect(seen.join(' ')).toBe('a,0 b,0 c,0 late,2')
+    expect(await keysOf(kv)).toEqual(['app/sent'])
+    await other.close()
+    await working
+  })
+})
+
+test('a failing job backs off, becomes a dead letter, and is retried or discarded', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [kv] = sim.clients
+    const jobs = queue<number>(kv, 'q')
+    const [first = '', second = ''] = await addAll(kv, jobs, 1, 2)
+    await kv
+      .namespace('', { codec: { encode: () => Uint8Array.of(0xff), decode: () => 0 } })
+      .put('queue/{q}/pending/z', 0)
+    const times: number[] = []
+    const stop = new AbortController()
+    const working = jobs.work({ attempts: 3, backoff: 400, signal: stop.signal }, async (job) => {
+      if (job.id === first && times.push(sim.monotonic()) > 3) return
+      if (job.value === 1) throw new RangeError(`attempt ${job.attempt}`)
+      // A handler cannot turn a failed completion into a success.
+      await job.complete(() => Promise.reject(new Error('no writes'))).catch(() => {})
+    })
+    await until(sim, async () => (await collect(jobs.deadLetters())).length === 3)
+    const letters = await collect(jobs.deadLetters())
+    const errors = [
+      'RangeError: attempt 3',
+      'Error: no writes',
+      expect.stringContaining('Undecodable')
+    ]
+    expect(letters.map(({ error }) => error)).toEqual(errors)
+    expect([letters[0]?.id, letters[0]?.value]).toEqual([first, 1])
+    const gaps = times.slice(1).map((time, i) => Math.floor((time - (times[i] as number)) / 400))
+    expect(gaps).toEqual([1, 2])
+    expect([await jobs.discard(second), await jobs.discard('z'), await jobs.retry(second)]).toEqual(
+      [true, true, false]
+    )
+    expect(await jobs.retry(first)).toBe(true)
+    await until(sim, async () => (await keysOf(kv)).length === 0)
+    stop.abort()
+    await working
+  })
+})
+
+test('a job that crashes its workers becomes a dead letter', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [kv] = sim.clients
+    await addAll(kv, queue(kv, 'q'), 'poison')
+    const attempts: number[] = []
+    for (let i = 0; i < 3; i++) {
+      const worker = await sim.cluster.connect()
+      void queue(worker, 'q').work({ attempts: 2, ttl: 200 }, ({ attempt }) => {
+        attempts.push(attempt)
+        sim.cluster.killClient(worker)
+      })
+    }
+    await until(sim, async () => (await collect(queue(kv, 'q').deadLetters())).length > 0)
+    expect(attempts).toEqual([1, 2])
+  })
+})
+
+test('a worker that has lost the lock of a job cannot complete it', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [a, b] = sim.clients
+    await addAll(a, queue(a, 'q'), 1)
+    const results: string[] = []
+    for (const kv of [a, b]) {
+      void queue(kv, 'q').work({ ttl: 300 }, async (job) => {
+        const completion = job.complete(async (tx) => {
+          tx.increment('done')
+          if (job.attempt > 1) return await kv.runtime.sleep(200)
+          const key = `queue/{q}/pending/${job.id}`
+          const { token } = await kv.lockStatus(key)
+          await releaseByForce(kv, key, token)
+        })
+        results.push(
+          await completion.then(
+            () => 'completed',
+            (error) => error.code
+          )
+        )
+      })
+    }
+    await until(sim, () => results.includes('completed'))
+    expect([results, await a.get('done')]).toEqual([['fenced', 'completed'], 1])
+  })
+})
+
+test('a job that was claimed ahead of a slow one goes to another worker, uncounted', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [a, b] = sim.clients
+    await addAll(a, queue<number>(a, 'q'), 0, 3_000, 1)
+    const started: string[] = []
+    const stop = new AbortController()
+    const work = (kv: KeyMesh, name: string) =>
+      queue<number>(kv, 'q').work({ signal: stop.signal }, async ({ value, attempt }) => {
+        started.push(`${name} ${value} ${attempt}`)
+        await kv.runtime.sleep(value)
+      })
+    const first = work(a, 'a')
+    await until(
+      sim,
+      async () => (await keysOf(a)).filter((key) => key.includes('tries')).length === 2
+    )
+    const second = work(b, 'b')
+    await until(sim, () => started.length === 3)
+    expect(started).toEqual(['a 0 1', 'a 3000 1', 'b 1 1'])
+    stop.abort()
+    await Promise.all([first, second])
+    expect(await keysOf(a)).toEqual([])
+  })
+})
+
+test('an idle worker finds the leader again after a restart', async () => {
+  await simulate({ ...SMALL, timeLimit: 10_000 }, async (sim) => {
+    const [kv, worker] = sim.clients
+    const done = Promise.withResolvers()
+    void queue(worker, 'q').work({}, done.resolve)
+    await sim.sleep(100)
+    sim.cluster.nodes[0].restart()
+    await addAll(kv, queue(kv, 'q'), 1)
+    expect(await done.promise).toMatchObject({ value: 1 })
+  })
+})
+
+test('wrong arguments, and an error after the completion, reach the caller', async () => {
+  await simulate(SMALL, async ({ clients: [kv] }) => {
+    const jobs = queue(kv, 'q')
+    expect(() => queue(kv, 'a}b')).toThrow('without braces')
+    expect(() => queue(kv.namespace('{}'), 'q')).toThrow('empty tag')
+    expect(() => jobs.add(kv as never, 1)).toThrow('kv.transaction')
+    await expect(jobs.work({ concurrency: 0 }, () => {})).rejects.toThrow('concurrency must be')
+    await addAll(kv, jobs, 1)
+    const twice = jobs.work({}, async (job) => {
+      await job.complete(() => {})
+      await job.complete(() => {})
+    })
+    await expect(twice).rejects.toThrow('only once')
+  })
+})
+
+/** Releases another holder's lock, as an operator can in the console. */
+function releaseByForce(kv: KeyMesh, key: string, token: number): Promise<unknown> {
+  const operation = { type: 'release', key: utf8(key), guard: false, token } as const
+  const { context } = internalsOf(kv, 'releaseByForce')
+  return new Promise((resolve) => {
+    context.call({ kind: 'mutate-lock', operation }, { timeoutMs: 1_000 }, resolve)
+  })
+}
