@@ -238,6 +238,20 @@ test('a search points to the Redis keys that start with its prefix', async () =>
   expect(await link(page, 'Show them').count()).toBe(0)
 })
 
+test('a semaphore shows its limit, and a release says that it deletes leased keys', async () => {
+  await using kv = await connect({ seeds: await node.listening() })
+  await using slot = await kv.lock('renderers', { limit: 3, owner: 'Ada' })
+  await kv.put('{renderers}ada', 1, { lease: slot })
+  const page = await open(`${url}/ui/#locks?prefix=renderers&key=renderers`)
+  await expectText(region(page, 'Locks'), 'Ada limit 3, 1 leased key')
+  await expectText(region(page, 'Lock'), '1 of 3 in use')
+  await expectAccessible(page)
+  await button(page, 'Release…').click()
+  await expectText(page.getByRole('dialog'), 'This deletes 1 leased key.')
+  await button(page, 'Release the lock').click()
+  await expect.poll(() => kv.has('{renderers}ada')).toBe(false)
+})
+
 test('the pages of locks say which rows they show, and Next stays in its place', async () => {
   await using kv = await connect({ seeds: await node.listening() })
   const names = Array.from({ length: 250 }, (_, i) => `paged:${1_000 + i}`)

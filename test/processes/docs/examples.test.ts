@@ -15,6 +15,7 @@ import { substitute, Terminal } from './terminal.ts'
 const SEPARATOR = '--- end of example'
 /** For examples without imports of their own. */
 const PRELUDE = `import { ConflictError, hold, lockAll, msgpack } from 'keymesh'
+import { queue } from 'keymesh/queue'
 import { kv } from './shared.js'
 `
 /** The declarations of the package `mqtt` refer to these. */
