@@ -2,7 +2,11 @@ import { expect, test } from 'vitest'
 import { UndecodableError } from '../../../src/base/protocol/errors.ts'
 import type { WatchEvent } from '../../../src/client/api.ts'
 import { json, text } from '../../../src/client/codecs.ts'
+import { internalsOf } from '../../../src/client/internals.ts'
 import { mirror } from '../../../src/client/mirror.ts'
+import type { OpenWatchItem } from '../../../src/client/operations/initial-watcher.ts'
+import type { Sender } from '../../../src/client/operations/watch-polls.ts'
+import { checkWatch, decodeChange, WatchIterator } from '../../../src/client/watch.ts'
 import { errorOf, ONE_NODE, runProgram } from './program.ts'
 
 /** Two of these fill a page of a scan. */
@@ -46,32 +50,33 @@ test('a watch merges its scan with the changes during it', async () => {
   })
 })
 
-test('a watch that polls a lagging replica is synced only with whole transactions', async () => {
-  const options = { partitions: 1 }
-  await runProgram('lagging', options, async ({ clients: [kv, writer], runtime }) => {
-    await kv.batch(['b', 'c', 'd', 'e'].map((put) => ({ put, value: LARGE })))
-    let isWriting = true
-    const write = async (): Promise<void> => {
-      while (isWriting) await writer.batch([{ increment: 'a' }, { increment: 'z' }])
-    }
-    const writing = write()
-    for (let round = 0; round < 6; round++) {
-      const values = new Map<string, unknown>()
-      const revisions = new Map<string, number>()
-      for await (const event of kv.watch({ initial: true })) {
-        if (event.type === 'synced') break
-        if (event.type !== 'put') continue
-        expect(event.revision).toBeGreaterThan(revisions.get(event.key) ?? 0)
-        revisions.set(event.key, event.revision)
-        values.set(event.key, event.value)
+test.each(['sendScan', 'sendPoll'] as const)(
+  'a watch is synced with whole transactions if the replies to %s are late',
+  async (sender) => {
+    await runProgram(sender, ONE_NODE, async ({ clients: [root], runtime }) => {
+      const kv = root.namespace('{t}')
+      await kv.batch(['b', 'c', 'd'].map((put) => ({ put, value: LARGE })))
+      const { context, namespace } = internalsOf(kv, 'the test')
+      const late: Sender = (request, send, done) =>
+        send(request, (outcome) => runtime.after(400, () => done(outcome)))
+      const spec = { ...checkWatch(namespace, { initial: true }), timeoutMs: 5_000, [sender]: late }
+      const decode = (item: OpenWatchItem) => decodeChange(namespace, item)
+      const events = new WatchIterator(context, spec, {
+        decode,
+        signal: undefined,
+        onEnd: () => {}
+      })
+      const write = async (): Promise<void> => {
+        for (const value of [1, 2]) await kv.batch(['a', 'z'].map((put) => ({ put, value })))
       }
-      expect(values.get('a')).toBe(values.get('z'))
-      await runtime.sleep(round)
-    }
-    isWriting = false
-    await writing
-  })
-})
+      // Both ways, the writes come after the node has read the first page, and before the second.
+      if (sender === 'sendScan') runtime.after(100, write)
+      else await readUntil(events, 'b=x').then(write)
+      const lines = await readUntil(events, 'synced')
+      expect(lines.filter((line) => /^[az]=/.test(line)).sort()).toEqual(['a=1', 'a=2', 'z=2'])
+    })
+  }
+)
 
 test('a watch resumes from a cursor if it can, and otherwise loads again', async () => {
   const options = { ...ONE_NODE, limits: { historyChangesMax: 2 } }
