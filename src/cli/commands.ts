@@ -355,7 +355,9 @@ moves that a change would cause, or why it would be rejected. Changes nothing.`,
   options: options(CLIENT_SETTINGS, [
     list('drain', 'NODE', 'preview draining NODE'),
     list('remove', 'NODE', 'preview removing NODE'),
-    count('replicas', 'N', 'preview a replication factor of N')
+    count('replicas', 'N', 'preview a replication factor of N'),
+    anyText('leaderZones', 'ZONES', 'preview these leader zones'),
+    list('weight', 'NODE=WEIGHT', 'preview a weight')
   ]),
   examples: [
     'keymesh cluster plan',
@@ -415,7 +417,8 @@ const set: ClientCommand = {
   replicas N           replicas of each partition
   replace-after TIME   downtime after which the replicas of a node are replaced
   moves N              partitions that move at the same time
-  move-rate SIZE       bytes per second that each node sends for moves`,
+  move-rate SIZE       bytes per second that each node sends for moves
+  leader-zones ZONES   zones whose replicas lead, such as a,b; '' for all`,
   options: options(CLIENT_SETTINGS, [WAIT]),
   examples: [
     'keymesh cluster set',
@@ -424,6 +427,17 @@ const set: ClientCommand = {
     'keymesh cluster set move-rate 8MiB'
   ],
   run: async (invocation) => (await import('./cluster/set.ts')).set(invocation)
+}
+
+const weight: ClientCommand = {
+  kind: 'client',
+  name: 'cluster weight',
+  args: [NODE, ['WEIGHT', 'from 0.01 to 100; the default is 1']],
+  summary: 'set the relative capacity of a node',
+  description: 'Gives a node replicas and leaders in proportion to its weight.',
+  options: options(CLIENT_SETTINGS, [WAIT]),
+  examples: ['keymesh cluster weight 3fGh7KqW 2 --wait'],
+  run: async (invocation) => (await import('./cluster/weight.ts')).weight(invocation)
 }
 
 const upgrade: ClientCommand = {
@@ -499,6 +513,7 @@ export const COMMANDS: readonly CliCommand[] = [
   plan,
   drain,
   undrain,
+  weight,
   removeNode,
   set,
   upgrade,

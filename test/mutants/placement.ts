@@ -3,6 +3,18 @@ import type { Mutant } from './mutant.ts'
 /** Faults in membership changes and in the transfer of replicas. */
 export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   {
+    id: 'M1862',
+    detectedBy: 'test/simulation/cluster/preferences.test.ts',
+    description: 'a leader outside the leader zones waits for the first preferred replica',
+    edits: [
+      {
+        file: 'src/core/server/cluster/leadership-transfer.ts',
+        from: 'i === 0 || inLeaderZones.has(node)',
+        to: 'i === 0'
+      }
+    ]
+  },
+  {
     id: 'M7',
     description: 'a leader changes members before it has committed in its term',
     edits: [

@@ -5,6 +5,7 @@ import { decodeHealthReport, encodeHealthReport, type HealthReport } from './hea
 import type { ClusterId, GroupId, NodeId, ReplicaId, StoreId } from './ids.ts'
 import type { SETTING_BOUNDS } from './limits.ts'
 import { asHexId } from './msgpack.ts'
+import { readWeight, readZones, writeWeight, writeZones } from './preferences.ts'
 
 /**
  * - `draining`: the node's replicas move to other nodes, and it gets no new ones.
@@ -26,6 +27,8 @@ export interface NodeRecord {
   /** With `--processes`: the node id of this machine's first process. Unset for that process. */
   readonly machine?: NodeId | undefined
   readonly state: NodeState
+  /** The capacity relative to other nodes, unless it is 1. Only the map has it, not the node. */
+  readonly weight?: number | undefined
 }
 
 export interface Member {
@@ -49,6 +52,8 @@ export interface ClusterSettings {
   readonly moveBytesPerSecond: number
   /** The least number of Raft logs that the partitions share. Read it with `logsWanted`. */
   readonly logs?: number | undefined
+  /** The zones whose replicas lead if they can. Never empty. */
+  readonly leaderZones?: readonly string[] | undefined
   /** Names the key hash and its seed; see base/protocol/partitioning.ts. */
   readonly hash: 'xxh64-0'
 }
@@ -147,6 +152,8 @@ const MAP_VERSION = 2
 const POLICY_MAP_VERSION = 3
 /** The format of a map with shared logs. It needs cluster version 3. */
 const LOGS_MAP_VERSION = 4
+/** The format of a map with leader zones or weights. It needs cluster version 3. */
+const PREFERENCES_MAP_VERSION = 5
 const CHANGE_TYPES = [undefined, 'split', 'merge'] as const
 const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
 const VIEW_VERSION = 4
@@ -198,6 +205,7 @@ export function decodeNodeRecord(bytes: Uint8Array): NodeRecord {
  * A placement is group · count, members. A member is replica · 2 * node index + (1 if voter). Node
  * indexes count the nodes, then the unlisted ids; they keep 4,096 placements at 40 KiB.
  * Version 3 ends with the policy. Version 4 goes on with `writeLogs`; its policy may be empty.
+ * Version 5 goes on with `writePreferences`.
  */
 export function encodeClusterMap(map: ClusterMap): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -345,9 +353,10 @@ function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, numb
     nodes.length <= NODES_MAX && placements.length <= GROUPS_MAX,
     'the cluster map has too many nodes or groups'
   )
-  const hasLogs = settings.logs !== undefined || placements.some(hasLogFields)
+  const isWithPreferences = hasPreferences(map)
+  const hasLogs = isWithPreferences || settings.logs !== undefined || placements.some(hasLogFields)
   const olderVersion = map.policy === undefined ? MAP_VERSION : POLICY_MAP_VERSION
-  writer.u8(hasLogs ? LOGS_MAP_VERSION : olderVersion)
+  writer.u8(isWithPreferences ? PREFERENCES_MAP_VERSION : hasLogs ? LOGS_MAP_VERSION : olderVersion)
   writer.text(map.clusterId).varint(map.epoch).varint(map.clusterVersion)
   writer.varint(settings.partitions).varint(settings.replicas)
   writer.varint(settings.replaceAfterMs).varint(settings.movesMax)
@@ -366,6 +375,7 @@ function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, numb
   for (const placement of placements) writePlacement(writer, placement, nodeIndexes)
   if (map.policy !== undefined || hasLogs) writer.bytes(map.policy ?? new Uint8Array(0))
   if (hasLogs) writeLogs(writer, map)
+  if (isWithPreferences) writePreferences(writer, map)
   return nodeIndexes
 }
 
@@ -375,9 +385,10 @@ const hasLogFields = ({ log, change, size }: Placement): boolean =>
 /** Omits what a receiver of protocol `version` cannot read. It sees one log per partition. */
 export function mapFor(version: number, map: ClusterMap): ClusterMap {
   if (version >= 3) return map
-  const { logs: _, ...settings } = map.settings
+  const { logs: _, leaderZones: _zones, ...settings } = map.settings
+  const nodes = map.nodes.map(({ weight: _weight, ...node }) => node)
   const placements = map.placements.map(({ group, members }) => ({ group, members }))
-  return { ...map, settings, placements }
+  return { ...map, settings, nodes, placements }
 }
 
 /** Layout: `logs` or 0 · for each placement: log or 0, size or 0, change type u8 (log, epoch). */
@@ -404,6 +415,26 @@ function readLogs(reader: ByteReader, map: ClusterMap): ClusterMap {
     }
   })
   return { ...map, placements, settings: { ...map.settings, ...(logs > 0 && { logs }) } }
+}
+
+/** Whether an operator has set leader zones or weights. */
+export const hasPreferences = ({ settings, nodes }: ClusterMap): boolean =>
+  settings.leaderZones !== undefined || nodes.some(({ weight }) => weight !== undefined)
+
+/** Layout: count, leader zones · the weight of each node in hundredths. */
+function writePreferences(writer: ByteWriter, { settings, nodes }: ClusterMap): void {
+  writeZones(writer, settings.leaderZones ?? [])
+  for (const { weight = 1 } of nodes) writeWeight(writer, weight)
+}
+
+function readPreferences(reader: ByteReader, map: ClusterMap): ClusterMap {
+  const leaderZones = readZones(reader)
+  const nodes = map.nodes.map((node) => {
+    const weight = readWeight(reader)
+    return weight === 1 ? node : { ...node, weight }
+  })
+  const settings = leaderZones.length === 0 ? map.settings : { ...map.settings, leaderZones }
+  return { ...map, nodes, settings }
 }
 
 function writePlacement(
@@ -435,7 +466,7 @@ function indexUnlistedNodes(
 
 function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
   const version = reader.u8()
-  if (version < MAP_VERSION || version > LOGS_MAP_VERSION)
+  if (version < MAP_VERSION || version > PREFERENCES_MAP_VERSION)
     throw new Malformed('unknown cluster map version')
   const clusterId = asHexId(readName(reader))
   const epoch = reader.varint()
@@ -470,7 +501,9 @@ function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[
     nextReplica,
     ...(hasPolicy && { policy: new Uint8Array(policy) })
   }
-  return { map: version === LOGS_MAP_VERSION ? readLogs(reader, map) : map, names }
+  if (version < LOGS_MAP_VERSION) return { map, names }
+  const withLogs = readLogs(reader, map)
+  return { map: version === LOGS_MAP_VERSION ? withLogs : readPreferences(reader, withLogs), names }
 }
 
 function readSettings(reader: ByteReader): ClusterSettings {

@@ -12,6 +12,7 @@ import {
 import type { GroupId, NodeId } from './ids.ts'
 import { readGroups, writeGroups } from './log-change.ts'
 import type { Codec } from './operation-codec.ts'
+import { readWeight, readZones, writeWeight, writeZones } from './preferences.ts'
 
 /** The nodes that should hold a group, the preferred leader first. */
 export interface PlacementTarget {
@@ -19,12 +20,17 @@ export interface PlacementTarget {
   readonly nodes: readonly NodeId[]
 }
 
-export type NewSettings = { readonly [Name in SettingName]?: number }
+export type NewSettings = { readonly [Name in SettingName]?: number } & {
+  /** With none, every zone leads. */
+  readonly leaderZones?: readonly string[]
+}
 
 /** A change requested by an operator. It is refused if too few nodes would remain. */
 export type OperatorChange =
   /** `drain` moves all replicas off the node. `undrain` cancels a drain or a removal. */
   | { readonly type: 'drain' | 'undrain' | 'remove'; readonly node: NodeId }
+  /** Sets the capacity of the node relative to the others. */
+  | { readonly type: 'weight'; readonly node: NodeId; readonly weight: number }
   /** Changes all given settings atomically. */
   | { readonly type: 'set'; readonly settings: NewSettings }
   /** Enables the formats of `version`, which every node must support. */
@@ -89,10 +95,13 @@ const CHANGE = {
   policy: 10,
   'begin-log-changes': 11,
   'end-log-changes': 12,
-  'log-size': 13
+  'log-size': 13,
+  weight: 16
 } as const
 /** The tag of a `set` that has `logs` after the other settings. */
 const SET_WITH_LOGS = 14
+/** The tag of a `set` that has the leader zones after `logs`. */
+const SET_WITH_ZONES = 15
 /** The order is part of the encoding and must not change. */
 const SETTINGS: readonly SettingName[] = [
   'replicas',
@@ -116,7 +125,8 @@ export interface PlacementStatus {
 }
 
 export function isOperatorChange(change: ClusterChange): change is OperatorChange {
-  return change.type === 'upgrade' || change.type === 'policy' || CHANGE[change.type] <= CHANGE.set
+  const { type } = change
+  return type === 'upgrade' || type === 'policy' || type === 'weight' || CHANGE[type] <= CHANGE.set
 }
 
 export const CLUSTER_CODEC: Codec<ClusterOperation> = {
@@ -137,12 +147,13 @@ function clusterOperationSize({ change }: ClusterOperation): number {
  * is encoded as its value + 1, or as 0 if it is unchanged.
  */
 function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation): void {
-  const hasLogs = change.type === 'set' && change.settings.logs !== undefined
-  writer.u8(hasLogs ? SET_WITH_LOGS : CHANGE[change.type])
+  const tag = change.type === 'set' ? tagOfSet(change.settings) : CHANGE[change.type]
+  writer.u8(tag)
   if ('epoch' in change) writer.varint(change.epoch)
   if (change.type === 'set') {
-    for (const name of hasLogs ? ALL_SETTINGS : SETTINGS)
+    for (const name of tag === CHANGE.set ? SETTINGS : ALL_SETTINGS)
       writer.varint((change.settings[name] ?? -1) + 1)
+    if (tag === SET_WITH_ZONES) writeZones(writer, change.settings.leaderZones ?? [])
   } else if (change.type === 'begin-log-changes') {
     writer.varint(change.splits.length)
     for (const { log, parts } of change.splits) {
@@ -168,14 +179,24 @@ function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation)
   } else {
     writer.text(change.node)
     if (change.type === 'renew') writer.varint(change.group)
+    if (change.type === 'weight') writeWeight(writer, change.weight)
   }
+}
+
+function tagOfSet({ logs, leaderZones }: NewSettings): number {
+  if (leaderZones !== undefined) return SET_WITH_ZONES
+  return logs === undefined ? CHANGE.set : SET_WITH_LOGS
 }
 
 /** Reads the fields after the tag. Throws Malformed. */
 function readClusterOperation(reader: ByteReader): ClusterOperation {
   const tag = reader.u8()
-  if (tag === SET_WITH_LOGS)
-    return { type: 'change-cluster', change: readSet(reader, ALL_SETTINGS) }
+  if (tag === SET_WITH_LOGS || tag === SET_WITH_ZONES) {
+    const numbers = readSettings(reader, ALL_SETTINGS)
+    const settings =
+      tag === SET_WITH_LOGS ? numbers : { ...numbers, leaderZones: readZones(reader) }
+    return { type: 'change-cluster', change: { type: 'set', settings } }
+  }
   const type = TYPES.get(tag)
   if (type === undefined) throw new Malformed('unknown type of cluster change')
   return { type: 'change-cluster', change: readChange(reader, type) }
@@ -188,7 +209,9 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
     case 'remove':
       return { type, node: readNode(reader) }
     case 'set':
-      return readSet(reader, SETTINGS)
+      return { type, settings: readSettings(reader, SETTINGS) }
+    case 'weight':
+      return { type, node: readNode(reader), weight: readWeight(reader) }
     case 'begin-log-changes': {
       const epoch = reader.varint()
       const splits = reader.list(GROUPS_MAX, () => ({
@@ -226,9 +249,9 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
   }
 }
 
-function readSet(reader: ByteReader, names: readonly SettingName[]): ClusterChange {
+function readSettings(reader: ByteReader, names: readonly SettingName[]): NewSettings {
   const values = names.map((name) => [name, reader.varint() - 1] as const)
-  return { type: 'set', settings: Object.fromEntries(values.filter(([, value]) => value >= 0)) }
+  return Object.fromEntries(values.filter(([, value]) => value >= 0))
 }
 
 function readTargets(reader: ByteReader): readonly PlacementTarget[] {

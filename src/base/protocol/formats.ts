@@ -47,7 +47,8 @@ const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   policy: 2,
   'begin-log-changes': 3,
   'end-log-changes': 3,
-  'log-size': 3
+  'log-size': 3,
+  weight: 3
 }
 
 const FRAMES: Since<keyof typeof FRAME> = {
@@ -157,6 +158,8 @@ const BOUNDS_SINCE = 3
 /** The first version with leased keys and semaphores. */
 const LEASES_SINCE = 3
 
+const LEADER_ZONES_SINCE = 3
+
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
 )
@@ -173,6 +176,7 @@ export function commandSince(operation: Operation): number {
 }
 
 function changeSince(change: ClusterChange): number {
+  if (change.type === 'set' && change.settings.leaderZones !== undefined) return LEADER_ZONES_SINCE
   const setsLogs = change.type === 'set' && change.settings.logs !== undefined
   return setsLogs ? SHARED_LOGS_SINCE : CLUSTER_CHANGES[change.type]
 }

@@ -89,3 +89,7 @@ export const SETTING_BOUNDS = {
   moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3],
   logs: [1, 4_096]
 } as const
+
+/** The inclusive [min, max] of a node's weight, which is stored in hundredths. */
+export const WEIGHT_BOUNDS = [0.01, 100] as const
+export const LEADER_ZONES_MAX = 32

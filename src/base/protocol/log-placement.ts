@@ -1,6 +1,6 @@
 import type { ClusterMap, Placement } from './cluster-map.ts'
 import { SHARED_LOGS_SINCE } from './formats.ts'
-import type { GroupId } from './ids.ts'
+import type { GroupId, NodeId } from './ids.ts'
 
 /** A log whose `size` in the cluster map reaches this value is split. */
 export const LOG_SIZE_MAX = 1_000
@@ -31,4 +31,10 @@ export function groupsByLog({ placements }: ClusterMap): ReadonlyMap<GroupId, re
 /** The logs that take part in a split or a merge. */
 export function changingLogs({ placements }: ClusterMap): ReadonlySet<GroupId> {
   return new Set(placements.flatMap(({ group, change }) => (change ? [group, change.log] : [])))
+}
+
+/** Empty if there are no leader zones. */
+export function nodesInLeaderZones({ settings, nodes }: ClusterMap): ReadonlySet<NodeId> {
+  const { leaderZones = [] } = settings
+  return new Set(nodes.filter(({ zone }) => leaderZones.includes(zone)).map(({ id }) => id))
 }

@@ -22,7 +22,7 @@ import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { pause } from './poll.ts'
 import { shortNodeNames } from './status.ts'
 
-type NodeChange = Extract<OperatorChange, { readonly node: NodeId }>['type']
+type NodeChange = 'drain' | 'undrain' | 'remove'
 
 const POLL_INTERVAL_MS = 1_000
 /** The timeout of one status poll. It allows for an election, which a replica move can cause. */

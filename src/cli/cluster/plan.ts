@@ -7,13 +7,16 @@ import {
 } from '../../client/operations/cluster-admin.ts'
 import { toPromise } from '../../client/promises.ts'
 import { type ClusterPlan, computePlan } from '../../core/placement/preview.ts'
+import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
+import type { Column } from '../table.ts'
 import { formatTable } from '../table.ts'
 import { resolveNodeName } from './change.ts'
 import { parseSetting } from './set.ts'
 import { shortNames } from './status.ts'
+import { parseWeight } from './weight.ts'
 
 export async function plan({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const { timeoutMs } = connection
@@ -37,17 +40,31 @@ function parseChanges(
       return { type, node: resolveNodeName(nodes, name) }
     })
   const replicas = values.get('replicas')
-  const settings = replicas === undefined ? [] : [parseSetting('replicas', String(replicas))]
+  const zones = values.get('leaderZones')
+  const settings = [
+    ...(replicas === undefined ? [] : [parseSetting('replicas', String(replicas))]),
+    ...(zones === undefined ? [] : [parseSetting('leader-zones', String(zones))])
+  ]
+  const weights = ((values.get('weight') ?? []) as readonly string[]).map(
+    (text): OperatorChange => {
+      const [, name, weight] = /^(.+)=(.*)$/.exec(text) ?? []
+      if (name === undefined || weight === undefined)
+        throw new InvalidOptions(`--weight: must be NODE=WEIGHT, not ${JSON.stringify(text)}`)
+      const node = resolveNodeName(nodes, name)
+      return { type: 'weight', node, weight: parseWeight('--weight', weight) }
+    }
+  )
   // Apply settings first, because removing a node may require a lower replication factor.
   return [
     ...settings.map((setting) => ({ type: 'set', settings: setting }) as const),
+    ...weights,
     ...nodeChanges('drain'),
     ...nodeChanges('remove')
   ]
 }
 
 export function planResult(planned: ClusterPlan, { settings }: ClusterMap): CommandResult {
-  const { moves, nodes } = planned
+  const { moves, nodes, leaders } = planned
   const name = shortNames(nodes.map(({ id }) => id))
   const partitionMoves = moves.filter(({ partition }) => partition !== null)
   const copies = partitionMoves.flatMap(({ from, to }) =>
@@ -58,11 +75,18 @@ export function planResult(planned: ClusterPlan, { settings }: ClusterMap): Comm
       ? 'no partitions would move'
       : `${partitionMoves.length} of ${settings.partitions} partitions would move, ` +
         `in up to ${settings.movesMax} logs at a time; replicas to copy: ${copies}`
-  const columns = [
-    { header: 'NODE', cell: ({ id }: (typeof nodes)[number]) => name(id) },
-    { header: 'REPLICAS', cell: ({ now }: (typeof nodes)[number]) => now },
-    { header: 'LATER', cell: ({ later }: (typeof nodes)[number]) => later }
+  const columns: Column<(typeof nodes)[number]>[] = [
+    { header: 'NODE', cell: ({ id }) => name(id) },
+    { header: 'REPLICAS', cell: ({ now }) => now },
+    { header: 'LATER', cell: ({ later }) => later }
   ]
+  const leadsOf = new Map(leaders?.map((it) => [it.id, it]))
+  if (leaders !== undefined) {
+    columns.push(
+      { header: 'LEADS', cell: ({ id }) => leadsOf.get(id)?.now ?? 0 },
+      { header: 'LEADS LATER', cell: ({ id }) => leadsOf.get(id)?.later ?? 0 }
+    )
+  }
   return {
     json: () => planned,
     plain: () => `${summary}\n${formatTable(columns, nodes)}`,

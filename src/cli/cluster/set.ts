@@ -3,6 +3,7 @@ import type { ClusterView, SettingName } from '../../base/protocol/cluster-map.t
 import type { NewSettings } from '../../base/protocol/cluster-operation.ts'
 import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
 import { logsWanted } from '../../base/protocol/log-placement.ts'
+import { zonesProblem } from '../../base/protocol/preferences.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { permittedView, withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
@@ -59,6 +60,8 @@ const SETTINGS: Readonly<
   }
 }
 
+const LEADER_ZONES = 'leader-zones'
+
 /** Without arguments, lists the current settings. */
 export async function set(invocation: Invocation): Promise<CommandResult> {
   const [name, value] = invocation.args
@@ -73,10 +76,12 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
 }
 
 export function parseSetting(name: string, value: string | undefined): NewSettings {
+  if (name === LEADER_ZONES) return { leaderZones: parseZones(value) }
   const definition = SETTINGS[name]
   if (definition === undefined) {
     throw new InvalidOptions(
-      `NAME: must be one of ${Object.keys(SETTINGS).join(', ')}, not ${JSON.stringify(name)}`
+      `NAME: must be one of ${Object.keys(SETTINGS).join(', ')}, ${LEADER_ZONES}, not ` +
+        JSON.stringify(name)
     )
   }
   const { setting, type } = definition
@@ -96,8 +101,22 @@ export function parseSetting(name: string, value: string | undefined): NewSettin
   return { [setting]: parsed }
 }
 
+function parseZones(value: string | undefined): readonly string[] {
+  if (value === undefined)
+    throw new InvalidOptions(`VALUE: ${LEADER_ZONES} needs zones such as a,b, or '' for all zones`)
+  const zones = value === '' ? [] : value.split(',').map((zone) => zone.trim())
+  const problem = zonesProblem(zones)
+  if (problem === undefined) return zones
+  throw new InvalidOptions(`${LEADER_ZONES}: ${problem}`)
+}
+
 function settingsResult({ map }: ClusterView): CommandResult {
   const settings = { ...map.settings, logs: logsWanted(map) }
+  const rows = Object.entries(SETTINGS).map(([name, { setting, type, help }]) => {
+    return { name, value: type.format(settings[setting]), help }
+  })
+  const zones = settings.leaderZones?.join(',') ?? '(all)'
+  rows.push({ name: LEADER_ZONES, value: zones, help: 'zones whose replicas lead if they can' })
   return {
     json: () => ({
       epoch: map.epoch,
@@ -106,14 +125,11 @@ function settingsResult({ map }: ClusterView): CommandResult {
     plain: () =>
       formatTable(
         [
-          { header: 'SETTING', cell: ([name]) => name },
-          {
-            header: 'VALUE',
-            cell: ([, { setting, type }]) => type.format(settings[setting])
-          },
-          { header: 'MEANS', cell: ([, { help }]) => help }
+          { header: 'SETTING', cell: ({ name }) => name },
+          { header: 'VALUE', cell: ({ value }) => value },
+          { header: 'MEANS', cell: ({ help }) => help }
         ],
-        Object.entries(SETTINGS)
+        rows
       ),
     exitCode: EXIT.done
   }

@@ -159,7 +159,9 @@ export async function partitions(invocation: Invocation): Promise<CommandResult>
 }
 
 export function nodesResult(status: ClusterStatus): CommandResult {
+  type Node = ClusterStatus['nodes'][number]
   const name = shortNodeNames(status)
+  const hasWeights = status.nodes.some(({ weight }) => weight !== undefined)
   return {
     json: () => ({ nodes: status.nodes }),
     plain: () =>
@@ -169,6 +171,7 @@ export function nodesResult(status: ClusterStatus): CommandResult {
           { header: 'STATE', cell: ({ state }) => state },
           { header: 'DISK', cell: ({ disk, stalled }) => (stalled ? 'stalled' : disk) },
           { header: 'ZONE', cell: ({ zone }) => zone },
+          ...(hasWeights ? [{ header: 'WEIGHT', cell: ({ weight = 1 }: Node) => weight }] : []),
           { header: 'LEADS', cell: ({ leads }) => leads },
           { header: 'REPLICAS', cell: ({ replicas }) => replicas },
           { header: 'HTTP', cell: ({ http }) => http },

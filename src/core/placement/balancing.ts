@@ -26,7 +26,7 @@ export interface PlannedNode {
   /** The id of the first node on the same machine; undefined for that node itself. */
   readonly machine?: string | undefined
   /** Capacity relative to the others. Default 1. */
-  readonly weight?: number
+  readonly weight?: number | undefined
 }
 
 export interface Share {

@@ -63,7 +63,9 @@ function healthOf({
 }
 
 export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] {
-  return { ...map.settings, logs: logsWanted(map), clusterVersion: map.clusterVersion }
+  const { leaderZones, ...settings } = map.settings
+  const { clusterVersion } = map
+  return { ...settings, logs: logsWanted(map), ...(leaderZones && { leaderZones }), clusterVersion }
 }
 
 function groupReader(
@@ -120,12 +122,13 @@ function nodesOf(
       ...(unlinked.length > 0 && { unlinked })
     }
   }
-  return map.nodes.map(({ id, addresses, http, zone, machine, state }) => ({
+  return map.nodes.map(({ id, addresses, http, zone, machine, weight, state }) => ({
     id,
     addresses: addresses.map((address) => `${address}/p2p/${id}`),
     http,
     zone,
     ...(machine === undefined ? {} : { machine }),
+    ...(weight === undefined ? {} : { weight }),
     state: state === 'up' && !majorities.isReachable(id) ? 'down' : state,
     reachable: majorities.isReachable(id),
     ...problemsOf(id),

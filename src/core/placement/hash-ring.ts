@@ -15,7 +15,7 @@ export class HashRing {
   readonly #points: Float64Array
 
   /** Weights must be positive. */
-  constructor(nodes: readonly { readonly id: string; readonly weight?: number }[]) {
+  constructor(nodes: readonly { readonly id: string; readonly weight?: number | undefined }[]) {
     assert(
       nodes.length <= OWNERS_MAX,
       `the ring has ${nodes.length} nodes; the maximum is ${OWNERS_MAX}`

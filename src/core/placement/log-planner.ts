@@ -1,4 +1,5 @@
 import type { ClusterMap, Member, Placement } from '../../base/protocol/cluster-map.ts'
+import { hasPreferences } from '../../base/protocol/cluster-map.ts'
 import type { Merge, PlacementTarget, Split } from '../../base/protocol/cluster-operation.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
@@ -6,7 +7,8 @@ import {
   changingLogs,
   groupsByLog,
   LOG_SIZE_MAX,
-  logsWanted
+  logsWanted,
+  nodesInLeaderZones
 } from '../../base/protocol/log-placement.ts'
 import { withMembersOfHosts } from '../state/cluster-logs.ts'
 
@@ -45,9 +47,12 @@ export function planLogs(map: ClusterMap, target: Target): LogPlan {
     if (parts.length > 0) splits.push({ log: log.group, parts })
     else whole.push(log)
   }
-  const isShared = logs.some(({ partitions }) => partitions.length > 1)
-  const desired = isShared ? withSpreadLeaders(whole, logs, target) : target
-  const changes = [...whole, ...logsOf(map, true)].flatMap(({ group, nodes }) => {
+  const system = logsOf(map, true)
+  const desired = new Map([
+    ...(choosesLeaders(map, logs) ? withSpreadLeaders(map, whole, logs, target) : []),
+    ...(map.settings.leaderZones ? withSpreadLeaders(map, system, system, target) : [])
+  ])
+  const changes = [...whole, ...system].flatMap(({ group, nodes }) => {
     const wanted = desired.get(group) ?? target.get(group) ?? nodes
     return wanted.join() === nodes.join() ? [] : [{ group, nodes: wanted }]
   })
@@ -83,11 +88,23 @@ function logsOf(map: ClusterMap, isSystem = false): readonly Log[] {
 
 const keyOf = (nodes: readonly NodeId[]): string => nodes.toSorted().join()
 
+/** Otherwise the leaders of the target apply, which knows neither logs nor leader zones. */
+const choosesLeaders = (map: ClusterMap, logs: readonly Log[]): boolean =>
+  hasPreferences(map) || logs.some(({ partitions }) => partitions.length > 1)
+
 /**
- * A log keeps its preferred leader, unless another of its nodes would then lead fewer partitions
- * than that one does now. Each such change evens out the load, so they come to an end.
+ * A log's preferred leader is in a leader zone, if one of its nodes is. The log keeps that leader,
+ * unless another would even out the partitions that the nodes lead per unit of weight. Each such
+ * change lowers the sum of load² / weight, so they come to an end.
  */
-function withSpreadLeaders(whole: readonly Log[], all: readonly Log[], target: Target): Target {
+function withSpreadLeaders(
+  map: ClusterMap,
+  whole: readonly Log[],
+  all: readonly Log[],
+  target: Target
+): Target {
+  const inLeaderZones = nodesInLeaderZones(map)
+  const weights = new Map(map.nodes.map(({ id, weight }) => [id, weight]))
   const loads = new Map<NodeId | undefined, number>()
   const loadOf = (node: NodeId): number => loads.get(node) ?? 0
   const add = (node: NodeId | undefined, count: number) =>
@@ -101,11 +118,31 @@ function withSpreadLeaders(whole: readonly Log[], all: readonly Log[], target: T
         ...wanted.filter((node) => !nodes.includes(node))
       ]
       add(nodes[0], -partitions.length)
-      const leader = ordered.reduce((best, node) => (loadOf(node) < loadOf(best) ? node : best))
+      const costOf = (node: NodeId): number =>
+        (2 * loadOf(node) + partitions.length) / (weights.get(node) ?? 1)
+      const preferred = ordered.filter((node) => inLeaderZones.has(node))
+      const eligible = preferred.length > 0 ? preferred : ordered
+      const leader = eligible.reduce((best, node) => (costOf(node) < costOf(best) ? node : best))
       add(leader, partitions.length)
       return [group, [leader, ...ordered.filter((node) => node !== leader)]]
     })
   )
+}
+
+/** The preferred leader of each partition after the splits and moves, but before any merges. */
+export function leadersAt(map: ClusterMap, target: Target): readonly NodeId[] {
+  let logs = logsOf(map).flatMap((log) => {
+    const parts = Map.groupBy(log.partitions, (group) => keyOf(target.get(group) ?? log.nodes))
+    return [...parts.values()].map((partitions): Log => {
+      return { ...log, group: partitions[0] as GroupId, partitions }
+    })
+  })
+  for (let isSettled = false; !isSettled; ) {
+    const desired = choosesLeaders(map, logs) ? withSpreadLeaders(map, logs, logs, target) : target
+    isSettled = logs.every(({ group, nodes }) => (desired.get(group) ?? nodes)[0] === nodes[0])
+    logs = logs.map((log) => ({ ...log, nodes: desired.get(log.group) ?? log.nodes }))
+  }
+  return logs.flatMap(({ nodes, partitions }) => partitions.map(() => nodes[0] as NodeId))
 }
 
 /**

@@ -256,7 +256,7 @@ export class PlacementDriver {
     const candidates = candidateNodes(map.nodes)
     const cacheKey = JSON.stringify([
       map.settings.replicas,
-      candidates.map(({ id, zone, machine }) => [id, zone, machine])
+      candidates.map(({ id, zone, machine, weight }) => [id, zone, machine, weight])
     ])
     if (this.#target?.cacheKey === cacheKey) return this.#target.groups
     const groups = candidates.length === 0 ? new Map() : targetOf(map, candidates)

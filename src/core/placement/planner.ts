@@ -80,6 +80,9 @@ export function plan({ nodes, settings, current }: PlanInput): Plan {
 
 const machineOf = ({ id, machine }: PlannedNode): NodeId => machine ?? id
 
+export const weightOf = (nodes: readonly PlannedNode[]): number =>
+  nodes.reduce((sum, { weight = 1 }) => sum + weight, 0)
+
 export const machinesOf = (nodes: readonly PlannedNode[]): Map<NodeId, PlannedNode[]> =>
   Map.groupBy(nodes, machineOf)
 
@@ -102,7 +105,7 @@ function spreadOverMachines(
   }
   const machineById = new Map(nodes.map((node) => [node.id, machineOf(node)]))
   const chosen = assign(
-    [...machines].map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: own.length })),
+    [...machines].map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: weightOf(own) })),
     current.map((ids) => ids.flatMap((id) => machineById.get(id) ?? [])),
     replicas
   )

@@ -10,6 +10,7 @@ import {
 import { parseRejection } from '../../client/operations/cluster-admin.ts'
 import { applyClusterChange, candidateNodes } from '../state/cluster.ts'
 import { relayRefusal } from './last-relays.ts'
+import { leadersAt } from './log-planner.ts'
 import { targetOf } from './placement-driver.ts'
 
 interface PlannedMove {
@@ -24,6 +25,8 @@ export interface ClusterPlan {
   readonly moves: readonly PlannedMove[]
   /** The number of partition replicas on each node, before and after the moves. */
   readonly nodes: readonly { readonly id: NodeId; readonly now: number; readonly later: number }[]
+  /** For changes of leader zones or weights: the partitions that each node should lead. */
+  readonly leaders?: ClusterPlan['nodes']
 }
 
 type NodesByGroup = ReadonlyMap<GroupId, readonly NodeId[]>
@@ -52,8 +55,20 @@ export function computePlan(
     if (refusal !== undefined) return parseRejection(`too_few_nodes: ${refusal}`)
     map = changed
   }
-  return diffPlacements(map, now, targetOf(map, candidateNodes(map.nodes)))
+  const target = targetOf(map, candidateNodes(map.nodes))
+  const plan = diffPlacements(map, now, target)
+  if (!changes.some(isPreference)) return plan
+  const before = placed.flatMap(([group, [first]]) => (group === SYSTEM_GROUP ? [] : [first]))
+  const after = leadersAt(map, target)
+  const leaders = plan.nodes.map(({ id }) => {
+    const count = (all: readonly unknown[]): number => all.filter((node) => node === id).length
+    return { id, now: count(before), later: count(after) }
+  })
+  return { ...plan, leaders }
 }
+
+const isPreference = (change: OperatorChange): boolean =>
+  change.type === 'weight' || (change.type === 'set' && change.settings.leaderZones !== undefined)
 
 function diffPlacements(map: ClusterMap, now: NodesByGroup, target: NodesByGroup): ClusterPlan {
   const moves: PlannedMove[] = []

@@ -107,7 +107,8 @@ export class ClusterMapState {
       )
     }
     if (known === undefined) return this.#admit(map, node)
-    const updated = { ...node, state: stateAfterRegister(known, node) }
+    const { weight } = known
+    const updated = { ...node, state: stateAfterRegister(known, node), ...(weight && { weight }) }
     if (!isSame(known, updated)) {
       const nodes = map.nodes.map((other) => (other === known ? updated : other))
       return this.#commit({ ...map, nodes })
@@ -198,6 +199,8 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
       return replaceReplica(map, change)
     case 'set':
       return changeSettings(map, change.settings)
+    case 'weight':
+      return changeWeight(map, change)
     case 'policy':
       return applyPolicyChange(map, change.change)
     case 'upgrade':
@@ -214,7 +217,39 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
   }
 }
 
-function changeSettings(map: ClusterMap, requested: NewSettings): ClusterMap | string {
+function changeSettings(map: ClusterMap, settings: NewSettings): ClusterMap | string {
+  const { leaderZones, ...numbers } = settings
+  const changed = changeNumbers(map, numbers)
+  if (typeof changed === 'string' || leaderZones === undefined) return changed
+  return changeLeaderZones(changed, [...new Set(leaderZones)])
+}
+
+function changeLeaderZones(map: ClusterMap, zones: readonly string[]): ClusterMap | string {
+  const known = map.nodes.filter(({ state }) => state !== 'removed').map(({ zone }) => zone)
+  const unknown = zones.find((zone) => zone === '' || !known.includes(zone))
+  if (unknown !== undefined) return `bad_setting: no node is in the zone ${JSON.stringify(unknown)}`
+  const { leaderZones = [], ...settings } = map.settings
+  if (JSON.stringify(zones) === JSON.stringify(leaderZones)) return map
+  return { ...map, settings: zones.length === 0 ? settings : { ...settings, leaderZones: zones } }
+}
+
+function changeWeight(
+  map: ClusterMap,
+  { node: id, weight }: { readonly node: NodeId; readonly weight: number }
+): ClusterMap | string {
+  const node = map.nodes.find((one) => one.id === id)
+  if (node === undefined) return `unknown_node: there is no node ${id}`
+  if (node.state === 'removed') return `unknown_node: node ${id} was removed`
+  const { weight: before = 1, ...unweighted } = node
+  if (weight === before) return map
+  const changed = weight === 1 ? unweighted : { ...unweighted, weight }
+  return { ...map, nodes: map.nodes.map((one) => (one === node ? changed : one)) }
+}
+
+function changeNumbers(
+  map: ClusterMap,
+  requested: Pick<NewSettings, SettingName>
+): ClusterMap | string {
   const names = Object.keys(requested) as SettingName[]
   for (const name of names) {
     const [min, max] = SETTING_BOUNDS[name]

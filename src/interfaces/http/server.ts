@@ -331,6 +331,7 @@ function createHandlers(
     setCluster: (request, reply) => cluster.set(request, reply),
     upgradeCluster: (request, reply) => cluster.upgrade(request, reply),
     drain: (request, reply) => cluster.change('drain', request, reply),
+    setWeight: (request, reply) => cluster.setWeight(request, reply),
     undrain: (request, reply) => cluster.change('undrain', request, reply),
     removeNode: (request, reply) => cluster.change('remove', request, reply),
     openapi: (request, reply) => {

@@ -70,9 +70,9 @@ test.each(['sendScan', 'sendPoll'] as const)(
         for (const value of [1, 2]) await kv.batch(['a', 'z'].map((put) => ({ put, value })))
       }
       // Both ways, the writes come after the node has read the first page, and before the second.
-      if (sender === 'sendScan') runtime.after(100, write)
-      else await readUntil(events, 'b=x').then(write)
-      const lines = await readUntil(events, 'synced')
+      if (sender === 'sendPoll') await readUntil(events, 'b=x').then(write)
+      const writing = sender === 'sendScan' ? runtime.sleep(100).then(write) : undefined
+      const [lines] = await Promise.all([readUntil(events, 'synced'), writing])
       expect(lines.filter((line) => /^[az]=/.test(line)).sort()).toEqual(['a=1', 'a=2', 'z=2'])
     })
   }

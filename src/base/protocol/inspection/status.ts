@@ -6,6 +6,7 @@ import {
   flag,
   integer,
   list,
+  number,
   object,
   orNull,
   type Schema,
@@ -46,12 +47,22 @@ function setting(name: SettingName, description: string, unit?: string) {
 
 const log = described(integer, 'Partitions with the same number share one Raft log.')
 
-export const SETTINGS = object({
-  partitions: integer,
-  ...MUTABLE_SETTINGS,
-  hash: text,
-  clusterVersion: integer
-})
+export const LEADER_ZONES = {
+  type: 'array',
+  items: { type: 'string', title: 'a zone' },
+  title: 'a list of zones',
+  description: 'The zones whose replicas lead if they can. With none, all zones lead.'
+} as const
+
+export const SETTINGS = object(
+  {
+    partitions: integer,
+    ...MUTABLE_SETTINGS,
+    hash: text,
+    clusterVersion: integer
+  },
+  { leaderZones: LEADER_ZONES as Schema<readonly string[]> }
+)
 
 export const EPOCH = described(
   integer,
@@ -84,6 +95,7 @@ export const NODE = object(
   },
   {
     machine: described(text, 'With `--processes`, the id of the first node on the same machine.'),
+    weight: described(number, 'The capacity relative to other nodes; absent if it is 1.'),
     stalled: described(flag, 'Present only while the disk of the node does not finish its writes.'),
     unlinked: described(
       list(node),

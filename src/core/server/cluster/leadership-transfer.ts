@@ -1,6 +1,8 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { ReplicaId } from '../../../base/protocol/ids.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import { nodesInLeaderZones } from '../../../base/protocol/log-placement.ts'
 import type { LogReplica } from '../../replication/log-replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
@@ -23,19 +25,25 @@ interface BalancerDeps {
   readonly detector: FailureDetector
   readonly host: ReplicaHost
   readonly peerLinks: PeerLinks
+  readonly membership: { readonly map: ClusterMap | undefined }
 }
 
-/** Transfers leadership to each group's preferred replica, which spreads leaders evenly. */
+/**
+ * Transfers leadership to each group's preferred replica, which spreads leaders evenly. While that
+ * one cannot lead, a leader outside the leader zones transfers to any replica inside them.
+ */
 export class LeaderBalancer {
   readonly #detector: FailureDetector
   readonly #host: ReplicaHost
   readonly #peerLinks: PeerLinks
+  readonly #membership: BalancerDeps['membership']
   readonly #clock: Clock
   readonly #linkedSince = new Map<string, number>()
-  /** When each replica was last seen to follow its preferred leader. */
-  readonly #followedAt = new WeakMap<LogReplica, number>()
+  /** When each replica was last seen to follow each node that it would transfer to. */
+  readonly #followedAt = new WeakMap<LogReplica, Map<NodeId, number>>()
 
-  constructor({ detector, host, peerLinks }: BalancerDeps, clock: Clock) {
+  constructor({ detector, host, peerLinks, membership }: BalancerDeps, clock: Clock) {
+    this.#membership = membership
     this.#detector = detector
     this.#host = host
     this.#peerLinks = peerLinks
@@ -50,25 +58,37 @@ export class LeaderBalancer {
     for (const peer of this.#linkedSince.keys())
       if (!linked.has(peer)) this.#linkedSince.delete(peer)
     for (const peer of linked) if (!this.#linkedSince.has(peer)) this.#linkedSince.set(peer, now)
+    const { map } = this.#membership
+    const inLeaderZones = map === undefined ? new Set<NodeId>() : nodesInLeaderZones(map)
     let remaining = TRANSFERS_MAX
     for (const replica of this.#host.logs()) {
-      if (followsPreferred(replica)) this.#followedAt.set(replica, now)
-      else if (remaining > 0 && this.#transferToPreferred(replica, now)) remaining--
+      const nodes = replica.locations.placement.members.map(({ node }) => node)
+      const wanted = nodes.filter((node, i) => i === 0 || inLeaderZones.has(node))
+      const { isLeader, leaderNode = '' } = replica
+      if (!isLeader && wanted.includes(leaderNode)) this.#onFollowing(replica, leaderNode, now)
+      else if (isLeader && remaining > 0) {
+        const successors = wanted.includes(leaderNode) ? wanted.slice(0, 1) : wanted
+        if (successors.some((node) => this.#transferTo(node, replica, now))) remaining--
+      }
     }
   }
 
-  #transferToPreferred(replica: LogReplica, now: number): boolean {
-    if (!replica.isLeader || replica.pinnedTerm === replica.raft.currentTerm) return false
-    const { raft, locations } = replica
-    const [first] = locations.placement.members
+  #onFollowing(replica: LogReplica, leader: NodeId, now: number): void {
+    const times = this.#followedAt.get(replica) ?? new Map<NodeId, number>()
+    this.#followedAt.set(replica, times.set(leader, now))
+  }
+
+  #transferTo(successor: NodeId, replica: LogReplica, now: number): boolean {
+    const { raft } = replica
+    if (replica.pinnedTerm === raft.currentTerm) return false
     // Match by node id, because the map and the Raft configuration may have different replica ids
     // for the same node.
-    const preferred = raft.configuration.members.find(({ node }) => node === first?.node)
+    const preferred = raft.configuration.members.find(({ node }) => node === successor)
     if (preferred === undefined || preferred.replica === replica.id) return false
     if (!this.#peerLinks.mayLead(preferred.node, replica.group)) return false
     const since = this.#linkedSince.get(preferred.node)
     if (since === undefined || now - since < STABLE_LINK_MS) return false
-    const followedAt = this.#followedAt.get(replica)
+    const followedAt = this.#followedAt.get(replica)?.get(successor)
     if (followedAt !== undefined && now - followedAt < RETURN_DELAY_MS) return false
     if (!canTakeOver(replica, preferred.replica)) return false
     probe('server: transfers leadership to the preferred replica')
@@ -82,10 +102,6 @@ function canTakeOver(leader: LogReplica, successor: ReplicaId): boolean {
   const progress = leader.raft.progress(successor)
   if (status.transferring || !status.committedInTerm || progress === undefined) return false
   return progress.recentActive && progress.match >= status.commit && !isSendingSnapshot(leader)
-}
-
-function followsPreferred({ isLeader, leaderNode, locations }: LogReplica): boolean {
-  return !isLeader && leaderNode === locations.placement.members[0]?.node
 }
 
 /**

@@ -102,7 +102,8 @@ function* mapEvents(before: ClusterMap, after: ClusterMap): Iterable<EventDetail
   })
   for (const [name, to] of Object.entries(settingsOf(after))) {
     const from = settingsOf(before)[name]
-    if (from !== to) yield { type: 'setting', name, from: Number(from), to: Number(to) }
+    if (name !== 'leaderZones' && from !== to)
+      yield { type: 'setting', name, from: Number(from), to: Number(to) }
   }
   const moved = after.placements.filter(({ members }) =>
     members.some(({ replica }) => replica >= before.nextReplica)

@@ -62,6 +62,7 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   upgradeCluster: 'admin',
   drain: 'admin',
   undrain: 'admin',
+  setWeight: 'admin',
   removeNode: 'admin'
 }
 

@@ -1,10 +1,13 @@
 import {
   EPOCH,
+  LEADER_ZONES,
   MUTABLE_SETTINGS,
   NODE,
   SETTINGS,
   STATUS
 } from '../../../base/protocol/inspection/status.ts'
+import { WEIGHT_BOUNDS } from '../../../base/protocol/limits.ts'
+import { WEIGHT_TEXT } from '../../../base/protocol/preferences.ts'
 import { json, strictObject } from './schemas.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
@@ -15,8 +18,22 @@ export const SETTINGS_BODY = {
     type: 'object',
     additionalProperties: false,
     minProperties: 1,
-    properties: MUTABLE_SETTINGS
+    properties: { ...MUTABLE_SETTINGS, leaderZones: LEADER_ZONES }
   }
+} as const satisfies BodyShape
+
+export const WEIGHT_BODY = {
+  type: 'json',
+  required: true,
+  schema: strictObject(['weight'], {
+    weight: {
+      type: 'number',
+      minimum: WEIGHT_BOUNDS[0],
+      maximum: WEIGHT_BOUNDS[1],
+      title: WEIGHT_TEXT,
+      description: 'The capacity relative to other nodes, whose weight is 1 by default.'
+    }
+  })
 } as const satisfies BodyShape
 
 export const CLUSTER_RESPONSE = {

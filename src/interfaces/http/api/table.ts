@@ -4,7 +4,8 @@ import {
   NODE_RESPONSE,
   SEEDS_RESPONSE,
   SETTINGS_BODY,
-  SETTINGS_RESPONSE
+  SETTINGS_RESPONSE,
+  WEIGHT_BODY
 } from './cluster.ts'
 import { FILE_ENDPOINTS } from './files.ts'
 import { INSPECTION_API } from './inspection.ts'
@@ -345,7 +346,7 @@ export const API = {
     headers: { 'idempotency-key': idempotencyKey },
     body: SETTINGS_BODY,
     responses: { 200: SETTINGS_RESPONSE },
-    errors: ['idempotency_reused', 'unavailable', 'unknown_outcome']
+    errors: ['too_few_nodes', 'idempotency_reused', 'unavailable', 'unknown_outcome']
   },
   upgradeCluster: {
     method: 'POST',
@@ -371,6 +372,14 @@ export const API = {
     method: 'DELETE',
     path: '/v1/cluster/nodes/{id}/drain',
     summary: 'Cancel the draining or removal of a node'
+  },
+  setWeight: {
+    ...NODE_ENDPOINT,
+    method: 'PUT',
+    path: '/v1/cluster/nodes/{id}/weight',
+    summary: 'Set the relative capacity of a node',
+    body: WEIGHT_BODY,
+    errors: [...NODE_ENDPOINT.errors, 'too_few_nodes']
   },
   removeNode: {
     ...NODE_ENDPOINT,

@@ -5,11 +5,13 @@ import type { ClusterView } from '../../../base/protocol/cluster-map.ts'
 import type { OperatorChange } from '../../../base/protocol/cluster-operation.ts'
 import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
+import { isWeight, WEIGHT_TEXT, zonesProblem } from '../../../base/protocol/preferences.ts'
 import { changeCluster } from '../../../client/operations/cluster-admin.ts'
 import { clusterStatus, settingsStatus } from '../../../core/placement/cluster-status.ts'
 import { NO_MAP } from '../../backend/backend.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
+import { BadRequest } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
@@ -24,10 +26,13 @@ const READERS = {
   upgrade: requestReader(API.upgradeCluster),
   drain: requestReader(API.drain),
   undrain: requestReader(API.undrain),
+  weight: requestReader(API.setWeight),
   remove: requestReader(API.removeNode)
 } as const
 
 const readSettings = jsonReader(API.setCluster.body.schema)
+
+const readWeight = jsonReader(API.setWeight.body.schema)
 
 const NODE_ENDPOINTS = { drain: 'drain', undrain: 'undrain', remove: 'removeNode' } as const
 
@@ -36,6 +41,11 @@ const NO_KEY = new Uint8Array(0)
 const settingsBody = (view: ClusterView): object => {
   return { epoch: view.map.epoch, settings: settingsStatus(view) }
 }
+
+const nodeBody =
+  (node: string) =>
+  (view: ClusterView): object =>
+    clusterStatus(view).nodes.find(({ id }) => id === node) ?? {}
 
 interface ChangeRequest {
   readonly change: OperatorChange
@@ -79,6 +89,8 @@ export class ClusterRoutes {
       { bytesMax: JSON_BYTES_MAX, timeoutMs },
       (body, remainingMs) => {
         const settings = readSettings(body)
+        const problem = zonesProblem(settings.leaderZones ?? [])
+        if (problem !== undefined) throw new BadRequest(problem)
         const idempotency = idempotentRequestOf(idempotencyKey, 'setCluster', NO_KEY, settings)
         const change = { type: 'set', settings } as const
         this.#applyChange(reply, { change, timeoutMs: remainingMs, idempotency }, settingsBody)
@@ -100,8 +112,20 @@ export class ClusterRoutes {
     const node = pathParameterOf(request)
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const idempotency = idempotentRequestOf(idempotencyKey, NODE_ENDPOINTS[type], utf8(node), {})
-    this.#applyChange(reply, { change: { type, node }, timeoutMs, idempotency }, (view) => {
-      return clusterStatus(view).nodes.find(({ id }) => id === node) ?? {}
+    this.#applyChange(reply, { change: { type, node }, timeoutMs, idempotency }, nodeBody(node))
+  }
+
+  setWeight(request: FastifyRequest, reply: FastifyReply): void {
+    const { headers, timeoutMs } = READERS.weight(request)
+    const node = pathParameterOf(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
+    const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
+    this.#bodies.read(request, reply, limits, (body, remainingMs) => {
+      const { weight } = readWeight(body)
+      if (!isWeight(weight)) throw new BadRequest(`weight must be ${WEIGHT_TEXT}, not ${weight}`)
+      const idempotency = idempotentRequestOf(idempotencyKey, 'setWeight', utf8(node), { weight })
+      const change = { type: 'weight', node, weight } as const
+      this.#applyChange(reply, { change, timeoutMs: remainingMs, idempotency }, nodeBody(node))
     })
   }
 

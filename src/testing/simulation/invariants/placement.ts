@@ -4,7 +4,7 @@ import { logOf } from '../../../base/protocol/log-placement.ts'
 import { type PlannedNode, sharesOf } from '../../../core/placement/balancing.ts'
 import { planLogs } from '../../../core/placement/log-planner.ts'
 import { targetOf } from '../../../core/placement/placement-driver.ts'
-import { machinesOf } from '../../../core/placement/planner.ts'
+import { machinesOf, weightOf } from '../../../core/placement/planner.ts'
 import { candidateNodes } from '../../../core/state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { SimulatedNode } from '../node.ts'
@@ -108,18 +108,23 @@ function overloaded(running: readonly SimulatedNode[], map: ClusterMap): string 
       .filter(({ name }) => own.some(({ id }) => id === name))
       .flatMap(({ server }) => [...(server?.host.replicas() ?? [])])
       .filter(({ group }) => group !== SYSTEM_GROUP).length
-  // Too few machines act as zones. Otherwise each has a share, which its nodes divide evenly.
+  // Too few machines act as zones. Otherwise each has a share, which its nodes divide by weight.
   const units =
     machines.length < replicas
-      ? nodes.map((node) => ({ id: node.id, zone: node.machine ?? node.id, own: [node] }))
-      : machines.map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: own.length, own }))
+      ? nodes.map((node) => ({
+          id: node.id,
+          zone: node.machine ?? node.id,
+          weight: node.weight,
+          own: [node]
+        }))
+      : machines.map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: weightOf(own), own }))
   const shares = sharesOf(units, partitions, replicas)
   const exceeds = (load: number, share: number) => load > Math.ceil(share * IMBALANCE_MAX - 1e-9)
   for (const [i, { id, own }] of units.entries()) {
     const load = loadOf(own)
     if (
       exceeds(load, shares[i]?.ideal ?? 0) ||
-      own.some((it) => exceeds(loadOf([it]), load / own.length))
+      own.some((it) => exceeds(loadOf([it]), (load * weightOf([it])) / weightOf(own)))
     )
       return `${id} or its machine holds more than its share of ${partitions} partitions`
   }

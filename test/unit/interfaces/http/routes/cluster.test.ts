@@ -73,6 +73,19 @@ test('an invalid setting changes nothing and the error names the limits', async 
   expect(backend.operations).toEqual([])
 })
 
+test('a weight is set and shown, and an invalid weight or leader zone is rejected', async () => {
+  const setWeight = (weight: unknown) => resultOf('PUT /v1/cluster/nodes/d/weight', { weight })
+  expect(await setWeight(0.29)).toMatchObject({ id: 'd', weight: 0.29 })
+  expect(await setWeight(1)).not.toHaveProperty('weight')
+  for (const weight of [0, 101, 0.125, '2'])
+    expect(await setWeight(weight)).toEqual([400, 'invalid_argument'])
+  for (const zone of ['', 'nowhere', 'x'.repeat(300)]) {
+    const result = await resultOf('PATCH /v1/cluster', { movesMax: 3, leaderZones: [zone] })
+    expect(result).toEqual([400, 'invalid_argument'])
+  }
+  expect(await resultOf('GET /v1/cluster')).not.toMatchObject({ settings: { movesMax: 3 } })
+})
+
 test('drain, undrain and remove are idempotent', async () => {
   for (const [line, state] of [
     ['POST /v1/cluster/nodes/d/drain', 'draining'],
