@@ -14,7 +14,8 @@ import { substitute, Terminal } from './terminal.ts'
 
 const SEPARATOR = '--- end of example'
 /** For examples without imports of their own. */
-const PRELUDE = `import { ConflictError, hold, lockAll, msgpack } from 'keymesh'
+const PRELUDE = `import { ConflictError, hold, lockAll, mirror, msgpack } from 'keymesh'
+import { OutOfBoundsError } from 'keymesh'
 import { queue } from 'keymesh/queue'
 import { kv } from './shared.js'
 `
