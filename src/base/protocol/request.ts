@@ -164,7 +164,9 @@ interface NewerCode {
 }
 
 /** List codes added after version 1 here, because old clients disconnect on unknown codes. */
-const NEWER_CODES: { readonly [code in AnyCode]?: NewerCode } = {}
+const NEWER_CODES: { readonly [code in AnyCode]?: NewerCode } = {
+  out_of_bounds: { since: 3, fallback: 'not_a_number' }
+}
 
 const GROUP_MAX = 0xffff_ffff
 const CODE_LENGTH_MAX = 64

@@ -30,6 +30,7 @@ test('error codes map to exit codes, and an unknown outcome always exits with 4'
     unknown_node: EXIT.no,
     unknown_route: EXIT.unavailable,
     not_a_number: EXIT.no,
+    out_of_bounds: EXIT.no,
     conflict: EXIT.no,
     locked: EXIT.no,
     lock_lost: EXIT.no,
