@@ -3,6 +3,8 @@ import { JOIN_BEGUN_ROUND } from './rounds.ts'
 
 const FAULTS = 'test/simulation/redis/faults.test.ts'
 const COMMANDS = 'test/simulation/redis/commands.test.ts'
+const DATABASES = 'test/unit/core/state/redis-databases.test.ts'
+const FIELDS = 'test/simulation/redis/field-expiry.test.ts'
 const CACHE = 'test/unit/core/storage/cache/write-back-cache.test.ts'
 const ROUND_TRIPS = 'test/simulation/redis/round-trips.test.ts'
 const PIPELINES = 'test/simulation/redis/pipelines.test.ts'
@@ -68,6 +70,21 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     file: 'src/interfaces/redis/executor/remote-rows.ts',
     from: 'if (keys.length > 0) this.fetch',
     to: 'if (2 * keys.length === this.#missingKeysMax) this.fetch'
+  }),
+  mutant('M412', 'an element is popped for a node that has not answered', FAULTS, {
+    file: 'src/interfaces/redis/leader/blocked-writes.ts',
+    from: '!request.isLocal && !this.#confirmed.has(originOf(request))',
+    to: 'false'
+  }),
+  mutant('M413', 'the sweep of a flush does not wait for older transactions', DATABASES, {
+    file: 'src/core/replication/sweeping/database-passes.ts',
+    from: '!hasOlderIntents(state, pass)',
+    to: 'true'
+  }),
+  mutant('M414', 'a read reports the expiry of a field that is not logged', FIELDS, {
+    file: 'src/interfaces/redis/leader/leader-service.ts',
+    from: 'due.length === 0',
+    to: 'true'
   }),
   mutant('M420', 'a sender in a newer term confirms a deposed leader', ROUND_TRIPS, {
     file: 'src/core/replication/read-index.ts',

@@ -16,6 +16,7 @@ import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatCell } from '../table.ts'
 import { SourceConnection } from './source-connection.ts'
 import { parseSourceUrl } from './source-url.ts'
+import type { FieldExpiries } from './source-values.ts'
 import { scanPages, writesOf } from './source-values.ts'
 import { writeValue } from './value-writer.ts'
 
@@ -27,10 +28,6 @@ const KEYS_IN_FLIGHT_MAX = 64
  */
 const WARNINGS: readonly (readonly [RegExp, string])[] = [
   [/^cluster_enabled:1/m, 'is part of a Redis Cluster; import from each of its primaries'],
-  [
-    /(subexpiry|keys_with_volatile_items)=[1-9]/,
-    'has hash fields with expiry times; these fields are imported without them'
-  ],
   [/^db(1[6-9]|[2-9]\d|\d{3,}):/m, 'has keys in databases above 15; these keys are not imported'],
   [/^number_of_libraries:[1-9]/m, 'has function libraries; load them again with FUNCTION LOAD']
 ]
@@ -92,6 +89,7 @@ class Importer {
   readonly #target: RemoteRedis | undefined
   readonly #prefix: ByteString
   readonly #toPrefix: ByteString
+  readonly #expiries: FieldExpiries = { isSupported: true, count: 0 }
   #keys = 0
   #failed = 0
 
@@ -121,7 +119,9 @@ class Importer {
     if (keys === 0 && this.#prefix.endsWith('*') && !isQuiet) {
       printMessage('--prefix is not a pattern; leave out the *')
     }
-    const rest = failed === 0 ? '' : `; ${formatCount(failed, 'key')} failed`
+    const { count } = this.#expiries
+    const fields = count === 0 ? '' : `, with ${formatCount(count, 'expiring hash field')}`
+    const rest = fields + (failed === 0 ? '' : `; ${formatCount(failed, 'key')} failed`)
     return {
       json: () => ({ keys, failed, dryRun }),
       plain: () => `${dryRun ? 'would import' : 'imported'} ${formatCount(keys, 'key')}${rest}`,
@@ -163,7 +163,11 @@ class Importer {
       const target = { database, key: this.#toPrefix + key.slice(this.#prefix.length) }
       const ttlMs = ttl === '-1' ? undefined : Number(ttl)
       const destination = { remote: this.#target, timeoutMs: connection.timeoutMs }
-      await writeValue(destination, { target, writes: writesOf(this.#source, key, type), ttlMs })
+      await writeValue(destination, {
+        target,
+        writes: writesOf(this.#source, key, type, this.#expiries),
+        ttlMs
+      })
       this.#keys++
     } catch (error) {
       if (!(error instanceof ReplyError))

@@ -8,12 +8,26 @@ import type { SourceConnection, SourceReply } from './source-connection.ts'
 
 const PAGE_ELEMENTS = 256
 const STRING_PAGE_BYTES = 1024 * 1024
+/** The second text is that of a KeyMesh cluster before its upgrade. */
+const UNSUPPORTED = /^ERR (unknown command|the request needs cluster version)/
 
 /** A command without its key. The name may include a subcommand. */
 export type Write = readonly [name: string, ...args: ByteString[]]
 
 type Source = Pick<SourceConnection, 'call'>
-type ValueReader = (source: Source, key: ByteString) => AsyncIterable<Write>
+
+/** What an import knows about expiring hash fields. */
+export interface FieldExpiries {
+  /** False once the source has shown that it lacks `HPTTL`. */
+  isSupported: boolean
+  count: number
+}
+
+type ValueReader = (
+  source: Source,
+  key: ByteString,
+  expiries: FieldExpiries
+) => AsyncIterable<Write>
 type Info = Readonly<Record<string, ByteString | null>>
 
 const READERS = new Map<string, ValueReader>([
@@ -21,7 +35,7 @@ const READERS = new Map<string, ValueReader>([
   ['list', readList],
   ['stream', readStream],
   ['set', scanReader('sscan', (members) => members.map((member) => ['sadd', member]))],
-  ['hash', scanReader('hscan', (items) => pairsOf(items).map((pair) => ['hset', ...pair]))],
+  ['hash', readHash],
   [
     'zset',
     scanReader('zscan', (items) => pairsOf(items).map(([member, score]) => ['zadd', score, member]))
@@ -29,10 +43,15 @@ const READERS = new Map<string, ValueReader>([
 ])
 
 /** Returns the writes that recreate a value. Nothing is read until they are iterated. */
-export function writesOf(source: Source, key: ByteString, type: string): AsyncIterable<Write> {
+export function writesOf(
+  source: Source,
+  key: ByteString,
+  type: string,
+  expiries: FieldExpiries
+): AsyncIterable<Write> {
   const read = READERS.get(type)
   if (read === undefined) throw new ReplyError(`the type ${type} is not supported`)
-  return read(source, key)
+  return read(source, key, expiries)
 }
 
 async function* readString(source: Source, key: ByteString): AsyncGenerator<Write> {
@@ -49,6 +68,47 @@ async function* readList(source: Source, key: ByteString): AsyncGenerator<Write>
     const elements = await source.call<ByteString[]>('lrange', key, at, at + PAGE_ELEMENTS - 1)
     for (const element of elements) yield ['rpush', element]
     if (elements.length < PAGE_ELEMENTS) return
+  }
+}
+
+async function* readHash(
+  source: Source,
+  key: ByteString,
+  expiries: FieldExpiries
+): AsyncGenerator<Write> {
+  for await (const items of scanPages(source, 'hscan', key)) {
+    const pairs = pairsOf(items)
+    const ttls = await readTtls(
+      source,
+      key,
+      pairs.map(([field]) => field),
+      expiries
+    )
+    for (const [at, [field, value]] of pairs.entries()) {
+      const ttl = ttls[at] ?? '-1'
+      if (ttl === '-1') yield ['hset', field, value]
+      else if (ttl !== '-2') {
+        expiries.count++
+        yield ['hsetex', 'px', ttl, 'fields', '1', field, value]
+      }
+    }
+  }
+}
+
+/** Asks for each page, because Redis and Valkey name expiring fields differently in `INFO`. */
+async function readTtls(
+  source: Source,
+  key: ByteString,
+  fields: readonly ByteString[],
+  expiries: FieldExpiries
+): Promise<readonly string[]> {
+  if (!expiries.isSupported || fields.length === 0) return []
+  try {
+    return await source.call<string[]>('hpttl', key, 'fields', fields.length, ...fields)
+  } catch (error) {
+    if (!(error instanceof ReplyError && UNSUPPORTED.test(error.message))) throw error
+    expiries.isSupported = false
+    return []
   }
 }
 

@@ -9,12 +9,13 @@ import { redisKeyOf } from '../../client/redis/key-layout.ts'
 import { RedisReader } from '../../client/redis.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { redisJson } from '../../interfaces/http/json-bytes.ts'
+import { hasExpiryHeader } from '../../interfaces/redis/engine/values/expiry-header.ts'
 import { batchesOf } from '../../layers/backup/scan-batches.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { STANDARD_STREAM, withOutput } from '../backup/output-file.ts'
 import { withRouter } from '../connection.ts'
 import { NO_PREFIX, parseKeyPart } from '../input.ts'
-import { writeStdout } from '../output.ts'
+import { printMessage, writeStdout } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { formatBytes } from '../table.ts'
@@ -120,6 +121,12 @@ async function* redisRows(
     throw new InvalidOptions(
       `cannot export the key ${formatBytes(entry.key)}: it holds a Redis value but is not in ` +
         'a Redis database; choose another --prefix, or use "keymesh backup"'
+    )
+  }
+  if (hasExpiryHeader(entry.value)) {
+    printMessage(
+      `the fields of ${formatBytes(entry.key)} are exported without their expiry times; ` +
+        '"keymesh backup" keeps them'
     )
   }
   const deps = {

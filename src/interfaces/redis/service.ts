@@ -28,6 +28,7 @@ import { ScanCursors } from './executor/scan-cursors.ts'
 import { SessionPool } from './executor/session-pool.ts'
 import { SettingsCache } from './executor/settings-cache.ts'
 import { DatabaseSizes, type SizeDeps } from './leader/database-sizes.ts'
+import { FieldExpiries } from './leader/field-expiries.ts'
 import { LeaderService } from './leader/leader-service.ts'
 import type { CountDeps } from './leader/partition-counts.ts'
 import type { Workers } from './long-calls/job.ts'
@@ -70,6 +71,7 @@ export class RedisService implements RedisExecutor {
   readonly databaseSizes: DatabaseSizes
   readonly lookups = { hits: 0, misses: 0 }
   readonly #deps: ExecutorDeps
+  readonly #fieldExpiries: FieldExpiries
   #listener: NodeListener | undefined
   readonly #scheduled: Pipeline[] = []
   readonly #expiredMessages: Message[] = []
@@ -81,12 +83,17 @@ export class RedisService implements RedisExecutor {
     const settings = new SettingsCache(context, partitions)
     const databaseSizes = new DatabaseSizes(node)
     this.databaseSizes = databaseSizes
+    this.#fieldExpiries = new FieldExpiries({
+      timers: node.timers,
+      run: (database, argv, done) => this.openSession().run(database, argv, done)
+    })
     this.leader = new LeaderService({
       ...shared,
       host,
       partitions,
       access,
       databaseSizes,
+      fieldExpiries: this.#fieldExpiries,
       readRange: node.readRange
     })
     this.broadcast = new Broadcast(node, (announcement, answer) =>
@@ -209,12 +216,19 @@ export class RedisService implements RedisExecutor {
   #onChange(replica: Replica, change: KeyChange): void {
     this.leader.onChange(replica, change)
     const { events } = this.#deps.settings.settings
-    if (!change.expired || !events.includes('x')) return
+    const hasLostLastField = this.#fieldExpiries.onChange(replica, change)
+    if (!change.expired || events === '') return
     const key = redisKeyOf(toByteString(changedKey(change)))
     if (key === undefined) return
-    if (this.#expiredMessages.length === 0)
+    const isScheduled = this.#expiredMessages.length > 0
+    const raise = (eventClass: string, event: string): void =>
+      void this.#expiredMessages.push(...eventMessages(events, eventClass, event, key))
+    if (hasLostLastField) {
+      raise('h', 'hexpired')
+      raise('g', 'del')
+    } else raise('x', 'expired')
+    if (!isScheduled && this.#expiredMessages.length > 0)
       this.#deps.context.timers.soon(() => this.#publishExpired())
-    this.#expiredMessages.push(...eventMessages(events, 'x', 'expired', key))
   }
 
   #publishExpired(): void {

@@ -59,6 +59,7 @@ export class MemoryEngine implements Rows {
     return new Keyspace(this, {
       onRead: () => {},
       onChange: () => {},
+      onFieldsExpired: () => {},
       onWork: () => {},
       onEvent: (database, eventClass, event, key) => {
         if (eventClass !== 'm') this.events.push(`${database} ${event} ${key}`)

@@ -60,6 +60,20 @@ test('an import copies all types, databases and TTLs, and can be repeated', asyn
   expect(await (await fetch(`${target.http}/v1/redis/3/elsewhere`)).json()).toEqual(['a'])
 })
 
+test('an import keeps the expiry times of hash fields, and an export warns', async () => {
+  await source.redis.hset('f:login', 'code', 1, 'name', 2)
+  await source.redis.call('HEXPIRE', 'f:login', 500, 'FIELDS', 1, 'code')
+  const { stdout } = await importFrom(source.address, '--prefix', 'f:')
+  expect(stdout).toBe('imported 1 key, with 1 expiring hash field\n')
+  expect(await target.redis.call('HTTL', 'f:login', 'FIELDS', 2, 'code', 'name')).toEqual([
+    expect.closeTo(500, -2),
+    -1
+  ])
+  const { stderr } = await source.keymesh('export', '--prefix', '{redis:0}f:')
+  expect(stderr).toContain('without their expiry times')
+  await source.redis.del('f:login')
+})
+
 test('a key that cannot be stored is reported, and the others are imported', async () => {
   await source.redis.mset('p:a', '1', `p:${'b'.repeat(4000)}`, '2')
   const prefix = 'q'.repeat(200)

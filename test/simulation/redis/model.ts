@@ -9,6 +9,8 @@ export interface ModelCall {
   readonly commands: readonly Argv[]
   /** Changes the elements of the two keys in place, and returns the expected reply. */
   apply(first: string[], second: string[]): PlainReply
+  /** What happens by itself at any time after the call has begun. */
+  readonly later?: ModelCall
   /** Removes the parts of the actual reply that the model does not predict. */
   readonly normalize?: (reply: PlainReply) => PlainReply
 }
@@ -113,6 +115,40 @@ const hashes: Model = ({ a, element, common }) => [
   call(['hget', a, common.trim()], (x) => (x.includes(common) ? common : null))
 ]
 
+/** The field `f` has a value such as `v7`, or `v7 expiring` in the model if it has a TTL. */
+const expiringFields: Model = ({ a, b, serial }) => {
+  const expiring = `v${serial} expiring`
+  const fieldIn = (x: string[]): string => x.find((value) => value !== 'other') ?? ''
+  const valuesOf = (x: string[]): string[] => x.map((value) => value.replace(' expiring', ''))
+  const persist = (x: string[]): PlainReply => {
+    const field = fieldIn(x)
+    assign(x, valuesOf(x))
+    return [field === '' ? -2 : field.endsWith('expiring') ? 1 : -1]
+  }
+  const hpersist = ['hpersist', a, 'fields', '1', 'f']
+  const ttlMs = 50 + ((serial * 97) % 900)
+  const store = call(['hsetex', a, 'px', `${ttlMs}`, 'fields', '1', 'f', `v${serial}`], (x) => {
+    remove(x, fieldIn(x))
+    return add(x, expiring)
+  })
+  const later = call(['expiry', `v${serial}`], (x, y) => remove(x, expiring) + remove(y, expiring))
+  return [
+    { ...call(['hvals', a], valuesOf), normalize: sorted },
+    { ...store, later },
+    { ...store, later },
+    call(['hset', a, 'other', 'other'], (x) => add(x, 'other')),
+    call(hpersist, persist),
+    { commands: [hpersist, ['hlen', b]], apply: (x, y) => [persist(x), y.length] },
+    {
+      commands: [
+        ['hlen', a],
+        ['hlen', b]
+      ],
+      apply: (x, y) => [x.length, y.length]
+    }
+  ]
+}
+
 const sortedSets: Model = ({ a, element, serial }) => [
   call(['zrange', a, '0', '-1'], (x) => x),
   call(['zadd', a, `${serial}`, element], (x) => add(x, element)),
@@ -143,6 +179,7 @@ export const MODELS = {
   lists,
   sets,
   hashes,
+  expiringFields,
   sortedSets,
   streams,
   anyType,

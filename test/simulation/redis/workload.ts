@@ -11,7 +11,16 @@ import { checkHistory, type Recorded } from './history.ts'
 import { MODELS, type ModelCall } from './model.ts'
 import { type PlainReply, plainReply } from './plain-reply.ts'
 
-const TYPES = ['strings', 'lists', 'lists', 'sets', 'hashes', 'sortedSets', 'streams'] as const
+const TYPES = [
+  'strings',
+  'lists',
+  'lists',
+  'sets',
+  'hashes',
+  'expiringFields',
+  'sortedSets',
+  'streams'
+] as const
 const SPREAD_DATABASE = 1
 /** A few elements of this size fill a page. */
 const ELEMENT_BYTES = 900
@@ -162,6 +171,7 @@ export class RedisWorkload implements Workload {
     const recorded: Recorded = { call, isSwapped, calledAt: ++this.#moment }
     const end = this.#workers.begin()
     history.add(recorded)
+    if (call.later) history.add({ call: call.later, isSwapped, calledAt: ++this.#moment })
     return (outcome) => {
       end()
       if (outcome === 'failed') history.delete(recorded)
@@ -221,6 +231,8 @@ export class RedisWorkload implements Workload {
 
 /** Any other error is a reply like any other, which the model must explain. */
 function outcomeOf(reply: PlainReply): Parameters<End>[0] {
+  // In a transaction too, the only write is then refused.
+  if (`${reply}`.startsWith('-ERR the request needs cluster version')) return 'failed'
   if (typeof reply !== 'string') return { reply }
   if (/^-(TRYAGAIN|ERR too_few_nodes)/.test(reply)) return 'failed'
   return /^-ERR (unknown_outcome|the command failed, but may have)/.test(reply)

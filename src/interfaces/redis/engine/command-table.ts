@@ -13,6 +13,7 @@ import { BITMAP_COMMANDS } from './commands/bitmaps.ts'
 import { CONSUMER_GROUP_COMMANDS } from './commands/consumer-groups.ts'
 import { DUMP_COMMANDS } from './commands/dump.ts'
 import { EXPIRY_COMMANDS } from './commands/expiry.ts'
+import { FIELD_EXPIRY_COMMANDS } from './commands/field-expiry.ts'
 import { GEO_COMMANDS } from './commands/geo.ts'
 import { HASH_COMMANDS } from './commands/hashes.ts'
 import { HYPERLOGLOG_COMMANDS } from './commands/hyperloglogs.ts'
@@ -35,7 +36,7 @@ const GROUPS: Readonly<Record<string, readonly Definition[]>> = {
   generic: [...KEY_COMMANDS, ...EXPIRY_COMMANDS, ...SORT_COMMANDS, ...DUMP_COMMANDS],
   string: [...STRING_COMMANDS, LCS_COMMAND],
   bitmap: [...BITMAP_COMMANDS, ...BITFIELD_COMMANDS],
-  hash: HASH_COMMANDS,
+  hash: [...HASH_COMMANDS, ...FIELD_EXPIRY_COMMANDS],
   list: LIST_COMMANDS,
   set: SET_COMMANDS,
   'sorted-set': [

@@ -1,8 +1,18 @@
+import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
 import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import { fail } from './arguments.ts'
 import type { DatabaseRows, Head, Rows } from './rows.ts'
+import {
+  EXPIRY_HEADER_BYTES_MAX,
+  hasExpiryHeader,
+  keyExpiry,
+  splitExpiryHeader,
+  storedExpiry,
+  withExpiryHeader
+} from './values/expiry-header.ts'
+import { Hash } from './values/hash.ts'
 import { PagedString } from './values/paged-string.ts'
 import { PagedValue, type PageRows, type ValueType } from './values/paged-value.ts'
 
@@ -31,6 +41,8 @@ export interface KeyspaceHooks {
   /** Runs before every access to a key. */
   onRead(database: number, key: ByteString): void
   onChange(database: number, key: ByteString): void
+  /** Opening a hash has changed it, whatever the command. */
+  onFieldsExpired(database: number, key: ByteString): void
   onEvent(database: number, classLetter: string, event: string, key: ByteString): void
   /**
    * Called about once per millisecond during a long command. `units` is the work done since the
@@ -83,6 +95,12 @@ export class Keyspace {
 
   get clusterVersion(): number {
     return this.#rows.clusterVersion
+  }
+
+  /** Fails unless the cluster has been upgraded to the version. */
+  requireVersion(since: number): void {
+    if (this.clusterVersion < since)
+      fail(`ERR ${upgradeRequiredMessage(since, this.clusterVersion)}`)
   }
 
   get database(): number {
@@ -141,6 +159,7 @@ export class Keyspace {
     if ('value' in found) return found.value
     if (!found.isEncoded) return this.#decodeString(found.bytes)
     this.charge(found.bytes.length)
+    if (hasExpiryHeader(found.bytes)) return this.#openExpiringHash(key, found)
     return this.#attach(key, found.expiresAtMs, (rows) => PagedValue.decode(found.bytes, rows))
       .value
   }
@@ -184,10 +203,14 @@ export class Keyspace {
   }
 
   expiresAtMs(key: ByteString): number | undefined {
-    return this.#find(key)?.expiresAtMs
+    const found = this.#find(key)
+    if (!isExpiringHash(found)) return found?.expiresAtMs
+    return keyExpiry(splitExpiryHeader(found.bytes)[0], found.expiresAtMs)
   }
 
   setExpiry(key: ByteString, expiresAtMs: number | undefined): void {
+    // The header of such a hash holds its expiry time too.
+    if (isExpiringHash(this.#find(key))) this.get(key)
     const found = this.#find(key)
     if (found === undefined) return
     if ('value' in found) {
@@ -247,7 +270,7 @@ export class Keyspace {
   flush(): void {
     if (this.#dirty.size === 0) return
     for (const { rows, key, value, expiresAtMs } of this.#dirty) {
-      rows.setHead(key, { bytes: value.flush(), expiresAtMs, isEncoded: true })
+      rows.setHead(key, flushValue(value, expiresAtMs))
     }
     this.#dirty.clear()
   }
@@ -275,6 +298,21 @@ export class Keyspace {
       this.misses++
       this.notify(key, 'miss', 'keymiss')
     }
+  }
+
+  #openExpiringHash(key: ByteString, { bytes, expiresAtMs }: Head): PagedValue | undefined {
+    const [header, head] = splitExpiryHeader(bytes)
+    const build: ValueBuilder = (rows) => PagedValue.decode(head, rows)
+    const { value } = this.#attach(key, keyExpiry(header, expiresAtMs), build)
+    if (header.nextMs > this.nowMs) return value
+    const hash = new Hash(value)
+    hash.expire(this.nowMs)
+    this.#hooks.onFieldsExpired(this.#database, key)
+    this.notify(key, 'hash', 'hexpired')
+    if (hash.size > 0) return value
+    this.#drop(key)
+    this.notify(key, 'generic', 'del')
+    return undefined
   }
 
   #decodeString(bytes: Uint8Array): ByteString {
@@ -323,6 +361,17 @@ export class Keyspace {
     this.#open?.delete(key)
     this.#dirty.delete(open)
   }
+}
+
+function flushValue(value: PagedValue, expiresAtMs: number | undefined): Head {
+  const header = value.type === 'hash' ? new Hash(value).header(expiresAtMs) : undefined
+  if (header === undefined) return { bytes: value.flush(), expiresAtMs, isEncoded: true }
+  const bytes = withExpiryHeader(header, value.flush(EXPIRY_HEADER_BYTES_MAX))
+  return { bytes, expiresAtMs: storedExpiry(header), isEncoded: true }
+}
+
+function isExpiringHash(found: OpenValue | Head | undefined): found is Head & { isEncoded: true } {
+  return found !== undefined && 'bytes' in found && found.isEncoded && hasExpiryHeader(found.bytes)
 }
 
 type ValueBuilder = (rows: PageRows) => PagedValue

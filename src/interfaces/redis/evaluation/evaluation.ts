@@ -61,6 +61,8 @@ export class Evaluation implements SharedState {
   readonly startedAt: number
   readonly times: TimeSequence
   readonly draft: Draft
+  /** The hashes in which this evaluation has let fields expire. */
+  readonly expiredHashes: RedisKey[] = []
   keyspace: Keyspace
   readonly #seed: number | undefined
   readonly #inlineUnitsMax: number | undefined
@@ -193,6 +195,7 @@ export class Evaluation implements SharedState {
     return new Keyspace(rows, {
       onRead: (database, key) => this.#running?.runner.onRead(database, key),
       onChange: (database, key) => this.#running?.runner.onChange(database, key),
+      onFieldsExpired: (database, key) => this.expiredHashes.push({ database, key }),
       onWork: (units) => this.#running?.runner.onWork(units),
       onEvent: (database, eventClass, event, key) => {
         this.#running?.runner.onEvent(database, eventClass, event, key)

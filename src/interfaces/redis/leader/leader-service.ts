@@ -6,6 +6,7 @@ import { type GroupId, groupName, SYSTEM_GROUP } from '../../../base/protocol/id
 import type { Request } from '../../../base/protocol/request.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { type Call, newCall } from '../../../client/redis/call.ts'
+import type { RedisKey } from '../../../client/redis/key-layout.ts'
 import { CATALOG_DATABASE, KeyLayout, NO_PLACEMENTS } from '../../../client/redis/key-layout.ts'
 import {
   type CommandId,
@@ -16,7 +17,7 @@ import {
   type Query,
   type ReadQuery
 } from '../../../client/redis/messages.ts'
-import type { Argv } from '../../../client/redis/reply.ts'
+import type { Argv, ByteString } from '../../../client/redis/reply.ts'
 import type { AccessControl } from '../../../core/auth/access-control.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/commands.ts'
 import { isConfirmedBy } from '../../../core/replication/read-index.ts'
@@ -26,8 +27,10 @@ import { changedKey, type KeyChange } from '../../../core/state/keys.ts'
 import { Evaluation } from '../evaluation/evaluation.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
 import { SLICE_MS } from '../evaluation/time-slices.ts'
+import { forAll } from '../executor/partition-client.ts'
 import { ChangePolls } from './change-polls.ts'
 import type { DatabaseSizes } from './database-sizes.ts'
+import type { FieldExpiries } from './field-expiries.ts'
 import { LocalRows } from './local-rows.ts'
 import type { CountDeps } from './partition-counts.ts'
 import { answerCount } from './partition-counts.ts'
@@ -51,6 +54,7 @@ interface Write {
 interface LeaderDeps extends WriteQueueDeps, CountDeps {
   readonly access: Pick<AccessControl, 'checkPrincipal'>
   readonly databaseSizes: DatabaseSizes
+  readonly fieldExpiries: Pick<FieldExpiries, 'expire'>
   partitions(): number
 }
 
@@ -176,13 +180,28 @@ export class LeaderService {
     }
     const layout = this.#readLayout
     const firstKey = program.runs[0]?.[0]?.commands[0]?.[1] ?? ''
+    let time: number | undefined
+    let expired: Set<ByteString> | undefined
     const evaluate = (paced: Responder): void => {
-      const source = new LocalRows(replica, true)
+      const source = new LocalRows(replica, true, time)
       const inlineUnitsMax = this.#mayReturn(program) ? deps.inlineUnitsMax : undefined
       const { times } = this.#partition(replica)
       const options = { source, layout, times, isReadOnly: true, inlineUnitsMax }
       const evaluation = new Evaluation(deps, options)
-      paced.respond(evaluateReads(evaluation, program))
+      const reply = evaluateReads(evaluation, program)
+      const nameOf = ({ database, key }: RedisKey): ByteString => layout.storedKey(database, key)
+      const due = evaluation.expiredHashes.filter((key) => !expired?.has(nameOf(key)))
+      if (due.length === 0) return paced.respond(reply)
+      // Log the expiry before reporting it. The read keeps its time, or further fields could
+      // become due for ever.
+      probe('redis: a read waits for the expiry of hash fields')
+      time = source.time
+      expired = new Set([...(expired ?? []), ...due.map(nameOf)])
+      forAll(
+        due,
+        (key, done) => deps.fieldExpiries.expire(key, done),
+        () => (replica.mayServe ? run() : responder.respond(replica.notLeader()))
+      )
     }
     const run = (): void => this.#pace(replica, responder, firstKey, evaluate)
     if (confirmation !== undefined && isConfirmedBy(replica, confirmation)) {

@@ -15,8 +15,8 @@ export class LocalRows implements RowSource {
   readonly #replica: Replica
   readonly #isReadOnly: boolean
 
-  constructor(replica: Replica, isReadOnly: boolean) {
-    this.time = replica.clock.now()
+  constructor(replica: Replica, isReadOnly: boolean, time = replica.clock.now()) {
+    this.time = time
     this.applied = replica.state.applied.index
     this.#replica = replica
     this.#isReadOnly = isReadOnly

@@ -1,9 +1,11 @@
 import { Malformed } from '../../../../base/protocol/bytes.ts'
+import { FIELD_EXPIRY_SINCE } from '../../../../base/protocol/formats.ts'
 import { type ByteString, OK, type Reply } from '../../../../client/redis/reply.ts'
 import { ArgumentReader, fail, integer } from '../arguments.ts'
 import { type Args, type Definition, grows, reads } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { decodePayload, encodePayload, hasValidChecksum } from '../rdb/payload.ts'
+import { Hash } from '../values/hash.ts'
 import type { PagedValue } from '../values/paged-value.ts'
 import { positiveExpiry } from './expiry.ts'
 
@@ -32,7 +34,12 @@ function restore(db: Keyspace, args: Args): Reply {
   if (integer(ttl) < 0) fail('ERR Invalid TTL value, must be >= 0')
   const expiresAtMs = ttl === '0' ? undefined : positiveExpiry(db, args, form, ttl)
   const value = decode(payload)
-  if (expiresAtMs !== undefined && expiresAtMs <= db.nowMs) db.remove(key)
+  const hash = typeof value !== 'string' && value.type === 'hash' ? new Hash(value) : undefined
+  if (hash?.hasExpiries) {
+    db.requireVersion(FIELD_EXPIRY_SINCE)
+    hash.expire(db.nowMs)
+  }
+  if (hash?.size === 0 || (expiresAtMs !== undefined && expiresAtMs <= db.nowMs)) db.remove(key)
   else {
     db.setCopy(key, value, expiresAtMs)
     db.changed(key, 'generic', 'restore')

@@ -21,8 +21,9 @@ export const EXPIRY_COMMANDS: readonly Definition[] = [
   writes('persist', 2, (db, [, key]) => Number(persist(db, key)))
 ]
 
-const unitMs = (form: ExpiryForm): number => (form.startsWith('ex') ? 1000 : 1)
-const originMs = (db: Keyspace, form: ExpiryForm): number => (form.endsWith('at') ? 0 : db.nowMs)
+export const unitMs = (form: ExpiryForm): number => (form.startsWith('ex') ? 1000 : 1)
+export const originMs = (db: Keyspace, form: ExpiryForm): number =>
+  form.endsWith('at') ? 0 : db.nowMs
 
 /** Parses an expiry time that must be above 0, and returns it as Unix time in milliseconds. */
 export function positiveExpiry(
@@ -53,14 +54,14 @@ export function persist(db: Keyspace, key: ByteString): boolean {
 }
 
 /** Returns undefined on a 64-bit overflow. Times after 2^53 ms, in 285,000 years, are capped. */
-function toUnixMs(db: Keyspace, form: ExpiryForm, amount: bigint): number | undefined {
+export function toUnixMs(db: Keyspace, form: ExpiryForm, amount: bigint): number | undefined {
   const amountMs = amount * BigInt(unitMs(form))
   const unixMs = amountMs + BigInt(originMs(db, form))
   if (!isInt64(amountMs) || !isInt64(unixMs)) return undefined
   return Math.min(Number(unixMs), Number.MAX_SAFE_INTEGER)
 }
 
-function failExpiry(args: Args): never {
+export function failExpiry(args: Args): never {
   return fail(`ERR invalid expire time in '${commandName(args)}' command`)
 }
 

@@ -11,7 +11,8 @@ import { type Args, type Definition, grows, reads, writes } from '../definition.
 import type { Keyspace } from '../keyspace.ts'
 import { parseLongDouble } from '../long-double.ts'
 import { parseSample, sample } from '../sampling.ts'
-import { Dictionary, type DictionaryEntry } from '../values/dictionary.ts'
+import type { DictionaryEntry } from '../values/dictionary.ts'
+import { Hash } from '../values/hash.ts'
 import { addFloats, addIntegers } from './strings.ts'
 
 const hscan = scanCommand(openHash, ([, field, value]) => [field, value])
@@ -35,13 +36,13 @@ export const HASH_COMMANDS: readonly Definition[] = [
   writes('hdel', -3, hdel)
 ]
 
-export function openHash(db: Keyspace, key: ByteString): Dictionary | undefined {
+export function openHash(db: Keyspace, key: ByteString): Hash | undefined {
   const value = db.open(key, 'hash')
-  return value && new Dictionary(value)
+  return value && new Hash(value)
 }
 
-function openOrCreate(db: Keyspace, key: ByteString): Dictionary {
-  return openHash(db, key) ?? new Dictionary(db.create(key, 'hash'))
+export function openOrCreateHash(db: Keyspace, key: ByteString): Hash {
+  return openHash(db, key) ?? new Hash(db.create(key, 'hash'))
 }
 
 function entriesOf(db: Keyspace, key: ByteString): DictionaryEntry[] {
@@ -61,16 +62,16 @@ function hmget(db: Keyspace, args: Args): Reply {
 
 function hrandfield(db: Keyspace, args: Args): Reply {
   const [, key] = args
-  if (args.length === 2) return sample(db, openHash(db, key), 1)[0]?.[1] ?? null
+  if (args.length === 2) return sample(db, openHash(db, key)?.indexed, 1)[0]?.[1] ?? null
   const [count, withValues] = parseSample(args, 'withvalues')
-  const entries = sample(db, openHash(db, key), count)
+  const entries = sample(db, openHash(db, key)?.indexed, count)
   return withValues ? pairsReply(fieldsAndValues(entries)) : entries.map(([, field]) => field)
 }
 
 function hset(db: Keyspace, args: Args): Reply {
   if (args.length % 2 === 1) failArity(commandName(args))
   const [, key] = args
-  const hash = openOrCreate(db, key)
+  const hash = openOrCreateHash(db, key)
   let added = 0
   for (const reader = new ArgumentReader(args, 2); reader.remaining > 0; ) {
     if (hash.set(reader.next(), reader.next())) added++
@@ -88,7 +89,7 @@ function hincrby(db: Keyspace, [, key, field, amountText]: Args): Reply {
   const amount = int64(amountText)
   const current = int64(openHash(db, key)?.get(field) ?? '0', 'ERR hash value is not an integer')
   const sum = addIntegers(current, amount)
-  openOrCreate(db, key).set(field, String(sum))
+  openOrCreateHash(db, key).set(field, String(sum), true)
   db.changed(key, 'hash', 'hincrby')
   return sum
 }
@@ -98,7 +99,7 @@ function hincrbyfloat(db: Keyspace, [, key, field, amountText]: Args): Reply {
   if (amount === 'infinite') fail('ERR value is NaN or Infinity')
   const current = parseLongDouble(openHash(db, key)?.get(field) ?? '0')
   const sum = addFloats(current ?? fail('ERR hash value is not a float'), amount)
-  openOrCreate(db, key).set(field, sum)
+  openOrCreateHash(db, key).set(field, sum, true)
   db.changed(key, 'hash', 'hincrbyfloat')
   return sum
 }

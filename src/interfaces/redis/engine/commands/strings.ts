@@ -1,3 +1,4 @@
+import { FIELD_EXPIRY_SINCE } from '../../../../base/protocol/formats.ts'
 import { type ByteString, OK, type Reply } from '../../../../client/redis/reply.ts'
 import {
   ArgumentReader,
@@ -8,6 +9,7 @@ import {
   int64,
   integer,
   NOT_A_FLOAT,
+  oneOf,
   SYNTAX_ERROR
 } from '../arguments.ts'
 import { ALL_KEYS, type Args, type Definition, grows, reads, writes } from '../definition.ts'
@@ -43,6 +45,8 @@ export const STRING_COMMANDS: readonly Definition[] = [
   grows('msetnx', -3, msetnx, [1, -1, 2]),
   grows('getset', 3, getset),
   writes('getdel', 2, getdel),
+  writes('delex', -2, delex),
+  writes('delifeq', 3, (db, [, key, text]) => deleteIf(db, key, ['ifeq', text])),
   writes('getex', -2, getex),
   grows('append', 3, append),
   grows('setrange', 4, setrange),
@@ -72,7 +76,36 @@ function store(db: Keyspace, key: ByteString, text: ByteString, expiresAtMs?: nu
   return OK
 }
 
+const COMPARISONS = ['ifeq', 'ifne', 'ifdeq', 'ifdne'] as const
+
+type Condition = readonly [(typeof COMPARISONS)[number], ByteString]
+
+function holds(db: Keyspace, key: ByteString, [comparison, text]: Condition): boolean {
+  db.requireVersion(FIELD_EXPIRY_SINCE)
+  if (comparison !== 'ifeq' && comparison !== 'ifne')
+    fail('ERR KeyMesh does not support digests; use IFEQ or IFNE')
+  const value = db.string(key)
+  const isEqual = value?.length === text.length && readRange(value) === text
+  return isEqual === (comparison === 'ifeq')
+}
+
+function deleteIf(db: Keyspace, key: ByteString, condition: Condition): Reply {
+  return Number(holds(db, key, condition) && db.remove(key))
+}
+
+function delex(db: Keyspace, args: Args): Reply {
+  const [, key, comparison, text] = args
+  db.requireVersion(FIELD_EXPIRY_SINCE)
+  if (args.length === 2) return Number(db.remove(key))
+  if (args.length !== 4) failArity('delex')
+  if ((db.typeOf(key) ?? 'string') !== 'string')
+    fail('ERR Key should be of string type if conditions are specified')
+  const invalid = 'ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE'
+  return deleteIf(db, key, [oneOf(comparison, COMPARISONS, invalid), text])
+}
+
 interface Options {
+  readonly condition: Condition | undefined
   readonly flags: ReadonlySet<string>
   readonly expiry: readonly [ExpiryForm, ByteString] | undefined
 }
@@ -81,20 +114,23 @@ interface Options {
 function parseOptions(reader: ArgumentReader, allowedFlags: readonly string[]): Options {
   const flags = new Set<string>()
   let expiry: Options['expiry']
+  let condition: Condition | undefined
   while (reader.remaining > 0) {
     const form = reader.acceptAny(expiry ? [expiry[0]] : EXPIRY_FORMS)
+    const comparison = form ? undefined : reader.acceptAny(condition ? [condition[0]] : COMPARISONS)
     if (form !== undefined) expiry = [form, reader.next()]
+    else if (comparison !== undefined) condition = [comparison, reader.next()]
     else flags.add(reader.acceptAny(allowedFlags) ?? fail(SYNTAX_ERROR))
   }
-  if (flags.has('nx') && flags.has('xx')) fail(SYNTAX_ERROR)
+  if ([flags.has('nx'), flags.has('xx'), condition].filter(Boolean).length > 1) fail(SYNTAX_ERROR)
   if (expiry && (flags.has('keepttl') || flags.has('persist'))) fail(SYNTAX_ERROR)
-  return { flags, expiry }
+  return { flags, expiry, condition }
 }
 
 function set(db: Keyspace, args: Args): Reply {
   const [, key, text] = args
   if (args.length === 3) return store(db, key, text)
-  const { flags, expiry } = parseOptions(new ArgumentReader(args, 3), [
+  const { flags, expiry, condition } = parseOptions(new ArgumentReader(args, 3), [
     'nx',
     'xx',
     'get',
@@ -103,6 +139,7 @@ function set(db: Keyspace, args: Args): Reply {
   const expiresAtMs = expiry && positiveExpiry(db, args, ...expiry)
   const previous = flags.has('get') ? (readString(db, key) ?? null) : null
   if (flags.has(db.has(key) ? 'nx' : 'xx')) return previous
+  if (condition !== undefined && !holds(db, key, condition)) return previous
   if (flags.has('keepttl')) {
     updateString(db, key, text)
     db.changed(key, 'string', 'set')
@@ -143,7 +180,8 @@ function getdel(db: Keyspace, [, key]: Args): Reply {
 
 function getex(db: Keyspace, args: Args): Reply {
   const [, key] = args
-  const { flags, expiry } = parseOptions(new ArgumentReader(args, 2), ['persist'])
+  const { flags, expiry, condition } = parseOptions(new ArgumentReader(args, 2), ['persist'])
+  if (condition !== undefined) fail(SYNTAX_ERROR)
   const text = readString(db, key)
   if (text === undefined) return null
   if (expiry) expireAt(db, key, positiveExpiry(db, args, ...expiry))

@@ -3,6 +3,7 @@ import type { ByteString } from '../../../../client/redis/reply.ts'
 import { parseDouble } from '../numbers.ts'
 import { readRange } from '../string-access.ts'
 import { Dictionary } from '../values/dictionary.ts'
+import { Hash } from '../values/hash.ts'
 import { PagedString } from '../values/paged-string.ts'
 import { PagedValue, type PageRows } from '../values/paged-value.ts'
 import { SortedSet } from '../values/sorted-set.ts'
@@ -12,6 +13,7 @@ import {
   check,
   checksum,
   encodeDouble,
+  encodeLength,
   encodeList,
   encodeString,
   littleEndian,
@@ -35,7 +37,9 @@ const TYPES = {
   quicklist: 18,
   stream2: 19,
   setListpack: 20,
-  stream: 21
+  stream: 21,
+  expiringHash: 24,
+  expiringHashListpack: 25
 } as const
 
 /**
@@ -44,6 +48,7 @@ const TYPES = {
  */
 const VERSION = 8
 const STREAM_VERSION = 11
+const EXPIRING_HASH_VERSION = 12
 const VERSION_BYTES = 2
 const CHECKSUM_BYTES = 8
 const PLAIN_QUICKLIST_NODE = 1n
@@ -59,6 +64,8 @@ const DECODERS: Readonly<Record<number, (reader: RdbReader) => Value>> = {
   [TYPES.integerSet]: (reader) => toSet(readIntegerSet(new RdbReader(reader.string()))),
   [TYPES.hash]: (reader) => toHash(reader.list(() => [reader.string(), reader.string()])),
   [TYPES.hashListpack]: (reader) => toHash(readPairs(reader)),
+  [TYPES.expiringHash]: readExpiringHash,
+  [TYPES.expiringHashListpack]: readExpiringListpack,
   [TYPES.zset]: (reader) => toSortedSet(reader.list(() => [reader.string(), reader.double()])),
   [TYPES.zsetListpack]: (reader) =>
     toSortedSet(readPairs(reader).map(([member, score]) => [member, parseDouble(score) ?? NaN])),
@@ -79,9 +86,47 @@ const NO_ROWS: PageRows = {
 
 export function encodePayload(value: Value): ByteString {
   const type = typeof value === 'string' ? 'string' : value.type
-  const version = littleEndian(type === 'stream' ? STREAM_VERSION : VERSION, VERSION_BYTES)
-  const content = String.fromCharCode(TYPES[type]) + encodeValue(value) + version
+  const hash = typeof value !== 'string' && type === 'hash' ? new Hash(value) : undefined
+  const firstMs = hash?.header()?.nextMs ?? Infinity
+  if (hash !== undefined && firstMs < Infinity)
+    return seal(TYPES.expiringHash, encodeExpiringHash(hash, firstMs), EXPIRING_HASH_VERSION)
+  return seal(TYPES[type], encodeValue(value), type === 'stream' ? STREAM_VERSION : VERSION)
+}
+
+function seal(type: number, body: ByteString, version: number): ByteString {
+  const content = String.fromCharCode(type) + body + littleEndian(version, VERSION_BYTES)
   return content + checksum(content)
+}
+
+/** Each field has 0, or 1 plus the distance of its expiry time from the first one. */
+function encodeExpiringHash(hash: Hash, firstMs: number): ByteString {
+  const fields = encodeList(hash.entries(), ([, field, text]) => {
+    const offset = (hash.expiresAtMs(field) ?? firstMs - 1) - firstMs + 1
+    return encodeLength(offset) + encodeString(field) + encodeString(text)
+  })
+  return littleEndian(firstMs, 8) + fields
+}
+
+function readExpiringHash(reader: RdbReader): Value {
+  const firstMs = Number(reader.littleEndian(8))
+  return toHash(
+    reader.list(() => {
+      const offset = Number(reader.length())
+      return [reader.string(), reader.string(), offset === 0 ? undefined : firstMs + offset - 1]
+    })
+  )
+}
+
+function readExpiringListpack(reader: RdbReader): Value {
+  reader.littleEndian(8)
+  const elements = decodeListpack(reader.string())
+  check(elements.length % 3 === 0, 'a listpack of fields with expiry times is incomplete')
+  return toHash(
+    Array.from({ length: elements.length / 3 }, (_, i) => {
+      const [field = '', text = '', time] = elements.slice(3 * i, 3 * i + 3)
+      return [field, text, time === '0' ? undefined : Number(time)]
+    })
+  )
 }
 
 export function hasValidChecksum(payload: ByteString): boolean {
@@ -109,7 +154,7 @@ function encodeValue(value: Value): ByteString {
       return encodeList([...new Dictionary(value).names()], encodeString)
     case 'hash':
       return encodeList(
-        new Dictionary(value).entries(),
+        new Hash(value).entries(),
         ([, field, text]) => encodeString(field) + encodeString(text)
       )
     case 'zset':
@@ -163,10 +208,17 @@ function toSet(members: readonly ByteString[]): Value {
   return value
 }
 
-function toHash(fields: readonly (readonly [ByteString, ByteString])[]): Value {
+type HashField = readonly [name: ByteString, text: ByteString, expiresAtMs?: number | undefined]
+
+function toHash(fields: readonly HashField[]): Value {
   const value = emptyValueFor('hash', fields)
-  const hash = new Dictionary(value)
-  for (const field of fields) hash.set(...field)
+  const hash = new Hash(value)
+  for (const [name, text, expiresAtMs] of fields) {
+    hash.set(name, text)
+    if (expiresAtMs === undefined) continue
+    check(Number.isSafeInteger(expiresAtMs) && expiresAtMs > 0, 'an expiry time is invalid')
+    hash.setExpiry(name, expiresAtMs)
+  }
   return value
 }
 

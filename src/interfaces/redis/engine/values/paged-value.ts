@@ -1,6 +1,7 @@
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { VALUE_BYTES_MAX } from '../../../../base/protocol/limits.ts'
 import { toByteString } from '../../../../client/redis/byte-string.ts'
+import { hasExpiryHeader } from './expiry-header.ts'
 import { type Field, leafOf, type Page, PageReader, PageWriter } from './page.ts'
 
 /** A value's type is stored as its index in this list, so never reorder it. */
@@ -62,7 +63,7 @@ export class PagedValue {
   }
 
   static typeOf(head: Uint8Array): ValueType {
-    const type = VALUE_TYPES[head[0] ?? -1]
+    const type = hasExpiryHeader(head) ? 'hash' : VALUE_TYPES[head[0] ?? -1]
     if (type === undefined) throw new Malformed(`the value has the unknown type ${head[0]}`)
     return type
   }
@@ -161,8 +162,11 @@ export class PagedValue {
     return copy
   }
 
-  /** Writes the changed pages to their rows, and returns the encoded head. */
-  flush(): Uint8Array {
+  /**
+   * Writes the changed pages to their rows, and returns the encoded head. `spareBytes` more must
+   * fit into its row.
+   */
+  flush(spareBytes = 0): Uint8Array {
     if (this.#freedCount >= FREED_PAGES_MIN && this.#loadAll(this.#freedCount)) {
       this.#rows.dropPages()
       this.#dirty = new Set(this.#pages?.keys())
@@ -181,11 +185,15 @@ export class PagedValue {
     }
     this.#dirty = undefined
     this.#deleteOverflow(HEAD)
-    const head = this.#encode(HEAD, (body) => {
-      body.tuple(this.#attributes)
-      for (const root of this.#roots) body.page(root)
-      return body
-    })
+    const head = this.#encode(
+      HEAD,
+      (body) => {
+        body.tuple(this.#attributes)
+        for (const root of this.#roots) body.page(root)
+        return body
+      },
+      spareBytes
+    )
     this.#firstUnstoredPage = this.#nextPage
     return head
   }
@@ -207,9 +215,13 @@ export class PagedValue {
     return true
   }
 
-  #encode(number: number, writeBody: (writer: PageWriter) => PageWriter): Uint8Array {
+  #encode(
+    number: number,
+    writeBody: (writer: PageWriter) => PageWriter,
+    spareBytes = 0
+  ): Uint8Array {
     const row = writeBody(this.#startRow(number).varint(0)).finish()
-    if (row.length <= VALUE_BYTES_MAX) return row
+    if (row.length + spareBytes <= VALUE_BYTES_MAX) return row
     const body = writeBody(new PageWriter()).finish()
     const first = this.#nextPage
     for (let at = 0; at < body.length; at += VALUE_BYTES_MAX) {
