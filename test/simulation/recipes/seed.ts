@@ -1,4 +1,6 @@
 import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
+import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { groupsByLog } from '../../../src/base/protocol/log-placement.ts'
 import type { KeyMesh, Runtime } from '../../../src/client/api.ts'
 import { runtimeOf } from '../../../src/client/runtime.ts'
 import { openClient } from '../../../src/testing/cluster.ts'
@@ -6,6 +8,7 @@ import { Scheduler } from '../../../src/testing/scheduler.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
+import { newestMap } from '../../../src/testing/simulation/invariants/placement.ts'
 import { addressOf } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
@@ -16,8 +19,15 @@ import { type RecipeCounts, RecipeWorkload } from './workload.ts'
 const CHAOS_MS = 15_000
 /** Some faults leave no time for any work, so the applications go on after them. */
 const CALM_MS = 2_000
+const LOG_CHANGE_MS_MAX = 8_000
 const APPLICATIONS = 4
 const CALL_TIMEOUT_MS = 2_000
+
+/** How often the number of logs rose and fell while the applications ran. */
+interface LogChanges {
+  splits: number
+  merges: number
+}
 
 interface Application {
   readonly client: SimulatedClient
@@ -25,10 +35,10 @@ interface Application {
 }
 
 /**
- * Runs the recipes on a random cluster under random faults of every kind, while its logs split and
- * merge, and applications are killed, paused and cut off. Then the cluster loses its majority.
+ * Runs the recipes on a random cluster under random faults of every kind, while applications are
+ * killed, paused and cut off. Then its logs split and merge, and at last it loses its majority.
  */
-export function runRecipeSeed(seed: number): Promise<RecipeCounts> {
+export function runRecipeSeed(seed: number): Promise<RecipeCounts & LogChanges> {
   return new RecipeRun(new Simulator(`recipes ${seed}`)).run()
 }
 
@@ -39,6 +49,7 @@ class RecipeRun {
   readonly #runtime: Runtime
   readonly #workload: RecipeWorkload
   readonly #applications: Application[] = []
+  readonly #logChanges: LogChanges = { splits: 0, merges: 0 }
   #started = 0
 
   constructor(sim: Simulator) {
@@ -54,7 +65,7 @@ class RecipeRun {
     this.#workload = new RecipeWorkload(this.#runtime, (error) => this.#scheduler.fail(error))
   }
 
-  async run(): Promise<RecipeCounts> {
+  async run(): Promise<RecipeCounts & LogChanges> {
     const cluster = this.#cluster
     const swarm = new Swarm(cluster)
     // The recipes need the latest cluster version.
@@ -71,6 +82,7 @@ class RecipeRun {
       awaitRecovery(cluster, this.#shape.limits)
       const { kv } = this.#connect()
       await this.#runtime.sleep(CALM_MS)
+      await this.#splitAndMerge()
       await this.#workload.checkJobs(kv)
       await this.#workload.checkRegistry(kv, () => this.#loseMajority())
       await this.#workload.checkLeaders(kv)
@@ -78,7 +90,7 @@ class RecipeRun {
     cluster.invariants.checkDurable()
     const [malformed] = cluster.network.malformed
     if (malformed !== undefined) throw new Violation(`a node could not read a frame: ${malformed}`)
-    return this.#workload.counts
+    return { ...this.#workload.counts, ...this.#logChanges }
   }
 
   #connect(): Application {
@@ -117,6 +129,32 @@ class RecipeRun {
       }
     }
     await Promise.all(faults)
+  }
+
+  /**
+   * Logs seldom split or merge while nodes keep failing, so this asks again afterwards. Partitions
+   * that are on different nodes cannot merge.
+   */
+  async #splitAndMerge(): Promise<void> {
+    const { sleep, monotonic } = this.#runtime
+    const { partitions } = this.#shape
+    const count = (): number => {
+      const map = newestMap(this.#cluster)
+      return [...(map ? groupsByLog(map).keys() : [])].filter((log) => log !== SYSTEM_GROUP).length
+    }
+    for (const logs of count() === partitions ? [1, partitions] : [partitions, 1]) {
+      const before = count()
+      const change = { type: 'set', settings: { logs } } as const
+      const operation = { type: 'change-cluster', change } as const
+      this.#cluster.clients[0]?.call(
+        { kind: 'mutate', group: SYSTEM_GROUP, operation },
+        5_000,
+        () => {}
+      )
+      const deadline = monotonic() + LOG_CHANGE_MS_MAX
+      while (count() !== logs && monotonic() < deadline) await sleep(100)
+      if (count() !== before) this.#logChanges[count() > before ? 'splits' : 'merges']++
+    }
   }
 
   /** The outage is longer than the TTL of the registry. */
