@@ -102,18 +102,16 @@ export class ProcessCluster {
     return this
   }
 
-  /** Runs `keymesh cluster set logs --wait`. */
-  async setLogs(logs: number): Promise<void> {
+  /** Runs a `keymesh` command against this cluster. */
+  async run(...args: readonly string[]): Promise<void> {
     const seeds = this.seeds.flatMap((seed) => ['--seed', seed])
-    const args = ['cluster', 'set', 'logs', String(logs), '--wait', '--timeout', '60s', ...seeds]
+    const program = fileURLToPath(this.#options.program ?? PROGRAM)
     const env = { ...process.env, ...this.#options.environment }
-    await promisify(execFile)(
-      process.execPath,
-      [fileURLToPath(this.#options.program ?? PROGRAM), ...args],
-      {
-        env
-      }
-    )
+    await promisify(execFile)(process.execPath, [program, ...args, ...seeds], { env })
+  }
+
+  setLogs(logs: number): Promise<void> {
+    return this.run('cluster', 'set', 'logs', String(logs), '--wait', '--timeout', '60s')
   }
 
   /** Starts one more node, and returns its id as soon as it listens. */

@@ -20,6 +20,9 @@ export const EXPERIMENTS = {
   watches: { size: 2_000, run: watches },
   clients: { size: 500, run: clients },
   scan: { size: 2_000_000, run: scan },
+  'large-values': { size: 100, run: largeValues },
+  backup: { size: 300_000, run: backup },
+  logs: { size: 100_000, run: logs },
   join: { size: 20_000, run: join },
   'large-join': { size: 1_000_000, run: join },
   space: { size: 10_000, run: space },
@@ -176,6 +179,37 @@ async function* scan(testbed: Testbed, count: number): AsyncIterable<Row> {
 /** Resident memory without mapped files, which are part of the system's page cache. */
 function allocatedMiB(pid: number): number {
   return Number(/^RssAnon:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1024
+}
+
+async function* largeValues(testbed: Testbed, count: number): AsyncIterable<Row> {
+  const kv = await testbed.connect()
+  const value = randomBytes(MIB)
+  yield await testbed.measure('nothing', () => wait(3_000, ''))
+  const event = `${LARGE_CALLS_IN_FLIGHT} callers put ${whole(count)} values of 1 MiB`
+  yield await testbed.measure(event, async () => {
+    const keys = times(count, (i) => `large/${i}`).values()
+    const caller = async (): Promise<void> => {
+      for (const key of keys) await kv.put(key, value, { timeout: 60_000 })
+    }
+    return `done in ${await timed(() => Promise.all(times(LARGE_CALLS_IN_FLIGHT, caller)))}`
+  })
+}
+
+async function* backup(testbed: Testbed, count: number): AsyncIterable<Row> {
+  await testbed.store({ count })
+  yield await testbed.measure(`a backup of ${whole(count)} keys`, async () => {
+    const file = `${testbed.cluster.directories[0]}.backup`
+    return `done in ${await timed(() => testbed.cluster.run('backup', file))}`
+  })
+}
+
+async function* logs(testbed: Testbed, count: number): AsyncIterable<Row> {
+  await testbed.store({ count })
+  for (const logs of [3, PARTITIONS, 1]) {
+    yield await testbed.measure(`\`logs\` becomes ${logs}, with ${whole(count)} keys`, async () => {
+      return `done in ${await timed(() => testbed.cluster.setLogs(logs))}`
+    })
+  }
 }
 
 async function* join(testbed: Testbed, count: number): AsyncIterable<Row> {
