@@ -3,6 +3,7 @@ import type { Random } from '../../base/platform/random.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { DialFailure } from '../../base/transport/transport.ts'
 import { Relays } from './forwarding.ts'
+import type { LeaderCache } from './leader-cache.ts'
 import { backOff } from './retry.ts'
 import type { LocalNode } from './types.ts'
 
@@ -11,6 +12,8 @@ import type { LocalNode } from './types.ts'
  */
 const DIAL_TIMEOUT_MS = 10_000
 const SEED_DIALS_MAX = 3
+/** How many nodes are tried each time that all relays have failed. */
+const RELAY_DIALS_MAX = 3
 /** After this time, a pending dial no longer counts towards SEED_DIALS_MAX. */
 const SEED_WAIT_MS = 500
 /** A link that closes within this time is flapping. */
@@ -213,6 +216,18 @@ export class Connections {
     if (isRelayed && !this.relays.isRedialDue(node, now)) return 'relayed'
     const direct = this.#connectDirectly(node, addresses, now)
     return isRelayed ? 'relayed' : direct
+  }
+
+  /**
+   * Dials a few more nodes. The linked ones may be cut off from the cluster, while one that leads
+   * nothing, and that no call would dial, can relay.
+   */
+  findRelays(cluster: Pick<LeaderCache, 'nodes' | 'addresses'>, now: number): void {
+    const unlinked = [...cluster.nodes()].filter((node) => !this.#links.has(node))
+    const first = this.#random.below(Math.max(1, unlinked.length))
+    const rotated = [...unlinked.slice(first), ...unlinked.slice(0, first)]
+    for (const node of rotated.slice(0, RELAY_DIALS_MAX))
+      this.#connectDirectly(node, cluster.addresses(node), now)
   }
 
   #connectDirectly(node: NodeId, addresses: readonly string[], now: number): Reachability {

@@ -104,14 +104,18 @@ export class Relays {
     state.redialMs = REDIAL_MS_MIN
   }
 
-  /** Called when the relay has no link to `node`. The next request uses another relay. */
-  onMiss(node: NodeId, now: number): void {
+  /**
+   * Called when the relay has no link to `node`. The next request uses another relay. Returns true
+   * if all relays have failed.
+   */
+  onMiss(node: NodeId, now: number): boolean {
     const state = this.#unlinked.get(node)
-    if (state === undefined) return
+    if (state === undefined) return false
     state.isRelayed = false
     state.relayIndex++
-    if (++state.misses < this.#linked.length) return
+    if (++state.misses < this.#linked.length) return false
     state.misses = 0
     state.pausedUntil = now + PAUSE_MS
+    return true
   }
 }

@@ -76,9 +76,9 @@ export class ReplyHandler {
 
   /** A relay replies `closed` if it has no link to `node`. */
   #onRelayReply(node: NodeId, { code }: Reply, now: number): void {
-    const { relays } = this.#deps.connections
-    if (code === 'closed') relays.onMiss(node, now)
-    else relays.onReply(node, now)
+    const { connections, leaders } = this.#deps
+    if (code !== 'closed') connections.relays.onReply(node, now)
+    else if (connections.relays.onMiss(node, now)) connections.findRelays(leaders, now)
   }
 
   /** The request was never sent, so it is retried without throttling the node. */

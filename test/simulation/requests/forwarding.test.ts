@@ -252,3 +252,27 @@ test('a version 1 client is served for the partitions that its node hosts', () =
   const laterMs = tookMs.filter((_, i) => partitions.indexOf(partitions[i] as number) < i)
   expect(Math.max(...laterMs)).toBeLessThanOrEqual(300)
 })
+
+test('a client looks for another relay when its only one is cut off', () => {
+  const options = { nodes: 5, replicas: 3, partitions: 1, clients: 1, limits: {} }
+  const cluster = new SimulatedCluster(new Simulator('cut-off relay'), options)
+  const client = cluster.clients[0] as SimulatedClient
+  const names = cluster.nodes.map(({ name }) => name)
+  cluster.network.setFirewall(client.name, names)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  // The client has no reason to dial a node without a replica.
+  const [first = '', second = ''] = cluster.nodes
+    .filter(({ server }) => server?.host.get(groupOfPartition(0)) === undefined)
+    .map(({ name }) => name)
+  const except = (...open: string[]): string[] => names.filter((name) => !open.includes(name))
+  cluster.network.setFirewall(client.name, except(first))
+  cluster.run(12_000)
+  const fixture = { cluster, client, others: [] }
+  call(fixture, put(utf8('key'), 'before'))
+  cluster.network.partition([first], except(first))
+  for (const other of except(first)) cluster.network.reset(first, other)
+  cluster.network.setFirewall(client.name, except(first, second))
+  cluster.run(12_000)
+  call(fixture, put(utf8('key'), 'after'))
+})
