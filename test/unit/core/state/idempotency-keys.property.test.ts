@@ -5,7 +5,6 @@ import { encodeCommand, type Operation } from '../../../../src/base/protocol/com
 import type { Result } from '../../../../src/base/protocol/result.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { scaled } from '../../../scale.ts'
 import { MapTable } from './fixture.ts'
 
 // Requests with one idempotency key have one effect and one result within ten minutes, however they
@@ -205,7 +204,7 @@ test('within ten minutes one key has one effect and one answer', () => {
       for (const next of steps) run.step(next)
       for (const [name, count] of run.counts) counts.set(name, (counts.get(name) ?? 0) + count)
     }),
-    { numRuns: scaled(80, 250), endOnFailure: true }
+    { numRuns: 250, endOnFailure: true }
   )
   // Make sure that the runs covered every relevant case.
   for (const name of ['ran', 'answered', 'claim', 'claim late', 'claim reused', 'once late']) {

@@ -16,7 +16,6 @@ import { IntegrityCheck } from '../../../../src/core/state/integrity-check.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import { type ApplyResult, StateMachine } from '../../../../src/core/state/state-machine.ts'
-import { scaled } from '../../../scale.ts'
 import { MapTable } from './fixture.ts'
 import { Model } from './model.ts'
 import type { ModelAnswer } from './model-transactions.ts'
@@ -361,7 +360,7 @@ test('replicas match the model under duplicates, reordering and restarts', () =>
       ended += run.ended
       if (run.model.hasEvictedForSpace) runsWithEviction++
     }),
-    { numRuns: scaled(110, 350) }
+    { numRuns: 350 }
   )
   // Make sure that the runs covered every relevant case. The bounds are half the typical counts.
   expect(ran).toBeGreaterThan(250)

@@ -2,7 +2,6 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { CommandOutcome, Transact } from '../../../../src/core/two-phase-commit/coordinator.ts'
-import { scaled } from '../../../scale.ts'
 import { Harness, SESSION, type SentCommand, transfer } from './harness.ts'
 
 // Under lost, duplicate and late commands, leader changes and retries, a transaction applies once
@@ -201,7 +200,7 @@ test.each(Object.entries(PROTOCOLS))(
           else unknown++
         }
       }),
-      { numRuns: scaled(110, 350) }
+      { numRuns: 350 }
     )
     // Every outcome must occur often enough for the test to mean something.
     expect(committed, 'committed').toBeGreaterThan(100)

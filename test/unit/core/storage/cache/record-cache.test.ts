@@ -7,7 +7,6 @@ import {
   RecordMap,
   type Slot
 } from '../../../../../src/core/storage/cache/record-cache.ts'
-import { scaled } from '../../../../scale.ts'
 
 const BYTES_MAX = 2_500
 
@@ -100,7 +99,7 @@ test('reads return the last write, and clean records stay within the limit', () 
       for (const one of groups) one.clear()
       expect(cache.bytes).toBe(0)
     }),
-    { numRuns: scaled(260, 800) }
+    { numRuns: 800 }
   )
   // The runs are random, so these thresholds are half the typical counts.
   expect(hits).toBeGreaterThan(500)
