@@ -16,6 +16,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M7',
+    detectedBy: 'test/unit/core/raft/membership.test.ts',
     description: 'a leader changes members before it has committed in its term',
     edits: [
       {
@@ -66,6 +67,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M30',
+    detectedBy: 'test/simulation/cluster/bootstrap.test.ts',
     description: 'a node with a wiped disk is admitted under its old id',
     edits: [
       {
@@ -87,6 +89,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M34',
+    detectedBy: 'test/unit/core/replication/snapshot-receiver.test.ts',
     description: 'duplicate and out-of-order snapshot chunks are accepted',
     edits: [
       {

@@ -72,6 +72,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M32',
+    detectedBy: 'test/simulation/cluster/leadership-transfer.test.ts',
     description: 'a leader keeps leading while its disk is stalled',
     edits: [
       {

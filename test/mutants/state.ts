@@ -3,6 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const STATE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M27',
+    detectedBy: 'test/unit/core/state/sessions.test.ts',
     description: 'a session is evicted by age alone, even within the index window',
     edits: [
       {

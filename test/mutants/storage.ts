@@ -31,6 +31,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M12',
+    detectedBy: 'test/unit/core/storage/cache/write-back-cache-crash.test.ts',
     description: 'the applied index and the state are written in separate batches',
     edits: [
       {
@@ -83,6 +84,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M33',
+    detectedBy: 'test/unit/core/storage/log/log.test.ts',
     description: 'a log write that fails on a full disk is acknowledged',
     edits: [
       {

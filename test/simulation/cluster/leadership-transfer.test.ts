@@ -94,3 +94,12 @@ test('leadership does not return at once to a node that may be stopping', () => 
   expect(cluster.runTo(3_000, () => !replicaOn(follower).mayServe)).toBe(false)
   expect(cluster.runTo(5_000, () => replicaOn(leader).isLeader)).toBe(true)
 })
+
+test('a leader whose disk hangs gives way to a follower', () => {
+  const { cluster, leader } = startCluster()
+  leader.disk.hangSyncs()
+  slowestOf(cluster, CALLS.put, 1)
+  cluster.run(5_000)
+  expect(cluster.nodes.map((node) => replicaOn(node).isLeader).filter(Boolean)).toHaveLength(1)
+  expect(replicaOn(leader).isLeader).toBe(false)
+})
