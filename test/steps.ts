@@ -19,6 +19,8 @@ export interface Step {
 export const SHORT_SEEDS = 3
 const LONG_SEEDS = 197
 const MUTANT_SHARDS = 6
+/** Each of two parts runs the correct programs for `keymesh/testing` with this many seeds. */
+const TEXTBOOK_SEEDS = 250
 
 /** The Debian packages that parts of `npm run test:long` need. */
 export const SYSTEM_PACKAGES: Readonly<Record<string, readonly string[]>> = {
@@ -78,6 +80,8 @@ export function longParts(): Step[] {
     vitest('models', ['unit', 'scenario', 'model', 'contract', 'fuzz']),
     vitest('simulation', ['simulation']),
     seeds(SHORT_SEEDS + 1, LONG_SEEDS),
+    textbook(1),
+    textbook(2),
     ...folders.map((name) => vitest(name, ['processes'], `test/processes/${name}/`)),
     { name: 'rolling-update', command: ROLLING_UPDATE },
     { name: 'real-size', command: REAL_SIZE },
@@ -94,6 +98,14 @@ function seeds(first: number, count: number, ...args: readonly string[]): Step {
   const range = ['--from', `${first}`, '--seeds', `${count}`]
   const command = ['node', 'test/simulation/run.ts', ...range, ...args]
   return { name: 'seeds', command, printsCounts: true }
+}
+
+function textbook(shard: number): Step {
+  const file = 'test/simulation/testing/textbook.test.ts'
+  const step = vitest(`textbook-${shard}`, ['simulation'], file)
+  const first = 1 + (shard - 1) * TEXTBOOK_SEEDS
+  const range = [`TEST_FIRST_SEED=${first}`, `TEST_SEEDS=${TEXTBOOK_SEEDS}`]
+  return { ...step, command: ['env', ...range, ...step.command] }
 }
 
 function mutants(shard: number): Step {

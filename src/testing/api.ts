@@ -1,13 +1,14 @@
 import type { KeyMesh, Runtime } from '../client/api.ts'
 
 /**
- * A kind of random fault. Faults come one at a time, and last up to four seconds.
+ * A kind of random fault. Faults overlap, and outlast the default timeout and lock TTL.
  * - `kill`: a node loses power, and restarts.
- * - `cut`: the network isolates a node, alone or with a client.
+ * - `cut`: the network isolates a node, a client, or both together.
  * - `clock`: the wall clock of a node or client jumps by up to an hour.
  * - `pause`: a node or client stops running, as in a long garbage collection.
+ * - `crash`: a process of `cluster.spawn` dies, and starts again.
  */
-export type Fault = 'kill' | 'cut' | 'clock' | 'pause'
+export type Fault = 'kill' | 'cut' | 'clock' | 'pause' | 'crash'
 
 /** Options of `simulate`. All times are virtual milliseconds. */
 export interface SimulateOptions {
@@ -22,7 +23,11 @@ export interface SimulateOptions {
   /** The number of connected clients that the program receives. Default: 2. */
   clients?: number
   /** The faults to inject at random until `cluster.heal` is called. Default: none. */
-  faults?: readonly Fault[]
+  faults?: readonly Fault[] | 'all'
+  /** The longest period of random faults, after which the cluster recovers. Default: 20,000. */
+  faultDuration?: number
+  /** With `false`, random faults come one at a time. Default: true. */
+  faultOverlap?: boolean
   /** The default timeout of the clients' calls. Default: 5,000. */
   timeout?: number
   /** The run fails if the program has not finished by this time. Default: 3,600,000. */
@@ -48,6 +53,11 @@ export interface TestCluster {
   readonly nodes: readonly [TestNode, ...TestNode[]]
   /** Connects another client, which acts as a separate process. */
   connect(): Promise<KeyMesh>
+  /**
+   * Runs `main` in a new process with its own client. If the process is killed, `main` starts again
+   * with another client, as under a supervisor. The process exits when `main` settles.
+   */
+  spawn<T>(main: (kv: KeyMesh) => T | Promise<T>): Promise<T>
   /** Isolates `side` from all other nodes and clients. Returns a function that reconnects it. */
   cut(side: readonly (TestNode | KeyMesh)[]): () => void
   /** Kills a client's process. Its locks expire, and its calls and timers never settle. */

@@ -12,6 +12,21 @@ import { addressOf, type SimulatedNode } from './simulation/node.ts'
 
 const POLL_MS = 10
 const WAIT_MS_MAX = 120_000
+const RESTART_MS_MAX = 1_000
+/** Random faults crash one `spawn` at most this often, so that a long `main` can finish. */
+const CRASHES_MAX = 3
+
+/** Is told when a client begins a call, and when a call ends. */
+interface CallObserver {
+  onCall(caller: KeyMesh): void
+  onReply(caller: KeyMesh): void
+}
+
+/** A running process of `spawn`. */
+interface Supervised {
+  readonly crashes: number
+  readonly onKilled: () => void
+}
 
 interface ControlDeps {
   readonly cluster: SimulatedCluster
@@ -26,16 +41,39 @@ interface ControlDeps {
 /** The program's view of a simulated cluster. */
 export class ClusterControl implements TestCluster {
   readonly nodes: TestCluster['nodes']
-  readonly clients: KeyMesh[] = []
   readonly #deps: ControlDeps
   /** Each client's process, keyed by `kv.runtime` so that the client's namespaces find it too. */
   readonly #processes = new Map<Runtime, SimulatedClient>()
   /** For each network partition, the names on its isolated side and the functions that heal it. */
   readonly #cuts = new Map<readonly string[], (() => void)[]>()
+  readonly #running = new Map<SimulatedClient, KeyMesh>()
+  readonly #supervised = new Map<SimulatedClient, Supervised>()
+  #observer: CallObserver | undefined
+  #hasSpawned = false
 
   constructor(deps: ControlDeps) {
     this.#deps = deps
     this.nodes = deps.cluster.nodes.map((node) => controlOf(node, deps.record)) as [TestNode]
+  }
+
+  /** The clients that have connected and whose process has not ended. */
+  get runningClients(): readonly KeyMesh[] {
+    return [...this.#running.values()]
+  }
+
+  get crashableClients(): readonly KeyMesh[] {
+    return this.runningClients.filter((kv) => {
+      const supervised = this.#supervised.get(this.#clientOf(kv))
+      return supervised !== undefined && supervised.crashes < CRASHES_MAX
+    })
+  }
+
+  get hasSpawned(): boolean {
+    return this.#hasSpawned
+  }
+
+  observeCalls(observer: CallObserver): void {
+    this.#observer = observer
   }
 
   async connect(): Promise<KeyMesh> {
@@ -45,11 +83,31 @@ export class ClusterControl implements TestCluster {
     const client = new SimulatedClient(sim, network, name, {
       seeds: nodes.map((node) => addressOf(node.name))
     })
-    const kv = openClient(client, this.#deps)
+    const kv = openClient(client, this.#deps, {
+      onCall: (caller) => this.#observer?.onCall(caller),
+      onReply: (caller) => this.#observer?.onReply(caller)
+    })
     this.#processes.set(kv.runtime, client)
     await this.#waitFor(`${name} did not connect`, () => client.router.view !== undefined)
-    this.clients.push(kv)
+    this.#running.set(client, kv)
     return kv
+  }
+
+  async spawn<T>(main: (kv: KeyMesh) => T | Promise<T>): Promise<T> {
+    if (typeof main !== 'function') throw invalid('spawn() needs a function')
+    const { runtime } = this.#deps
+    this.#hasSpawned = true
+    for (let crashes = 0; ; crashes++) {
+      const kv = await this.connect()
+      const client = this.#clientOf(kv)
+      const killed = new Promise<undefined>((resolve) => {
+        this.#supervised.set(client, { crashes, onKilled: () => resolve(undefined) })
+      })
+      const run = async () => ({ value: await main(kv) })
+      const result = await Promise.race([killed, run()]).finally(() => this.#end(client))
+      if (result !== undefined) return result.value
+      await runtime.sleep(runtime.random() * RESTART_MS_MAX)
+    }
   }
 
   cut(members: readonly (TestNode | KeyMesh)[]): () => void {
@@ -63,10 +121,10 @@ export class ClusterControl implements TestCluster {
   }
 
   killClient(client: KeyMesh): void {
-    const { name, process } = this.#clientOf(client)
-    this.#deps.record(`${name} is killed`)
-    process.end()
-    this.#deps.cluster.network.onKilled(process)
+    const victim = this.#clientOf(client)
+    this.#deps.record(`${victim.name} is killed`)
+    this.#supervised.get(victim)?.onKilled()
+    this.#end(victim)
   }
 
   pauseClient(client: KeyMesh, ms: number): void {
@@ -91,9 +149,16 @@ export class ClusterControl implements TestCluster {
   waitUntilHealthy(): Promise<void> {
     const { cluster } = this.#deps
     return this.#waitFor('the cluster did not become healthy', () => {
-      for (const { process } of this.#processes.values()) if (process.paused) return false
+      for (const { process } of this.#running.keys()) if (process.paused) return false
       return cluster.isHealthy && cluster.leadershipProblem === undefined
     })
+  }
+
+  #end(client: SimulatedClient): void {
+    this.#running.delete(client)
+    this.#supervised.delete(client)
+    client.process.end()
+    this.#deps.cluster.network.onKilled(client.process)
   }
 
   #reconnect(side: readonly string[]): void {
@@ -146,16 +211,19 @@ function controlOf(node: SimulatedNode, record: ControlDeps['record']): TestNode
 /** Builds the public client on a simulated process, and reports its waits to the scheduler. */
 export function openClient(
   { router, process }: SimulatedClient,
-  deps: Pick<ControlDeps, 'scheduler' | 'timeoutMs'>
+  deps: Pick<ControlDeps, 'scheduler' | 'timeoutMs'>,
+  observer?: CallObserver
 ): KeyMesh {
   const { scheduler, timeoutMs } = deps
   const context = createCallContext({
     call: (operation, options, done) => {
       if (!process.alive) return () => {}
       const endWait = scheduler.beginWait(() => process.alive)
+      observer?.onCall(kv)
       return router.call(operation, options, (outcome) => {
         scheduler.checkCaller()
         endWait()
+        observer?.onReply(kv)
         done(outcome)
       })
     },
@@ -168,5 +236,6 @@ export function openClient(
     }
   })
   const close = router.close.bind(router)
-  return openKeyMesh({ context, close }, { timeoutMs, consistency: 'strong' })
+  const kv: KeyMesh = openKeyMesh({ context, close }, { timeoutMs, consistency: 'strong' })
+  return kv
 }

@@ -3,7 +3,7 @@ import { REPLICAS_MAX, TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import { checkInteger, checkNames, checkTimeout, describeArgument } from '../client/arguments.ts'
 import { checkPartitions } from '../client/placement.ts'
 import type { Fault, SimulateOptions } from './api.ts'
-import { FAULTS } from './faults.ts'
+import { FAULT_DURATION_MS_DEFAULT, FAULTS, type FaultSettings } from './faults.ts'
 
 const OPTIONS: readonly (keyof SimulateOptions)[] = [
   'seed',
@@ -12,18 +12,29 @@ const OPTIONS: readonly (keyof SimulateOptions)[] = [
   'partitions',
   'clients',
   'faults',
+  'faultDuration',
+  'faultOverlap',
   'timeout',
   'timeLimit'
 ]
 const PARTITIONS_MAX = 256
 const NODES_MAX = 50
 const CLIENTS_MAX = 1_000
+const FAULT_DURATION_MS_MAX = 100_000
 
-export type Settings = Required<SimulateOptions> & { seed: string }
+export type Settings = Required<Omit<SimulateOptions, 'seed' | 'faults'>> &
+  FaultSettings & {
+    readonly seed: string
+    /** Whether the program asked for `crash` by name, and so must have a process to crash. */
+    readonly namesCrash: boolean
+  }
 
 export function checkSettings(options: SimulateOptions, defaultSeed: string): Settings {
   checkNames(options, OPTIONS)
-  const { seed = defaultSeed, faults = [] } = options
+  const { seed = defaultSeed, faults = [], faultOverlap = true } = options
+  if (typeof faultOverlap !== 'boolean') {
+    throw invalid(`faultOverlap must be true or false, not ${describeArgument(faultOverlap)}`)
+  }
   if (typeof seed !== 'string' && !Number.isFinite(seed)) {
     throw invalid(`seed must be a number or a string, not ${describeArgument(seed)}`)
   }
@@ -39,14 +50,20 @@ export function checkSettings(options: SimulateOptions, defaultSeed: string): Se
     ),
     clients: checkInteger(options.clients, 'clients', 1, CLIENTS_MAX) ?? 2,
     faults: checkFaults(faults),
+    namesCrash: faults !== 'all' && faults.includes('crash'),
+    faultDuration:
+      checkInteger(options.faultDuration, 'faultDuration', 1, FAULT_DURATION_MS_MAX) ??
+      FAULT_DURATION_MS_DEFAULT,
+    faultOverlap,
     timeout: checkTimeout(options.timeout) ?? TIMEOUT_MS_DEFAULT,
     timeLimit: checkInteger(options.timeLimit, 'timeLimit', 1) ?? 3_600_000
   }
 }
 
-function checkFaults(faults: readonly Fault[]): readonly Fault[] {
+function checkFaults(faults: readonly Fault[] | 'all'): readonly Fault[] {
+  if (faults === 'all') return FAULTS
   const valid = `the valid faults are ${FAULTS.join(', ')}`
-  if (!Array.isArray(faults)) throw invalid(`faults must be an array; ${valid}`)
+  if (!Array.isArray(faults)) throw invalid(`faults must be 'all' or an array; ${valid}`)
   for (const fault of faults) {
     if (!FAULTS.includes(fault)) throw invalid(`unknown fault ${describeArgument(fault)}; ${valid}`)
   }

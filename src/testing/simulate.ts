@@ -20,7 +20,7 @@ const defer = setImmediate
  * Runs `program` against real nodes and clients with simulated time, network and disks. The same
  * seed gives the same run. Rejects with `SimulationError` if the program throws or gets stuck.
  * @example
- * await simulate({ seed: 7, faults: ['kill', 'cut'] }, async ({ clients: [a, b] }) => {
+ * await simulate({ seed: 7, faults: 'all', timeout: 60_000 }, async ({ clients: [a, b] }) => {
  *   await a.put('x', 1)
  *   assert.equal(await b.get('x'), 1)
  * })
@@ -52,7 +52,16 @@ class Run {
     program: (simulation: Simulation) => R | Promise<R>
   ): Promise<SimulationResult<R>> {
     try {
-      const value = await this.#scheduler.run(async () => program(await this.#start()))
+      const value = await this.#scheduler.run(async () => {
+        const simulation = await this.#start()
+        const result = await program(simulation)
+        if (this.#settings.namesCrash && !simulation.cluster.hasSpawned) {
+          throw new Error(
+            'the fault crash had no process to kill; run the code under test with cluster.spawn()'
+          )
+        }
+        return result
+      })
       return { ...this.#report, value }
     } catch (cause) {
       throw new SimulationError(this.#report, cause)
@@ -69,10 +78,10 @@ class Run {
     }
   }
 
-  async #start(): Promise<Simulation> {
+  async #start(): Promise<Simulation & { readonly cluster: ClusterControl }> {
     const sim = this.#sim
     const scheduler = this.#scheduler
-    const { seed, nodes, replicas, partitions, faults, timeout, timeLimit } = this.#settings
+    const { seed, nodes, replicas, partitions, timeout, timeLimit } = this.#settings
     const shape = { nodes, replicas, partitions, clients: 0, limits: {}, checksInvariants: false }
     const simulated = new SimulatedCluster(sim, {
       ...shape,
@@ -105,7 +114,7 @@ class Run {
           'waiting for a lock or a change that never comes'
       )
     })
-    new RandomFaults(cluster, injector, faults).start()
+    new RandomFaults(cluster, injector, this.#settings).start()
     return {
       ...runtime,
       seed,

@@ -2,6 +2,7 @@ import { test } from 'vitest'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'
+import { MILD_FAULTS } from '../testing/mild-faults.ts'
 import { FileWorkload, recount } from './workload.ts'
 
 /** Faults outlast both times, so uploads lose their leases and commits have unknown outcomes. */
@@ -9,8 +10,7 @@ const OPTIONS = { grace: 1_000, timeout: 1_500 }
 const SEEDS = seeds(scaled(1, 6), 0)
 
 test.each(SEEDS)('no file is torn or lost, and no chunk leaks: seed %i', async (seed) => {
-  const faults = ['kill', 'cut', 'clock', 'pause'] as const
-  await simulate({ seed, partitions: 4, clients: 3, faults }, async (simulation) => {
+  await simulate({ seed, partitions: 4, clients: 3, ...MILD_FAULTS }, async (simulation) => {
     const { clients, cluster } = simulation
     const workload = new FileWorkload()
     const runs = clients.map((kv) => workload.run(kv, OPTIONS))

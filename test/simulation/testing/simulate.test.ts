@@ -11,8 +11,11 @@ const SMALL = { seed: 1, nodes: 1, partitions: 1 }
 const FAULTY = {
   partitions: 2,
   faults: ['kill', 'cut', 'clock', 'pause'],
+  faultDuration: scaled(4_000, 20_000),
   timeout: 60_000
 } as const
+
+const timeOf = (fault: string): number => Number.parseInt(fault, 10)
 
 async function failureOf(
   options: SimulateOptions,
@@ -97,6 +100,50 @@ test('killed, paused and isolated clients lose their locks', async () => {
   })
 })
 
+test('a spawned process starts again after a kill, and exits when it has finished', async () => {
+  await simulate(SMALL, async ({ clients: [other], cluster }) => {
+    const starts = await cluster.spawn(async (kv) => {
+      await kv.lock('job', { ttl: 500 })
+      const { value } = await kv.increment('starts')
+      if (value === 1) cluster.killClient(kv)
+      await kv.runtime.sleep(10)
+      return value
+    })
+    expect(starts).toBe(2)
+    await other.lock('job')
+    await expect(cluster.spawn(() => Promise.reject(new RangeError('own')))).rejects.toThrow('own')
+  })
+})
+
+test('crashes hit only spawned processes, and let a long one finish', async () => {
+  const options = { ...SMALL, faults: ['crash'] } as const
+  const { faults } = await simulate(options, ({ cluster }) =>
+    cluster.spawn((kv) => kv.runtime.sleep(10_000))
+  )
+  expect(faults.map((fault) => fault.split(': ')[1])).toEqual(
+    [3, 4, 5].map((client) => `client${client} is killed`)
+  )
+  expect((await failureOf(options, () => {})).message).toContain('cluster.spawn()')
+})
+
+test('faults can be made short, and kept from overlapping', async () => {
+  const options = { ...SMALL, faults: ['cut'], faultDuration: 500, faultOverlap: false } as const
+  const { faults } = await simulate(options, ({ sleep }) => sleep(10_000))
+  expect(faults.length).toBeGreaterThan(6)
+  faults.forEach((fault, i) => {
+    expect(fault).toContain(i % 2 === 0 ? 'isolates' : 'reconnects')
+    if (i % 2 === 1) expect(timeOf(fault) - timeOf(faults[i - 1] ?? '')).toBeLessThan(500)
+  })
+})
+
+test('a failure from an outage says what to do about it', async () => {
+  const { message } = await failureOf({ ...SMALL, timeout: 100 }, ({ clients, cluster }) => {
+    cluster.cut([clients[0]])
+    return clients[0].get('a')
+  })
+  expect(message).toContain('raise timeout')
+})
+
 test('the runtime of a client uses virtual time', async () => {
   await simulate(SMALL, async ({ clients: [{ runtime }] }) => {
     const [start, controller] = [runtime.now(), new AbortController()]
@@ -111,7 +158,10 @@ test('the runtime of a client uses virtual time', async () => {
 
 test.each([
   [{ fault: [] }, 'unknown option fault'],
-  [{ faults: ['crash'] }, 'unknown fault "crash"; the valid faults are kill, cut, clock, pause'],
+  [{ faults: ['fire'] }, 'unknown fault "fire"; the valid faults are kill, cut, clock, pause'],
+  [{ faults: 'kill' }, "faults must be 'all' or an array"],
+  [{ faultDuration: 0 }, 'faultDuration must be'],
+  [{ faultOverlap: 'no' }, 'faultOverlap must be true or false'],
   [{ partitions: 3 }, 'power of two, not 3'],
   [{ nodes: 3, replicas: 5 }, 'replicas must be'],
   [{ seed: {} }, 'seed must be']
