@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
-import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { startCluster } from '../harness/cluster.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
@@ -33,7 +32,7 @@ test('every backup during uninterrupted transfers shows one moment', () => {
   expect(workload.completed).toBe(count)
 })
 
-longTest('a backup begins again if a partition makes its cut after the others have resumed', () => {
+test('a backup begins again if a partition makes its cut after the others have resumed', () => {
   const { cluster, workload } = start('late cut')
   workload.startWrites(20)
   const client = cluster.clients[0]?.name ?? ''
