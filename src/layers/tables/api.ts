@@ -168,8 +168,8 @@ export interface Table<T extends TableTypes> {
   /** Removes an index and its entries, and resolves with whether it existed. */
   dropIndex(name: string, options?: CallOptions): Promise<boolean>
   /**
-   * Applies the definition's `upgrade` to all rows and stores those that change. Resolves with
-   * their number.
+   * Applies the definition's `upgrade` and the schema's defaults to all rows, and stores those
+   * that change. Resolves with their number.
    */
   rewrite(options?: CallOptions): Promise<number>
 }

@@ -8,6 +8,7 @@ import type {
   TableOptions,
   UniqueValues
 } from './api.ts'
+import { isClosed, type JsonSchema, jsonSchemaOf } from './json-schema.ts'
 import { checkObject, describeCell, describeNames, isObject, type Row } from './row.ts'
 
 export interface IndexDefinition {
@@ -26,18 +27,8 @@ export interface Definition {
   readonly indexes: readonly IndexDefinition[]
   /** The columns that the schema declares; empty if the validator does not reveal them. */
   readonly columns: readonly string[]
+  readonly jsonSchema: JsonSchema
   readonly upgrade: ((stored: Row) => unknown) | undefined
-}
-
-/** The part of Standard JSON Schema that lists the columns. */
-interface JsonSchemaSource {
-  readonly jsonSchema?: { output(options: object): JsonSchema }
-}
-
-interface JsonSchema {
-  readonly properties?: object
-  readonly patternProperties?: object
-  readonly additionalProperties?: unknown
 }
 
 const SHARDS_MAX = 256
@@ -81,17 +72,18 @@ export function defineTable<
   if (!shardBy.every((column) => key.includes(column))) {
     throw invalid(`shardBy ${describeNames(shardBy)} must be part of the key ${describeNames(key)}`)
   }
-  const { properties = {}, patternProperties, additionalProperties } = jsonSchemaOf(schema)
+  const jsonSchema = jsonSchemaOf(schema)
   const definition: Definition = {
     schema,
     key,
     shardBy,
     shards: checkShards(options.shards),
     indexes: Object.entries(checkObject(indexes, 'indexes')).map(checkIndex),
-    columns: Object.keys(properties),
+    columns: Object.keys(jsonSchema.properties ?? {}),
+    jsonSchema,
     upgrade: upgrade as Definition['upgrade']
   }
-  if (additionalProperties === false && patternProperties === undefined) checkDeclared(definition)
+  if (isClosed(jsonSchema)) checkDeclared(definition)
   return definition
 }
 
@@ -150,16 +142,4 @@ function checkIndex([name, value]: readonly [string, unknown]): IndexDefinition 
   checkNames(options, ['on', 'unique'])
   const unique = checkFlag(options.unique, 'unique') ?? false
   return { name, on: checkColumns(options.on, `the index ${name}`), unique }
-}
-
-function jsonSchemaOf(schema: Schema): JsonSchema {
-  const { jsonSchema } = schema['~standard'] as JsonSchemaSource
-  // Without `unrepresentable: 'any'`, Zod throws for dates and bigints.
-  const options = { target: 'draft-2020-12', libraryOptions: { unrepresentable: 'any' } }
-  try {
-    return jsonSchema?.output(options) ?? {}
-  } catch {
-    // The standard lets a validator throw if JSON Schema cannot express its rules.
-    return {}
-  }
 }

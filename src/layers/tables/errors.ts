@@ -1,7 +1,9 @@
+import { isError } from '../../base/platform/errors.ts'
 import { ConflictError, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import type { Issue } from './api.ts'
 
 const ISSUES_SHOWN_MAX = 5
+const ROW_CODES: readonly string[] = ['invalid_argument', 'conflict', 'too_large']
 
 /** Two rows would have the same primary key or unique value. Its code is `conflict`. */
 export class DuplicateError extends ConflictError {
@@ -57,6 +59,16 @@ export class IndexDroppedError extends KeyMeshError {
     const message = `the index ${index} of the table ${table} was dropped during this call`
     super(failure('contention', `${message}; retry it`))
   }
+}
+
+/**
+ * Puts `place` before the message of an error that a row has caused, unlike a fault of the cluster.
+ * The error keeps its class and fields.
+ */
+export function blameRow(error: unknown, place: string): unknown {
+  const isOfRow = !(error instanceof KeyMeshError) || ROW_CODES.includes(error.code)
+  if (isOfRow && isError(error)) Reflect.set(error, 'message', `${place}: ${error.message}`)
+  return error
 }
 
 function describeIssue({ path = [], message }: Issue): string {

@@ -14,7 +14,7 @@ import {
   spanAfter
 } from './query.ts'
 import { inBatches, type Reader } from './reader.ts'
-import { cellsOf, describeColumns, type Row } from './row.ts'
+import { cellOf, cellsOf, describeColumns, isSameValue, type Row } from './row.ts'
 import type { RowSchema } from './row-schema.ts'
 import type { StoredTable } from './stored-table.ts'
 import { encodeTuple, ORDERED_TYPES, splitTuple } from './tuple.ts'
@@ -105,6 +105,9 @@ export class Executor {
     const id = tupleOfKey(entry.keyBytes)
     const tuple = index === undefined ? id : encodeTuple(cellsOf(stored, columns))
     if (tuple === undefined || !contains(span, tuple)) return undefined
+    if (isOrdered && index !== undefined && this.#plan.point === undefined) {
+      this.#checkPosition(index, stored, row)
+    }
     const position = isOrdered ? tuple : concatBytes([this.#sortKey(row), id])
     const { after } = this.#query
     if (after !== undefined && this.compare({ position }, after) <= 0) return undefined
@@ -195,6 +198,19 @@ export class Executor {
       if (best.push(...batch) > 2 * count) best = best.sort(this.compare).slice(0, count)
     }
     return best.sort(this.compare).slice(0, count)
+  }
+
+  /** An index has a row at its stored values, which differ from those read until it is rewritten. */
+  #checkPosition(index: Index, stored: Row, row: Row): void {
+    const column = this.#query.orderBy.find(
+      (name) => !isSameValue(cellOf(stored, name) ?? null, cellOf(row, name) ?? null)
+    )
+    if (column === undefined) return
+    const { name, descriptor } = this.#source.table
+    throw invalid(
+      `the index ${index.name} of the table ${name} cannot sort by ${column} yet, because the row ` +
+        `${describeColumns(row, descriptor.key)} is stored with an older value; call rewrite() first`
+    )
   }
 
   #sortKey(row: Row): Uint8Array {

@@ -1,4 +1,5 @@
 import { invalid } from '../../base/protocol/errors.ts'
+import { lacksField, withDefaults } from './defaults.ts'
 import type { Definition } from './definition.ts'
 import { InvalidRowError } from './errors.ts'
 import { mergeUpdate } from './merge/merge-update.ts'
@@ -6,7 +7,6 @@ import { mayOmit, originalsOf, storedValueOf, traceInput } from './merge/origins
 import {
   checkObject,
   describeCell,
-  hasSameCell,
   isObject,
   isSameValue,
   ROW_CODEC,
@@ -18,29 +18,38 @@ import {
 export class RowSchema {
   readonly #table: string
   readonly #definition: Definition
+  #isAsynchronous = false
 
   constructor(table: string, definition: Definition) {
     this.#table = table
     this.#definition = definition
   }
 
-  /** Decodes a stored row and applies the table's `upgrade` function, if any. */
+  /** Decodes a stored row, applies the table's `upgrade` function, and adds missing defaults. */
   decode(bytes: Uint8Array): Row {
-    const { upgrade } = this.#definition
-    const stored = ROW_CODEC.decode(bytes)
-    return upgrade === undefined ? stored : checkObject(upgrade(stored), 'the result of upgrade()')
+    return this.#complete(this.#upgrade(bytes), bytes)
   }
 
-  /** Returns the row both before (`stored`) and after (`row`) the table's `upgrade` function. */
+  /** Returns the row both as it is `stored` and as `decode` returns it. */
   decodeBoth(bytes: Uint8Array): { readonly stored: Row; readonly row: Row } {
-    const row = this.decode(bytes)
+    const upgraded = this.#upgrade(bytes)
     // Decode twice, because `upgrade` may modify its argument.
-    return { row, stored: this.#definition.upgrade === undefined ? row : ROW_CODEC.decode(bytes) }
+    const stored = this.#definition.upgrade === undefined ? upgraded : ROW_CODEC.decode(bytes)
+    return { stored, row: this.#complete(upgraded, bytes) }
   }
 
-  needsUpgrade(bytes: Uint8Array): boolean {
+  /**
+   * Returns the row that `rewrite` must store, or undefined if the stored one is current. Unlike
+   * `decode`, it finds the defaults of any validator.
+   */
+  async rewrite(bytes: Uint8Array): Promise<Row | undefined> {
     const { stored, row } = this.decodeBoth(bytes)
-    return Object.keys({ ...stored, ...row }).some((column) => !hasSameCell(stored, row, column))
+    const result = await this.#definition.schema['~standard'].validate(this.#upgrade(bytes))
+    const output = result.issues === undefined ? result.value : undefined
+    const isCurrent =
+      isSameValue(stored, withDefaults(row, output)) &&
+      (output !== undefined || !lacksField(this.#definition.jsonSchema, row))
+    return isCurrent ? undefined : withDefaults(await this.update(bytes, {}), output)
   }
 
   /** Returns the validator's output. Rejects with InvalidRowError. */
@@ -73,6 +82,25 @@ export class RowSchema {
     const baseline = await validate(this.decode(bytes))
     const stored = storedValueOf(before, baseline.issues ? undefined : baseline.value)
     return await mergeUpdate(traceInput(input, stored, originals), output, validate)
+  }
+
+  #upgrade(bytes: Uint8Array): Row {
+    const { upgrade } = this.#definition
+    const stored = ROW_CODEC.decode(bytes)
+    return upgrade === undefined ? stored : checkObject(upgrade(stored), 'the result of upgrade()')
+  }
+
+  /** Runs the validator only for a row that lacks a field, so current rows are read at full speed. */
+  #complete(row: Row, bytes: Uint8Array): Row {
+    const { schema, jsonSchema } = this.#definition
+    if (this.#isAsynchronous || !lacksField(jsonSchema, row)) return row
+    // Validate another copy, because a validator may modify its input.
+    const result = schema['~standard'].validate(this.#upgrade(bytes))
+    if (!('then' in result)) return result.issues ? row : withDefaults(row, result.value)
+    // A read cannot wait for this validator. `rewrite` does, and reports its failures.
+    this.#isAsynchronous = true
+    void Promise.allSettled([result])
+    return row
   }
 }
 

@@ -78,7 +78,8 @@ export class TableTransaction implements TableTx<TableTypes> {
         throw new MissingRowError(this.table.name, this.#describeKey(ownKey as Row))
       }
       this.#checkOtherColumns(ownKey as Row, stored)
-      return await this.#update(address, stored, ownChange)
+      const row = await this.#source.schema.update(stored.value, ownChange)
+      return await this.#update(address, stored, row)
     })
   }
 
@@ -92,11 +93,12 @@ export class TableTransaction implements TableTx<TableTypes> {
     })
   }
 
-  /** Rewrites the row if the table's `upgrade` function changes it. Resolves to true if so. */
+  /** Stores the row with its upgrade and its defaults. Resolves to true if that changes it. */
   upgrade(key: Row): Promise<boolean> {
     return this.#write(key, async (address, stored) => {
-      if (stored === undefined || !this.#source.schema.needsUpgrade(stored.value)) return false
-      await this.#update(address, stored, {})
+      const row = stored && (await this.#source.schema.rewrite(stored.value))
+      if (row === undefined) return false
+      await this.#update(address, stored, row)
       return true
     })
   }
@@ -121,8 +123,7 @@ export class TableTransaction implements TableTx<TableTypes> {
     )
   }
 
-  async #update(address: Address, stored: Entry<Uint8Array>, change: unknown): Promise<Row> {
-    const row = await this.#source.schema.update(stored.value, change)
+  async #update(address: Address, stored: Stored, row: Row): Promise<Row> {
     if (!equalBytes(this.table.layout.addressOf(row).id, address.id)) {
       throw invalid(
         `the key of a row cannot change to ${this.#describeKey(row)}; delete the row and insert ` +

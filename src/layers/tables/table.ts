@@ -3,19 +3,20 @@ import { checkOptions } from '../../client/arguments.ts'
 import type { Page, Table, TableTypes } from './api.ts'
 import { isMaintained } from './catalogue.ts'
 import type { Definition } from './definition.ts'
-import type { Source } from './executor.ts'
+import { blameRow } from './errors.ts'
+import type { Source, StoredRow } from './executor.ts'
 import { LiveQuery } from './live-query.ts'
 import { dropIndex, migrate } from './migration.ts'
 import { checkQuery } from './query.ts'
 import { inBatches, readerOf } from './reader.ts'
 import { findRows, getRow, scanRows } from './reads.ts'
-import { ROW_CODEC, type Row, shallowCopy } from './row.ts'
+import { describeColumns, ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import { RowFeed } from './row-feed.ts'
 import type { OpenTable, TableTransaction } from './table-transaction.ts'
 import { transact } from './transaction.ts'
 import { writeBlindly } from './writes.ts'
 
-const REWRITES_AT_ONCE = 64
+const CHANGES_AT_ONCE = 64
 
 /** The calls of a table outside a transaction. */
 export class TableClient implements Table<TableTypes> {
@@ -76,15 +77,17 @@ export class TableClient implements Table<TableTypes> {
 
   async rewrite(options?: CallOptions): Promise<number> {
     const { table, schema, reader } = this.#source(options)
-    const prefixes = table.layout.rowPrefixes
-    let count = 0
-    for await (const batch of inBatches(reader.scan({ prefixes }), REWRITES_AT_ONCE)) {
-      const upgrades = batch
-        .filter(({ value }) => schema.needsUpgrade(value))
-        .map(({ value }) => this.#transact((tx) => tx.upgrade(ROW_CODEC.decode(value)), options))
-      count += (await Promise.all(upgrades)).filter(Boolean).length
+    const rewriteRow = async ({ value }: StoredRow): Promise<boolean> => {
+      const stored = ROW_CODEC.decode(value)
+      try {
+        if ((await schema.rewrite(value)) === undefined) return false
+        return await this.#transact((tx) => tx.upgrade(stored), options)
+      } catch (error) {
+        const key = describeColumns(stored, table.descriptor.key)
+        throw options?.signal?.aborted ? error : blameRow(error, `rewrite() stopped at ${key}`)
+      }
     }
-    return count
+    return await countChanges(reader.scan({ prefixes: table.layout.rowPrefixes }), rewriteRow)
   }
 
   async #put(
@@ -112,4 +115,19 @@ export class TableClient implements Table<TableTypes> {
 function checkCall(options: CallOptions = {}): CallOptions {
   checkOptions(options, ['signal', 'timeout'])
   return options
+}
+
+/** Calls `change` for each item, many at once, and counts those for which it returns true. */
+async function countChanges<T>(
+  items: AsyncIterable<T>,
+  change: (item: T) => Promise<boolean>
+): Promise<number> {
+  let count = 0
+  for await (const batch of inBatches(items, CHANGES_AT_ONCE)) {
+    const changes = batch.map(change)
+    // Wait for all changes even if one fails, so that none continues after the call has ended.
+    await Promise.allSettled(changes)
+    count += (await Promise.all(changes)).filter(Boolean).length
+  }
+  return count
 }

@@ -310,6 +310,7 @@ function definitionOf({ key, shardBy, tags, columns, indexes }: Descriptor): Def
     columns,
     indexes: maintained,
     schema: ANY_ROW,
+    jsonSchema: {},
     upgrade: undefined
   }
 }

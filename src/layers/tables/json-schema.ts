@@ -1,0 +1,36 @@
+import type { Schema } from './api.ts'
+
+/** The keywords of JSON Schema that tables use. */
+export interface JsonSchema {
+  readonly type?: string | readonly string[]
+  readonly anyOf?: readonly JsonSchema[]
+  readonly oneOf?: readonly JsonSchema[]
+  readonly properties?: Readonly<Record<string, JsonSchema>>
+  readonly required?: readonly string[]
+  readonly items?: JsonSchema
+  readonly default?: unknown
+  readonly patternProperties?: object
+  readonly additionalProperties?: unknown
+}
+
+/** The part of Standard JSON Schema that describes a validator's output. */
+interface JsonSchemaSource {
+  readonly jsonSchema?: { output(options: object): JsonSchema }
+}
+
+/** Describes the rows of a validator. The result is empty if the validator does not reveal them. */
+export function jsonSchemaOf(schema: Schema): JsonSchema {
+  const { jsonSchema } = schema['~standard'] as JsonSchemaSource
+  // Without `unrepresentable: 'any'`, Zod throws for dates and bigints.
+  const options = { target: 'draft-2020-12', libraryOptions: { unrepresentable: 'any' } }
+  try {
+    return jsonSchema?.output(options) ?? {}
+  } catch {
+    // The standard lets a validator throw if JSON Schema cannot express its rules.
+    return {}
+  }
+}
+
+/** Whether an object can have only the fields in `properties`. */
+export const isClosed = ({ additionalProperties, patternProperties }: JsonSchema): boolean =>
+  additionalProperties === false && patternProperties === undefined
