@@ -8,6 +8,7 @@ import { choosePlan, noPlanError, type Plan } from './planner.ts'
 import {
   type CheckedQuery,
   contains,
+  fingerprintOf,
   formatCursor,
   type Span,
   satisfies,
@@ -64,9 +65,17 @@ export class Executor {
     })
   }
 
-  /** Rejects if no index fits the query. */
+  /** Rejects if the query cannot mean anything, or no index fits it. */
   static async prepare(source: Source, query: CheckedQuery): Promise<Executor> {
-    const { table, reader } = source
+    const { table, schema, reader } = source
+    schema.checkQuery(query, table.descriptor.columns)
+    const fingerprint = query.after?.fingerprint
+    if (fingerprint !== undefined && fingerprint !== fingerprintOf(table.name, query)) {
+      throw invalid(
+        'the cursor is from another query; repeat the table, where, orderBy and reverse of the ' +
+          'previous page, or start without "after"'
+      )
+    }
     let plan = choosePlan(table.descriptor, query)
     if (plan === undefined) {
       // Another process may have built a suitable index.
@@ -118,7 +127,8 @@ export class Executor {
     compareBytes(a.position, b.position) * (this.#query.reverse ? -1 : 1)
 
   cursorAfter({ position }: Match): string {
-    return formatCursor({ indexId: this.#plan.index?.id ?? 0, position })
+    const fingerprint = fingerprintOf(this.#source.table.name, this.#query)
+    return formatCursor({ indexId: this.#plan.index?.id ?? 0, position, fingerprint })
   }
 
   async #lookUp(point: Uint8Array): Promise<Match[]> {

@@ -34,3 +34,10 @@ export function jsonSchemaOf(schema: Schema): JsonSchema {
 /** Whether an object can have only the fields in `properties`. */
 export const isClosed = ({ additionalProperties, patternProperties }: JsonSchema): boolean =>
   additionalProperties === false && patternProperties === undefined
+
+/** The JSON types that a value may have, or undefined if they are not known. */
+export function typesOf({ type, anyOf, oneOf }: JsonSchema): readonly string[] | undefined {
+  if (type !== undefined) return [type].flat().map((one) => (one === 'integer' ? 'number' : one))
+  const members = (anyOf ?? oneOf)?.map(typesOf)
+  return members?.every((types) => types !== undefined) ? members.flat() : undefined
+}

@@ -1,5 +1,6 @@
-import { compareBytes } from '../../base/protocol/bytes.ts'
+import { compareBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
+import { hash64 } from '../../base/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { checkFlag, checkInteger, checkNames } from '../../client/arguments.ts'
 import { checkColumns } from './definition.ts'
@@ -15,12 +16,16 @@ export interface Span {
 /** The values that a column may have. For an equality, `start` is the encoded value. */
 export interface Condition extends Span {
   readonly isEquality: boolean
+  /** The values and bounds as they were given. */
+  readonly operands: readonly unknown[]
 }
 
 export interface Cursor {
   /** The id of the index that served the previous page, or 0 for the primary key. */
   readonly indexId: number
   readonly position: Uint8Array
+  /** Identifies the query. Undefined in the cursors of earlier versions. */
+  readonly fingerprint: string | undefined
 }
 
 export interface CheckedQuery {
@@ -38,7 +43,7 @@ export interface CheckedQuery {
 export const ALL_VALUES: Span = { start: new Uint8Array(0), end: Uint8Array.of(0xff) }
 
 const OPERATORS = 'gt, gte, lt, lte and startsWith'
-const CURSOR = /^(\d{1,9})-((?:[0-9a-f]{2}){1,16384})$/
+const CURSOR = /^(\d{1,9})-((?:[0-9a-f]{2}){1,16384})(?:-([0-9a-f]{8}))?$/
 
 /** Throws invalid_argument if `input` is not a valid query. */
 export function checkQuery(input: unknown = {}): CheckedQuery {
@@ -80,17 +85,32 @@ export function spanAfter(span: Span, position: Uint8Array, reverse: boolean): S
   return intersect(span, reverse ? { ...span, end: position } : { ...span, start: endOf(position) })
 }
 
-export function formatCursor({ indexId, position }: Cursor): string {
-  return `${indexId}-${Array.from(position, (byte) => byte.toString(16).padStart(2, '0')).join('')}`
+/**
+ * Covers what gives a position its meaning: the table, the equalities and the order. Bounds may
+ * change between pages, as in `{ lt: new Date() }`.
+ */
+export function fingerprintOf(table: string, query: CheckedQuery): string {
+  const conditions = Array.from(query.conditions, ([column, { isEquality, start }]) =>
+    isEquality ? [`${column}=${hexOf(start)}`] : []
+  )
+  const text = JSON.stringify([table, conditions.flat().sort(), query.orderBy, query.reverse])
+  return hash64(utf8(text)).toString(16).padStart(16, '0').slice(0, 8)
 }
 
+export function formatCursor({ indexId, position, fingerprint }: Cursor): string {
+  return `${indexId}-${hexOf(position)}-${fingerprint}`
+}
+
+const hexOf = (bytes: Uint8Array): string =>
+  Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
+
 function parseCursor(text: unknown): Cursor {
-  const [, id, hex] = (typeof text === 'string' && CURSOR.exec(text)) || []
+  const [, id, hex, fingerprint] = (typeof text === 'string' && CURSOR.exec(text)) || []
   if (hex === undefined) {
     throw invalid(`"after" must be the "next" cursor of an earlier page, not ${describeCell(text)}`)
   }
   const position = Uint8Array.from(hex.match(/../g) ?? [], (byte) => Number.parseInt(byte, 16))
-  return { indexId: Number(id), position }
+  return { indexId: Number(id), position, fingerprint }
 }
 
 /** The first byte string after all that begin with `prefix`. */
@@ -109,11 +129,11 @@ function conditionOf(column: string, value: unknown): Condition {
   const path = `where.${column}`
   if (!isObject(value)) {
     const start = encodeOperand(path, value)
-    return { start, end: endOf(start), isEquality: true }
+    return { start, end: endOf(start), isEquality: true, operands: [value] }
   }
   const spans = Object.entries(value).map(([operator, bound]) => spanOf(path, operator, bound))
   if (spans.length === 0) throw invalid(`${path} is empty; the operators are ${OPERATORS}`)
-  return { ...spans.reduce(intersect), isEquality: false }
+  return { ...spans.reduce(intersect), isEquality: false, operands: Object.values(value) }
 }
 
 /**

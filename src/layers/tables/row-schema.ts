@@ -1,9 +1,11 @@
 import { invalid } from '../../base/protocol/errors.ts'
+import { checkQueryColumns, checkUpdateColumns } from './column-checks.ts'
 import { lacksField, withDefaults } from './defaults.ts'
 import type { Definition } from './definition.ts'
 import { InvalidRowError } from './errors.ts'
 import { mergeUpdate } from './merge/merge-update.ts'
 import { mayOmit, originalsOf, storedValueOf, traceInput } from './merge/origins.ts'
+import type { CheckedQuery } from './query.ts'
 import {
   checkObject,
   describeCell,
@@ -52,6 +54,10 @@ export class RowSchema {
     return isCurrent ? undefined : withDefaults(await this.update(bytes, {}), output)
   }
 
+  checkQuery(query: CheckedQuery, knownColumns: readonly string[]): void {
+    checkQueryColumns(this.#definition.jsonSchema, knownColumns, query)
+  }
+
   /** Returns the validator's output. Rejects with InvalidRowError. */
   async validate(input: unknown): Promise<Row> {
     // Validate a copy: some validators return their input, which the caller may reuse for its next
@@ -76,6 +82,7 @@ export class RowSchema {
     const validate = (row: Row) =>
       this.#definition.schema['~standard'].validate(isFunction ? row : withoutUndefined(row))
     const output = await this.validate(isFunction ? input : withoutUndefined(input))
+    checkUpdateColumns(this.#definition.jsonSchema, before, input)
     if (isSameValue(input, output) && !mayOmit(before, input)) return output
     // Reject a cyclic row before the merge descends into it.
     ROW_CODEC.encode(output)

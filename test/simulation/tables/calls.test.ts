@@ -116,7 +116,8 @@ test('wrong calls do not compile, and name their cause', () =>
     // @ts-expect-error
     await expect(table.find({ where: { id: { $gt: 1 } } })).rejects.toThrow('unknown operator $gt')
     // @ts-expect-error
-    await expect(table.find({ where: { stat: 'open' } })).rejects.toThrow('no index')
+    await expect(table.find({ where: { stat: 'open' } })).rejects.toThrow('column "stat"')
+    await expect(table.find({ where: { total: 1 } })).rejects.toThrow('no index')
     // @ts-expect-error
     expect(() => defineTable({ schema, key: 'id', shardBy: 'total' })).toThrow('part of the key')
     await expect(table.update(ADA, { id: 2 })).rejects.toThrow('the key of a row cannot change')
