@@ -83,7 +83,13 @@ export type Where<Row> = {
   readonly [C in keyof Row]?:
     | Exclude<Row[C], undefined>
     | (undefined extends Row[C] ? null : never)
-    | Bounds<NonNullable<Row[C]>>
+    | (Bounds<NonNullable<Row[C]>> & {
+        /** Matches any of up to 1,000 values. */
+        readonly in?: readonly (
+          | Exclude<Row[C], undefined>
+          | (undefined extends Row[C] ? null : never)
+        )[]
+      })
 }
 
 export interface Query<Row> {
@@ -99,6 +105,12 @@ export interface Query<Row> {
   /** Filters and sorts in this process if no index fits, which may read the whole table. */
   readonly allowScan?: boolean | undefined
 }
+
+/** Selects the rows for `count`. */
+export type Filter<Row> = Pick<Query<Row>, 'where' | 'allowScan'>
+
+/** Selects the rows for `deleteMany`. `{ where: {} }` selects all. */
+export type Deletion<Row> = Filter<Row> & { readonly where: Where<Row> }
 
 export interface Page<Row> {
   readonly rows: Row[]
@@ -119,7 +131,11 @@ export interface TableTx<T extends TableTypes> {
    * Reads the matching rows. The transaction runs again if the result changes before the commit.
    */
   find(query?: Query<T['row']>): Promise<Page<T['row']>>
+  count(filter?: Filter<T['row']>): Promise<number>
   insert(row: T['input']): Promise<T['row']>
+  /** If it rejects, the transaction keeps the rows before the one that failed. */
+  insertMany(rows: readonly T['input'][]): Promise<T['row'][]>
+  deleteMany(filter: Deletion<T['row']>): Promise<number>
   upsert(row: T['input']): Promise<T['row']>
   update(key: Lookup<T['key'], T['row']>, change: Update<T['row']>): Promise<T['row']>
   delete(key: Lookup<T['key'], T['row']>): Promise<boolean>
@@ -141,12 +157,16 @@ export interface Table<T extends TableTypes> {
    * const { rows, next } = await db.orders.find({ where: { id: { gt: 5 } }, limit: 20 })
    */
   find(query?: Query<T['row']>, options?: CallOptions): Promise<Page<T['row']>>
+  /** Reads the matching rows, and resolves with their number. */
+  count(filter?: Filter<T['row']>, options?: CallOptions): Promise<number>
   /** Like `find`, but yields the rows one by one instead of collecting them. */
   scan(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row']>
   /** Yields all matching rows, and again whenever they have changed, until the loop is left. */
   live(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row'][]>
   /** Adds a row. Rejects with `DuplicateError` if its key or a unique value exists. */
   insert(row: T['input'], options?: CallOptions): Promise<T['row']>
+  /** Adds all rows or none, in one transaction. */
+  insertMany(rows: readonly T['input'][], options?: CallOptions): Promise<T['row'][]>
   /** Adds a row, or replaces the one with the same key. */
   upsert(row: T['input'], options?: CallOptions): Promise<T['row']>
   /**
@@ -163,6 +183,11 @@ export interface Table<T extends TableTypes> {
    * `key` has a further column in which the row differs.
    */
   delete(key: Lookup<T['key'], T['row']>, options?: CallOptions): Promise<boolean>
+  /**
+   * Deletes any number of matching rows, each in a transaction of its own, and resolves with their
+   * number. A row that has stopped matching meanwhile stays.
+   */
+  deleteMany(filter: Deletion<T['row']>, options?: CallOptions): Promise<number>
   /** Builds the defined indexes that are not ready. `openTables` does this by default. */
   migrate(options?: CallOptions): Promise<void>
   /** Removes an index and its entries, and resolves with whether it existed. */

@@ -4,7 +4,7 @@ import type { Entry } from '../../client/api.ts'
 import { nameOfKey } from '../../client/operations/transaction-steps.ts'
 import type { Index } from './catalogue.ts'
 import { tupleOfKey } from './layout.ts'
-import { choosePlan, noPlanError, type Plan } from './planner.ts'
+import { choosePlan, noPlanError, type Part, type Plan } from './planner.ts'
 import {
   type CheckedQuery,
   contains,
@@ -52,17 +52,11 @@ export class Executor {
   readonly #source: Source
   readonly #query: CheckedQuery
   readonly #plan: Plan
-  /** The shard of all matching rows, if the query determines it. */
-  readonly #shard: number | undefined
 
   constructor(source: Source, query: CheckedQuery, plan: Plan) {
     this.#source = source
     this.#query = query
     this.#plan = plan
-    this.#shard = source.table.layout.shardOf((column) => {
-      const condition = query.conditions.get(column)
-      return condition?.isEquality ? condition.start : undefined
-    })
   }
 
   /** Rejects if the query cannot mean anything, or no index fits it. */
@@ -98,11 +92,10 @@ export class Executor {
 
   /** Yields the matches in order. The caller must stop when it has `count` of them. */
   async *batches(count: number): AsyncGenerator<Match[]> {
-    const { point, isOrdered, span } = this.#plan
-    const { after, reverse } = this.#query
+    const { point, isOrdered } = this.#plan
     if (point !== undefined) yield await this.#lookUp(point)
     else if (!isOrdered) yield await this.#sort(count)
-    else yield* this.#scan(after ? spanAfter(span, after.position, reverse) : span, count)
+    else yield* this.#walk(count, this.#query.after?.position)
   }
 
   /** Returns undefined if the row does not match the query. The query's limit is ignored. */
@@ -131,6 +124,37 @@ export class Executor {
     return formatCursor({ indexId: this.#plan.index?.id ?? 0, position, fingerprint })
   }
 
+  /** Yields the matches in the order of the index, beginning after `position`. */
+  async *#walk(count: number, position?: Uint8Array): AsyncGenerator<Match[]> {
+    const { reverse } = this.#query
+    const { span, parts = [{ span, point: undefined, values: [] }] } = this.#plan
+    const open = (reverse ? parts.toReversed() : parts)
+      .map((part) => (position ? { ...part, span: spanAfter(part.span, position, reverse) } : part))
+      .filter((part) => compareBytes(part.span.start, part.span.end) < 0)
+    for await (const batch of inBatches(open, Math.min(count, READS_MAX))) {
+      const found = await Promise.all(batch.map((part) => this.#lookUpPart(part)))
+      for (const [i, part] of batch.entries()) {
+        const matches = found[i]
+        if (matches !== undefined) yield matches
+        else yield* this.#scan(part.span, this.#shardOf(part), count)
+      }
+    }
+  }
+
+  /** Resolves with undefined if the part may have several rows. */
+  async #lookUpPart({ point, span }: Part): Promise<Match[] | undefined> {
+    // A row that has moved to another value of the list belongs to that value's part.
+    return point && (await this.#lookUp(point)).filter(({ tuple }) => contains(span, tuple))
+  }
+
+  /** The shard of all matching rows of a part, if the query determines it. */
+  #shardOf({ values }: Part): number | undefined {
+    return this.#source.table.layout.shardOf((column) => {
+      const condition = this.#query.conditions.get(column)
+      return condition?.isEquality ? condition.start : values[this.#plan.columns.indexOf(column)]
+    })
+  }
+
   async #lookUp(point: Uint8Array): Promise<Match[]> {
     const { table, reader } = this.#source
     const { index } = this.#plan
@@ -152,14 +176,14 @@ export class Executor {
   }
 
   /** Requests only `count` keys at first, and the rest if the caller needs more. */
-  async *#scan(span: Span, count: number): AsyncGenerator<Match[]> {
+  async *#scan(span: Span, shard: number | undefined, count: number): AsyncGenerator<Match[]> {
     const { table, reader } = this.#source
     const { layout } = table
     const { index } = this.#plan
     const { reverse } = this.#query
     if (compareBytes(span.start, span.end) >= 0) return
-    const prefixes = (this.#shard === undefined ? layout.shards : [this.#shard]).map((shard) =>
-      index === undefined ? layout.rowPrefix(shard) : layout.entryPrefix(index, shard)
+    const prefixes = (shard === undefined ? layout.shards : [shard]).map((each) =>
+      index === undefined ? layout.rowPrefix(each) : layout.entryPrefix(index, each)
     )
     const limit = Number.isSafeInteger(count) ? { limit: count } : {}
     let remaining = count
@@ -168,28 +192,35 @@ export class Executor {
     for await (const batch of inBatches(entries, READS_MAX)) {
       remaining -= batch.length
       last = batch.at(-1) ?? last
-      const matches = index ? await this.#follow(index, batch) : batch.map((row) => this.match(row))
+      const matches = index
+        ? await this.#follow(index, shard, batch)
+        : batch.map((row) => this.match(row))
       yield matches.filter((match) => match !== undefined)
     }
     if (remaining > 0 || last === undefined) return
-    yield* this.#scan(spanAfter(span, tupleOfKey(last.keyBytes), reverse), Number.POSITIVE_INFINITY)
+    yield* this.#scan(
+      spanAfter(span, tupleOfKey(last.keyBytes), reverse),
+      shard,
+      Number.POSITIVE_INFINITY
+    )
   }
 
   /**
    * Reads the row that each index entry points to. The result is undefined for a row that is gone
    * or no longer matches its entry.
    */
-  async #follow(index: Index, entries: readonly StoredRow[]): Promise<(Match | undefined)[]> {
+  async #follow(
+    index: Index,
+    shard: number | undefined,
+    entries: readonly StoredRow[]
+  ): Promise<(Match | undefined)[]> {
     const { table, reader } = this.#source
     const reads = entries.map(async ({ keyBytes }) => {
       const tuple = tupleOfKey(keyBytes)
       const match = await this.#read(concatBytes(splitTuple(tuple).slice(index.on.length)))
       return match !== undefined && equalBytes(match.tuple, tuple) ? match : undefined
     })
-    const [matches] = await Promise.all([
-      Promise.all(reads),
-      table.confirm(index, reader, this.#shard)
-    ])
+    const [matches] = await Promise.all([Promise.all(reads), table.confirm(index, reader, shard)])
     return matches
   }
 
@@ -204,13 +235,15 @@ export class Executor {
    */
   async #sort(count: number): Promise<Match[]> {
     let best: Match[] = []
-    for await (const batch of this.#scan(this.#plan.span, Number.POSITIVE_INFINITY)) {
+    for await (const batch of this.#walk(Number.POSITIVE_INFINITY)) {
       if (best.push(...batch) > 2 * count) best = best.sort(this.compare).slice(0, count)
     }
     return best.sort(this.compare).slice(0, count)
   }
 
-  /** An index has a row at its stored values, which differ from those read until it is rewritten. */
+  /**
+   * An index has a row at its stored values, which differ from those read until it is rewritten.
+   */
   #checkPosition(index: Index, stored: Row, row: Row): void {
     const column = this.#query.orderBy.find(
       (name) => !isSameValue(cellOf(stored, name) ?? null, cellOf(row, name) ?? null)
@@ -218,8 +251,9 @@ export class Executor {
     if (column === undefined) return
     const { name, descriptor } = this.#source.table
     throw invalid(
-      `the index ${index.name} of the table ${name} cannot sort by ${column} yet, because the row ` +
-        `${describeColumns(row, descriptor.key)} is stored with an older value; call rewrite() first`
+      `the index ${index.name} of the table ${name} cannot sort by ${column} yet, because ` +
+        `the row ${describeColumns(row, descriptor.key)} is stored with an older value; ` +
+        'call rewrite() first'
     )
   }
 

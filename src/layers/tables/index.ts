@@ -1,5 +1,7 @@
 export type {
   Bounds,
+  Deletion,
+  Filter,
   Issue,
   Lookup,
   OpenOptions,

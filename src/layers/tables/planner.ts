@@ -1,8 +1,17 @@
 import { concatBytes } from '../../base/protocol/bytes.ts'
 import { errorOf, failure, invalid, type KeyMeshError } from '../../base/protocol/errors.ts'
 import { type Descriptor, type Index, indexNamed } from './catalogue.ts'
-import { ALL_VALUES, type CheckedQuery, type Span } from './query.ts'
+import { ALL_VALUES, type CheckedQuery, type Condition, endOf, type Span } from './query.ts'
 import { describeNames } from './row.ts'
+
+/** The part of an index that has one of the values of an `in` condition. */
+export interface Part {
+  readonly span: Span
+  /** The whole primary key or unique value, if the value completes one. */
+  readonly point: Uint8Array | undefined
+  /** The encoded values of the index's leading columns. */
+  readonly values: readonly Uint8Array[]
+}
 
 /** One way to read the rows of a query. */
 export interface Plan {
@@ -14,6 +23,8 @@ export interface Plan {
   readonly span: Span
   /** The whole primary key or unique value, if the query names one. */
   readonly point: Uint8Array | undefined
+  /** If the index serves an `in` condition, only these parts of the span are read, in order. */
+  readonly parts: readonly Part[] | undefined
   /** Whether the index has the order that the query needs. */
   readonly isOrdered: boolean
   /** Higher if more conditions narrow the span, and 0 if none does. */
@@ -73,7 +84,7 @@ function planWith(index: Index | undefined, { key }: Descriptor, query: CheckedQ
   const { conditions, orderBy } = query
   const columns = [...(index?.on ?? []), ...key]
   const equal: Uint8Array[] = []
-  let range: Span | undefined
+  let range: Condition | undefined
   for (const column of columns) {
     const condition = conditions.get(column)
     if (!condition?.isEquality) {
@@ -83,7 +94,14 @@ function planWith(index: Index | undefined, { key }: Descriptor, query: CheckedQ
     equal.push(condition.start)
   }
   const { start, end } = range ?? ALL_VALUES
-  const point = pointOf(index, equal, (index?.on ?? key).length)
+  const { length } = index?.on ?? key
+  const point = pointOf(index, equal, length)
+  const parts = range?.values?.map((value): Part => {
+    const values = [...equal, value]
+    const prefix = concatBytes(values)
+    const span = { start: prefix, end: endOf(prefix) }
+    return { span, point: pointOf(index, values, length), values }
+  })
   const fixed = new Set(columns.slice(0, equal.length))
   const varying = [...new Set(columns)].filter((column) => !conditions.get(column)?.isEquality)
   return {
@@ -91,6 +109,7 @@ function planWith(index: Index | undefined, { key }: Descriptor, query: CheckedQ
     columns,
     span: { start: concatBytes([...equal, start]), end: concatBytes([...equal, end]) },
     point,
+    parts,
     isOrdered: point !== undefined || orderBy.every((column, i) => column === varying[i]),
     score: point === undefined ? 2 * fixed.size + Number(range !== undefined) : POINT_SCORE
   }

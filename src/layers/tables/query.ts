@@ -1,4 +1,4 @@
-import { compareBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { compareBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { hash64 } from '../../base/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
@@ -18,6 +18,8 @@ export interface Condition extends Span {
   readonly isEquality: boolean
   /** The values and bounds as they were given. */
   readonly operands: readonly unknown[]
+  /** For `in`, the distinct encoded values in order. The span then only encloses them. */
+  readonly values?: readonly Uint8Array[]
 }
 
 export interface Cursor {
@@ -42,7 +44,8 @@ export interface CheckedQuery {
 /** Contains every encoded value, because none begins with 0xff. */
 export const ALL_VALUES: Span = { start: new Uint8Array(0), end: Uint8Array.of(0xff) }
 
-const OPERATORS = 'gt, gte, lt, lte and startsWith'
+const OPERATORS = 'gt, gte, lt, lte, startsWith and in'
+const IN_VALUES_MAX = 1_000
 const CURSOR = /^(\d{1,9})-((?:[0-9a-f]{2}){1,16384})(?:-([0-9a-f]{8}))?$/
 
 /** Throws invalid_argument if `input` is not a valid query. */
@@ -62,10 +65,23 @@ export function checkQuery(input: unknown = {}): CheckedQuery {
   }
 }
 
+/** Checks the argument of `count` or `deleteMany`, which have no order and no pages. */
+export function checkFilter(input: unknown = {}): CheckedQuery {
+  checkNames(checkObject(input, 'a query'), ['where', 'allowScan'])
+  return checkQuery(input)
+}
+
+/** Requires `where`, so that a forgotten condition does not delete all rows. */
+export function checkDeletion(input: unknown): CheckedQuery {
+  if (isObject(input) && input.where !== undefined) return checkFilter(input)
+  throw invalid('deleteMany() needs a condition; to delete all rows, pass { where: {} }')
+}
+
 export function satisfies(row: Row, { conditions }: CheckedQuery): boolean {
   for (const [column, condition] of conditions) {
     const value = encodeValue(cellOf(row, column))
     if (value === undefined || !contains(condition, value)) return false
+    if (condition.values?.some((one) => equalBytes(one, value)) === false) return false
   }
   return true
 }
@@ -114,7 +130,7 @@ function parseCursor(text: unknown): Cursor {
 }
 
 /** The first byte string after all that begin with `prefix`. */
-const endOf = (prefix: Uint8Array): Uint8Array => spanOfPrefix(prefix).end ?? ALL_VALUES.end
+export const endOf = (prefix: Uint8Array): Uint8Array => spanOfPrefix(prefix).end ?? ALL_VALUES.end
 
 /** Whether `where` would read `value` as a range. */
 export function isBounds(value: unknown): boolean {
@@ -123,7 +139,7 @@ export function isBounds(value: unknown): boolean {
 }
 
 const isOperator = (name: string): boolean =>
-  ['gt', 'gte', 'lt', 'lte', 'startsWith'].includes(name)
+  ['gt', 'gte', 'lt', 'lte', 'startsWith', 'in'].includes(name)
 
 function conditionOf(column: string, value: unknown): Condition {
   const path = `where.${column}`
@@ -131,10 +147,27 @@ function conditionOf(column: string, value: unknown): Condition {
     const start = encodeOperand(path, value)
     return { start, end: endOf(start), isEquality: true, operands: [value] }
   }
-  const spans = Object.entries(value).map(([operator, bound]) => spanOf(path, operator, bound))
+  if (Object.hasOwn(value, 'in')) return listConditionOf(path, value)
+  const spans = spansOf(path, value)
   if (spans.length === 0) throw invalid(`${path} is empty; the operators are ${OPERATORS}`)
   return { ...spans.reduce(intersect), isEquality: false, operands: Object.values(value) }
 }
+
+function listConditionOf(path: string, { in: list, ...bounds }: Row): Condition {
+  if (!Array.isArray(list)) throw invalid(`${path}.in must be an array, not ${describeCell(list)}`)
+  if (list.length > IN_VALUES_MAX) {
+    throw invalid(`${path}.in has ${list.length} values; the maximum is ${IN_VALUES_MAX}`)
+  }
+  const span = spansOf(path, bounds).reduce(intersect, ALL_VALUES)
+  const values = Array.from(list, (value, i) => encodeOperand(`${path}.in[${i}]`, value))
+    .filter((value) => contains(span, value))
+    .sort(compareBytes)
+    .filter((value, i, all) => i === 0 || !equalBytes(value, all[i - 1] as Uint8Array))
+  return { ...span, isEquality: false, operands: [...list, ...Object.values(bounds)], values }
+}
+
+const spansOf = (path: string, bounds: Row): Span[] =>
+  Object.entries(bounds).map(([operator, bound]) => spanOf(path, operator, bound))
 
 /**
  * Returns the values that satisfy one bound. The span covers only the bound's type, so that `lt: 5`

@@ -42,6 +42,13 @@ export async function* scanRows(source: Source, query: CheckedQuery): AsyncGener
   }
 }
 
+export async function countRows(source: Source, query: CheckedQuery): Promise<number> {
+  let count = 0
+  const executor = await Executor.prepare(source, query)
+  for await (const batch of executor.batches(query.limit)) count += batch.length
+  return count
+}
+
 /**
  * Reads a row by its primary key or by a unique index. `rows` is used only for reads by primary
  * key. Further columns of `key` are conditions.

@@ -2,7 +2,7 @@ import { invalid } from '../../base/protocol/errors.ts'
 import { checkQueryColumns, checkUpdateColumns } from './column-checks.ts'
 import { lacksField, withDefaults } from './defaults.ts'
 import type { Definition } from './definition.ts'
-import { InvalidRowError } from './errors.ts'
+import { blameRow, InvalidRowError } from './errors.ts'
 import { mergeUpdate } from './merge/merge-update.ts'
 import { mayOmit, originalsOf, storedValueOf, traceInput } from './merge/origins.ts'
 import type { CheckedQuery } from './query.ts'
@@ -68,6 +68,18 @@ export class RowSchema {
     return checkObject(result.value, 'a row')
   }
 
+  /** Validates all rows. An error names the position of its row. */
+  async validateMany(inputs: unknown): Promise<Row[]> {
+    if (!Array.isArray(inputs)) {
+      throw invalid(`insertMany() needs an array of rows, not ${describeCell(inputs)}`)
+    }
+    const validateAt = (input: unknown, i: number): Promise<Row> =>
+      this.validate(input).catch((error: unknown) => {
+        throw blameRow(error, `rows[${i}]`)
+      })
+    return await Promise.all(Array.from(inputs, validateAt))
+  }
+
   /**
    * Returns the stored row with `change` applied and validated. What the change leaves alone stays
    * as it is stored, although the validator may strip it or transform it again.
@@ -97,7 +109,9 @@ export class RowSchema {
     return upgrade === undefined ? stored : checkObject(upgrade(stored), 'the result of upgrade()')
   }
 
-  /** Runs the validator only for a row that lacks a field, so current rows are read at full speed. */
+  /**
+   * Runs the validator only for a row that lacks a field, so current rows are read at full speed.
+   */
   #complete(row: Row, bytes: Uint8Array): Row {
     const { schema, jsonSchema } = this.#definition
     if (this.#isAsynchronous || !lacksField(jsonSchema, row)) return row

@@ -6,8 +6,8 @@ import type { Descriptor } from './catalogue.ts'
 import { ColumnMismatchError, DuplicateError, MissingRowError } from './errors.ts'
 import type { Source } from './executor.ts'
 import type { Address } from './layout.ts'
-import { checkQuery } from './query.ts'
-import { findRows, getRow } from './reads.ts'
+import { type CheckedQuery, checkDeletion, checkFilter, checkQuery, satisfies } from './query.ts'
+import { countRows, findRows, getRow } from './reads.ts'
 import { describeColumns, findMismatch, ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import type { RowSchema } from './row-schema.ts'
 import type { StoredTable } from './stored-table.ts'
@@ -49,6 +49,47 @@ export class TableTransaction implements TableTx<TableTypes> {
     return await this.#read(() => findRows(this.#source, checked))
   }
 
+  async count(filter?: unknown): Promise<number> {
+    const checked = checkFilter(filter)
+    return await this.#read(() => countRows(this.#source, checked))
+  }
+
+  insertMany(inputs: unknown): Promise<Row[]> {
+    return this.putNew(this.#source.schema.validateMany(inputs))
+  }
+
+  /** Inserts rows that the schema has validated. */
+  putNew(validated: readonly Row[] | Promise<readonly Row[]>): Promise<Row[]> {
+    const fetched = Promise.resolve(validated).then((rows) =>
+      Promise.all(rows.map(async (row) => ({ row, address: await this.#prefetch(row) })))
+    )
+    return this.#enqueue(fetched, async (rows) => {
+      for (const { row, address } of rows) {
+        await this.#put(address, await this.#tx.getEntry(address.key), row, { replaces: false })
+      }
+      return rows.map(({ row }) => row)
+    })
+  }
+
+  async deleteMany(filter: unknown): Promise<number> {
+    return await this.#enqueue(Promise.resolve(checkDeletion(filter)), async (query) => {
+      const { rows } = await findRows(this.#source, query)
+      for (const address of await Promise.all(rows.map((row) => this.#prefetch(row)))) {
+        await this.#replace(address, await this.#tx.getEntry(address.key), undefined)
+      }
+      return rows.length
+    })
+  }
+
+  /** Deletes the row if it matches `query`. Resolves to true if so. */
+  deleteMatching(key: Row, query: CheckedQuery): Promise<boolean> {
+    return this.#write(key, async (address, stored) => {
+      if (!stored || !satisfies(this.#source.schema.decode(stored.value), query)) return false
+      await this.#replace(address, stored, undefined)
+      return true
+    })
+  }
+
   insert(input: unknown): Promise<Row> {
     return this.put(this.#source.schema.validate(input), { replaces: false })
   }
@@ -58,17 +99,8 @@ export class TableTransaction implements TableTx<TableTypes> {
   }
 
   /** Writes a row that the schema has validated. */
-  put(row: Row | Promise<Row>, { replaces }: { readonly replaces: boolean }): Promise<Row> {
-    return this.#write(row, async (address, stored) => {
-      const after = await row
-      if (stored !== undefined && !replaces) {
-        const table = this.table.name
-        const message = `the table ${table} already has the row ${this.#describeKey(after)}`
-        throw new DuplicateError(message, { table, revision: stored.revision })
-      }
-      await this.#replace(address, stored, after)
-      return after
-    })
+  put(row: Row | Promise<Row>, mode: { readonly replaces: boolean }): Promise<Row> {
+    return this.#write(row, async (address, stored) => this.#put(address, stored, await row, mode))
   }
 
   update(key: unknown, change: unknown): Promise<Row> {
@@ -123,6 +155,21 @@ export class TableTransaction implements TableTx<TableTypes> {
     )
   }
 
+  async #put(
+    address: Address,
+    stored: Stored,
+    after: Row,
+    { replaces }: { readonly replaces: boolean }
+  ): Promise<Row> {
+    if (stored !== undefined && !replaces) {
+      const table = this.table.name
+      const message = `the table ${table} already has the row ${this.#describeKey(after)}`
+      throw new DuplicateError(message, { table, revision: stored.revision })
+    }
+    await this.#replace(address, stored, after)
+    return after
+  }
+
   async #update(address: Address, stored: Stored, row: Row): Promise<Row> {
     if (!equalBytes(this.table.layout.addressOf(row).id, address.id)) {
       throw invalid(
@@ -149,17 +196,21 @@ export class TableTransaction implements TableTx<TableTypes> {
     return read
   }
 
+  #write<R>(key: unknown, run: (address: Address, stored: Stored) => Promise<R>): Promise<R> {
+    return this.#enqueue(this.#prefetch(key), async (address) =>
+      run(address, await this.#tx.getEntry(address.key))
+    )
+  }
+
   /**
    * Runs writes one at a time, because each must see the rows and unique values that earlier writes
    * stored.
    */
-  #write<R>(key: unknown, run: (address: Address, stored: Stored) => Promise<R>): Promise<R> {
-    const fetched = this.#prefetch(key)
+  #enqueue<T, R>(fetched: Promise<T>, run: (fetched: T) => Promise<R>): Promise<R> {
     const earlier = [fetched, this.#lastWrite, ...this.#readsSinceWrite]
     const write = Promise.allSettled(earlier).then(async () => {
       try {
-        const address = await fetched
-        return await run(address, await this.#tx.getEntry(address.key))
+        return await run(await fetched)
       } finally {
         this.#pendingWrites.delete(write)
       }

@@ -7,9 +7,9 @@ import { blameRow } from './errors.ts'
 import type { Source, StoredRow } from './executor.ts'
 import { LiveQuery } from './live-query.ts'
 import { dropIndex, migrate } from './migration.ts'
-import { checkQuery } from './query.ts'
+import { checkDeletion, checkFilter, checkQuery } from './query.ts'
 import { inBatches, readerOf } from './reader.ts'
-import { findRows, getRow, scanRows } from './reads.ts'
+import { countRows, findRows, getRow, scanRows } from './reads.ts'
 import { describeColumns, ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import { RowFeed } from './row-feed.ts'
 import type { OpenTable, TableTransaction } from './table-transaction.ts'
@@ -41,6 +41,10 @@ export class TableClient implements Table<TableTypes> {
     return await findRows(this.#source(options), checkQuery(query))
   }
 
+  async count(filter?: unknown, options?: CallOptions): Promise<number> {
+    return await countRows(this.#source(options), checkFilter(filter))
+  }
+
   scan(query?: unknown, options?: CallOptions): AsyncIterableIterator<Row> {
     return scanRows(this.#source(options), checkQuery(query))
   }
@@ -51,6 +55,11 @@ export class TableClient implements Table<TableTypes> {
 
   insert(input: unknown, options?: CallOptions): Promise<Row> {
     return this.#put(input, { replaces: false }, options)
+  }
+
+  async insertMany(inputs: unknown, options?: CallOptions): Promise<Row[]> {
+    const rows = await this.#open.schema.validateMany(inputs)
+    return await this.#transact((tx) => tx.putNew(rows), options)
   }
 
   upsert(input: unknown, options?: CallOptions): Promise<Row> {
@@ -65,6 +74,13 @@ export class TableClient implements Table<TableTypes> {
   delete(key: unknown, options?: CallOptions): Promise<boolean> {
     const ownKey = shallowCopy(key)
     return this.#transact((tx) => tx.delete(ownKey), options)
+  }
+
+  async deleteMany(filter: unknown, options?: CallOptions): Promise<number> {
+    const query = checkDeletion(filter)
+    return await countChanges(scanRows(this.#source(options), query), (row) =>
+      this.#transact((tx) => tx.deleteMatching(row, query), options)
+    )
   }
 
   async migrate(options?: CallOptions): Promise<void> {

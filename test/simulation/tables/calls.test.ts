@@ -144,6 +144,10 @@ const CONDITIONS: readonly (readonly [Query<Order>['where'], (row: Order) => boo
     ({ status, total }) => status === 'open' && total === undefined
   ],
   [{ status: 'paid', id: { gte: 3 } }, ({ status, id }) => status === 'paid' && id >= 3],
+  [{ customer: { in: ['b', 'a', 'a', 'x'] } }, ({ customer }) => ['a', 'b'].includes(customer)],
+  [{ customer: 'a', id: { in: [8, -4, 1, 0], gt: -4 } }, ({ id }) => id === 8 || id === 0],
+  [{ invoice: { in: ['i7', null, 'i1'] } }, ({ invoice = 'i1' }) => ['i1', 'i7'].includes(invoice)],
+  [{ status: { in: [] } }, () => false],
   [{ invoice: null }, ({ invoice }) => invoice === undefined],
   [{ invoice: 'i3', status: 'open' }, () => false],
   [{ customer: { gt: 'b', lt: 'a' } }, () => false]
@@ -176,6 +180,7 @@ test('pages in any order equal a filtered and sorted array', () =>
       expect(rows.toSorted(byTotal)).toEqual(expected)
       expect(await readPages({ ...query, reverse: true })).toEqual(rows.toReversed())
       expect(await readPages({ ...sorted, reverse: true })).toEqual(expected.toReversed())
+      expect(await db.orders.count({ where })).toBe(expected.length)
       const scanned: Order[] = []
       for await (const row of db.orders.scan(sorted)) scanned.push(row)
       expect(scanned).toEqual(expected.slice(0, query.limit))

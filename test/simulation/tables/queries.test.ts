@@ -59,3 +59,39 @@ test('a cursor continues only its own query', () =>
       expect(rows).toEqual([ROWS[3]])
     }
   }))
+
+test('insertMany stores all rows or none', () =>
+  run(async ({ issues: table }) => {
+    const fresh = [20, 21].map((id) => ({ id, state: 'new' as const }))
+    const withThird = (third: object) => table.insertMany([...fresh, third as never])
+    await expect(withThird({ id: 22 })).rejects.toThrow('rows[2]: the row is not valid')
+    await expect(withThird({ id: 20, state: 'new' })).rejects.toThrow('has the row { id: 20 }')
+    await expect(withThird({ id: 22, state: 'new', slug: 's1' })).rejects.toThrow('is unique')
+    const tooMany = range(600).map((i) => ({ id: 100 + i, state: 'new' as const }))
+    await expect(table.insertMany(tooMany)).rejects.toMatchObject({ code: 'too_large' })
+    expect(await table.count()).toBe(ROWS.length)
+    expect([await table.insertMany(fresh), await table.insertMany([])]).toEqual([fresh, []])
+    expect((await table.find({ where: { id: { in: [21, 99, 20] } } })).rows).toEqual(fresh)
+  }))
+
+test('deleteMany needs a condition, and keeps a row that has stopped matching', () =>
+  run(async ({ issues: table }) => {
+    await expect(table.deleteMany({} as never)).rejects.toThrow('pass { where: {} }')
+    await expect(table.count({ limit: 1 } as never)).rejects.toThrow('unknown option limit')
+    const where = { state: 'new' } as const
+    const [deleted, updated] = await Promise.all([
+      table.deleteMany({ where }),
+      table.update({ id: 0 }, { state: 'open' })
+    ])
+    expect([deleted, await table.get({ id: 0 })]).toEqual([2, updated])
+    expect([await table.deleteMany({ where: {} }), await table.count()]).toEqual([7, 0])
+  }))
+
+test('calls on many rows take effect in order within a transaction', () =>
+  run(async (db) => {
+    const counts = await db.transaction(({ issues: table }) => {
+      void table.insertMany([{ id: 20, state: 'done' }])
+      return Promise.all([table.deleteMany({ where: { state: 'done' } }), table.count()])
+    })
+    expect([...counts, await db.issues.count()]).toEqual([4, 6, 6])
+  }))
