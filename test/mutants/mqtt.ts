@@ -68,7 +68,7 @@ export const MQTT_MUTANTS: readonly Mutant[] = [
   mutant(
     'M649',
     'a refused subscription is stored',
-    { file: 'src/layers/aedes/broker.ts', from: '!error && !!granted', to: '!error' },
+    { file: 'src/layers/aedes/grants.ts', from: '[answer.grant]', to: 'wanted' },
     PROTOCOL
   )
 ]

@@ -52,20 +52,6 @@ export function connectionOf(client: Client): Connection | undefined {
   return 'conn' in client ? (client as Connection) : undefined
 }
 
-/** Asks the broker's hook, with a copy of the subscription because a hook may change it. */
-export function maySubscribe(
-  broker: Broker,
-  client: Client,
-  wanted: Subscription
-): Promise<boolean> {
-  return new Promise((resolve) => {
-    if (broker.authorizeSubscribe === undefined) return resolve(true)
-    broker.authorizeSubscribe(client, { ...wanted }, (error, granted) =>
-      resolve(!error && !!granted)
-    )
-  })
-}
-
 /** Asks the broker's hook, with a copy of the will because a hook may change it. */
 export function mayPublishWill(broker: Broker, will: Packet): Promise<boolean> {
   return new Promise((resolve) => {

@@ -19,11 +19,11 @@ import {
   type Connection,
   connectionOf,
   mayPublishWill,
-  maySubscribe,
   skipDelivery
 } from './broker.ts'
 import { Deliveries } from './deliveries.ts'
 import { ClusterEmitter } from './emitter.ts'
+import { Grants } from './grants.ts'
 import { IncomingPackets } from './incoming.ts'
 import { checkSize, clientKeys, ID_BYTES_MAX, STARTS } from './layout.ts'
 import { Publications } from './publications.ts'
@@ -33,7 +33,6 @@ import { findRetained, sendRetained, storeRetained } from './retained.ts'
 import { SessionWriter } from './session-writer.ts'
 import { Store } from './store.ts'
 import { Subscriptions } from './subscriptions.ts'
-import { isValidFilter } from './topics.ts'
 import { abandonedWills, checkWill, deleteWill, disownWills, getWill, putWill } from './wills.ts'
 
 /**
@@ -48,10 +47,10 @@ export class ClusterPersistence implements Persistence {
   readonly #store: Store
   readonly #queueTtl: number | undefined
   readonly #subscriptions: Subscriptions
+  readonly #grants: Grants
   readonly #writer: SessionWriter
   readonly #incoming: IncomingPackets
   readonly #deliveries = new WeakMap<Client, Deliveries>()
-  readonly #adding = new Map<readonly Subscription[], { client: Client; added: Promise<void> }>()
   #broker: Broker | undefined
   #emitter: ClusterEmitter | undefined
   #announcements: Announcements | undefined
@@ -63,6 +62,7 @@ export class ClusterPersistence implements Persistence {
     this.#queueTtl = checkInteger(options.queueTtl, 'queueTtl', 1, TTL_MS_MAX)
     this.#store = new Store(kv, options)
     this.#subscriptions = new Subscriptions(this.#store)
+    this.#grants = new Grants(this.#store, this.#subscriptions)
     this.#writer = new SessionWriter(this.#store)
     this.#incoming = new IncomingPackets(this.#store, this.#writer)
   }
@@ -91,6 +91,7 @@ export class ClusterPersistence implements Persistence {
     checkSize('broker id', broker.id, ID_BYTES_MAX)
     const { runtime } = this.#store.kv
     this.#publications = new Publications(broker, runtime, (one) => this.#incoming.finish(one))
+    this.#grants.attach(broker)
     if (broker.mq instanceof ClusterEmitter) await this.#attach(broker.mq)
     else await this.#store.claim()
     if (broker.opts?.id !== undefined) {
@@ -131,18 +132,8 @@ export class ClusterPersistence implements Persistence {
     return stream
   }
 
-  /**
-   * aedes calls this once per filter of a SUBSCRIBE packet, each time with the whole list. Those
-   * calls share one write.
-   */
   addSubscriptions(client: Client, subscriptions: readonly Subscription[]): Promise<void> {
-    const running = this.#adding.get(subscriptions)
-    if (running?.client === client) return running.added
-    const added = this.#addGranted(client, subscriptions).finally(() =>
-      this.#adding.delete(subscriptions)
-    )
-    this.#adding.set(subscriptions, { client, added })
-    return added
+    return this.#grants.add(client, subscriptions)
   }
 
   removeSubscriptions(client: Client, filters: readonly string[]): Promise<void> {
@@ -150,7 +141,7 @@ export class ClusterPersistence implements Persistence {
   }
 
   subscriptionsByClient(client: Client): Promise<Subscription[]> {
-    return this.#subscriptions.ofClient(client.id)
+    return this.#grants.toRestore(client)
   }
 
   subscriptionsByTopic(topic: string): Promise<ClientSubscription[]> {
@@ -299,6 +290,7 @@ export class ClusterPersistence implements Persistence {
     try {
       if (will) checkWill(will, this.broker.maxTopicLevels)
       if (!connection.closed && !connection.clean) await this.#writer.takeOver(connection)
+      if (!connection.closed) await this.#grants.settle(connection)
       if (!connection.closed) await deleteWill(this.#store, connection.id, undefined)
     } catch (error) {
       connection.emit('error', error)
@@ -306,20 +298,6 @@ export class ClusterPersistence implements Persistence {
     if (this.broker.closed) connection.close()
     if (connection.closed) await abandon()
     connection.will = will
-  }
-
-  /**
-   * Stores only the valid, authorized filters. aedes passes all filters of a SUBSCRIBE packet as
-   * soon as it has granted one. A refused filter would fill the client's queue, and an invalid one
-   * would make the client's later connections fail.
-   */
-  async #addGranted(client: Client, wanted: readonly Subscription[]): Promise<void> {
-    const { broker } = this
-    const isGranted = (one: Subscription) =>
-      isValidFilter(one.topic, broker.maxTopicLevels) && maySubscribe(broker, client, one)
-    const grants = wanted.length === 1 ? [true] : await Promise.all(wanted.map(isGranted))
-    const granted = wanted.filter((_, i) => grants[i])
-    await this.#subscriptions.add(client.id, granted)
   }
 
   /**

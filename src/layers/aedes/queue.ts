@@ -1,5 +1,5 @@
 import type { Packet, Recipient } from './api.ts'
-import { brokerOfName, clientKeys, encodeMessage, packetName } from './layout.ts'
+import { brokerOfName, clientKeys, decodeMessage, encodeMessage, packetName } from './layout.ts'
 import type { Store } from './store.ts'
 
 export interface QueueEntry {
@@ -11,6 +11,20 @@ export async function enqueue(store: Store, entries: readonly QueueEntry[]): Pro
   await Promise.all(
     entries.map(({ clientId, op }) => store.write(clientKeys(clientId).queued, [op]))
   )
+}
+
+/** Deletes the packets of a client's queue whose topic `isDropped`. */
+export async function dropQueued(
+  store: Store,
+  clientId: string,
+  isDropped: (topic: string) => boolean
+): Promise<void> {
+  const { queued } = clientKeys(clientId)
+  const keys: string[] = []
+  for await (const { key, value } of store.scan(queued)) {
+    if (isDropped(decodeMessage(value).topic ?? '')) keys.push(key)
+  }
+  await Promise.all(keys.map((key) => store.write(queued, [{ delete: key }])))
 }
 
 /** Returns one entry for each client, with the highest QoS that it subscribed to. */

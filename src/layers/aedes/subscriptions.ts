@@ -19,6 +19,14 @@ const ROWS = `${SUBSCRIPTIONS}/`
 const BOOKMARK = bookmarkOf(SUBSCRIPTIONS)
 const CLOSED = failure('closed', 'the persistence is closed')
 
+/** A subscription as the broker granted it. It is stored under the filter that was asked for. */
+export interface Grant extends Subscription {
+  /** Present if the client asked for another filter or QoS. */
+  readonly asked?: Subscription
+}
+
+export const askedOf = ({ asked, ...granted }: Grant): Subscription => ({ ...granted, ...asked })
+
 /**
  * The subscriptions of persistent sessions. Each broker matches topics against a copy in memory.
  * Every change also writes the BOOKMARK key, so reading it shows whether the copy is current.
@@ -64,9 +72,9 @@ export class Subscriptions {
     this.#stop.abort(this.#error)
   }
 
-  async add(clientId: string, subscriptions: readonly Subscription[]): Promise<void> {
+  async add(clientId: string, subscriptions: readonly Grant[]): Promise<void> {
     const ops = subscriptions.map((subscription) => ({
-      put: keyOf(clientId, subscription.topic),
+      put: keyOf(clientId, askedOf(subscription).topic),
       value: encode({ ...subscription, clientId })
     }))
     await this.#write(ops)
@@ -81,8 +89,8 @@ export class Subscriptions {
     await this.#write(keys.map(({ key }) => ({ delete: key })))
   }
 
-  async ofClient(clientId: string): Promise<Subscription[]> {
-    const subscriptions: Subscription[] = []
+  async ofClient(clientId: string): Promise<Grant[]> {
+    const subscriptions: Grant[] = []
     for await (const { value } of this.#store.scan(keyOf(clientId, ''))) {
       const { clientId: _, ...subscription } = decode<ClientSubscription>(value)
       subscriptions.push(subscription)

@@ -81,6 +81,39 @@ scenario('refused and invalid filters do not enter the session', async ({ b }) =
   expect(stored.map(({ topic }) => topic)).toEqual(['a/+', 'b/#', 'e'])
 })
 
+scenario('a session gets only what the hook granted', async ({ b, sensor }) => {
+  b.authorizeSubscribe = (_, wanted, done) =>
+    done(null, { ...wanted, topic: `ours/${wanted.topic}` })
+  await sensor.publish('theirs/a', 'their retained', 2, true)
+  await sensor.publish('ours/z', 'retained', 2, true)
+  const device = await new Device('x').connect(b)
+  await (await device.subscribe('#', 1)).through('retained')
+  device.drop()
+  await sensor.publish('theirs/b', 'their queued', 2)
+  await sensor.publish('ours/b', 'queued', 2)
+  await (await device.connect(b)).through('queued')
+  await sensor.publish('ours/c', 'live', 2)
+  expect(await device.through('live')).toEqual(['retained', 'queued', 'live'])
+  await storeOf(b).removeSubscriptions({ id: 'x' }, ['#'])
+  expect(await storeOf(b).subscriptionsByTopic('ours/c')).toEqual([])
+})
+
+scenario('the answer at a reconnect replaces the stored one', async ({ b, sensor }) => {
+  const device = await new Device('x').connect(b)
+  await device.subscribe(['narrowed/#', 'refused/#', 'kept'], 1)
+  device.drop()
+  const topics = ['narrowed/out', 'refused/a', 'narrowed/in', 'kept']
+  for (const topic of topics) await sensor.publish(topic, topic, 2)
+  const answers: Record<string, string> = { 'narrowed/#': 'narrowed/in', kept: 'kept' }
+  b.authorizeSubscribe = (_, wanted, done) => {
+    const topic = answers[wanted.topic]
+    setImmediate(() => done(null, topic === undefined ? null : { ...wanted, topic }))
+  }
+  expect(await (await device.connect(b)).through('kept')).toEqual(['narrowed/in', 'kept'])
+  const subscribers = await Promise.all(topics.map((one) => storeOf(b).subscriptionsByTopic(one)))
+  expect(subscribers.map(({ length }) => length)).toEqual([0, 0, 1, 1])
+})
+
 scenario('an overlapping subscription with QoS 0 causes no repeat', async ({ a, b, sensor }) => {
   const device = await subscriber(b, 't/+')
   await device.subscribe(['#', 't/#', '+/+'], 0)

@@ -1,0 +1,135 @@
+import { QlobberDedup } from 'qlobber'
+import { invalid } from '../../base/protocol/errors.ts'
+import type { Client, Subscription } from './api.ts'
+import type { Broker, Connection } from './broker.ts'
+import { dropQueued } from './queue.ts'
+import type { Store } from './store.ts'
+import { askedOf, type Grant, type Subscriptions } from './subscriptions.ts'
+import { isHiddenFrom, isValidFilter, MQTT_SYNTAX } from './topics.ts'
+
+type Authorize = NonNullable<Broker['authorizeSubscribe']>
+
+/** What the hook has answered about a stored subscription, when its client reconnected. */
+interface Review {
+  readonly stored: Grant
+  readonly current: Grant | undefined
+}
+
+/**
+ * Wraps `authorizeSubscribe` of a broker, so that its answers decide what a session receives. On
+ * its own, aedes stores, and sends the retained messages of, the filters that a client asked for,
+ * and keeps a stored filter that the hook refuses later.
+ */
+export class Grants {
+  readonly #store: Store
+  readonly #subscriptions: Subscriptions
+  /** The stored grant of each subscription that aedes is about to restore. */
+  readonly #restoring = new WeakMap<Subscription, Grant>()
+  readonly #reviews = new WeakMap<Client, Review[]>()
+  /** Set while aedes handles an answer of the hook, which is when it calls `add`. */
+  #answer: { readonly client: Client; readonly grant: Grant } | undefined
+
+  constructor(store: Store, subscriptions: Subscriptions) {
+    this.#store = store
+    this.#subscriptions = subscriptions
+  }
+
+  /**
+   * Programs may assign the hook at any time, also one that calls the previous hook. Only the
+   * answer of the latest wrapper is final.
+   */
+  attach(broker: Broker): void {
+    if (broker.authorizeSubscribe === undefined) return
+    let latest: Authorize
+    const set = (hook: Authorize): void => {
+      const wrapper: Authorize = (client, wanted, done) => {
+        if (wrapper === latest) this.#ask(broker, hook, [client, wanted, done])
+        else hook.call(broker, client, wanted, done)
+      }
+      latest = wrapper
+    }
+    set(broker.authorizeSubscribe)
+    Object.defineProperty(broker, 'authorizeSubscribe', { get: () => latest, set })
+  }
+
+  /**
+   * aedes calls this once for each granted filter, each time with all that the client asked for.
+   */
+  add(client: Client, wanted: readonly Subscription[]): Promise<void> {
+    const answer = this.#answer
+    return this.#subscriptions.add(client.id, answer?.client === client ? [answer.grant] : wanted)
+  }
+
+  /** The subscriptions as the client asked for them, so that the hook decides on them again. */
+  async toRestore(client: Client): Promise<Subscription[]> {
+    return (await this.#subscriptions.ofClient(client.id)).map((grant) => {
+      const asked = askedOf(grant)
+      this.#restoring.set(asked, grant)
+      return asked
+    })
+  }
+
+  /** Applies the answers about a reconnecting client's subscriptions to its stored session. */
+  async settle(connection: Connection): Promise<void> {
+    const reviews = this.#reviews.get(connection) ?? []
+    this.#reviews.delete(connection)
+    const changed = reviews.filter(({ stored, current }) => !current || !isSame(stored, current))
+    if (changed.length === 0) return
+    const wasGranted = matcherOf(changed.map(({ stored }) => stored))
+    const isGranted = matcherOf(reviews.flatMap(({ current }) => current ?? []))
+    const drop = () =>
+      dropQueued(this.#store, connection.id, (topic) => wasGranted(topic) && !isGranted(topic))
+    // Drop first, because after a crash only the stored filter shows what must be dropped.
+    await drop()
+    const refused = changed.flatMap(({ stored, current }) => (current ? [] : askedOf(stored).topic))
+    const replaced = changed.flatMap(({ current }) => current ?? [])
+    await this.#subscriptions.remove(connection.id, refused)
+    await this.#subscriptions.add(connection.id, replaced)
+    await drop()
+  }
+
+  #ask(broker: Broker, hook: Authorize, [client, wanted, done]: Parameters<Authorize>): void {
+    const asked = { topic: wanted.topic, qos: wanted.qos }
+    hook.call(broker, client, wanted, (error, granted) => {
+      if (error) return done(error)
+      if (!granted || typeof granted !== 'object') {
+        this.#review(client, wanted, undefined)
+        return done(null, null)
+      }
+      const { topic } = granted
+      const isValid = typeof topic === 'string' && isValidFilter(topic, broker.maxTopicLevels)
+      // aedes has checked the filter that the client asked for.
+      if (!isValid && topic !== asked.topic) {
+        return done(
+          invalid(`authorizeSubscribe granted the invalid filter ${JSON.stringify(topic)}`)
+        )
+      }
+      // aedes looks up retained messages, and emits `subscribe`, with the object that it passed.
+      Object.assign(wanted, granted)
+      const grant = isSame(wanted, asked) ? { ...wanted } : { ...wanted, asked }
+      this.#review(client, wanted, grant)
+      this.#answer = { client, grant }
+      try {
+        done(null, wanted)
+      } finally {
+        this.#answer = undefined
+      }
+    })
+  }
+
+  #review(client: Client, wanted: Subscription, current: Grant | undefined): void {
+    const stored = this.#restoring.get(wanted)
+    if (stored === undefined) return
+    const reviews = this.#reviews.get(client) ?? []
+    reviews.push({ stored, current })
+    this.#reviews.set(client, reviews)
+  }
+}
+
+const isSame = (a: Subscription, b: Subscription): boolean => a.topic === b.topic && a.qos === b.qos
+
+function matcherOf(subscriptions: readonly Subscription[]): (topic: string) => boolean {
+  const filters = new QlobberDedup<string>(MQTT_SYNTAX)
+  for (const { topic } of subscriptions) filters.add(topic, topic)
+  return (topic) => [...filters.match(topic)].some((filter) => !isHiddenFrom(filter, topic))
+}
