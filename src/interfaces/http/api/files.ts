@@ -1,4 +1,4 @@
-import { contentEncoding, PROBLEM, timeout } from './schemas.ts'
+import { contentEncoding, json, PROBLEM, strictObject, timeout } from './schemas.ts'
 import type { Endpoint } from './types.ts'
 
 export const PATH_PARAMETER = {
@@ -17,6 +17,40 @@ export const LIST_LIMIT = {
   title: 'a whole number from 1 to 10000',
   description: 'For a folder: the maximum number of entries.'
 } as const
+
+const FILE_FIELDS = {
+  path: { type: 'string' },
+  size: { type: 'integer', minimum: 0, description: 'The length in bytes.' },
+  etag: { type: 'string', description: 'The ETag, without double quotes.' },
+  type: { type: 'string', description: 'The media type.' },
+  modified: { type: 'integer', description: 'When the file was written, in Unix ms.' },
+  metadata: { type: 'object', additionalProperties: { type: 'string' } }
+} as const
+
+const name = { type: 'string', description: 'The path relative to the listed folder.' } as const
+const FILE_INFO = strictObject(Object.keys(FILE_FIELDS), FILE_FIELDS)
+const LISTED_FILE = strictObject(['kind', 'name', ...Object.keys(FILE_FIELDS)], {
+  kind: { type: 'string', const: 'file' },
+  name,
+  ...FILE_FIELDS
+})
+const LISTED_FOLDER = strictObject(['kind', 'name', 'path'], {
+  kind: { type: 'string', const: 'folder' },
+  name,
+  path: FILE_FIELDS.path
+})
+const FOLDER_PAGE = strictObject(['entries'], {
+  entries: { type: 'array', items: { oneOf: [LISTED_FILE, LISTED_FOLDER] } },
+  next: { type: 'string', description: 'Present if more pages follow. Pass it as `after`.' }
+})
+
+/** By their names in the OpenAPI document. */
+export const FILE_SCHEMAS = {
+  FileInfo: FILE_INFO,
+  ListedFile: LISTED_FILE,
+  ListedFolder: LISTED_FOLDER,
+  FolderPage: FOLDER_PAGE
+}
 
 const etags = { type: 'string', title: 'a list of ETags, or *' } as const
 
@@ -79,6 +113,7 @@ export const FILE_ENDPOINTS = {
           'The content of the file. For a folder, JSON with `entries`, plus `next` if more ' +
           'pages follow.',
         content: ['*/*', {}],
+        jsonSchema: { anyOf: [FOLDER_PAGE, { description: 'The content of a JSON file.' }] },
         ownHeaders
       },
       206: {
@@ -103,10 +138,7 @@ export const FILE_ENDPOINTS = {
     responses: {
       200: {
         description: 'The file is durable on a majority of the replicas.',
-        content: [
-          'application/json',
-          { type: 'object', required: ['path', 'size', 'etag', 'type', 'modified'] }
-        ],
+        content: json(FILE_INFO),
         ownHeaders
       }
     }
@@ -118,7 +150,7 @@ export const FILE_ENDPOINTS = {
     responses: {
       200: {
         description: 'Whether the file existed.',
-        content: ['application/json', { type: 'object', required: ['existed'] }]
+        content: json(strictObject(['existed'], { existed: { type: 'boolean' } }))
       }
     }
   }

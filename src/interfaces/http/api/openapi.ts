@@ -1,10 +1,12 @@
 import { CODES, type Code } from '../../../base/protocol/errors.ts'
 import { TRACE_HEADER } from '../tracing.ts'
-import { PATH_PARAMETER } from './files.ts'
+import { FILE_SCHEMAS, PATH_PARAMETER } from './files.ts'
 import { PARTITION_PARAMETER } from './inspection.ts'
 import { DATABASE_PARAMETER } from './redis.ts'
 import { PROBLEM, RESPONSE_HEADERS } from './schemas.ts'
 import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
+
+type SchemaNames = ReadonlyMap<object, string>
 
 const JSON_TYPE = 'application/json'
 
@@ -59,11 +61,12 @@ const ERROR_HEADERS: Partial<Record<Code, readonly string[]>> = {
 
 export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): object {
   const paths: Record<string, Record<string, object>> = {}
+  const names = nameSchemas(endpoints)
   for (const [name, endpoint] of Object.entries(endpoints)) {
     const pathItem = paths[endpoint.path] ?? {}
     paths[endpoint.path] = pathItem
-    pathItem[endpoint.method.toLowerCase()] = operation(name, endpoint)
-    if (endpoint.head) pathItem.head = headOperation(operation(`${name}Head`, endpoint))
+    pathItem[endpoint.method.toLowerCase()] = operation(name, endpoint, names)
+    if (endpoint.head) pathItem.head = headOperation(operation(`${name}Head`, endpoint, names))
   }
   return {
     openapi: '3.1.1',
@@ -82,17 +85,47 @@ export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): 
     paths,
     components: {
       securitySchemes: { token: { type: 'http', scheme: 'bearer' } },
-      schemas: { Problem: PROBLEM },
+      schemas: Object.fromEntries(
+        Array.from(names, ([schema, name]) => [name, withReferencesInside(schema, names)])
+      ),
       headers: RESPONSE_HEADERS
     }
   }
 }
 
+/**
+ * Names the schema of every JSON response, because generated clients take their types from that.
+ */
+function nameSchemas(endpoints: Readonly<Record<string, Endpoint>>): SchemaNames {
+  const shared = Object.entries({ Problem: PROBLEM, ...FILE_SCHEMAS })
+  const names = new Map<object, string>(shared.map(([name, schema]) => [schema, name]))
+  for (const [id, { responses }] of Object.entries(endpoints)) {
+    for (const [status, { content }] of Object.entries(responses)) {
+      if (content?.[0] !== JSON_TYPE || names.has(content[1])) continue
+      const suffix = status === '200' ? '' : status
+      names.set(content[1], `${id.charAt(0).toUpperCase()}${id.slice(1)}Response${suffix}`)
+    }
+  }
+  return names
+}
+
+/** Replaces the named schemas, at any depth, with references. */
+function withReferences(value: unknown, names: SchemaNames): unknown {
+  if (typeof value !== 'object' || value === null) return value
+  const name = names.get(value)
+  if (name !== undefined) return { $ref: `#/components/schemas/${name}` }
+  if (Array.isArray(value)) return value.map((item) => withReferences(item, names))
+  return withReferencesInside(value, names)
+}
+
+const withReferencesInside = (value: object, names: SchemaNames): object =>
+  Object.fromEntries(Object.entries(value).map(([key, part]) => [key, withReferences(part, names)]))
+
 export function errorCodesOf({ anonymous, errors }: Endpoint): readonly Code[] {
   return [...COMMON_ERRORS, ...(anonymous ? [] : AUTH_ERRORS), ...errors]
 }
 
-function operation(operationId: string, endpoint: Endpoint): object {
+function operation(operationId: string, endpoint: Endpoint, names: SchemaNames): object {
   const { summary, description, path, query, headers, body, responses, anonymous } = endpoint
   const parameters = [
     ...(path.includes('{database}') ? [DATABASE_PARAMETER] : []),
@@ -112,7 +145,7 @@ function operation(operationId: string, endpoint: Endpoint): object {
     parameters,
     ...(body === undefined ? {} : { requestBody: requestBody(body) }),
     responses: {
-      ...describeResponses(responses),
+      ...withReferencesInside(describeResponses(responses), names),
       ...describeErrors(errorCodesOf(endpoint), endpoint)
     }
   }
@@ -141,11 +174,13 @@ function describeResponses(responses: Endpoint['responses']): Record<string, obj
   )
 }
 
-function describeResponse({ description, content, headers, ownHeaders }: ResponseShape): object {
+function describeResponse(shape: ResponseShape): object {
+  const { description, content, jsonSchema, headers, ownHeaders } = shape
+  const json = jsonSchema && { [JSON_TYPE]: { schema: jsonSchema } }
   return {
     description,
     headers: { ...headerReferences([...(headers ?? []), TRACE_HEADER]), ...ownHeaders },
-    ...(content === undefined ? {} : { content: { [content[0]]: { schema: content[1] } } })
+    ...(content === undefined ? {} : { content: { [content[0]]: { schema: content[1] }, ...json } })
   }
 }
 

@@ -60,6 +60,8 @@ export interface ResponseShape {
   readonly description: string
   /** The media type and schema of the body, if there is one. */
   readonly content?: readonly [type: string, schema: object]
+  /** The schema of a JSON body, if `content` allows any media type. */
+  readonly jsonSchema?: object
   /** Keys of `RESPONSE_HEADERS`. */
   readonly headers?: readonly string[]
   /** OpenAPI header objects for the headers that have another meaning in this response. */

@@ -77,3 +77,18 @@ test('every endpoint is documented under a unique operation id', () => {
     }
   }
 })
+
+test('every JSON response has a named schema that lists its required fields', () => {
+  const operations = Object.values(document.paths).flatMap((methods) => Object.values(methods))
+  for (const { operationId, responses } of operations) {
+    const { content = {} } = (responses[200] ?? {}) as { content?: Record<string, object> }
+    const json = content['application/json']
+    if (json === undefined) continue
+    expect(JSON.stringify(json), operationId).toMatch(/^{"schema":{("anyOf":\[{)?"\$ref"/)
+  }
+  const { schemas } = Reflect.get(document, 'components')
+  for (const name of ['FileInfo', 'ListedFile', 'FolderPage', 'DeleteFileResponse']) {
+    const { required, properties } = schemas[name]
+    expect(Object.keys(properties)).toEqual(expect.arrayContaining(required))
+  }
+})
