@@ -123,10 +123,12 @@ groups:
           summary: "the log of {{ $labels.instance }} has {{ $value | humanize1024 }}B"
 
       - alert: KeyMeshCertificateExpiry
-        expr: keymesh_tls_certificate_expiry_days < 14
+        expr: >-
+          keymesh_tls_certificate_expiry_timestamp_seconds - time()
+          < clamp_max(keymesh_tls_certificate_lifetime_seconds / 4, 14 * 86400)
         labels: { severity: warning }
         annotations:
-          summary: "the TLS certificate of {{ $labels.instance }} expires within 14 days"
+          summary: "the TLS certificate of {{ $labels.instance }} expires soon"
 
       - alert: KeyMeshCertificateFiles
         expr: keymesh_tls_reload_failed > 0

@@ -23,7 +23,7 @@ export function tlsAdvice(code: string, withoutTls: string): string | undefined 
   return advice ?? (/^EPROTO$|^ERR_SSL_/.test(code) ? withoutTls : undefined)
 }
 
-/** Reads the files of `--ca`, `--client-cert` and `--client-key`. */
+/** Reads the files of `--ca`, which may be an intermediate, `--client-cert` and `--client-key`. */
 export async function readTlsOptions({ tls }: ConnectionSettings): Promise<SecureContextOptions> {
   const read = (option: string, file: string | undefined) =>
     file === undefined ? undefined : readPemFile(option, file)
@@ -33,7 +33,7 @@ export async function readTlsOptions({ tls }: ConnectionSettings): Promise<Secur
     const cert = await read('--client-cert', tls?.cert)
     const key = (await read('--client-key', tls?.key)) ?? cert
     // The empty passphrase keeps OpenSSL from prompting for one.
-    const options = { ca, cert, key, passphrase: '' }
+    const options = { ca, cert, key, passphrase: '', allowPartialTrustChain: ca !== undefined }
     createSecureContext(options)
     return options
   } catch (cause) {

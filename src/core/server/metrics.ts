@@ -293,8 +293,23 @@ const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_tls_certificate_expiry_days',
-    'Days until the TLS certificate in use expires.',
+    'Days until the first certificate of the TLS chain expires.',
     ({ certificates }) => certificates?.daysLeft
+  ),
+  gauge(
+    'keymesh_tls_certificate_expiry_timestamp_seconds',
+    'When the first certificate of the TLS chain expires, in Unix time.',
+    ({ certificates }) => certificates && certificates.expiresAt / MS_PER_SECOND
+  ),
+  gauge(
+    'keymesh_tls_certificate_lifetime_seconds',
+    'The validity period of the certificate that expires first.',
+    ({ certificates }) => certificates && certificates.lifetimeMs / MS_PER_SECOND
+  ),
+  counter(
+    'keymesh_tls_handshakes_failed_total',
+    'TLS handshakes that failed, including refused certificates.',
+    ({ certificates }) => certificates?.failedHandshakes ?? 0
   ),
   gauge(
     'keymesh_tls_reload_failed',

@@ -22,7 +22,13 @@ export interface MetricsSource {
   readonly disk: DiskCounts
   readonly logLinesDropped: number
   readonly certificates?:
-    | { readonly daysLeft: number; readonly hasReloadFailed: boolean }
+    | {
+        readonly daysLeft: number
+        readonly expiresAt: number
+        readonly lifetimeMs: number
+        readonly failedHandshakes: number
+        readonly hasReloadFailed: boolean
+      }
     | undefined
 }
 

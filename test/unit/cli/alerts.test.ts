@@ -191,9 +191,13 @@ const CASES: Readonly<Record<string, Case>> = {
     at: '7m'
   },
   KeyMeshCertificateExpiry: {
-    series: { [`keymesh_tls_certificate_expiry_days{${OF}}`]: '14x5 13x80' },
+    // A certificate that lives six days has three left, and then one.
+    series: {
+      [`keymesh_tls_certificate_expiry_timestamp_seconds{${OF}}`]: '259200x5 86400x80',
+      [`keymesh_tls_certificate_lifetime_seconds{${OF}}`]: '518400x80'
+    },
     labels: NODE,
-    summary: 'the TLS certificate of a expires within 14 days',
+    summary: 'the TLS certificate of a expires soon',
     at: '2m'
   },
   KeyMeshCertificateFiles: {

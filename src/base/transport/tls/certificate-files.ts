@@ -6,6 +6,10 @@ import { errorMessage } from '../../platform/errors.ts'
 /** Large enough for the certificate bundle of an operating system. */
 const FILE_BYTES_MAX = 4 * 1024 * 1024
 
+const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g
+/** The DER of OpenSSL's X509_CERT_AUX that trusts a certificate for client authentication. */
+const TRUSTED_FOR_CLIENTS = Buffer.from('300c300a06082b06010505070302', 'hex')
+
 /** The paths of a node's PEM files. */
 export interface TlsFiles {
   readonly cert: string
@@ -49,8 +53,14 @@ export async function readPemFile(option: string, file: string): Promise<string>
   }
 }
 
-/** Returns the node's certificate if the files can serve TLS, or throws InvalidCertificate. */
-export function checkPem(pem: Pem, files: TlsFiles): X509Certificate {
+/** A node's certificate, and the one of its chain that expires first. */
+export interface Chain {
+  readonly leaf: X509Certificate
+  readonly firstToExpire: X509Certificate
+}
+
+/** Returns the node's chain if the files can serve TLS, or throws InvalidCertificate. */
+export function checkPem(pem: Pem, files: TlsFiles): Chain {
   const certificate = parseCertificate('tls-cert', files.cert, pem.cert)
   // The empty passphrase keeps OpenSSL from prompting for one.
   const key = orInvalid(
@@ -64,7 +74,23 @@ export function checkPem(pem: Pem, files: TlsFiles): X509Certificate {
   }
   if (files.clientCa !== undefined) parseCertificate('tls-client-ca', files.clientCa, pem.ca ?? '')
   orInvalid(`tls-cert: OpenSSL refuses ${files.cert}`, () => createSecureContext(pem))
-  return certificate
+  const firstToExpire = (pem.cert.match(PEM_CERTIFICATE) ?? [])
+    .map((text) => parseCertificate('tls-cert', files.cert, text))
+    .reduce((a, b) => (Date.parse(b.validTo) < Date.parse(a.validTo) ? b : a), certificate)
+  return { leaf: certificate, firstToExpire }
+}
+
+/**
+ * Makes each certificate of `ca` a trust anchor for clients. OpenSSL otherwise accepts only a chain
+ * that ends in a root, and `tls.Server` ignores the option `allowPartialTrustChain`.
+ */
+export function asClientAnchors(ca: string): string {
+  return ca.replace(PEM_CERTIFICATE, (text) => {
+    const der = Buffer.from(text.replace(/-----[A-Z ]+-----/g, ''), 'base64')
+    const body = Buffer.concat([der, TRUSTED_FOR_CLIENTS]).toString('base64')
+    const lines = body.replace(/.{1,64}/g, '$&\n')
+    return `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}-----END TRUSTED CERTIFICATE-----`
+  })
 }
 
 export function parseCertificate(option: string, file: string, text: string): X509Certificate {

@@ -1,9 +1,11 @@
 import type { X509Certificate } from 'node:crypto'
 import type { Socket } from 'node:net'
-import type { Server, TlsOptions } from 'node:tls'
+import type { Server, TLSSocket, TlsOptions } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import type { Logger } from '../../platform/logger.ts'
 import {
+  asClientAnchors,
+  type Chain,
   checkPem,
   InvalidCertificate,
   type Pem,
@@ -15,6 +17,8 @@ import {
 const POLL_MS = 1_000
 const HANDSHAKE_TIMEOUT_MS = 10_000
 const MS_PER_DAY = 86_400_000
+/** Anyone can cause failed handshakes, so each reason is logged at most this often. */
+const FAILURE_LOG_MS = 60_000
 /** The first byte of every TLS connection (RFC 8446, 5.1). */
 const HANDSHAKE_RECORD = 22
 
@@ -27,7 +31,10 @@ export class Certificates {
   readonly #logger: Logger
   readonly #servers = new Set<Server>()
   #pem: Pem
-  #certificate: X509Certificate
+  #chain: Chain
+  #failedHandshakes = 0
+  /** By error code, of which there are few. */
+  readonly #failureLoggedAt = new Map<string, number>()
   #timer: NodeJS.Timeout | undefined
   #lastProblem: string | undefined
   #loggedProblem: string | undefined
@@ -41,9 +48,9 @@ export class Certificates {
     this.#files = files
     this.#logger = logger
     this.#pem = pem
-    this.#certificate = checkPem(pem, files)
+    this.#chain = checkPem(pem, files)
     // An expired certificate does not prevent the start: other nodes need this node's replicas.
-    const reason = this.#validityProblem(this.#certificate)
+    const reason = this.#validityProblem(this.#chain.leaf)
     if (reason !== undefined) logger.log('error', 'TLS certificate is not valid', { reason })
   }
 
@@ -51,6 +58,7 @@ export class Certificates {
   get serverOptions(): TlsOptions {
     return {
       ...this.#pem,
+      ca: this.#pem.ca && asClientAnchors(this.#pem.ca),
       minVersion: 'TLSv1.2',
       requestCert: this.#pem.ca !== undefined,
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS
@@ -58,7 +66,21 @@ export class Certificates {
   }
 
   get daysLeft(): number {
-    return (Date.parse(this.#certificate.validTo) - Date.now()) / MS_PER_DAY
+    return (this.expiresAt - Date.now()) / MS_PER_DAY
+  }
+
+  /** When the first certificate of the chain expires, in Unix ms. */
+  get expiresAt(): number {
+    return Date.parse(this.#chain.firstToExpire.validTo)
+  }
+
+  /** The whole validity period of that certificate. */
+  get lifetimeMs(): number {
+    return this.expiresAt - Date.parse(this.#chain.firstToExpire.validFrom)
+  }
+
+  get failedHandshakes(): number {
+    return this.#failedHandshakes
   }
 
   /** Whether the files are unusable, so that the node serves an earlier certificate. */
@@ -72,6 +94,7 @@ export class Certificates {
    */
   attach<S extends Server>(server: S, plaintextReply: string): S {
     answerPlaintext(server, plaintextReply)
+    server.on('tlsClientError', (error, socket) => this.#onFailedHandshake(error, socket))
     server.once('listening', () => {
       server.setSecureContext(this.serverOptions)
       this.#servers.add(server)
@@ -93,6 +116,20 @@ export class Certificates {
     }
   }
 
+  #onFailedHandshake(error: NodeJS.ErrnoException, socket: TLSSocket): void {
+    this.#failedHandshakes++
+    // For a refused certificate, `error` says only that the connection was closed.
+    const refusal = socket.authorizationError
+    const reason = String(refusal ?? error.code)
+    const now = performance.now()
+    if (now < (this.#failureLoggedAt.get(reason) ?? -FAILURE_LOG_MS) + FAILURE_LOG_MS) return
+    this.#failureLoggedAt.set(reason, now)
+    const advice = refusal && {
+      advice: 'the caller needs a valid certificate of a CA in --tls-client-ca'
+    }
+    this.#logger.log('warn', 'TLS handshake failed', { reason, ...advice })
+  }
+
   #poll(): void {
     this.#timer = setTimeout(() => {
       if (this.#servers.size === 0) this.#timer = undefined
@@ -101,13 +138,13 @@ export class Certificates {
   }
 
   #replace(pem: Pem): void {
-    const certificate = checkPem(pem, this.#files)
-    const problem = this.#validityProblem(certificate)
+    const chain = checkPem(pem, this.#files)
+    const problem = this.#validityProblem(chain.leaf)
     if (problem !== undefined) throw new InvalidCertificate(problem)
     this.#pem = pem
-    this.#certificate = certificate
+    this.#chain = chain
     for (const server of this.#servers) server.setSecureContext(this.serverOptions)
-    this.#logger.log('info', 'TLS certificate reloaded', { validTo: certificate.validTo })
+    this.#logger.log('info', 'TLS certificate reloaded', { validTo: chain.leaf.validTo })
   }
 
   /**

@@ -1,0 +1,64 @@
+import { once } from 'node:events'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer, get, type RequestOptions } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, expect, onTestFinished, test } from 'vitest'
+import { Certificates } from '../../../../../src/base/transport/tls/certificates.ts'
+import type { ConnectionSettings } from '../../../../../src/cli/client-settings.ts'
+import { readTlsOptions } from '../../../../../src/cli/client-tls.ts'
+import { createCertificate } from '../../../../processes/certificates.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'keymesh-tls-'))
+afterAll(() => rmSync(directory, { recursive: true }))
+
+const root = createCertificate(directory, 'root')
+const issuer = createCertificate(directory, 'issuer', 3, root)
+const own = createCertificate(directory, 'own', 20, issuer)
+const stranger = createCertificate(directory, 'stranger', 20, root)
+const chainFile = join(directory, 'chain.crt')
+writeFileSync(chainFile, own.cert + issuer.cert)
+
+async function serve(clientCa?: string) {
+  const lines: object[] = []
+  const log = (_: string, event: string, fields = {}) => void lines.push({ event, ...fields })
+  const files = { cert: chainFile, key: own.keyFile, clientCa }
+  const certificates = await Certificates.open(files, { log, isEnabled: () => true })
+  const server = createServer(certificates.serverOptions, (_, response) => response.end())
+  await once(certificates.attach(server, '').listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => void server.close())
+  const { port } = server.address() as AddressInfo
+  const call = async (options: RequestOptions): Promise<unknown> => {
+    const request = get({ host: '127.0.0.1', port, agent: false, ...options })
+    const [response] = await once(request, 'response')
+    return response.resume().statusCode
+  }
+  return { certificates, server, lines, call }
+}
+
+test('an intermediate client CA admits its own callers, and no others of its root', async () => {
+  const { certificates, server, lines, call } = await serve(issuer.certFile)
+  expect(await call({ ca: root.cert, ...own })).toBe(200)
+  for (let i = 0; i < 3; i++) {
+    const failed = once(server, 'tlsClientError')
+    await expect(call({ ca: root.cert, ...stranger })).rejects.toThrow(/hang up|RESET/)
+    await failed
+  }
+  expect(certificates.failedHandshakes).toBe(3)
+  expect(lines).toMatchObject([
+    { event: 'TLS handshake failed', reason: 'SELF_SIGNED_CERT_IN_CHAIN' }
+  ])
+})
+
+test('--ca may be an intermediate', async () => {
+  const { call } = await serve()
+  const trusting = (ca: string) => readTlsOptions({ tls: { ca } } as ConnectionSettings)
+  expect(await call(await trusting(issuer.certFile))).toBe(200)
+  await expect(call(await trusting(stranger.certFile))).rejects.toThrow('issuer certificate')
+})
+
+test('the expiry is that of the first certificate of the chain to expire', async () => {
+  const { daysLeft, lifetimeMs } = (await serve()).certificates
+  expect([daysLeft, lifetimeMs / 86_400_000].map(Math.round)).toEqual([3, 3])
+})
