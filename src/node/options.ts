@@ -81,8 +81,11 @@ export interface NodeOptions {
    * 127.0.0.1. Default `127.0.0.1:8101`.
    */
   readonly http?: string | number
-  /** The bearer token that HTTP callers must send. Required unless `http` is a loopback address. */
-  readonly httpToken?: string
+  /**
+   * The bearer token that HTTP callers must send, or two while it is being changed. Required unless
+   * `http` is a loopback address.
+   */
+  readonly httpToken?: string | readonly string[]
   /** Whether the HTTP address serves the console at `/ui/`. Default true. */
   readonly ui?: boolean
   /**
@@ -156,7 +159,7 @@ export interface CheckedOptions extends ClusterKeys {
   readonly seeds: readonly string[]
   readonly formation: FormationOptions
   readonly http: HttpAddress | undefined
-  readonly httpToken: string | undefined
+  readonly httpToken: string | readonly string[] | undefined
   readonly ui: boolean
   readonly redis: HttpAddress | undefined
   readonly s3: (HttpAddress & { readonly masterKeys: MasterKeys }) | undefined
@@ -468,9 +471,13 @@ function checkClusterKeys(key: NodeOptions['clusterKey']): ClusterKeys {
   return parseClusterKeys(key) ?? refuse(`cluster key: must be 64 hex digits; ${advice}`)
 }
 
-function checkToken(token: string | undefined): string | undefined {
+function checkToken(token: NodeOptions['httpToken']): CheckedOptions['httpToken'] {
   if (token === undefined) return undefined
-  if (!/^[\x21-\x7e]{1,1024}$/.test(token)) {
+  const tokens = [token].flat()
+  if (tokens.length < 1 || tokens.length > 2) {
+    refuse(`http token: give one token, or the new and the old one, not ${tokens.length}`)
+  }
+  if (!tokens.every((one) => typeof one === 'string' && /^[\x21-\x7e]{1,1024}$/.test(one))) {
     refuse('http token: must be 1 to 1,024 printable ASCII characters without a space')
   }
   return token

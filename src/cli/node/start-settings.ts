@@ -167,18 +167,24 @@ export function processSettings(values: SettingValues): Omit<StartSettings, 'nod
   }
 }
 
+/** While the token is being changed, the file has two, each on its own line. */
+function readHttpToken(file: string | undefined, sources: Sources): NodeOptions['httpToken'] {
+  if (file === undefined) return undefined
+  const tokens = readSecret('http-token-file', file).split(/\s*\n\s*/)
+  // Warn about a quoted token, but keep the quotes: existing clients may be sending them.
+  if (tokens.some((token) => /^(["']).*\1$/.test(token))) {
+    sources.warn?.(`http-token-file: the quotes in ${file} are treated as part of the token`)
+  }
+  return tokens.length === 1 ? tokens[0] : tokens
+}
+
 /** Builds the options of the node, and reads its key and token files. Throws InvalidOptions. */
 export function startSettings(values: SettingValues, sources: Sources): StartSettings {
   const text = (name: string): string | undefined => values.get(name) as string | undefined
   const items = (name: string) => values.get(name) as readonly string[] | undefined
   const number = (name: string) => values.get(name) as number | undefined
   const isSet = (name: string) => values.get(name) as boolean | undefined
-  const tokenFile = text('httpTokenFile')
-  const token = tokenFile === undefined ? undefined : readSecret('http-token-file', tokenFile)
-  // Warn about a quoted token, but keep the quotes: existing clients may be sending them.
-  if (/^(["']).*\1$/.test(token ?? '')) {
-    sources.warn?.(`http-token-file: the quotes in ${tokenFile} are treated as part of the token`)
-  }
+  const token = readHttpToken(text('httpTokenFile'), sources)
   const listeners = LISTENER_NAMES.filter((name) => text(name) !== undefined)
   const node: NodeOptions = {
     data: text('data') ?? NODE_DEFAULTS.data,

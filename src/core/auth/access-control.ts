@@ -21,8 +21,8 @@ interface AccessControlDeps {
   readonly timers: Timers
   /** The cluster time, which decides when tokens expire. */
   readonly time: () => number
-  /** The token that gives admin rights on this node's HTTP API. */
-  readonly adminToken?: string | undefined
+  /** The tokens that give admin rights on this node's HTTP API. */
+  readonly adminToken?: string | readonly string[] | undefined
   readonly audit?: AuditLog | undefined
 }
 
@@ -76,7 +76,7 @@ export class AccessControl {
   readonly logins = { ok: 0, failed: 0 }
   readonly #deps: AccessControlDeps
   readonly #context: CallerContext
-  readonly #adminHash: Uint8Array | undefined
+  readonly #adminHashes: readonly Uint8Array[]
   readonly #throttle = new LoginThrottle()
   /**
    * The addresses that have logged in with the HTTP token. Failed logins by other callers never
@@ -90,7 +90,7 @@ export class AccessControl {
   constructor(deps: AccessControlDeps) {
     const { clock, audit, adminToken } = deps
     this.#deps = deps
-    this.#adminHash = adminToken === undefined ? undefined : sha256(adminToken)
+    this.#adminHashes = [adminToken ?? []].flat().map((token) => sha256(token))
     this.#context = {
       clock,
       audit,
@@ -170,8 +170,8 @@ export class AccessControl {
       done(this.#accept(this.#credentialsOf(account), origin))
       return
     }
-    const adminHash = origin.via === 'client' ? undefined : this.#adminHash
-    const isAdmin = adminHash !== undefined && isSameHash(sha256(token), adminHash)
+    const adminHashes = origin.via === 'client' ? [] : this.#adminHashes
+    const isAdmin = adminHashes.some((hash) => isSameHash(sha256(token), hash))
     const now = this.#deps.clock.monotonic()
     const waitMs =
       isAdmin && this.#adminAddresses.has(address) ? 0 : this.#throttle.waitMs(address, now)

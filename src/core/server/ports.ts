@@ -46,8 +46,8 @@ export interface NodeDeps {
 
 export interface AccessDeps {
   readonly clientAddress: ClientAddress
-  /** The HTTP token, which has the admin permission. */
-  readonly adminToken?: string | undefined
+  /** The HTTP tokens, which have the admin permission. */
+  readonly adminToken?: string | readonly string[] | undefined
   readonly audit?: (AuditSettings & { readonly output: AuditOutput }) | undefined
 }
 

@@ -22,14 +22,16 @@ export interface TrustedOrigins {
 /** IP addresses, names without a dot, and domains that nobody can register in the public DNS. */
 const PRIVATE_HOST = /^([\d.]+|[^.]+|.+\.(localhost|local|internal|home\.arpa))$/
 
-/** Requires `token` if it is set. Otherwise allows all clients except untrusted web pages. */
+/**
+ * Requires one of `token` if it is set. Otherwise allows all clients except untrusted web pages.
+ */
 export function createAccessCheck(
   listenHost: string,
-  token: string | undefined,
+  token: string | readonly string[] | undefined,
   trusted: TrustedOrigins = []
 ): AccessCheck {
   if (token === undefined) return createOriginCheck(listenHost, trusted)
-  const expectedDigest = digest(token)
+  const expected = [token].flat().map((one) => digest(one))
   return ({ authorization }) => {
     if (authorization === undefined)
       return failure(
@@ -38,7 +40,8 @@ export function createAccessCheck(
       )
     const bearerToken = /^Bearer +([^ ]+) *$/i.exec(authorization)?.[1] ?? ''
     // Compare fixed-length digests, so that the timing does not reveal even the token's length.
-    if (timingSafeEqual(digest(bearerToken), expectedDigest)) return undefined
+    const given = digest(bearerToken)
+    if (expected.some((one) => timingSafeEqual(given, one))) return undefined
     return failure('unauthenticated', 'the bearer token does not match the token of this node')
   }
 }

@@ -47,7 +47,7 @@ import { allowConsoleOrigins, ConsoleOrigins } from './ui/console-origins.ts'
 interface HttpOptions {
   /** With `--processes`, all processes listen on the same socket unless `exclusive` is set. */
   readonly address: { readonly host: string; readonly port: number; readonly exclusive?: boolean }
-  readonly token: string | undefined
+  readonly token: string | readonly string[] | undefined
   readonly certificates?: Certificates | undefined
   /** Whether to serve the console. */
   readonly ui?: boolean

@@ -101,7 +101,7 @@ export class SecuredCluster {
     }
     const output = { write, close: () => {} }
     node.access = (process) => ({
-      adminToken: HTTP_TOKEN,
+      adminToken: ['the-next-http-token', HTTP_TOKEN],
       audit: { output, reads: false, writes: true, hashesKeys: false, isRequired: true },
       clientAddress: {
         recoveryHash: sha256(tokenOf(node.name).secret),

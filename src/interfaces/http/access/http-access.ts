@@ -93,7 +93,7 @@ export class HttpAccess {
   constructor(
     backend: () => Backend,
     listenHost: string,
-    httpToken: string | undefined,
+    httpToken: string | readonly string[] | undefined,
     trusted?: TrustedOrigins
   ) {
     this.#backend = backend

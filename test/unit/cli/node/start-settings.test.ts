@@ -157,3 +157,9 @@ test('a list may have line breaks between its items, but not within one', () => 
   expect(from({}, { KEYMESH_SEED: 'a:1,\n\tb:1\n' }).node.seeds).toEqual(['a:1', 'b:1'])
   expect(() => from({}, { KEYMESH_SEED: 'a:1\nb:1' })).toThrow('has a control character')
 })
+
+test('a token file may have the new and the old token', () => {
+  const values = new Map([['httpTokenFile', file('two-tokens', 'new,1\r\n\r\nold\r\n')]])
+  const { node } = startSettings(values, { flags: {}, environment: {} })
+  expect(node.httpToken).toEqual(['new,1', 'old'])
+})

@@ -172,3 +172,9 @@ test('the time spent reading the body counts toward the timeout', async () => {
   expect([...backend.table.keys()]).toEqual(['b'])
   expect(backend.timeouts[0]).toBeLessThanOrEqual(59_960)
 })
+
+test('either of two tokens is accepted', () => {
+  const check = createAccessCheck('0.0.0.0', ['new', 'old'])
+  const codeFor = (token: string) => check({ authorization: `Bearer ${token}` }, '/')?.code
+  expect(['new', 'old', 'new,old'].map(codeFor)).toEqual([undefined, undefined, 'unauthenticated'])
+})
