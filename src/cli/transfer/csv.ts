@@ -19,6 +19,7 @@ export const CSV: Format = {
 
 const HEADER_LINE_MAX = 20
 const OPEN_QUOTE = 'a quote is not closed'
+const SHORT_ROW = 'the row has fewer cells than the header; the file may have been cut off'
 const DELIMITERS = [',', ';', '\t', '|']
 /**
  * Matches a cell that a spreadsheet would run as a formula, even after leading apostrophes. An
@@ -70,7 +71,7 @@ function findHeader({ start, keyField }: Input): Header | undefined {
 async function* readRows(input: Input): AsyncIterable<Line> {
   const { start, keyField } = input
   const header = findHeader(input)
-  if (header !== undefined) yield* readBelow(header, input.chunks)
+  if (header !== undefined) yield* readBelow(header, input)
   else if (start.trim() !== '') {
     const first = quote(start.trimStart().split(LINE_END, 1).join())
     const advice = 'begin the file with "key,value", or name the key column with --key FIELD'
@@ -78,7 +79,7 @@ async function* readRows(input: Input): AsyncIterable<Line> {
   }
 }
 
-async function* readBelow(header: Header, chunks: AsyncIterable<Buffer>): AsyncIterable<Line> {
+async function* readBelow(header: Header, { chunks, keyField }: Input): AsyncIterable<Line> {
   let names: readonly string[] = []
   let nextLine = 1
   const toLine = ({ record: cells, raw }: { record: string[]; raw: string }): Line | null => {
@@ -87,6 +88,11 @@ async function* readBelow(header: Header, chunks: AsyncIterable<Buffer>): AsyncI
     if (number === header.line) names = cells
     if (number <= header.line || isEmptyRow(cells)) return null
     if (cells.some((cell) => hasOpenQuote(cell, raw))) return invalidLine(number, OPEN_QUOTE)
+    // Without --key, a row may omit optional fields, unless the file ends within it.
+    const isShort = names.slice(cells.length).some((name) => name.trim() !== '')
+    if (isShort && (keyField !== undefined || !/[\r\n]$/.test(raw))) {
+      return invalidLine(number, SHORT_ROW)
+    }
     return { number, parse: () => parseRow(names, cells) }
   }
   const parser = parse({

@@ -1,4 +1,5 @@
 import { concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
+import { loadHash } from '../../base/protocol/partitioning.ts'
 import { backendOf } from '../../client/keymesh.ts'
 import { RemoteRedis } from '../../client/redis/remote-call.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
@@ -22,6 +23,7 @@ import {
 } from './record.ts'
 import { type CheckedRecord, writeAll } from './record-writer.ts'
 import { redisWritesOf } from './redis-values.ts'
+import { RepeatedKeys } from './repeated-keys.ts'
 import { Source } from './source.ts'
 import { ImportedStores } from './stores.ts'
 
@@ -47,17 +49,32 @@ export async function importFile(invocation: Invocation): Promise<CommandResult>
         'FIELD'
     )
   }
+  const { replaced } = reader
+  if (replaced > 0) {
+    printMessage(
+      `${formatCount(replaced, 'line')} with the same key as an earlier one; only the last line ` +
+        'of a key is kept'
+    )
+  }
   const failed = dryRun
     ? 0
     : await withRouter(connection, signal, (router) => write(reader, router, invocation))
-  const { keys, expired } = reader
+  const { expired } = reader
+  const keys = Math.max(0, reader.keys - replaced)
   const facts = [
     `${dryRun ? 'would import' : 'imported'} ${formatCount(keys, 'key')}`,
+    ...(replaced > 0 ? [`dropped ${formatCount(replaced, 'duplicate')}`] : []),
     ...(expired > 0 ? [`skipped ${formatCount(expired, 'expired key')}`] : []),
     ...(failed > 0 ? [`${formatCount(failed, 'item')} could not be imported`] : [])
   ]
   return {
-    json: () => ({ keys, expired, dryRun, ...(failed > 0 && { skipped: failed }) }),
+    json: () => ({
+      keys,
+      expired,
+      dryRun,
+      ...(replaced > 0 && { duplicates: replaced }),
+      ...(failed > 0 && { skipped: failed })
+    }),
     plain: () => facts.join('; '),
     exitCode: failed > 0 ? EXIT.no : EXIT.done
   }
@@ -93,6 +110,8 @@ async function write(
 class RecordReader {
   keys = 0
   expired = 0
+  /** How many of `keys` a later line replaces. Set by `check`. */
+  replaced = 0
   readonly placements = new RedisPlacements()
   readonly stores = new ImportedStores()
   readonly ignoredFields = new Set<string>()
@@ -119,10 +138,14 @@ class RecordReader {
       if (lines.length < LINES_PER_PROBLEM_MAX) lines.push(line)
       if (problems.size < PROBLEMS_SHOWN_MAX) problems.set(reason, lines)
     })
+    await loadHash()
+    const repeated = new RepeatedKeys()
     for await (const record of records) {
+      if (!record.appends) repeated.add(record.key)
       this.placements.add(record)
       this.stores.add(record)
     }
+    this.replaced = repeated.count()
     if (refused === 0) return
     const list = [...problems]
       .map(([reason, lines]) => `Line ${lines.join(', line ')}: ${reason}`)

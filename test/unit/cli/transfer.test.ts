@@ -3,7 +3,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterAll, expect, test } from 'vitest'
+import type { Invocation } from '../../../src/cli/result.ts'
 import { CSV } from '../../../src/cli/transfer/csv.ts'
+import { importFile } from '../../../src/cli/transfer/import.ts'
 import { JSON_LINES } from '../../../src/cli/transfer/json.ts'
 import { fieldsOf, InvalidRecord, recordOf } from '../../../src/cli/transfer/record.ts'
 import { redisWritesOf } from '../../../src/cli/transfer/redis-values.ts'
@@ -75,6 +77,30 @@ test('another encoding is read if it is named', async () => {
 test('a missing quote or brace does not hide the following lines', async () => {
   const results = await read('{"key":"a\r\n{"key":"b","value":1\r\nc\r\n{"key":"d","value":2}')
   expect(results.map((result) => result.slice(0, 3))).toEqual(['1: ', '2: ', 'd=2'])
+})
+
+test('a row that is cut off is refused', async () => {
+  const short = expect.stringMatching(/^2: the row has fewer cells/)
+  expect(await read('id,name,city\n1,Ada\n', { keyField: 'id' })).toEqual([short])
+  expect(await read('id,name,\n1,\n', { keyField: 'id' })).toEqual(['1={"id":"1","name":""}'])
+  expect(await read('key,value,ttl\na,cut o')).toEqual([short])
+  expect(await read('key,value,ttl\r\na,1\r\nb,2\r\n')).toEqual(['a=1', 'b=2'])
+})
+
+test('a repeated key is counted once, and reported', async () => {
+  const file = join(directory, 'repeated.csv')
+  const lines = Array.from({ length: 1_502 }, (_, i) => `${i % 1_500},x\n`)
+  writeFileSync(file, `id,name\n${lines.join('')}`)
+  const result = await importFile({
+    args: [file],
+    values: new Map<string, unknown>([
+      ['key', 'id'],
+      ['dryRun', true]
+    ]),
+    connection: { isQuiet: true },
+    signal: new AbortController().signal
+  } as unknown as Invocation)
+  expect(result.json()).toEqual({ keys: 1_500, expired: 0, dryRun: true, duplicates: 2 })
 })
 
 test('whole rows keep all digits and leading zeros', async () => {
