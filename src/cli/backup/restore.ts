@@ -23,7 +23,7 @@ import { incomplete } from './incomplete.ts'
 import { type Chain, InputFiles, requireComplete } from './input-files.ts'
 import { type Choice, NAME_ADVICE, readChoice, requireSaved } from './names.ts'
 import { STANDARD_STREAM } from './output-file.ts'
-import { readPrefix, targetOf } from './target.ts'
+import { pagedValueCheck, readPrefix, type Target, targetOf } from './target.ts'
 
 interface Job extends Invocation, Choice {
   readonly chain: Chain
@@ -58,7 +58,11 @@ export async function restore(invocation: Invocation): Promise<CommandResult> {
   })
 }
 
-async function run(job: Job, router: RequestRouter, target: RestoreTarget): Promise<CommandResult> {
+async function run(
+  job: Job,
+  router: RequestRouter,
+  target: Target & RestoreTarget
+): Promise<CommandResult> {
   const { backup, selection, named, values, connection, signal } = job
   const { timeoutMs } = target
   const users = usersToRestore(job)
@@ -71,6 +75,7 @@ async function run(job: Job, router: RequestRouter, target: RestoreTarget): Prom
   const request = {
     ...{ kv: clientOn(router, timeoutMs), call: { signal, timeout: timeoutMs }, now: Date.now },
     ...{ backup, selection, named: named?.store, restorer, onSkipped },
+    checkPagedValue: pagedValueCheck(target.clusterVersion),
     deletesOthers: values.get('deleteOthers') === true
   }
   const [planned, totals] = [noTotals(), noTotals()]

@@ -1,8 +1,15 @@
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { BACKUPS_SINCE, upgradeRequiredMessage } from '../../base/protocol/formats.ts'
+import {
+  BACKUPS_SINCE,
+  isOlderVersion,
+  upgradeRequiredMessage
+} from '../../base/protocol/formats.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
+import { valueSince } from '../../interfaces/redis/engine/values/stored-version.ts'
+import type { RestoreRequest } from '../../layers/backup/restore-plan.ts'
+import { quoteKey } from '../../layers/backup/selection.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { parseKeyPart } from '../input.ts'
 import type { Invocation } from '../result.ts'
@@ -11,8 +18,9 @@ import { kebab, type SettingValues } from '../settings.ts'
 /** Without `--timeout`, a request waits long enough for elections and restarts. */
 const REQUEST_TIMEOUT_MS = 60_000
 
-interface Target {
+export interface Target {
   readonly cluster: ClusterId
+  readonly clusterVersion: number
   readonly partitions: number
   readonly timeoutMs: number
   readonly signal: AbortSignal
@@ -27,7 +35,18 @@ export function targetOf({ view }: RequestRouter, invocation: Invocation): Targe
   }
   const { values, connection, signal } = invocation
   const timeoutMs = values.has('timeout') ? connection.timeoutMs : REQUEST_TIMEOUT_MS
-  return { cluster: clusterId, partitions: settings.partitions, timeoutMs, signal }
+  return { cluster: clusterId, clusterVersion, partitions: settings.partitions, timeoutMs, signal }
+}
+
+/** The check throws KeyMeshError for a Redis value that an older node would misread. */
+export function pagedValueCheck(clusterVersion: number): RestoreRequest['checkPagedValue'] {
+  return (key, head) => {
+    const since = isOlderVersion(clusterVersion) ? valueSince(head) : 0
+    if (since <= clusterVersion) return
+    const reason = upgradeRequiredMessage(since, clusterVersion)
+    const message = `cannot restore the Redis key ${quoteKey(key)}: ${reason}. Nothing was changed`
+    throw errorOf(failure('too_few_nodes', message))
+  }
 }
 
 /** Throws InvalidOptions. */

@@ -1,6 +1,7 @@
 import { ByteReader, ByteWriter, compareBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import type { Section, SweepSections } from '../../base/protocol/evaluation/databases.ts'
 import {
+  hasExpiryHeader,
   prefixOfSection,
   SECTION_ROOTS,
   SECTIONS,
@@ -12,6 +13,8 @@ export interface KeyCount {
   /** The number of keys with a TTL, and the sum of their expiry times. */
   expiring: number
   expirySum: bigint
+  /** Whether a hash has had expiring fields since the section was last empty. */
+  hasExpiringFields: boolean
 }
 
 /** A pass has yet to visit the keys from `cursor` on whose revisions are at most `floor`. */
@@ -29,6 +32,11 @@ export interface SavedDatabases {
 interface Version {
   readonly revision: number
   readonly expiresAt?: number | undefined
+}
+
+interface NewVersion extends Version {
+  readonly value: Uint8Array
+  readonly attributes?: { readonly pageSet?: string | undefined } | undefined
 }
 
 const LOW_BITS = 48n
@@ -102,6 +110,10 @@ export class RedisDatabases {
       : undefined
   }
 
+  get sectionsWithExpiringFields(): readonly Section[] {
+    return [...this.#counts].filter(([, count]) => count.hasExpiringFields).map(([at]) => at)
+  }
+
   /** `floor` is the group's counter. */
   begin(floor: number, hasKeys: boolean): void {
     if (this.#hasBegun) return
@@ -114,7 +126,7 @@ export class RedisDatabases {
   onChange(
     key: Uint8Array,
     before: Version | undefined,
-    after: Version | undefined,
+    after: NewVersion | undefined,
     isExpired: boolean
   ): void {
     const section = this.#hasBegun ? sectionOfKey(key) : undefined
@@ -123,6 +135,9 @@ export class RedisDatabases {
     if (after !== undefined && this.#isCounted(section, key, after)) this.#add(section, after, 1)
     if (before !== undefined && this.#isCounted(section, key, before))
       this.#add(section, before, -1)
+    if (after?.attributes?.pageSet === undefined || !hasExpiryHeader(after.value)) return
+    const count = this.#counts.get(section)
+    if (count !== undefined) count.hasExpiringFields = true
   }
 
   flush(sections: readonly Section[], floor: number): void {
@@ -162,7 +177,7 @@ export class RedisDatabases {
   #add(section: Section, { expiresAt }: Version, sign: 1 | -1): void {
     let count = this.#counts.get(section)
     if (count === undefined) {
-      count = { keys: 0, expiring: 0, expirySum: 0n }
+      count = { keys: 0, expiring: 0, expirySum: 0n, hasExpiringFields: false }
       this.#counts.set(section, count)
     }
     count.keys += sign
@@ -200,12 +215,13 @@ function readMap<T>(reader: ByteReader, size: number, read: () => T): Map<number
 }
 
 export function writeDatabases(writer: ByteWriter, saved: SavedDatabases): void {
-  writeMap(writer.varint(saved.expiredCount), saved.counts, ({ keys, expiring, expirySum }) => {
+  writeMap(writer.varint(saved.expiredCount), saved.counts, (count) => {
+    const { keys, expiring, expirySum, hasExpiringFields } = count
     writer
       .varint(keys)
       .varint(expiring)
       .varint(Number(expirySum >> LOW_BITS))
-    writer.varint(Number(expirySum % (1n << LOW_BITS)))
+    writer.varint(Number(expirySum % (1n << LOW_BITS))).u8(hasExpiringFields ? 1 : 0)
   })
   writeMap(writer, saved.passes, ({ floor, cursor }) => writer.varint(floor).bytes(cursor))
 }
@@ -216,7 +232,8 @@ export function readDatabases(reader: ByteReader): SavedDatabases {
     counts: readMap(reader, SECTIONS, () => ({
       keys: reader.varint(),
       expiring: reader.varint(),
-      expirySum: (BigInt(reader.varint()) << LOW_BITS) + BigInt(reader.varint())
+      expirySum: (BigInt(reader.varint()) << LOW_BITS) + BigInt(reader.varint()),
+      hasExpiringFields: reader.boolean()
     })),
     passes: readMap(reader, SECTIONS + SECTION_ROOTS.length, () => ({
       floor: reader.varint(),

@@ -67,7 +67,16 @@ export class RedisFeature implements Feature {
   }
 
   tick(now: number): void {
-    if (this.#node.membership.map !== undefined && !this.#node.stopping) this.#service?.tick(now)
+    if (this.#node.membership.map === undefined || this.#node.stopping) return
+    if (this.#service !== undefined) this.#service.tick(now)
+    else if (this.#waiting.length === 0 && this.#leadsExpiringFields) this.use(() => {})
+  }
+
+  /** Those must expire even if no command ever reaches this node. */
+  get #leadsExpiringFields(): boolean {
+    for (const { isLeader, state } of this.#node.host.replicas())
+      if (isLeader && state.databases.sectionsWithExpiringFields.length > 0) return true
+    return false
   }
 
   #createService(): void {

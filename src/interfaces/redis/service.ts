@@ -84,6 +84,8 @@ export class RedisService implements RedisExecutor {
     const databaseSizes = new DatabaseSizes(node)
     this.databaseSizes = databaseSizes
     this.#fieldExpiries = new FieldExpiries({
+      host,
+      readRange: node.readRange,
       timers: node.timers,
       run: (database, argv, done) => this.openSession().run(database, argv, done)
     })
@@ -175,6 +177,7 @@ export class RedisService implements RedisExecutor {
 
   tick(now: number): void {
     this.leader.tick(now)
+    this.#fieldExpiries.tick()
     if (now < this.#refreshAt) return
     this.#refreshAt = Number.POSITIVE_INFINITY
     const cache = this.#deps.settings

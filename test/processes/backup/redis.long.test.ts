@@ -68,6 +68,20 @@ test.each([
   await target.redis('select 3; get spread', '+OK $1 1')
 })
 
+test('a chain of backups keeps a flush and the expiry times of fields', async () => {
+  const [source, target] = await Promise.all([startStore('flushed', 2), startStore('copy', 3)])
+  const [full, increment] = [file('full.backup'), file('increment.backup')]
+  await source.redis('mset old 1 {old} 1 both 1', '+OK')
+  await source.keymesh(['backup', full])
+  await source.redis('flushdb; set both 2; hset h a 1 b 2 c 3', '+OK +OK :3')
+  await source.redis('hexpireat h 4000000000 fields 1 a', '*1 :1')
+  await source.redis('hpexpire h 1 fields 1 b', '*1 :1')
+  await source.keymesh(['backup', increment, '--since', full])
+  await target.keymesh(['restore', full, increment])
+  await target.redis('dbsize; exists old {old}; get both', ':2 :0 $1 2')
+  await target.redis('hexpiretime h fields 3 a b c', '*3 :4000000000 :-2 :-1')
+})
+
 test('keys that Redis clients could not see are refused', async () => {
   const target = await startStore('unspread', 1)
   await target.redis('select 1; set own 1', '+OK +OK')

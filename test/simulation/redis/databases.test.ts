@@ -1,9 +1,16 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { KeyspaceStats } from '../../../src/interfaces/redis/executor/key-counts.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'
-import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
+import {
+  awaitResult,
+  hasNoMoves,
+  replicaCounts,
+  requestChange,
+  startCluster
+} from '../harness/cluster.ts'
 import { Connection, homeLeader, numbered, spread } from './connection.ts'
 
 const NO_BYTES = new Uint8Array(0)
@@ -40,11 +47,8 @@ function withoutScans<T>({ nodes: [node] }: SimulatedCluster, run: () => T): T {
   return replies
 }
 
-const storedKeys = (cluster: SimulatedCluster): number =>
-  [...(cluster.nodes[0]?.server?.host.replicas() ?? [])].reduce(
-    (n, { state }) => n + state.keyCount,
-    0
-  )
+const storedKeys = (cluster: SimulatedCluster, node = cluster.nodes[0]): number =>
+  [...(node?.server?.host.replicas() ?? [])].reduce((n, { state }) => n + state.keyCount, 0)
 
 test('DBSIZE and FLUSHDB need no scan, and a restart interrupts neither', () => {
   const [cluster, redis] = start('flush')
@@ -135,4 +139,40 @@ longTest('the keys that version 2 has written are counted after the upgrade', ()
   const restarted = restart(cluster)
   const sizes = (): unknown => restarted.exec('dbsize', 'select 1', 'dbsize', 'select 2', 'dbsize')
   expect(withoutScans(cluster, sizes)).toEqual([3_040, 'OK', 900, 'OK', 0])
+})
+
+longTest('counts, a pending flush and expiring fields survive a split and a move', () => {
+  const cluster = startCluster('move', 2, 0, { partitions: 4, replicas: 1, logs: 1 })
+  const old = new Connection(cluster)
+  old.database = 1
+  fill(old, 500)
+  old.pipeline(['expire key1 9000', 'hset h a 1 b 2', 'hexpire h 60 fields 1 a'])
+  expect(requestChange(cluster, { type: 'set', settings: { logs: 4 } })).toBe('')
+  const logs = () => cluster.nodes[0]?.server?.membership.map?.placements.map(({ log }) => log)
+  expect(cluster.runTo(30_000, () => logs()?.join('') === '' && hasNoMoves(cluster))).toBe(true)
+  cluster.run(10_000)
+  old.database = 0
+  for (const round of numbered('round', 8))
+    old.run(['mset', ...numbered(round, 5_000).flatMap((key) => [key, ''])])
+  old.pipeline(['flushdb', 'mset a 1 {b} 2'])
+  const { leader, others, replica } = homeLeader(cluster)
+  expect(requestChange(cluster, { type: 'drain', node: leader.name })).toBe('')
+  const passes = () => others[0]?.server?.host.get(replica.group)?.state.databases.passes.size ?? 0
+  expect(cluster.runTo(30_000, () => passes() > 0)).toBe(true)
+  expect(cluster.runTo(40_000, () => replicaCounts(cluster)[leader.name] === 0)).toBe(true)
+  const redis = new Connection(cluster, others[0])
+  const received = redis.subscribe()
+  redis.start((done) => redis.service.setKeyspaceEvents('Eh', done)).wait()
+  const { databases } = awaitResult<KeyspaceStats>(cluster, (done) =>
+    redis.service.keyspaceStats(done)
+  )
+  expect(databases?.slice(0, 2)).toMatchObject([
+    { keys: 2, expiring: 0 },
+    { keys: 501, expiring: 1 }
+  ])
+  expect(redis.pipeline(['keys [ar]*', 'exists {b} round7999'])).toEqual([['a'], 1])
+  cluster.runTo(60_000, () => received.length > 0)
+  expect(received).toEqual(['__keyevent@1__:hexpired h'])
+  // The settings are a key too.
+  expect(cluster.runTo(30_000, () => storedKeys(cluster, others[0]) === 504)).toBe(true)
 })

@@ -17,6 +17,10 @@ export const SECTIONS = DATABASES * SECTION_KINDS.length
 /** The keys of all sections begin with one of these. */
 export const SECTION_ROOTS = [utf8('redis:'), utf8('{redis:')] as const
 
+/** The first byte of a hash with expiring fields, in place of the type of a paged value. */
+export const EXPIRY_HEADER_MARKER = 6
+export const hasExpiryHeader = (head: Uint8Array): boolean => head[0] === EXPIRY_HEADER_MARKER
+
 const [OPEN, CLOSE, COLON, ZERO] = [0x7b, 0x7d, 0x3a, 0x30]
 
 export const sectionOf = (database: number, kind: (typeof SECTION_KINDS)[number]): Section =>

@@ -1,3 +1,4 @@
+import { hasExpiryHeader } from '../../../base/protocol/evaluation/databases.ts'
 import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
 import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
@@ -6,7 +7,6 @@ import { fail } from './arguments.ts'
 import type { DatabaseRows, Head, Rows } from './rows.ts'
 import {
   EXPIRY_HEADER_BYTES_MAX,
-  hasExpiryHeader,
   keyExpiry,
   splitExpiryHeader,
   storedExpiry,

@@ -1,6 +1,6 @@
-import type { Cancel, Timers } from '../../../base/platform/clock.ts'
+import type { Cancel } from '../../../base/platform/clock.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { sectionOfKey } from '../../../base/protocol/evaluation/databases.ts'
+import { hasExpiryHeader, sectionOfKey } from '../../../base/protocol/evaluation/databases.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import type { RedisKey } from '../../../client/redis/key-layout.ts'
 import { redisKeyOf } from '../../../client/redis/key-layout.ts'
@@ -10,11 +10,11 @@ import type { KeyChange, KeyRecord } from '../../../core/state/keys.ts'
 import { changedKey, changedRecord } from '../../../core/state/keys.ts'
 import { reclaimCommand } from '../engine/commands/field-expiry.ts'
 import type { ExpiryHeader } from '../engine/values/expiry-header.ts'
-import { hasExpiryHeader, splitExpiryHeader, storedExpiry } from '../engine/values/expiry-header.ts'
+import { splitExpiryHeader, storedExpiry } from '../engine/values/expiry-header.ts'
 import type { OnReply } from '../executor/api.ts'
+import { FieldExpirySearch, type SearchDeps } from './field-expiry-search.ts'
 
-interface ExpiryDeps {
-  readonly timers: Timers
+interface ExpiryDeps extends SearchDeps {
   /** Runs a command with all permissions, and publishes its events. */
   run(database: number, argv: Argv, done: OnReply): void
 }
@@ -27,6 +27,7 @@ interface Tracked {
   stopTimer: Cancel
 }
 
+/** As many again may be tracked that are already due. */
 const TRACKED_MAX = 100_000
 const RUNNING_MAX = 256
 /** The pause between two steps that delete the expired fields of one hash. */
@@ -35,36 +36,30 @@ const RECHECK_MS = 1_000
 const ATTEMPTS_MAX = 60
 const TIMER_MS_MAX = 3_600_000
 
-/**
- * Lets hash fields expire on time in the partitions that this node leads. It knows only the hashes
- * that have changed under this leader. The fields of others expire when a command opens them.
- */
+/** Lets hash fields expire on time in the partitions that this node leads. */
 export class FieldExpiries {
   readonly #deps: ExpiryDeps
   readonly #tracked = new Map<ByteString, Tracked>()
   readonly #due = new Set<ByteString>()
+  readonly #search: FieldExpirySearch
   #running = 0
 
   constructor(deps: ExpiryDeps) {
     this.#deps = deps
+    this.#search = new FieldExpirySearch(deps, (replica, key) =>
+      this.#track(replica, key, headerOf(replica.state.read(key)))
+    )
+  }
+
+  tick(): void {
+    this.#search.tick()
   }
 
   /** Returns true if the key has expired together with its last field. */
   onChange(replica: Replica, change: KeyChange): boolean {
     const key = changedKey(change)
     if (sectionOfKey(key) === undefined) return false
-    const header = headerOf(changedRecord(change))
-    if (header === undefined && this.#tracked.size === 0) return false
-    const storedKey = toByteString(key)
-    const previous = this.#tracked.get(storedKey)
-    previous?.stopTimer()
-    this.#tracked.delete(storedKey)
-    if (header !== undefined && this.#tracked.size < TRACKED_MAX) {
-      const dueAt = header.hasBacklog ? replica.clock.peek() + BACKLOG_PAUSE_MS : header.nextMs
-      const tracked = { replica, dueAt, header, stopTimer: () => {} }
-      this.#tracked.set(storedKey, tracked)
-      this.#wait(storedKey, tracked)
-    }
+    const previous = this.#track(replica, key, headerOf(changedRecord(change)))
     return (
       change.expired && previous !== undefined && previous.header.lastMs < previous.header.keyMs
     )
@@ -73,6 +68,24 @@ export class FieldExpiries {
   /** Calls `done` once the due fields have expired, or that has failed. */
   expire({ database, key }: RedisKey, done: () => void): void {
     this.#deps.run(database, reclaimCommand(key), () => done())
+  }
+
+  /** Returns what was tracked for the key until now. */
+  #track(replica: Replica, key: Uint8Array, header: ExpiryHeader | undefined): Tracked | undefined {
+    if (header === undefined && this.#tracked.size === 0) return undefined
+    const storedKey = toByteString(key)
+    const previous = this.#tracked.get(storedKey)
+    previous?.stopTimer()
+    this.#tracked.delete(storedKey)
+    if (header === undefined) return previous
+    const soon = replica.clock.peek() + BACKLOG_PAUSE_MS
+    const dueAt = header.hasBacklog ? soon : header.nextMs
+    if (this.#tracked.size < (dueAt <= soon ? 2 : 1) * TRACKED_MAX) {
+      const tracked = { replica, dueAt, header, stopTimer: () => {} }
+      this.#tracked.set(storedKey, tracked)
+      this.#wait(storedKey, tracked)
+    } else this.#search.repeat(replica, dueAt)
+    return previous
   }
 
   #wait(storedKey: ByteString, tracked: Tracked, waitMsMin = 0, attemptsLeft = ATTEMPTS_MAX): void {

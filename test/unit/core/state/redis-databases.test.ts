@@ -67,7 +67,8 @@ test('keys that change on both sides of the cursor are counted once', () => {
   expect(partition.machine.databases.counts?.get(HOME)).toEqual({
     keys: 3,
     expiring: 1,
-    expirySum: 6_000n
+    expirySum: 6_000n,
+    hasExpiringFields: false
   })
 })
 

@@ -1,4 +1,5 @@
 import { ByteReader, ByteWriter } from '../../../../base/protocol/bytes.ts'
+import { EXPIRY_HEADER_MARKER } from '../../../../base/protocol/evaluation/databases.ts'
 
 /**
  * Precedes the head of a hash with expiring fields, so that it can be read without any page. Times
@@ -15,14 +16,10 @@ export interface ExpiryHeader {
   readonly hasBacklog: boolean
 }
 
-/** The first byte, in place of the type of a value. */
-const MARKER = 6
 export const EXPIRY_HEADER_BYTES_MAX = 26
 
-export const hasExpiryHeader = (head: Uint8Array): boolean => head[0] === MARKER
-
 export function withExpiryHeader(header: ExpiryHeader, head: Uint8Array): Uint8Array {
-  const writer = new ByteWriter(EXPIRY_HEADER_BYTES_MAX + head.length).u8(MARKER)
+  const writer = new ByteWriter(EXPIRY_HEADER_BYTES_MAX + head.length).u8(EXPIRY_HEADER_MARKER)
   for (const time of [header.nextMs, header.lastMs, header.keyMs])
     writer.varint(time === Infinity ? 0 : time)
   return writer

@@ -1,7 +1,7 @@
 import { Malformed } from '../../../../base/protocol/bytes.ts'
+import { hasExpiryHeader } from '../../../../base/protocol/evaluation/databases.ts'
 import { VALUE_BYTES_MAX } from '../../../../base/protocol/limits.ts'
 import { toByteString } from '../../../../client/redis/byte-string.ts'
-import { hasExpiryHeader } from './expiry-header.ts'
 import { type Field, leafOf, type Page, PageReader, PageWriter } from './page.ts'
 
 /** A value's type is stored as its index in this list, so never reorder it. */

@@ -1,0 +1,32 @@
+import { Malformed } from '../../../../base/protocol/bytes.ts'
+import { hasExpiryHeader } from '../../../../base/protocol/evaluation/databases.ts'
+import {
+  FIELD_EXPIRY_SINCE,
+  PAGES_SINCE,
+  STALE_INDEXES_SINCE
+} from '../../../../base/protocol/formats.ts'
+import { PagedValue, type PageRows } from './paged-value.ts'
+import { SortedSet } from './sorted-set.ts'
+
+const NO_PAGES: PageRows = {
+  readPage: () => undefined,
+  writePage: () => {},
+  deletePage: () => {},
+  dropPages: () => {},
+  markDirty: () => {},
+  charge: () => {}
+}
+
+/** The cluster version whose nodes can all read the paged value with this head. */
+export function valueSince(head: Uint8Array): number {
+  if (hasExpiryHeader(head)) return FIELD_EXPIRY_SINCE
+  try {
+    if (PagedValue.typeOf(head) !== 'zset') return PAGES_SINCE
+    const { hasStaleEntries } = new SortedSet(PagedValue.decode(head, NO_PAGES))
+    return hasStaleEntries ? STALE_INDEXES_SINCE : PAGES_SINCE
+  } catch (error) {
+    // The head is damaged, or continues in pages. Neither shows a newer format.
+    if (error instanceof Malformed) return PAGES_SINCE
+    throw error
+  }
+}
