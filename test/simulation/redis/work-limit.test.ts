@@ -9,7 +9,9 @@ test('a command that would read gigabytes is refused and changes nothing', () =>
   connection.run('setrange sparse 16000000 x')
   connection.run('set target kept')
   const reply = connection.run(`bitop or target${' sparse'.repeat(1000)}`)
-  expect(JSON.stringify(reply)).toContain('too much data at once')
+  expect(JSON.stringify(reply)).toContain(
+    'at once; the maximum is the work of reading 536870912 bytes'
+  )
   expect(connection.run('get target')).toBe('kept')
 })
 
@@ -18,8 +20,21 @@ longTest('a transaction that lists the keys thousands of times is refused', () =
   const connection = new Connection(cluster, cluster.nodes[0])
   connection.run(['mset', ...numbered('k', 2_000).flatMap((key) => [key, ''])])
   expect(connection.exec('dbsize', 'dbsize')).toEqual([2_000, 2_000])
-  const reply = connection.exec(...Array<string>(3_000).fill('dbsize'))
+  const reply = connection.exec(...Array<string>(3_000).fill('keys *'))
   expect(JSON.stringify(reply).slice(0, 200)).toContain('too much data at once')
+})
+
+longTest('a transaction samples a large database, and is refused if it must list it', () => {
+  const cluster = startCluster('redis large listing', 1, 0, { partitions: 1, replicas: 1 })
+  const redis = new Connection(cluster)
+  for (const prefix of numbered('k', 51))
+    redis.run(['mset', ...numbered(`${prefix}:`, 5_000).flatMap((key) => [key, ''])])
+  const picked = redis.exec(...Array<string>(20).fill('randomkey')) as string[]
+  expect(new Set(picked).size).toBeGreaterThan(10)
+  expect(redis.run(['exists', ...picked])).toBe(20)
+  for (const command of ['flushdb', 'keys k*'])
+    expect(redis.exec('set new 1', command)).toContain('a maximum of 250000 keys')
+  expect(redis.exec('dbsize', 'keys k50:4999')).toEqual([255_000, ['k50:4999']])
 })
 
 test('SCAN in a script returns pages, also in a loop and after its own writes', () => {

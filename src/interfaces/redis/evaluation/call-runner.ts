@@ -60,9 +60,6 @@ import type { TimeSlices } from './time-slices.ts'
  */
 const WORK_UNITS_PER_REPLY_BYTE = 2
 const LISTED_KEY_UNITS = 128
-export const TOO_MUCH_WORK =
-  'ERR the command processes too much data at once; split it into smaller commands. Nothing ' +
-  'was changed'
 
 export type Permission = 'read' | 'write'
 
@@ -261,7 +258,8 @@ export class CallRunner implements DatabaseContext, Catalog {
   onWork(units: number): void {
     this.#workUnits += units
     const unitsMax = WORK_UNITS_PER_REPLY_BYTE * this.#shared.deps.replyBytesMax
-    if (this.#workUnits > unitsMax) this.abort(TOO_MUCH_WORK)
+    if (this.#workUnits > unitsMax)
+      this.abort(tooMuchWorkText(`the work of reading ${unitsMax} bytes`))
     this.checkPace()
     // If a script called this command, also enforce that script's limits.
     execution.check()
@@ -357,6 +355,15 @@ export class CallRunner implements DatabaseContext, Catalog {
     return [...keys]
   }
 
+  sampleKeys(): readonly ByteString[] {
+    const { database } = this
+    const hasSamples = this.#shared.deps.clusterVersion() >= NODE_INPUTS_SINCE
+    const sample = (hasSamples ? this.askNode(['randomkey']) : []) as readonly ByteString[]
+    this.charge(sample.length * LISTED_KEY_UNITS)
+    const left = sample.filter((key) => !this.hasDeleted(database, key))
+    return left.length > 0 ? left : this.listKeys(database, '*')
+  }
+
   countKeys(): number {
     const { database } = this
     const { deps, draft } = this.#shared
@@ -443,6 +450,13 @@ export function tooLargeText(bytesMax: number): string {
   return (
     `the command reads or returns more than ${bytesMax} bytes, the maximum on this node; ` +
     'read the data in parts. Nothing was changed'
+  )
+}
+
+export function tooMuchWorkText(maximum: string): string {
+  return (
+    `ERR the command processes too much data at once; the maximum is ${maximum}. Split it into ` +
+    'smaller commands. Nothing was changed'
   )
 }
 

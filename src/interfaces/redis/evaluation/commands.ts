@@ -27,6 +27,8 @@ export interface DatabaseContext extends CallContext {
   listKeys(database: number, pattern: ByteString): readonly ByteString[]
   /** The same for their number, in the selected database. */
   countKeys(): number
+  /** All keys of the selected database, or some of them if it is large. */
+  sampleKeys(): readonly ByteString[]
   scan(request: ScanRequest): ScanReply
   clearDatabase(database: number): void
   /** Sends the message after the commit. Returns its receivers as of shortly before the call. */
@@ -162,7 +164,7 @@ function scan(context: DatabaseContext, argv: Argv): Reply {
 }
 
 function randomKey(context: DatabaseContext): Reply {
-  const keys = keysOf(context)
+  const keys = context.sampleKeys()
   return keys[Math.floor(context.random() * keys.length)] ?? null
 }
 

@@ -5,7 +5,16 @@ import { CATALOG_DATABASE } from '../../../client/redis/key-layout.ts'
 import { errorReply, isArrayReply } from '../../../client/redis/reply.ts'
 import type { OnReply, RedisSession } from './api.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { countKeys, isErrorReply, listKeys, scanKeys } from './node-commands.ts'
+import type { KeySelection } from './key-scan.ts'
+import {
+  countKeys,
+  isErrorReply,
+  listKeys,
+  type Scope,
+  sampleKeys,
+  scanKeys,
+  storedCount
+} from './node-commands.ts'
 import { failureReply } from './partition-client.ts'
 
 interface Supplier {
@@ -13,6 +22,18 @@ interface Supplier {
   readonly runLocally: RedisSession['runLocally']
 }
 
+/** The event loop handles a call's listing as a whole. */
+const LISTING_KEYS_MAX = 250_000
+const LISTING_LIMIT = {
+  keysMax: LISTING_KEYS_MAX,
+  error: errorReply(
+    `ERR a script or transaction can list or flush a maximum of ${LISTING_KEYS_MAX} keys; send ` +
+      'the command on its own. Nothing was changed'
+  )
+}
+/** `RANDOMKEY` picks from all keys of a database up to this size, and otherwise from a sample. */
+const UNSAMPLED_KEYS_MAX = 4_096
+const SAMPLE_KEYS = 1_024
 const NO_SERVER = errorReply('ERR the command needs a Redis connection')
 
 /** Gets what a call needs from outside its partition, or an error. `done` is called later. */
@@ -24,7 +45,7 @@ export function supplyInput(supplier: Supplier, call: Call, input: Input, done: 
     deps.settings.refresh((failed) => (failed === undefined ? run() : done(failureReply(failed))))
   switch (input.type) {
     case 'keys':
-      withSettings(() => listKeys(deps, { ...input, principal }, done))
+      withSettings(() => listForCall(deps, { ...input, principal }, done))
       return
     case 'scan':
       withSettings(() => scanKeys(deps, { ...input, principal, type: undefined }, done))
@@ -32,6 +53,8 @@ export function supplyInput(supplier: Supplier, call: Call, input: Input, done: 
     case 'command':
       if (input.argv[0] === 'dbsize')
         withSettings(() => countKeys(deps, { ...input, principal }, done))
+      else if (input.argv[0] === 'randomkey')
+        withSettings(() => sampleForCall(deps, { ...input, principal }, done))
       else if (runLocally === undefined) later(NO_SERVER)
       else runLocally(input.argv, later)
       return
@@ -54,4 +77,25 @@ export function supplyInput(supplier: Supplier, call: Call, input: Input, done: 
     default:
       unreachable(input)
   }
+}
+
+function listForCall(deps: ExecutorDeps, selection: KeySelection, done: OnReply): void {
+  const list = (): void => listKeys(deps, selection, done, LISTING_LIMIT)
+  if (selection.pattern !== '*') list()
+  else {
+    storedCount(deps, selection, (count = 0) => {
+      if (typeof count !== 'number') done(count)
+      else if (count > LISTING_KEYS_MAX) done(LISTING_LIMIT.error)
+      else list()
+    })
+  }
+}
+
+/** Returns no keys if the call should list them instead. */
+function sampleForCall(deps: ExecutorDeps, scope: Scope, done: OnReply): void {
+  storedCount(deps, scope, (count = Infinity) => {
+    if (typeof count !== 'number') done(count)
+    else if (count <= UNSAMPLED_KEYS_MAX) done([])
+    else sampleKeys(deps, scope, SAMPLE_KEYS, done)
+  })
 }

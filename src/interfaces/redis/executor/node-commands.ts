@@ -11,6 +11,7 @@ import {
   type Argv,
   type ByteString,
   errorReply,
+  isArrayReply,
   isTagged,
   OK,
   type Reply
@@ -28,6 +29,8 @@ import { SCAN_START, segmentOf } from './scan-cursors.ts'
  * work.
  */
 export type NodeCommand = (deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply) => void
+
+export type Scope = Omit<KeySelection, 'pattern'>
 
 const LISTED_BYTES_MAX = 256 * 1024 * 1024
 const TOO_MANY_KEYS = errorReply(
@@ -48,13 +51,19 @@ export const NODE_COMMANDS: ReadonlyMap<string, NodeCommand> = new Map<string, N
 
 export const isErrorReply = (reply: Reply): boolean => isTagged(reply) && reply.kind === 'error'
 
-export function listKeys(deps: ExecutorDeps, selection: KeySelection, done: OnReply): void {
+export function listKeys(
+  deps: ExecutorDeps,
+  selection: KeySelection,
+  done: OnReply,
+  limit?: { readonly keysMax: number; readonly error: Reply }
+): void {
   const all: ByteString[] = []
   let bytes = 0
   const onKeys = (keys: readonly ByteString[], proceed: OnEnded): void => {
     all.push(...keys)
     bytes += replyBytes(keys)
-    proceed(bytes > LISTED_BYTES_MAX ? TOO_MANY_KEYS : undefined)
+    if (limit !== undefined && all.length > limit.keysMax) proceed(limit.error)
+    else proceed(bytes > LISTED_BYTES_MAX ? TOO_MANY_KEYS : undefined)
   }
   new KeyScan(deps, selection).forEach(onKeys, (error) => done(error ?? all))
 }
@@ -76,33 +85,37 @@ export function deleteKeys(
   )
 }
 
-/** Needs a scan only before the upgrade, or if the user may read just a part of the keys. */
-export function countKeys(
-  deps: ExecutorDeps,
-  scope: Omit<KeySelection, 'pattern'>,
-  done: OnReply
-): void {
-  const scan = (): void => {
+export function countKeys(deps: ExecutorDeps, scope: Scope, done: OnReply): void {
+  storedCount(deps, scope, (stored) => {
+    if (stored !== undefined) return done(stored)
     let count = 0
     const onKeys = (keys: readonly ByteString[], proceed: OnEnded): void => {
       count += keys.length
       proceed()
     }
     new KeyScan(deps, { ...scope, pattern: '*' }).forEach(onKeys, (error) => done(error ?? count))
-  }
+  })
+}
+
+/**
+ * The number of keys or an error, in constant time. Undefined before the upgrade, or if the user
+ * may read just a part of the keys.
+ */
+export function storedCount(
+  deps: ExecutorDeps,
+  scope: Scope,
+  done: (count: Reply | undefined) => void
+): void {
   const sections = deps.settings.layout.sectionsOf(scope.database)
   const readable = sections.filter((section) => readsWhole(deps, scope.principal, section))
   const readsPart = (section: Section): boolean =>
     deps.access.readableParts(scope.principal, spanOfPrefix(prefixOfSection(section))).length > 0
   if (readable.length === 0 || sections.some((at) => !readable.includes(at) && readsPart(at)))
-    scan()
-  else {
-    deps.keyCounts.count(readable, (keys) => {
-      if (!keys.ok) done(failureReply(keys.failure))
-      else if (keys.value === undefined) scan()
-      else done(keys.value)
-    })
-  }
+    done(undefined)
+  else
+    deps.keyCounts.count(readable, (keys) =>
+      done(keys.ok ? keys.value : failureReply(keys.failure))
+    )
 }
 
 const readsWhole = (deps: ExecutorDeps, principal: string, section: Section): boolean =>
@@ -193,21 +206,27 @@ function typesOf(
   forAll(keys.entries(), readType, () => done(types))
 }
 
-/** Picks from a sample of consecutive keys. Successive calls move through the whole database. */
 function randomKey(deps: ExecutorDeps, call: Call, _: Argv, done: OnReply): void {
+  sampleKeys(deps, call, SAMPLE_KEYS, (keys) => {
+    if (!isArrayReply(keys)) done(keys)
+    else done(keys.length === 0 ? null : (keys[deps.random.below(keys.length)] ?? null))
+  })
+}
+
+/** Returns consecutive keys, or an error. Successive calls move through the whole database. */
+export function sampleKeys(deps: ExecutorDeps, scope: Scope, count: number, done: OnReply): void {
   const { samplePositions } = deps.cursors
-  const keyScan = new KeyScan(deps, { ...call, pattern: '*' })
+  const keyScan = new KeyScan(deps, { ...scope, pattern: '*' })
   let hasSeenStart = false
   const sample = (position = SCAN_START): void => {
     hasSeenStart ||= position === SCAN_START
-    keyScan.step(position, SAMPLE_KEYS, (page) => {
+    keyScan.step(position, count, (page) => {
       if (!page.ok) return done(failureReply(page.failure))
       const { keys, next } = page.value
-      samplePositions.set(call.database, next ?? SCAN_START)
-      if (keys.length > 0) done(keys[deps.random.below(keys.length)] ?? null)
-      else if (next === undefined && hasSeenStart) done(null)
+      samplePositions.set(scope.database, next ?? SCAN_START)
+      if (keys.length > 0 || (next === undefined && hasSeenStart)) done(keys)
       else sample(next)
     })
   }
-  sample(samplePositions.get(call.database))
+  sample(samplePositions.get(scope.database))
 }

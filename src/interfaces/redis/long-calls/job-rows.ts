@@ -2,7 +2,7 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { completed, type Outcome } from '../../../client/redis/call.ts'
 import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
-import { interrupt, type Permission, TOO_MUCH_WORK } from '../evaluation/call-runner.ts'
+import { interrupt, type Permission, tooMuchWorkText } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
 import {
   ABSENT_KEY,
@@ -24,7 +24,6 @@ const KEY_MEMORY_BYTES = 512
 /** Guessing begins only after questions about single keys have taken this long. */
 const WAITED_MS_MIN = 200
 const GUESSING_RUNS_MAX = 2
-const TOO_MANY = completed(errorReply(TOO_MUCH_WORK))
 
 type PageMap = Map<number, Uint8Array | undefined>
 
@@ -39,6 +38,7 @@ export class JobRows implements RowSource {
   readonly #ask: Ask
   readonly #clock: Clock
   readonly #bytesMax: number
+  readonly #tooMany: Outcome
   readonly #keys = new Map<ByteString, FetchedKey | Outcome>()
   readonly #pages = new Map<ByteString, PageMap>()
   /** The empty text stands for a permitted access. */
@@ -60,6 +60,9 @@ export class JobRows implements RowSource {
     this.time = job.time
     this.applied = job.applied
     this.#bytesMax = job.replyBytesMax
+    const keysMax = Math.ceil(job.replyBytesMax / KEY_MEMORY_BYTES)
+    const maximum = `${keysMax} keys, with values of ${job.replyBytesMax} bytes`
+    this.#tooMany = completed(errorReply(tooMuchWorkText(maximum)))
     this.#ask = ask
     this.#clock = clock
     this.#runStartedAt = clock.monotonic()
@@ -123,7 +126,7 @@ export class JobRows implements RowSource {
 
   #key(storedKey: ByteString): FetchedKey {
     if (!this.#keys.has(storedKey)) {
-      if (this.#keys.size * KEY_MEMORY_BYTES >= this.#bytesMax) interrupt(TOO_MANY)
+      if (this.#keys.size * KEY_MEMORY_BYTES >= this.#bytesMax) interrupt(this.#tooMany)
       this.#keys.set(storedKey, ABSENT_KEY)
       if (this.#isGuessing) this.#guessedKeys.push(storedKey)
       else this.#askSingle(() => this.#askKeys([storedKey]))
@@ -151,12 +154,12 @@ export class JobRows implements RowSource {
       const answer = this.#ask({ type: 'keys', storedKeys })
       for (const [at, key] of rowsOf(answer).keys.entries()) {
         this.#keyBytes += key.head?.bytes.length ?? 0
-        const obstacle = this.#keyBytes > this.#bytesMax ? TOO_MANY : answer.obstacles?.[at]
+        const obstacle = this.#keyBytes > this.#bytesMax ? this.#tooMany : answer.obstacles?.[at]
         this.#keys.set(all[done++] as ByteString, obstacle ?? key)
         areAbsent &&= obstacle === undefined && key.revision === 0
       }
       if (this.#keyBytes <= this.#bytesMax) continue
-      for (const storedKey of all.slice(done)) this.#keys.set(storedKey, TOO_MANY)
+      for (const storedKey of all.slice(done)) this.#keys.set(storedKey, this.#tooMany)
       return false
     }
     return areAbsent
