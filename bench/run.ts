@@ -30,6 +30,10 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   logs: { about: 'one, three and 64 Raft logs against etcd, from one caller to 1,024' },
   values: { about: 'puts of 64 KiB and the bytes that they write to disk, against etcd' },
   redis: { about: 'the Redis interface against Redis and the client' },
+  'redis:large': {
+    about: 'every Redis command on a million keys or members, beside another client',
+    program: 'redis/large/run.ts'
+  },
   scan: { about: 'long scans, and the memory of the nodes' },
   'scan:short': { about: 'scans of 20 keys', program: 'scan/short.ts' },
   watch: { about: 'a watch while nodes are killed' },
