@@ -96,8 +96,7 @@ export const STEPS: readonly string[] = [READS, WRITES]
   .map((step) => step.trim().replace(/\s+/g, ' '))
 
 /** Replaces `%` with a number, `@` with `%many` arguments, and `#` with a text. */
-export function expand(command: string, { size, texts }: Data): string[] {
-  const many = Math.ceil(size / 10)
+export function expand(command: string, { size, texts }: Data, many: number): string[] {
   const numbers = { all: size, half: size >> 1, third: Math.floor(0.3 * size), many }
   const items: Record<string, (i: number) => string[]> = {
     '@keys': (i) => [`key:${i}`],

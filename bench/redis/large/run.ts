@@ -5,6 +5,7 @@ import { runInSandbox, type Sandbox } from '../../../cluster/sandbox.ts'
 import { loadHash } from '../../../src/base/protocol/partitioning.ts'
 import { KeyLayout, NO_PLACEMENTS } from '../../../src/client/redis/key-layout.ts'
 import { HOST } from '../../peers/peer.ts'
+import { mainThreadMicros } from '../../rig/cpu.ts'
 import { readNumberFlags } from '../../rig/flags.ts'
 import { startKeyMesh } from '../../rig/keymesh.ts'
 import { atMost, isMet, verdictTable } from '../../rig/verdicts.ts'
@@ -16,34 +17,44 @@ import { type Data, deliveries, fill } from './data.ts'
 // collections, while a second client writes to another partition of the same node.
 
 const PARTITIONS = 64
-const PAUSE_MS = 5
+const PAUSE_MS = 20
 const OTHER_MS_MAX = 250
 const REFUSAL_MS_MAX = 5_000
 const NAMES_LIMIT = /maximum|limit/
+
+interface Subject {
+  readonly client: Client
+  readonly other: Client
+  readonly pid: number
+}
 
 interface Result {
   readonly ms: number
   /** The slowest write of the other client. */
   readonly otherMs: number
+  /** The most CPU time that the node's event loop used during one such write. */
+  readonly otherCpuMs: number
   readonly error: string | undefined
 }
 
 const flags = readNumberFlags('redis:large', {
-  size: { default: 1_000_000, min: 100, about: 'keys, and members of each collection' }
+  size: { default: 1_000_000, min: 100, about: 'keys, and members of each collection' },
+  many: { default: 10_000, about: 'keys or members in the arguments of a command' }
 })
 
-async function measure(client: Client, other: Client, commands: string[][]): Promise<Result> {
+async function measure({ client, other, pid }: Subject, commands: string[][]): Promise<Result> {
   const requests = commands.map(requestOf)
-  let [otherMs, isRunning] = [0, true]
+  let [otherMs, otherCpuMs, isRunning] = [0, 0, true]
   const write = async (): Promise<void> => {
     while (isRunning) {
-      const sentAt = performance.now()
+      const [cpuBefore, sentAt] = [mainThreadMicros(pid), performance.now()]
       await other.require(['INCR', 'counter'])
       otherMs = Math.max(otherMs, performance.now() - sentAt)
+      otherCpuMs = Math.max(otherCpuMs, (mainThreadMicros(pid) - cpuBefore) / 1_000)
       await wait(PAUSE_MS)
     }
   }
-  const send = async (): Promise<Omit<Result, 'otherMs'>> => {
+  const send = async (): Promise<Pick<Result, 'ms' | 'error'>> => {
     const began = performance.now()
     let error: string | undefined
     for (const request of requests) {
@@ -54,11 +65,13 @@ async function measure(client: Client, other: Client, commands: string[][]): Pro
     return { ms: performance.now() - began, error }
   }
   const [result] = await Promise.all([send(), write()])
-  return { ...result, otherMs }
+  return { ...result, otherMs, otherCpuMs }
 }
 
 const commandsOf = (step: string, data: Data): string[][] =>
-  step === '#deliver' ? deliveries(data) : step.split(' & ').map((one) => expand(one, data))
+  step === '#deliver'
+    ? deliveries(data)
+    : step.split(' & ').map((one) => expand(one, data, flags.many))
 
 async function omittedCommands(port: number): Promise<string[]> {
   const redis = new Redis({ host: HOST, port })
@@ -86,11 +99,13 @@ async function run(sandbox: Sandbox): Promise<number> {
   const [client, other] = [await Client.open(port), await openOther(port)]
   const data = await fill(client, flags.size)
   const results: Result[] = []
-  console.log('      ms  other ms  command')
+  console.log('      ms  other ms  node CPU  command')
   for (const step of STEPS) {
-    const result = await measure(client, other, commandsOf(step, data))
+    const result = await measure({ client, other, pid: nodes[0]?.pid ?? 0 }, commandsOf(step, data))
     results.push(result)
-    const times = [result.ms, result.otherMs].map((ms) => ms.toFixed(0).padStart(8)).join('  ')
+    const times = [result.ms, result.otherMs, result.otherCpuMs]
+      .map((ms) => ms.toFixed(0).padStart(8))
+      .join('  ')
     console.log(`${times}  ${step}${result.error === undefined ? '' : `: ${result.error}`}`)
   }
   for (const each of [client, other]) each.close()

@@ -1,8 +1,7 @@
-import { beforeAll, expect, test, vi } from 'vitest'
+import { beforeAll, expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { pagedValueCheck } from '../../../src/cli/backup/target.ts'
 import { RemoteRedis } from '../../../src/client/redis/remote-call.ts'
-import { FieldExpirySearch } from '../../../src/interfaces/redis/leader/field-expiry-search.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, startCluster } from '../harness/cluster.ts'
@@ -34,39 +33,42 @@ test('fields are deleted and announced without being read', () => {
   expect(redis.run('dbsize')).toBe(0)
 })
 
-function restart(): void {
-  cluster.nodes[0]?.kill()
-  cluster.nodes[0]?.boot()
-  cluster.runTo(20_000, () => cluster.isHealthy)
-}
-
 test('after a restart, fields are deleted although no command arrives', () => {
   const strings = numbered('string', 600).flatMap((key) => [key, ''])
   redis.pipeline([['mset', ...strings], 'hset unused a 1 b 2', 'hpexpire unused 3000 fields 1 a'])
   const before = stored('unused')?.revision
-  restart()
+  cluster.nodes[0]?.kill()
+  cluster.nodes[0]?.boot()
+  cluster.runTo(20_000, () => cluster.isHealthy)
   expect(stored('unused')?.revision).toBe(before)
   expect(cluster.runTo(4_000, () => stored('unused')?.revision !== before)).toBe(true)
   redis = new Connection(cluster)
   expect(redis.pipeline(['hkeys unused', 'flushdb'])).toEqual([['b'], 'OK'])
 })
 
-test('a read logs an expiry that the leader has yet to find, before it reports it', () => {
-  const keys = ['local', 'spanning', 'client']
-  for (const key of keys) redis.pipeline([`hset ${key} a 1 b 2`, `hpexpire ${key} 3000 fields 1 a`])
-  using _ = vi.spyOn(FieldExpirySearch.prototype, 'tick').mockReturnValue()
-  restart()
-  cluster.run(3_000)
-  redis = new Connection(cluster)
-  const before = keys.map((key) => stored(key)?.revision ?? 0)
+test('a read that overtakes the expiry of a field waits until that is logged', () => {
   const request = { database: 0, key: 'client', commands: [['hkeys', 'client']], isWrite: false }
   const remote = new RemoteRedis((cluster.clients[0] as SimulatedClient).router)
-  expect([
-    redis.run('hkeys local'),
-    redis.exec('hkeys spanning', 'exists {a} {b} {c} {d}'),
-    awaitResult(cluster, (done) => remote.call(request, { timeoutMs: 5_000 }, done))
-  ]).toEqual([['b'], [['b'], 0], { ok: true, value: [['b']] }])
-  expect(keys.filter((key, at) => stored(key)?.revision === before[at])).toEqual([])
+  const reads: Record<string, (done: (reply: unknown) => void) => void> = {
+    local: (done) => redis.session.run(0, ['hkeys', 'local'], done),
+    spanning: (done) =>
+      redis.session.exec(0, [['hkeys', 'spanning'], 'exists {a} {b} {c} {d}'.split(' ')], done),
+    client: (done) => remote.call(request, { timeoutMs: 5_000 }, done)
+  }
+  const replies = Object.entries(reads).map(([key, read]) => {
+    redis.pipeline([`hset ${key} a 1 b 2`, `hpexpire ${key} 500 fields 1 a`])
+    const [dueAt] = redis.run(`hpexpiretime ${key} fields 1 a`) as [number]
+    const before = stored(key)?.revision
+    const { clock } = homeLeader(cluster).replica
+    cluster.sim.runWhile(cluster.sim.now + 1_000, () => clock.peek() >= dueAt)
+    expect(stored(key)?.revision).toBe(before)
+    const [reply, after] = awaitResult<unknown[]>(cluster, (done) =>
+      read((reply) => done([reply, stored(key)?.revision]))
+    )
+    expect(after, key).not.toBe(before)
+    return reply
+  })
+  expect(replies).toEqual([['b'], [['b'], 0], { ok: true, value: [['b']] }])
 })
 
 test('a restore refuses the values that nodes of version 2 would misread', () => {

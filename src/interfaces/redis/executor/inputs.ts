@@ -2,6 +2,7 @@ import { unreachable } from '../../../base/platform/assert.ts'
 import type { Call, Input } from '../../../client/redis/call.ts'
 import { inputName } from '../../../client/redis/call.ts'
 import { CATALOG_DATABASE } from '../../../client/redis/key-layout.ts'
+import type { ByteString, Reply } from '../../../client/redis/reply.ts'
 import { errorReply, isArrayReply } from '../../../client/redis/reply.ts'
 import type { OnReply, RedisSession } from './api.ts'
 import type { ExecutorDeps } from './deps.ts'
@@ -24,13 +25,10 @@ interface Supplier {
 
 /** The event loop handles a call's listing as a whole. */
 const LISTING_KEYS_MAX = 250_000
-const LISTING_LIMIT = {
-  keysMax: LISTING_KEYS_MAX,
-  error: errorReply(
-    `ERR a script or transaction can list or flush a maximum of ${LISTING_KEYS_MAX} keys; send ` +
-      'the command on its own. Nothing was changed'
-  )
-}
+const TOO_MANY_KEYS = errorReply(
+  `ERR a script or transaction can list or flush a maximum of ${LISTING_KEYS_MAX} keys; send the ` +
+    'command on its own. Nothing was changed'
+)
 /** `RANDOMKEY` picks from all keys of a database up to this size, and otherwise from a sample. */
 const UNSAMPLED_KEYS_MAX = 4_096
 const SAMPLE_KEYS = 1_024
@@ -80,12 +78,15 @@ export function supplyInput(supplier: Supplier, call: Call, input: Input, done: 
 }
 
 function listForCall(deps: ExecutorDeps, selection: KeySelection, done: OnReply): void {
-  const list = (): void => listKeys(deps, selection, done, LISTING_LIMIT)
+  const all: ByteString[] = []
+  const onKeys = (keys: readonly ByteString[]): Reply | undefined =>
+    all.push(...keys) > LISTING_KEYS_MAX ? TOO_MANY_KEYS : undefined
+  const list = (): void => listKeys(deps, selection, onKeys, (error) => done(error ?? all))
   if (selection.pattern !== '*') list()
   else {
     storedCount(deps, selection, (count = 0) => {
       if (typeof count !== 'number') done(count)
-      else if (count > LISTING_KEYS_MAX) done(LISTING_LIMIT.error)
+      else if (count > LISTING_KEYS_MAX) done(TOO_MANY_KEYS)
       else list()
     })
   }

@@ -18,6 +18,7 @@ import {
 } from '../../../client/redis/reply.ts'
 import { flushDenial } from '../evaluation/call-runner.ts'
 import { isStatus, parseFlush, parseScan, type ScanOptions } from '../evaluation/commands.ts'
+import { arrayOfEncoded, encodeItems } from '../server/reply-encoder.ts'
 import type { OnReply } from './api.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { KeyScan, type KeySelection, type OnEnded } from './key-scan.ts'
@@ -34,14 +35,15 @@ export type Scope = Omit<KeySelection, 'pattern'>
 
 const LISTED_BYTES_MAX = 256 * 1024 * 1024
 const TOO_MANY_KEYS = errorReply(
-  `ERR the matching keys have more than ${LISTED_BYTES_MAX} bytes; use SCAN`
+  `ERR the matching keys have more than the maximum of ${LISTED_BYTES_MAX} bytes; use SCAN`
 )
+const UNENCODED_KEYS_MAX = 16_384
 const SCAN_COUNT_MAX = 16_384
 const SAMPLE_KEYS = 128
 
 /** The commands that cover a whole database. The node that receives one runs it. */
 export const NODE_COMMANDS: ReadonlyMap<string, NodeCommand> = new Map<string, NodeCommand>([
-  ['keys', (deps, call, [, pattern = ''], done) => listKeys(deps, { ...call, pattern }, done)],
+  ['keys', allKeys],
   ['scan', (deps, call, argv, done) => scanKeys(deps, { ...call, ...parseScan(argv) }, done)],
   ['dbsize', (deps, call, _, done) => countKeys(deps, call, done)],
   ['randomkey', randomKey],
@@ -51,21 +53,35 @@ export const NODE_COMMANDS: ReadonlyMap<string, NodeCommand> = new Map<string, N
 
 export const isErrorReply = (reply: Reply): boolean => isTagged(reply) && reply.kind === 'error'
 
+/** Passes on the matching keys in pages. `onKeys` may return an error, which ends the scan. */
 export function listKeys(
   deps: ExecutorDeps,
   selection: KeySelection,
-  done: OnReply,
-  limit?: { readonly keysMax: number; readonly error: Reply }
+  onKeys: (keys: readonly ByteString[]) => Reply | undefined,
+  done: OnEnded
 ): void {
-  const all: ByteString[] = []
   let bytes = 0
-  const onKeys = (keys: readonly ByteString[], proceed: OnEnded): void => {
-    all.push(...keys)
+  new KeyScan(deps, selection).forEach((keys, proceed) => {
     bytes += replyBytes(keys)
-    if (limit !== undefined && all.length > limit.keysMax) proceed(limit.error)
-    else proceed(bytes > LISTED_BYTES_MAX ? TOO_MANY_KEYS : undefined)
+    proceed(bytes > LISTED_BYTES_MAX ? TOO_MANY_KEYS : onKeys(keys))
+  }, done)
+}
+
+/** Encodes a large reply page by page, because doing it at the end would stall the node. */
+function allKeys(deps: ExecutorDeps, call: Call, [, pattern = '']: Argv, done: OnReply): void {
+  const pending: ByteString[] = []
+  const encoded: ByteString[] = []
+  let count = 0
+  const encodePending = (): void => void encoded.push(encodeItems(pending.splice(0)))
+  const onKeys = (keys: readonly ByteString[]): undefined => {
+    count += keys.length
+    if (pending.push(...keys) > UNENCODED_KEYS_MAX) encodePending()
   }
-  new KeyScan(deps, selection).forEach(onKeys, (error) => done(error ?? all))
+  listKeys(deps, { ...call, pattern }, onKeys, (error) => {
+    if (error !== undefined || encoded.length === 0) return done(error ?? pending)
+    encodePending()
+    done(arrayOfEncoded(count, encoded))
+  })
 }
 
 /** Deletes the keys page by page. Keys that are written meanwhile may remain. */

@@ -15,6 +15,15 @@ export function encodeReply(reply: Reply, isResp3: boolean): ByteString {
   return isArrayReply(reply) ? aggregate('*', reply, isResp3) : encodeTagged(reply, isResp3)
 }
 
+/** Encodes a part of an array of strings, which is the same in RESP2 and RESP3. */
+export const encodeItems = (items: readonly ByteString[]): ByteString =>
+  items.map((item) => bulk(item)).join('')
+
+/** `parts` are results of `encodeItems`, with `count` items in all. */
+export function arrayOfEncoded(count: number, parts: readonly ByteString[]): Reply {
+  return { kind: 'encoded', text: `*${count}\r\n${parts.join('')}` }
+}
+
 function encodeTagged(reply: TaggedReply, isResp3: boolean): ByteString {
   switch (reply.kind) {
     case 'status':
