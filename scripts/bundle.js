@@ -54,6 +54,19 @@ const originalUrls = {
 }
 
 /**
+ * libp2p's peer store uses the locks of mortice within one thread. Even so, mortice listens for
+ * other threads on a BroadcastChannel, which keeps a Deno process alive forever.
+ */
+const localLocks = {
+  name: 'local-locks',
+  setup(plugin) {
+    plugin.onLoad({ filter: /mortice[\\/]dist[\\/]src[\\/]node\.js$/ }, () => ({
+      contents: 'export default () => new EventTarget()'
+    }))
+  }
+}
+
+/**
  * One build for all entry points puts each module into exactly one file, so they share the error
  * classes and all other state. What the sources import lazily gets files of its own.
  */
@@ -66,7 +79,7 @@ function bundleLibrary() {
     chunkNames: 'chunks/[name]-[hash]',
     sourcemap: true,
     sourcesContent: false,
-    plugins: [originalUrls]
+    plugins: [originalUrls, localLocks]
   })
 }
 

@@ -1,4 +1,4 @@
-import { createCipheriv, createDecipheriv } from 'node:crypto'
+import { createCipheriv, createDecipheriv, getCiphers } from 'node:crypto'
 import { boundMethod, type NoiseFactory } from './libp2p-patches.ts'
 
 /*
@@ -18,6 +18,9 @@ interface Bytes {
 }
 
 type Arguments = [input: Bytes, nonce: Uint8Array, data: Uint8Array, key: Uint8Array]
+
+/** Bun lacks the cipher. */
+export const hasNativeChaCha = (): boolean => getCiphers().includes(ALGORITHM)
 
 export function withOpenSsl(factory: NoiseFactory): NoiseFactory {
   return (components) => {

@@ -1,5 +1,6 @@
+import { pureJsCrypto } from '@chainsafe/libp2p-noise'
 import { JSDOM_ADVICE, utf8 } from '../protocol/bytes.ts'
-import { withOpenSsl } from './chacha.ts'
+import { hasNativeChaCha, withOpenSsl } from './chacha.ts'
 import type { ListenFailure } from './errors.ts'
 import { withHandshakeErrors } from './libp2p-errors.ts'
 import { containedNoise } from './libp2p-exceptions.ts'
@@ -91,9 +92,10 @@ async function encryptersOf({ clusterKey, oldClusterKey }: ClusterKeys): Promise
 }
 
 function noiseWith(prologueBytes: Uint8Array): NoiseFactory {
-  return withHandshakeErrors(
-    containedNoise(countedNoise(withOpenSsl(patchedNoise({ prologueBytes }, patchCounts))))
-  )
+  const noise = hasNativeChaCha()
+    ? withOpenSsl(patchedNoise({ prologueBytes }, patchCounts))
+    : patchedNoise({ prologueBytes, crypto: pureJsCrypto }, patchCounts)
+  return withHandshakeErrors(containedNoise(countedNoise(noise)))
 }
 
 /** Rejects old Node.js versions and jsdom, where libp2p loads but every handshake fails. */
