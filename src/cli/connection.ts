@@ -28,7 +28,7 @@ export async function withRouter<T>(
   try {
     return await work(router)
   } finally {
-    await new Promise<void>((resolve) => router.close(resolve))
+    await new Promise<void>((resolve) => router.closeWithSession(resolve))
   }
 }
 

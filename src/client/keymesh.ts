@@ -115,7 +115,7 @@ interface ClientBackend extends Pick<RequestRouter, 'close'> {
 }
 
 export function backendOf(router: RequestRouter): ClientBackend {
-  return { context: createCallContext(router), close: router.close.bind(router) }
+  return { context: createCallContext(router), close: router.closeWithSession.bind(router) }
 }
 
 /** Builds the public API on a started backend. Closing the client closes the backend. */

@@ -52,6 +52,8 @@ export type Operation =
     }
   /** Changes no data, but advances the group's time to the time of its log entry. */
   | { readonly type: 'tick' }
+  /** The sender has ended. Its session may soon be evicted, if the group needs the space. */
+  | { readonly type: 'close-session' }
   /** System group only: admits a node, or changes its addresses. Body: an encoded NodeRecord. */
   | { readonly type: 'register-node'; readonly node: Uint8Array }
   | TransactionOperation
@@ -77,6 +79,12 @@ const CODEC = new UnionCodec<Operation>({
   'change-cluster': CLUSTER_CODEC,
   'change-log': LOG_CODEC,
   tick: { tags: [4], size: () => 0, write: () => {}, read: () => ({ type: 'tick' }) },
+  'close-session': {
+    tags: [96],
+    size: () => 0,
+    write: () => {},
+    read: () => ({ type: 'close-session' })
+  },
   'register-node': {
     tags: [5],
     size: ({ node }) => node.length,

@@ -161,6 +161,8 @@ const BOUNDS_SINCE = 3
 /** The first version with leased keys and semaphores. */
 const LEASES_SINCE = 3
 
+export const CLOSE_SESSION_SINCE = OPERATIONS['close-session'].since
+
 const LEADER_ZONES_SINCE = 3
 
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(

@@ -66,6 +66,7 @@ export const OPERATIONS = {
   tick: { ...INTERNAL, since: 1, sender: 'trusted' },
   sweep: { ...INTERNAL, since: 1, sender: 'trusted', space: 'frees' },
   'register-node': { ...INTERNAL, since: 1, sender: 'trusted' },
+  'close-session': { ...CLIENT, since: 3, space: 'frees' },
   'change-cluster': { ...CLIENT, since: 1 },
   'change-log': { ...DECISION, since: 3 },
 

@@ -3,6 +3,7 @@ import { probe } from '../../base/platform/code-probe.ts'
 import { TransientMap } from '../../base/platform/transient-map.ts'
 import { encodeCommand } from '../../base/protocol/command.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
 import { type NodeId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { TIMEOUT_MS_MAX } from '../../base/protocol/limits.ts'
 import {
@@ -50,6 +51,8 @@ export class Dispatcher {
   #session: Session
   /** The earliest time at which another session may be abandoned; see `#releaseTicket`. */
   #retireFrom = Number.NEGATIVE_INFINITY
+  /** A session that stays in use after a transaction with an unknown outcome. */
+  #sessionInDoubt: Session | undefined
 
   constructor(deps: RouterDeps, fetcher: Fetcher, selector: ReplicaSelector) {
     this.#deps = deps
@@ -60,6 +63,11 @@ export class Dispatcher {
 
   get session(): SessionId {
     return this.#session.id
+  }
+
+  /** The groups that have the session; none if they should keep the outcome of a transaction. */
+  get closableGroups(): readonly GroupId[] {
+    return this.#session === this.#sessionInDoubt ? [] : this.#session.groups
   }
 
   submit(call: Call, now: number): void {
@@ -366,6 +374,7 @@ export class Dispatcher {
         this.#session = new Session(this.#deps.random)
         return
       }
+      this.#sessionInDoubt = session
     }
     session.end(ticket)
   }

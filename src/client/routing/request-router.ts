@@ -3,7 +3,9 @@ import type { Random } from '../../base/platform/random.ts'
 import { Semaphore } from '../../base/platform/semaphore.ts'
 import type { ClusterView } from '../../base/protocol/cluster-map.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
+import { CLOSE_SESSION_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId, NodeId, SessionId } from '../../base/protocol/ids.ts'
+import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { type Call, deadlineFailure, mayApply, unknownOutcome } from './call.ts'
 import { CALLS, newCall } from './call-kinds.ts'
 import { Connections, REJECTIONS } from './connections.ts'
@@ -40,6 +42,7 @@ const RESTART_GRACE_MS = 3_000
 /** The same wait as RESTART_GRACE_MS, for a client that has not received a cluster map yet. */
 const CONNECT_GRACE_MS = 700
 const CLOSE_GRACE_MS = 5_000
+const CLOSE_SESSION_MS = 500
 /**
  * How long to let pending dials finish before reporting unreachable addresses to `onOutOfReach`.
  */
@@ -161,6 +164,21 @@ export class RequestRouter {
     })
     this.#onClosed.push(stopGrace)
     this.#stopIfDrained()
+  }
+
+  /**
+   * Like `close`, but also tells the partitions that they may evict the session. If that fails,
+   * they evict it later.
+   */
+  closeWithSession(done: () => void, graceMs = CLOSE_GRACE_MS): void {
+    const isSupported = (this.view?.map.clusterVersion ?? 1) >= CLOSE_SESSION_SINCE
+    const isPossible = isSupported && this.connectionProblem === '' && graceMs > 0
+    const options = { timeoutMs: Math.min(graceMs, CLOSE_SESSION_MS + this.roundTripMs) }
+    for (const group of isPossible ? this.#dispatcher.closableGroups : []) {
+      if (group === SYSTEM_GROUP) continue
+      this.call({ kind: 'mutate', group, operation: { type: 'close-session' } }, options, () => {})
+    }
+    this.close(done, graceMs)
   }
 
   /** Called by the local node whenever its view of the cluster changes. */

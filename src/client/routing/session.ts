@@ -45,6 +45,11 @@ export class Session {
     this.id = prefix + hex(random.bytes(16)).slice(prefix.length)
   }
 
+  /** The groups to which it has sent commands. */
+  get groups(): readonly GroupId[] {
+    return [...this.#last.keys()]
+  }
+
   begin(groups: readonly GroupId[]): Ticket {
     const seq = this.#next++
     let ackedUpTo = seq - 1

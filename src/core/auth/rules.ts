@@ -195,6 +195,9 @@ function actionOfCommand(operation: Operation): Action {
         parts.flatMap(({ writes }) => writes)
       )
     }
+    case 'close-session':
+      // A user can name only sessions of their own.
+      return { call: 'close', category: 'other', needs: [] }
     case 'acquire':
       return acquireAction(operation)
     case 'renew':

@@ -42,6 +42,11 @@ export const SESSION_LIMITS: SessionLimits = {
 export type Rejection = 'session_expired' | 'stale_request' | 'overloaded'
 
 const SHARE_RESERVED_FOR_NODES = 0.1
+/**
+ * A closed session is kept this long. Evicting it rejects the first commands that other clients
+ * prepared before it was closed, and those have usually finished by then.
+ */
+export const CLOSED_MS_MIN = 10_000
 
 export interface Session {
   readonly id: SessionId
@@ -49,6 +54,8 @@ export interface Session {
   readonly minKnownApplied: number
   ackedUpTo: number
   lastUsed: CommandPosition
+  /** Its client has ended, so it may be evicted for space after CLOSED_MS_MIN. */
+  isClosed: boolean
   /** Unacknowledged results by seq, in apply order. */
   results: Map<number, Result>
   /** The approximate number of keys in `results`, as a measure of their size. */
@@ -65,6 +72,8 @@ export interface Session {
 /** Up to this many results, rebuilding a session's result map is cheaper than deleting from it. */
 const REBUILT_RESULTS_MAX = 8
 const SESSION_VERSION = 1
+/** The same layout, for a closed session. Only cluster version 3 closes sessions. */
+const CLOSED_SESSION_VERSION = 2
 /** This many bytes of stored Redis replies count as one key towards `sessionKeysMax`. */
 const REPLY_BYTES_PER_KEY = 16
 
@@ -77,11 +86,15 @@ const REPLY_BYTES_PER_KEY = 16
  * most its knownApplied, but a reopened session has a minimum of at least u:
  * - Expiry happens after u + indexWindow, and the minimum is at least index - indexWindow.
  * - Eviction for space permanently raises the group's minimum to the session's last use.
+ *
+ * Closing a session only lets the second kind of eviction happen sooner.
  */
 export class Sessions {
   readonly #limits: SessionLimits
   /** Least recently used first. */
   readonly #sessions = new Map<SessionId, Session>()
+  /** The closed ones of `#sessions`, in the same order. */
+  readonly #closed = new Set<Session>()
   /** The last entry of `#sessions`, if known. Saves reordering the map on consecutive uses. */
   #mostRecent: Session | undefined
   readonly #hash = new MultisetHash()
@@ -99,6 +112,7 @@ export class Sessions {
     this.#minKnownApplied = minKnownApplied
     for (const session of saved) {
       this.#sessions.set(session.id, session)
+      if (session.isClosed) this.#closed.add(session)
       this.#results += session.results.size
       if (session.recordHash !== undefined) this.#hash.add(session.recordHash)
     }
@@ -113,8 +127,7 @@ export class Sessions {
    * to show how close the group is to refusing new sessions.
    */
   activeCount(time: number): number {
-    const oldest = this.#oldestUnpinned()
-    return oldest !== undefined && this.#isUnused(oldest, time) ? 0 : this.#sessions.size
+    return this.#evictable(time).next().done ? this.#sessions.size : 0
   }
 
   /** Whether the session table is full except for the share that is reserved for nodes. */
@@ -131,10 +144,7 @@ export class Sessions {
     const { sessionsMax } = this.#limits
     const reserved = sessionsMax * SHARE_RESERVED_FOR_NODES
     let spare = sessionsMax - this.#sessions.size
-    for (const session of this.#sessions.values()) {
-      if (!this.#isUnused(session, time)) break
-      if (session.pins === 0 && ++spare > reserved) return true
-    }
+    for (const _ of this.#evictable(time)) if (++spare > reserved) return true
     return false
   }
 
@@ -206,6 +216,14 @@ export class Sessions {
     this.touch(session, context)
     if (seq > session.ackedUpTo && !session.results.has(seq)) this.storeResult(session, seq, result)
     return true
+  }
+
+  /** Requires that `admit` has just returned the session. */
+  close(id: SessionId): void {
+    const session = this.#sessions.get(id)
+    assert(session === this.#mostRecent && session !== undefined, `session ${id} is not admitted`)
+    session.isClosed = true
+    this.#closed.add(session)
   }
 
   isAcknowledged({ session, seq }: TransactionId): boolean {
@@ -286,8 +304,8 @@ export class Sessions {
     const { sessionsMax, resultsMax } = this.#limits
     const isFull = (): boolean => session === undefined && this.#sessions.size >= sessionsMax
     while (this.#results >= resultsMax || isFull()) {
-      const oldest = this.#oldestUnpinned(session)
-      if (oldest === undefined || !this.#isUnused(oldest, context.time)) return false
+      const [oldest] = this.#evictable(context.time, session)
+      if (oldest === undefined) return false
       probe('state: an idle session is evicted for space')
       this.#minKnownApplied = Math.max(this.#minKnownApplied, oldest.lastUsed.index)
       this.#drop(oldest)
@@ -295,11 +313,17 @@ export class Sessions {
     return true
   }
 
-  #oldestUnpinned(except?: Session): Session | undefined {
+  /** The sessions that may be evicted for space, least recently used first. */
+  *#evictable(time: number, except?: Session): Generator<Session> {
+    const isFree = (session: Session): boolean => session.pins === 0 && session !== except
     for (const session of this.#sessions.values()) {
-      if (session.pins === 0 && session !== except) return session
+      if (!this.#isUnused(session, time)) break
+      if (isFree(session)) yield session
     }
-    return undefined
+    for (const session of this.#closed) {
+      if (time - session.lastUsed.time <= CLOSED_MS_MIN) break
+      if (isFree(session) && !this.#isUnused(session, time)) yield session
+    }
   }
 
   #minKnownAppliedAt(index: number): number {
@@ -314,6 +338,7 @@ export class Sessions {
     this.#results -= session.results.size
     if (session.recordHash !== undefined) this.#hash.remove(session.recordHash)
     this.#sessions.delete(session.id)
+    this.#closed.delete(session)
     if (session === this.#mostRecent) this.#mostRecent = undefined
     this.#changed.delete(session)
     this.#unwritten.set(session.id, undefined)
@@ -346,6 +371,7 @@ export class Sessions {
     this.#mostRecent = session
     this.#sessions.delete(session.id)
     this.#sessions.set(session.id, session)
+    if (session.isClosed && this.#closed.delete(session)) this.#closed.add(session)
   }
 
   #acknowledge(session: Session, upTo: number): void {
@@ -387,6 +413,7 @@ function newSession(id: SessionId, minKnownApplied: number, context: CommandPosi
     minKnownApplied,
     ackedUpTo: 0,
     lastUsed: context,
+    isClosed: false,
     results: new Map(),
     keys: 0,
     recordHash: undefined,
@@ -408,7 +435,8 @@ function keysIn(result: Result): number {
 function encodeSession(session: Session): Uint8Array {
   const { minKnownApplied, ackedUpTo, lastUsed, results } = session
   const writer = new ByteWriter(64 + results.size * 12)
-  writer.u8(SESSION_VERSION).varint(minKnownApplied).varint(ackedUpTo)
+  writer.u8(session.isClosed ? CLOSED_SESSION_VERSION : SESSION_VERSION)
+  writer.varint(minKnownApplied).varint(ackedUpTo)
   writer.varint(lastUsed.index).varint(lastUsed.time).varint(lastUsed.number).varint(results.size)
   for (const [seq, result] of results) {
     writer.varint(seq)
@@ -420,7 +448,9 @@ function encodeSession(session: Session): Uint8Array {
 export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
   if (key.length !== 17 || key[0] !== SESSION_PREFIX[0]) throw new Malformed('invalid session key')
   const reader = new ByteReader(value)
-  if (reader.u8() !== SESSION_VERSION) throw new Malformed('unknown session version')
+  const version = reader.u8()
+  const isClosed = version === CLOSED_SESSION_VERSION
+  if (version !== SESSION_VERSION && !isClosed) throw new Malformed('unknown session version')
   const minKnownApplied = reader.varint()
   const ackedUpTo = reader.varint()
   const lastUsed = { index: reader.varint(), time: reader.varint(), number: reader.varint() }
@@ -441,6 +471,7 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
     minKnownApplied,
     ackedUpTo,
     lastUsed,
+    isClosed,
     results,
     keys,
     recordHash: hashItem(key, value, 0),

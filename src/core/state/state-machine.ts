@@ -535,6 +535,9 @@ export class StateMachine {
       case 'flush-sections':
         this.databases.flush(operation.sections, context.number)
         return DONE
+      case 'close-session':
+        this.#sessions.close(command.session)
+        return DONE
       case 'tick':
         return DONE
       case 'register-node':

@@ -30,6 +30,7 @@ type Unchecked =
   | (LockOperation | BackupOperation)['type']
   | 'claim'
   | 'tick'
+  | 'close-session'
   | 'register-node'
   | 'change-cluster'
   | 'sweep'

@@ -4,7 +4,7 @@ import { encodeCommand } from '../../../../src/base/protocol/command.ts'
 import { leaderCommand } from '../../../../src/core/replication/commands.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
-import type { SessionLimits } from '../../../../src/core/state/sessions.ts'
+import { CLOSED_MS_MIN, type SessionLimits } from '../../../../src/core/state/sessions.ts'
 import { type ApplyResult, StateMachine } from '../../../../src/core/state/state-machine.ts'
 import { MapTable } from './fixture.ts'
 
@@ -34,10 +34,11 @@ class Group {
   send(
     session: string,
     seq: number,
-    more: { acked?: number; knownApplied?: number } = {}
+    more: { acked?: number; knownApplied?: number; closes?: boolean } = {}
   ): ApplyResult {
     const { acked = 0, knownApplied = this.machine.applied.index } = more
-    const operation = { type: 'increment', key: utf8('n'), by: 1 } as const
+    const increment = { type: 'increment', key: utf8('n'), by: 1 } as const
+    const operation = more.closes ? ({ type: 'close-session' } as const) : increment
     const command = encodeCommand({ session, seq, ackedUpTo: acked, knownApplied, operation })
     const index = this.machine.applied.index + 1
     return this.machine.apply(index, 1, encodeBody(this.time, [command]))[0] as ApplyResult
@@ -47,9 +48,9 @@ class Group {
     for (let i = 0; i < entries; i++) this.machine.skip(this.machine.applied.index + 1, 1)
   }
 
-  restart(backwards = false): void {
+  restart(backwards = false, limits = LIMITS): void {
     this.machine.prepareFlush()
-    const options = { group: 1, table: this.table, limits: LIMITS }
+    const options = { group: 1, table: this.table, limits }
     this.machine = new StateMachine(options, this.table.saved(backwards))
   }
 
@@ -328,4 +329,24 @@ test('the last tenth of the session slots is reserved for nodes', () => {
   fixture.time += 1
   fixture.send(name(20), 3)
   expect(isOpenTo(21)).toBe(true)
+})
+
+test.each([false, true])('a closed session makes room soon (restarts: %s)', (restarts) => {
+  const limits = { ...LIMITS, indexWindow: 1_000, unusedMsMin: 600_000 }
+  const group = new Group(limits)
+  group.send(A, 1)
+  group.send(B, 1, { knownApplied: 0 })
+  group.send(B, 2, { acked: 1, closes: true })
+  expect(group.send(B, 1, { knownApplied: 0 })).toMatchObject({ code: 'stale_request' })
+  group.time += CLOSED_MS_MIN
+  expect(group.send(C, 1)).toMatchObject({ code: 'overloaded' })
+  expect(group.machine.sessions.admitsClient(C, group.time)).toBe(false)
+  if (restarts) group.restart(true, limits)
+  group.time += 1
+  expect(group.machine.sessions.admitsClient(C, group.time)).toBe(true)
+  expect(group.send(C, 1)).toMatchObject({ result: { value: 3 } })
+  // The open session is older, but stays. A delayed duplicate from the closed one does not run.
+  expect(group.machine.lookup(A, 1)).toEqual(counted(1, 1))
+  expect(group.send(B, 1, { knownApplied: 0 })).toMatchObject({ code: 'session_expired' })
+  expect(group.value).toBe('3')
 })
