@@ -8,9 +8,9 @@ import { licenseNotices } from './licenses.js'
 const DIST = resolve(process.argv[2])
 const SRC = resolve('src')
 const { dependencies, exports } = JSON.parse(readFileSync('package.json', 'utf8'))
-const ENTRY_POINTS = Object.values(exports).flatMap(
-  (files) => files.default?.replace(/^\.\/dist\/(.*)\.js$/, 'src/$1.ts') ?? []
-)
+const sourceOf = (file) => file?.replace(/^\.\/dist\/(?:browser\/)?(.*)\.js$/, 'src/$1.ts') ?? []
+const entryPointsFor = (condition) =>
+  Object.values(exports).flatMap((files) => sourceOf(files[condition]))
 /** Loaded by path, by bin/keymesh.js, as child processes or as threads. */
 const SCRIPTS = [
   'cli/run-bundle',
@@ -73,13 +73,48 @@ const localLocks = {
 function bundleLibrary() {
   return build({
     ...COMMON,
-    entryPoints: ENTRY_POINTS,
+    entryPoints: entryPointsFor('default'),
     format: 'esm',
     splitting: true,
     chunkNames: 'chunks/[name]-[hash]',
     sourcemap: true,
     sourcesContent: false,
     plugins: [originalUrls, localLocks]
+  })
+}
+
+/** Puts the files of src/client/browser in the place of modules that are unfit for browsers. */
+const browserModules = {
+  name: 'browser-modules',
+  setup(plugin) {
+    const resolveDir = join(SRC, 'client', 'browser')
+    const replace = (filter, file) =>
+      plugin.onResolve({ filter }, () => ({ path: join(resolveDir, file) }))
+    replace(/\/connectors\/libp2p\.ts$/, 'libp2p.ts')
+    replace(/\/byte-string\.ts$/, 'byte-string.ts')
+    replace(/^msgpackr\/pack$/, 'msgpack-writer.ts')
+    replace(/^node:diagnostics_channel$/, 'diagnostics-channel.ts')
+    plugin.onLoad({ filter: /xxhash-wasm\.js$/ }, () => ({
+      contents:
+        "import { xxh64 } from './xxhash.ts'; export default async () => ({ h64Raw: xxh64 })",
+      resolveDir
+    }))
+  }
+}
+
+/** The entry points for browsers and edge runtimes. Any other import of Node.js fails the build. */
+function bundleForBrowsers() {
+  return build({
+    ...COMMON,
+    entryPoints: entryPointsFor('browser'),
+    platform: 'browser',
+    target: 'es2023',
+    external: [],
+    outdir: join(DIST, 'browser'),
+    format: 'esm',
+    splitting: true,
+    chunkNames: 'chunks/[name]-[hash]',
+    plugins: [browserModules]
   })
 }
 
@@ -113,6 +148,11 @@ function bundleScripts() {
   return build({ ...COMMON, entryPoints, format: 'esm' })
 }
 
-const results = await Promise.all([bundleLibrary(), bundleCommand(), bundleScripts()])
+const results = await Promise.all([
+  bundleLibrary(),
+  bundleForBrowsers(),
+  bundleCommand(),
+  bundleScripts()
+])
 const inputs = results.flatMap(({ metafile }) => Object.keys(metafile.inputs))
 writeFileSync(join(DIST, 'licenses.txt'), licenseNotices(inputs))

@@ -46,6 +46,7 @@ export const LISTENERS: { readonly [N in ListenerName]: OpenListener<N> } = {
       address,
       token: options.httpToken,
       ui: options.ui,
+      allowedOrigins: options.allowOrigins,
       socketsMax: socketLimit('http', options),
       certificates,
       logger

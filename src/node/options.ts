@@ -18,6 +18,7 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   http: true,
   httpToken: true,
   ui: true,
+  allowOrigins: true,
   redis: true,
   s3: true,
   s3MasterKey: true,
@@ -88,6 +89,8 @@ export interface NodeOptions {
   readonly httpToken?: string | readonly string[]
   /** Whether the HTTP address serves the console at `/ui/`. Default true. */
   readonly ui?: boolean
+  /** The origins of web pages that may connect with a WebSocket, such as `https://example.com`. */
+  readonly allowOrigins?: string | readonly string[]
   /**
    * `HOST:PORT` for the Redis protocol, in the same forms as `http`. Default `off`. Clients send
    * `httpToken` or the token of a user as their password.
@@ -161,6 +164,7 @@ export interface CheckedOptions extends ClusterKeys {
   readonly http: HttpAddress | undefined
   readonly httpToken: string | readonly string[] | undefined
   readonly ui: boolean
+  readonly allowOrigins: readonly string[]
   readonly redis: HttpAddress | undefined
   readonly s3: (HttpAddress & { readonly masterKeys: MasterKeys }) | undefined
   readonly zone: string
@@ -214,6 +218,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     http,
     httpToken,
     ui: options.ui ?? true,
+    allowOrigins: [options.allowOrigins ?? []].flat().map(checkOrigin),
     redis: checkRedis(options),
     s3: checkS3(options),
     zone: checkZone(options.zone ?? ''),
@@ -238,6 +243,18 @@ function checkNames(options: NodeOptions): void {
   if (!isOptionalBoolean(insecure)) refuse('insecure: must be true or false')
   if (!isOptionalBoolean(bootstrap) && bootstrap !== 'auto')
     refuse("bootstrap: must be true, false or 'auto'")
+}
+
+/** Returns the origin as browsers send it. */
+function checkOrigin(text: string): string {
+  const url = URL.parse(text)
+  const origin = `${url?.protocol}//${url?.host}`
+  const isBare = url?.href === origin || url?.href === `${origin}/`
+  if (isBare && url.host !== '' && !origin.includes('*')) return origin
+  return refuse(
+    `allow-origin: ${text} is not an origin; give a scheme and a host without a path or a ` +
+      'wildcard, such as https://example.com'
+  )
 }
 
 const isOptionalBoolean = (value: unknown): boolean =>

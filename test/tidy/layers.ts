@@ -14,7 +14,7 @@ export const FOLDERS: Order = [
 /** The order within a folder. The folder's own files may import all of its subfolders. */
 export const SUBFOLDERS: Readonly<Record<string, Order>> = {
   base: [['platform'], ['protocol'], ['transport']],
-  client: [['routing'], ['operations'], ['auth', 'redis']],
+  client: [['routing'], ['operations'], ['auth', 'redis'], ['connectors'], ['browser']],
   core: [
     ['auth', 'raft'],
     ['state'],
@@ -45,9 +45,12 @@ export const PURE_FILES: ReadonlySet<string> = new Set([
   'src/core/two-phase-commit/coordinator.ts'
 ])
 
-/** The files that the package exports or runs as a process. */
+/** The files that the package exports, runs as a process, or substitutes in the browser build. */
 export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
+  ...['byte-string', 'diagnostics-channel', 'libp2p', 'msgpack-writer', 'xxhash'].map(
+    (name) => `src/client/browser/${name}.ts`
+  ),
   'src/layers/files/index.ts',
   'src/layers/aedes/index.ts',
   'src/layers/queue/index.ts',
@@ -76,7 +79,7 @@ export const ADAPTER_PATHS: readonly RegExp[] = [
 /** The files that build a node or a client from adapters. */
 export const COMPOSERS: readonly RegExp[] = [
   /^src\/node\/(?!features\.ts$)/,
-  /^src\/(client\/connect|interfaces\/backend\/client)\.ts$/,
+  /^src\/(client\/connect|client\/connectors\/(libp2p|websocket)|interfaces\/backend\/client)\.ts$/,
   /^src\/testing\/simulate\.ts$/,
   /^src\/cli\//
 ]
@@ -88,11 +91,8 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^mrmime$/, /^src\/layers\/files\/arguments\.ts$/],
   [/^classic-level$/, /^src\/core\/storage\/level\/(database|pages)\.ts$/],
   [/^snappyjs$/, /^src\/core\/storage\//],
-  [
-    /^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/,
-    /^src\/(base\/transport\/|client\/connect\.ts$)/
-  ],
-  [/^fastify$/, /^src\/interfaces\/http\//],
+  [/^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/, /^src\/base\/transport\//],
+  [/^(fastify|ws)$/, /^src\/interfaces\/http\//],
   [/^typebox\/schema$/, /^src\/interfaces\/http\/json-body\.ts$/],
   [/^pino$/, /^src\/(base\/platform|cli)\//],
   [/^@noble\/hashes\/legacy\.js$/, /^src\/interfaces\/redis\/scripting\/sha1\.ts$/],

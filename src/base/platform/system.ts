@@ -80,28 +80,42 @@ function systemUptime(): (() => number) | undefined {
 const DELAY_MS_MAX = 0x7fff_ffff
 
 /** setImmediate runs after pending I/O events. In browsers, a message channel does the same. */
-export const turnEnd = new TurnEnd(
-  'setImmediate' in globalThis ? (run) => void setImmediate(run) : deferByMessageChannel()
-)
+const defer: (run: Task) => void =
+  'setImmediate' in globalThis ? (run) => void setImmediate(run) : deferByMessage
 
-export const realTimers: Timers = {
-  after: (delayMs, run) => {
-    const timer = setTimeout(run, Math.min(DELAY_MS_MAX, Math.max(0, delayMs)))
-    return () => clearTimeout(timer)
-  },
-  soon: (run) => turnEnd.soon(run),
-  nextTurn: (run) => turnEnd.nextTurn(run)
+export const turnEnd = new TurnEnd(defer)
+export const realTimers: Timers = timersOf(turnEnd)
+
+/**
+ * Timers that share no task queue with others. An edge runtime lets a callback use only the sockets
+ * of the request that scheduled it.
+ */
+export const separateTimers = (): Timers => timersOf(new TurnEnd(defer))
+
+function timersOf(tasks: TurnEnd): Timers {
+  return {
+    after: (delayMs, run) => {
+      const timer = setTimeout(run, Math.min(DELAY_MS_MAX, Math.max(0, delayMs)))
+      return () => clearTimeout(timer)
+    },
+    soon: (run) => tasks.soon(run),
+    nextTurn: (run) => tasks.nextTurn(run)
+  }
 }
 
-function deferByMessageChannel(): (run: () => void) => void {
-  const due: (() => void)[] = []
-  const { port1, port2 } = new MessageChannel()
-  port1.addEventListener('message', () => due.shift()?.())
-  port1.start()
-  return (run) => {
-    due.push(run)
-    port2.postMessage(0)
+/** Browsers delay timers in background tabs, but not messages. */
+function deferByMessage(run: Task): void {
+  if (typeof MessageChannel === 'undefined') {
+    setTimeout(run, 0)
+    return
   }
+  const { port1, port2 } = new MessageChannel()
+  port1.addEventListener('message', () => {
+    port1.close()
+    run()
+  })
+  port1.start()
+  port2.postMessage(0)
 }
 
 /** The limit of `crypto.getRandomValues`. */

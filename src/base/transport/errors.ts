@@ -17,7 +17,11 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
     '100)',
   'wrong-identity':
     'the node is not in the cluster that issued the token, so the token was not sent',
-  'wrong-token': 'the token has expired or been replaced, or its user has been removed'
+  'wrong-token': 'the token has expired or been replaced, or its user has been removed',
+  'no-socket':
+    'the WebSocket was not opened: no node is ready there, its certificate is not trusted, or ' +
+    "its --allow-origin lacks this page's origin",
+  'no-token': 'pass the token option'
 }
 
 type ListenProblem =

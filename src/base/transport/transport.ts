@@ -33,6 +33,9 @@ export type DialFailure =
   | 'not-client-address'
   | 'wrong-identity'
   | 'wrong-token'
+  /** These two occur only over a WebSocket. Browsers do not tell why one could not be opened. */
+  | 'no-socket'
+  | 'no-token'
 
 /** A live connection to one peer; at most one per peer at any time. */
 export interface Link {

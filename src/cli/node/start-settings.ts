@@ -94,6 +94,7 @@ export const START_SETTINGS: readonly Setting[] = [
   HTTP,
   path('httpTokenFile', 'FILE', 'file with the bearer token that HTTP clients must send'),
   flag('noUi', 'do not serve the console at /ui/'),
+  list('allowOrigin', 'ORIGIN', 'origin of web pages that may connect with a WebSocket'),
   path('tlsCert', 'FILE', 'certificate chain (PEM); turns on TLS for all listeners except libp2p'),
   path('tlsKey', 'FILE', 'private key of --tls-cert (PEM)'),
   path(
@@ -198,6 +199,7 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
     ...Object.fromEntries(listeners.map((name) => [name, text(name)])),
     ...optional('httpToken', token),
     ...(isSet('noUi') ? { ui: false } : {}),
+    ...optional('allowOrigins', items('allowOrigin')),
     ...optional('tlsCert', text('tlsCert')),
     ...optional('tlsKey', text('tlsKey')),
     ...optional('tlsClientCa', text('tlsClientCa')),

@@ -11,3 +11,10 @@ export function sliceToByteString(bytes: Uint8Array, start: number, end: number)
 export function toBytes(text: ByteString): Buffer {
   return Buffer.from(text, 'latin1')
 }
+
+/** The caller must fill the first `offset` bytes. */
+export function toBytesAfter(offset: number, text: ByteString): Uint8Array {
+  const bytes = Buffer.allocUnsafe(offset + text.length)
+  bytes.write(text, offset, 'latin1')
+  return bytes
+}

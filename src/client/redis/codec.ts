@@ -1,5 +1,5 @@
-import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
-import { sliceToByteString } from './byte-string.ts'
+import { ByteReader, ByteWriter, Malformed, putU32 } from '../../base/protocol/bytes.ts'
+import { sliceToByteString, toBytesAfter } from './byte-string.ts'
 import { type ByteString, isArrayReply, NULL_ARRAY, type Reply, type TaggedReply } from './reply.ts'
 
 const TAG = { string: 0, number: 1, bigint: 2, null: 3, array: 4, count: 5 } as const
@@ -92,10 +92,9 @@ export class Encoder {
 
   finish(): Uint8Array {
     const fields = this.fields.finish()
-    const bytes = Buffer.allocUnsafe(4 + fields.length + this.#characters.length)
-    bytes.writeUInt32BE(fields.length)
+    const bytes = toBytesAfter(4 + fields.length, this.#characters)
+    putU32(bytes, 0, fields.length)
     bytes.set(fields, 4)
-    bytes.write(this.#characters, 4 + fields.length, 'latin1')
     return bytes
   }
 }

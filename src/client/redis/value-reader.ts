@@ -128,9 +128,7 @@ export function readValue(
 /** Returns undefined unless the reply is an error. */
 export function failureOf(reply: Reply): Failure | undefined {
   if (!isTagged(reply) || reply.kind !== 'error') return undefined
-  const message = toBytes(reply.text)
-    .toString()
-    .replace(/^(ERR|NOPERM) /, '')
+  const message = new TextDecoder().decode(toBytes(reply.text)).replace(/^(ERR|NOPERM) /, '')
   return failure(reply.text.startsWith('NOPERM') ? 'forbidden' : 'invalid_argument', message)
 }
 

@@ -1,5 +1,6 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Random } from '../../base/platform/random.ts'
+import type { ClusterView } from '../../base/protocol/cluster-map.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { DialFailure } from '../../base/transport/transport.ts'
 import { Relays } from './forwarding.ts'
@@ -46,6 +47,7 @@ export const REJECTIONS = {
   'wrong-key': 'the nodes use a different cluster key',
   'wrong-cluster': 'the nodes belong to another cluster',
   'wrong-token': 'the nodes refuse the token',
+  'no-token': 'the nodes require a token',
   'wrong-identity': 'the token is for another cluster',
   'not-client-address': 'a client with a token must dial the client address of a node'
 } as const
@@ -78,6 +80,7 @@ export class Connections {
   #linkedAt = Number.POSITIVE_INFINITY
   readonly #seeds: readonly string[]
   readonly #random: Random
+  readonly #hasSingleLink: boolean
   /** Undefined inside a node, which manages the links itself. */
   readonly #dial: ((address: string) => void) | undefined
   /** A client tries one relay after another, but a node knows which links the others have. */
@@ -86,11 +89,13 @@ export class Connections {
   constructor(
     seeds: readonly string[],
     random: Random,
-    dialOrNode: ((address: string) => void) | Pick<LocalNode, 'relayFor'>
+    dialOrNode: ((address: string) => void) | Pick<LocalNode, 'relayFor'>,
+    hasSingleLink = false
   ) {
     this.#seeds = seeds
     this.#random = random
-    this.relays = new Relays(random)
+    this.#hasSingleLink = hasSingleLink
+    this.relays = new Relays(random, !hasSingleLink)
     const isClient = typeof dialOrNode === 'function'
     this.#dial = isClient ? dialOrNode : undefined
     this.#relaySource = isClient ? this.relays : dialOrNode
@@ -232,7 +237,7 @@ export class Connections {
 
   #connectDirectly(node: NodeId, addresses: readonly string[], now: number): Reachability {
     if (this.#dial === undefined || now < (this.#histories.get(node)?.until ?? 0)) return 'lost'
-    const fullAddresses = addresses.map((address) =>
+    const fullAddresses = (this.#hasSingleLink ? [] : addresses).map((address) =>
       address.includes('/p2p/') ? address : `${address}/p2p/${node}`
     )
     if (fullAddresses.some((address) => this.#isDialling(address, now))) return 'dialling'
@@ -246,8 +251,23 @@ export class Connections {
     return 'lost'
   }
 
+  /**
+   * The client's single link, if its node reaches no majority according to that node's `view`. A
+   * new link may lead to a node that does.
+   */
+  cutOffLink({ map, unreachable }: ClusterView, now: number): NodeId | undefined {
+    const [node] = this.#links
+    if (!this.#hasSingleLink || node === undefined) return undefined
+    if (now - (this.#histories.get(node)?.upAt ?? now) < FLAP_MS) return undefined
+    const members = map.nodes.filter(({ state }) => state !== 'removed' && state !== 'down')
+    const missing = members.filter(({ id }) => unreachable.includes(id))
+    return 2 * missing.length >= members.length ? node : undefined
+  }
+
   /** Dials a few seeds, starting at a random one to spread clients over the nodes. */
   dialSeeds(now: number): void {
+    if (this.#hasSingleLink && this.#links.size > 0) return
+    const dialsMax = this.#hasSingleLink ? 1 : SEED_DIALS_MAX
     const free = this.#seeds.filter((seed) => this.#canDial(seed, now))
     const dialling = this.#seeds.filter((seed) => {
       return (
@@ -255,10 +275,10 @@ export class Connections {
         now < (this.#dials.get(seed)?.until ?? 0) - DIAL_TIMEOUT_MS + SEED_WAIT_MS
       )
     }).length
-    if (free.length === 0 || dialling >= SEED_DIALS_MAX) return
+    if (free.length === 0 || dialling >= dialsMax) return
     const first = this.#random.below(free.length)
     const rotated = [...free.slice(first), ...free.slice(0, first)]
-    this.#start(rotated.slice(0, SEED_DIALS_MAX - dialling), undefined, now)
+    this.#start(rotated.slice(0, dialsMax - dialling), undefined, now)
   }
 
   #start(addresses: readonly string[], node: NodeId | undefined, now: number): boolean {

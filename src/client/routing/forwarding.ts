@@ -31,9 +31,12 @@ export class Relays {
   /** The linked nodes that support relaying. */
   #linked: readonly NodeId[] = []
   readonly #unlinked = new Map<NodeId, UnlinkedNode>()
+  readonly #canDial: boolean
 
-  constructor(random: Random) {
+  /** A client that cannot dial the nodes uses a relay without trying to. */
+  constructor(random: Random, canDial = true) {
     this.#random = random
+    this.#canDial = canDial
   }
 
   onLinkUp(node: NodeId, canRelay: boolean): void {
@@ -52,7 +55,7 @@ export class Relays {
       const relayIndex = this.#random.below(0x1_0000)
       this.#unlinked.set(node, {
         ...times,
-        hasDialFailed: false,
+        hasDialFailed: !this.#canDial,
         relayIndex,
         misses: 0,
         isRelayed: false
@@ -73,6 +76,7 @@ export class Relays {
   }
 
   relayFor(node: NodeId, now: number): NodeId | undefined {
+    if (!this.#canDial && !this.#unlinked.has(node)) this.onDial(node, now)
     const state = this.#unlinked.get(node)
     if (state === undefined || this.#linked.length === 0 || now < state.pausedUntil)
       return undefined

@@ -149,6 +149,8 @@ export class Fetcher {
    */
   #applyView(view: ClusterView, now: number): boolean {
     const { connections, leaders } = this.#deps
+    const cutOff = connections.cutOffLink(view, now)
+    if (cutOff !== undefined) this.#deps.links.close(cutOff, 'the node is cut off from the cluster')
     const { epoch } = view.map
     if (epoch < this.#newestEpoch && this.#mapFetch.attempt < connections.links.length) return false
     if (!leaders.adopt(view, false)) return false

@@ -159,6 +159,10 @@ export class NodeLinks {
     this.#batches.cancel(sent)
   }
 
+  close(node: NodeId, reason: string): void {
+    this.#transport.close(node, reason)
+  }
+
   closeSilent(now: number): void {
     if (this.#stopRecheck === undefined) this.#recheck(now, RECHECKS)
   }

@@ -92,7 +92,12 @@ export class RequestRouter {
       random,
       links,
       requests: new InFlightRequests(),
-      connections: new Connections(seeds, random, local ?? ((address) => links.dial(address))),
+      connections: new Connections(
+        seeds,
+        random,
+        local ?? ((address) => links.dial(address)),
+        options.hasSingleLink
+      ),
       leaders: new LeaderCache(random),
       latencies: new LatencyTracker(),
       limiter: new Semaphore(options.concurrencyMax ?? CONCURRENCY_MAX),

@@ -246,6 +246,8 @@ export interface RouterOptions {
   readonly random: Random
   /** The addresses used to find the cluster. Empty inside a node. */
   readonly seeds: readonly string[]
+  /** The client links to one seed at a time, which forwards its requests to the other nodes. */
+  readonly hasSingleLink?: boolean
   /** A router inside a node uses the node's links and never dials. */
   readonly local?: LocalNode
   /** The protocol version to announce. Default: the latest; simulations choose older ones. */

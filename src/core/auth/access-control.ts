@@ -26,7 +26,11 @@ interface AccessControlDeps {
   readonly audit?: AuditLog | undefined
 }
 
-type LoginOrigin = Origin & { readonly requestId?: string }
+type LoginOrigin = Origin & {
+  readonly requestId?: string
+  /** Lets a `client` use the node's HTTP token. */
+  readonly isOnHttpPort?: boolean
+}
 
 const ANONYMOUS = '(anonymous)'
 const LOGIN: Action = { call: 'login', category: 'other', needs: [] }
@@ -62,6 +66,8 @@ const TOKEN_ADVICE: Readonly<Partial<Record<Origin['via'], string>>> = {
     '(port 7201 by default). Clients cannot log in with the cluster key',
   http: '; send "Authorization: Bearer TOKEN"'
 }
+
+export const isAnonymous = ({ user }: Caller): boolean => user === ANONYMOUS
 
 export const tokenRequired = (via: Origin['via']): Failure =>
   failure('unauthenticated', `this cluster requires a token${TOKEN_ADVICE[via] ?? ''}`)
@@ -170,7 +176,7 @@ export class AccessControl {
       done(this.#accept(this.#credentialsOf(account), origin))
       return
     }
-    const adminHashes = origin.via === 'client' ? [] : this.#adminHashes
+    const adminHashes = origin.via === 'client' && !origin.isOnHttpPort ? [] : this.#adminHashes
     const isAdmin = adminHashes.some((hash) => isSameHash(sha256(token), hash))
     const now = this.#deps.clock.monotonic()
     const waitMs =
@@ -246,7 +252,8 @@ export class AccessControl {
   }
 
   #recordLogin(user: string, outcome: string, origin: LoginOrigin): void {
-    this.audit?.record({ event: 'login', user, action: LOGIN, outcome, requestId: '', ...origin })
+    const { address, via, requestId = '' } = origin
+    this.audit?.record({ event: 'login', user, action: LOGIN, outcome, requestId, address, via })
   }
 
   #recheck(): void {

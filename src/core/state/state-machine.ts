@@ -37,6 +37,12 @@ import type { EntryBody } from './log-entry.ts'
 import { decodeBody } from './log-entry.ts'
 import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
 import { encodeMeta, type SavedState } from './meta.ts'
+import {
+  NOT_A_PARTITION,
+  NOT_EVALUATED,
+  NOT_SINGLE_GROUP,
+  NOT_SYSTEM
+} from './misplaced-commands.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import type { Pages } from './pages.ts'
 import {
@@ -102,12 +108,6 @@ interface GroupStart {
   readonly map?: ClusterMap
 }
 
-/** Builds a refusal. Sessions store its text, which must therefore be equal in all versions. */
-const wrongGroup = (why: string): Result => ({ type: 'refused', reason: `wrong_group: ${why}` })
-const NOT_A_PARTITION = wrongGroup('the system group holds no keys')
-const NOT_SYSTEM = wrongGroup('only the system group knows the nodes')
-const NOT_SINGLE_GROUP = wrongGroup('a transaction of other groups, or of several')
-const NOT_EVALUATED: Result = { type: 'refused', reason: 'only a leader evaluates commands' }
 const DONE: Result = { type: 'done' }
 /**
  * The placeholder that a session stores when the real result is stored under an idempotency key. It

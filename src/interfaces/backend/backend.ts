@@ -14,6 +14,7 @@ import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { RequestOptions } from '../../client/routing/types.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import type { Caller } from '../../core/auth/caller.ts'
+import type { SocketClients } from '../../core/server/access/socket-clients.ts'
 import type { ClusterDeps } from '../inspection/ports.ts'
 
 /** The timeout covers the whole operation, including its retries. */
@@ -31,6 +32,8 @@ export interface Backend {
    * `caller`.
    */
   readonly inspection?: ClusterDeps | undefined
+  /** Takes over WebSockets and checks their permissions. Undefined until the node has a cluster. */
+  sockets?(): SocketClients | undefined
   readonly call: RequestRouter['call']
   transact(
     request: TransactionRequest,

@@ -35,6 +35,7 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
   return {
     caller,
     inspection: backend.inspection,
+    sockets: () => undefined,
     call: (call, options, done) => {
       if (releasesIdempotencyLock(call)) return backend.call(call, options, done)
       const asked: CallOperation = call

@@ -25,6 +25,7 @@ export function createBackend(server: NodeServer): NodeBackend {
     access: server.access,
     nodeId: server.membership.identity.nodeId,
     output: server.output,
+    sockets: () => (server.access.epoch === 0 ? undefined : server.clientLinks.sockets),
     call: server.call,
     transact: (request, call, done) => runTransaction(context, request, call, done),
     lock: (request, call, done) => locks.acquire(request, call, done),

@@ -9,6 +9,7 @@ import Fastify, {
 } from 'fastify'
 import type { Logger } from '../../base/platform/logger.ts'
 import { failure } from '../../base/protocol/errors.ts'
+import { SOCKET_PATH } from '../../base/protocol/socket-login.ts'
 import type { Certificates } from '../../base/transport/tls/certificates.ts'
 import { type Backend, STARTING_BACKEND } from '../backend/backend.ts'
 import { type BackendOf, HttpAccess } from './access/http-access.ts'
@@ -40,6 +41,7 @@ import { ScanRoutes } from './routes/scans.ts'
 import { TransactionRoutes } from './routes/transactions.ts'
 import { WatchRoutes } from './routes/watch.ts'
 import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
+import { NOT_AN_UPGRADE, SocketUpgrades } from './sockets/upgrades.ts'
 import { ensureTrace } from './tracing.ts'
 import { CONSOLE_ROUTE, isConsoleRequest, serveConsole } from './ui/console-files.ts'
 import { allowConsoleOrigins, ConsoleOrigins } from './ui/console-origins.ts'
@@ -51,6 +53,8 @@ interface HttpOptions {
   readonly certificates?: Certificates | undefined
   /** Whether to serve the console. */
   readonly ui?: boolean
+  /** The origins of web pages that may open a WebSocket. */
+  readonly allowedOrigins?: readonly string[]
   /** This listener's share of the file descriptors. */
   readonly socketsMax?: number
   readonly logger: Logger
@@ -107,18 +111,14 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   shortenSessionTokens(app, () => backend)
   addRequestChecks(app, access, origins)
   if (origins !== undefined) serveConsole(app, origins, address.host)
-  const watches = new WatchRoutes(backendOf)
-  const bodies = new RequestBodies()
-  const inspection = new InspectionLoader({ backend: backendOf, bodies, logger })
-  addRoutes(app, { ...createKeyHandlers(backendOf, bodies, inspection), ...inspection.handlers })
-  addRoutes(app, createHandlers(backendOf, metrics, watches, bodies))
-  addRoutes(app, createFileHandlers(backendOf, logger))
-  addErrorHandlers(app, logger)
+  const { watches, bodies, inspection } = addAllRoutes(app, backendOf, metrics, logger)
   const routes = new DirectRoutes(
     (socket, headers, url) => access.known(socket, headers, url),
     logger
   )
-  serveDirectly({ server: app.server, routes, pipeline, connections, bodies, metrics })
+  const parts = { server: app.server, pipeline, connections }
+  serveDirectly({ ...parts, routes, bodies, metrics })
+  const sockets = new SocketUpgrades({ ...options, ...parts, backend: () => backend })
   const authority = await listen(app, options)
   return {
     url: new URL(`${certificates === undefined ? 'http' : 'https'}://${authority}`),
@@ -129,12 +129,29 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
     metrics: async () => ownMetrics(metrics, backend),
     stop: async (graceMs) => {
       watches.end()
+      sockets.end()
       inspection.end()
       backend.onStopping()
       await connections.end(graceMs)
       await app.close()
     }
   }
+}
+
+function addAllRoutes(
+  app: FastifyInstance,
+  backendOf: BackendOf,
+  metrics: HttpMetrics,
+  logger: Logger
+) {
+  const watches = new WatchRoutes(backendOf)
+  const bodies = new RequestBodies()
+  const inspection = new InspectionLoader({ backend: backendOf, bodies, logger })
+  addRoutes(app, { ...createKeyHandlers(backendOf, bodies, inspection), ...inspection.handlers })
+  addRoutes(app, createHandlers(backendOf, metrics, watches, bodies))
+  addRoutes(app, createFileHandlers(backendOf, logger))
+  addErrorHandlers(app, logger)
+  return { watches, bodies, inspection }
 }
 
 /** Starts listening, and resolves to `host:port` for use in a URL. */
@@ -364,7 +381,8 @@ function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
     const message =
       `no endpoint matches ${request.method} ${quoteValue(request.originalUrl)}; see ` +
       '/openapi.json'
-    sendError(reply, failure('unknown_route', message))
+    const isSocket = request.originalUrl.split('?')[0] === SOCKET_PATH
+    sendError(reply, isSocket ? NOT_AN_UPGRADE : failure('unknown_route', message))
   })
   app.setErrorHandler((error: FastifyError, request: FastifyRequest, reply: FastifyReply) => {
     if (error instanceof BadRequest) {

@@ -4,7 +4,7 @@ import type { CallKind, CallOf, OnOutcome, RouterOptions } from '../../client/ro
 import type { SimulatedNetwork } from './network.ts'
 import type { Process, Simulator } from './simulator.ts'
 
-type ClientOptions = Pick<RouterOptions, 'seeds' | 'version'>
+type ClientOptions = Pick<RouterOptions, 'seeds' | 'version' | 'hasSingleLink'>
 
 /** A simulated client process that runs the real RequestRouter. */
 export class SimulatedClient {

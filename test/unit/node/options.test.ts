@@ -9,6 +9,7 @@ test('by default a node listens on loopback and does not bootstrap', () => {
   expect(check({})).toEqual({
     data: 'd',
     ui: true,
+    allowOrigins: [],
     listen: ['/ip4/127.0.0.1/tcp/7101'],
     announce: [],
     clientListen: ['/ip4/127.0.0.1/tcp/7201'],

@@ -6,23 +6,26 @@ import type { ClusterView } from '../../../base/protocol/cluster-map.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import type { Channel, PeerId, TransportHandlers } from '../../../base/transport/transport.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
-import { AccessControl, tokenRequired } from '../../auth/access-control.ts'
+import { AccessControl, isAnonymous, tokenRequired } from '../../auth/access-control.ts'
 import { AuditLog } from '../../auth/audit-log.ts'
 import type { ReplyContent } from '../../replication/commands.ts'
 import type { NodeDeps } from '../ports.ts'
 import { ClientGuard, type Refuse } from './client-guard.ts'
+import { isSocketPeer, SocketClients } from './socket-clients.ts'
 import { isTokenPeer, TokenListener } from './token-listener.ts'
 
 /** `keymesh auth status` lists a caller without a token for this long after its last request. */
 const REPORT_MS = 24 * 3_600_000
 
-/** The links of libp2p clients, whether they have a token or the cluster key. */
+/** The links of clients: over libp2p with a token or the cluster key, and over WebSockets. */
 export class ClientLinks {
   readonly self: PeerId
   readonly #deps: NodeDeps
   readonly #access: AccessControl
   readonly #guards = new Map<PeerId, ClientGuard>()
   #listener: TokenListener | undefined
+  /** Undefined until the node has opened its replicas. */
+  sockets: SocketClients | undefined
 
   constructor(deps: NodeDeps, access: AccessControl) {
     this.self = deps.transport.self
@@ -31,6 +34,7 @@ export class ClientLinks {
   }
 
   start(handlers: TransportHandlers, call: RequestRouter['call']): void {
+    this.sockets = new SocketClients({ ...this.#deps, access: this.#access, handlers })
     const address = this.#deps.access?.clientAddress
     if (address === undefined) return
     this.#listener = new TokenListener({
@@ -48,6 +52,7 @@ export class ClientLinks {
    */
   tick(now: number): void {
     this.#access.tick()
+    this.sockets?.tick(now)
     if (this.#access.policy.identityKeys.length > 0) this.#listener?.tick(now)
   }
 
@@ -55,9 +60,12 @@ export class ClientLinks {
     for (const guard of this.#guards.values()) guard.close()
     this.#access.audit?.close()
     this.#listener?.stop()
+    this.sockets?.stop()
   }
 
-  /** Like `Transport.send`, but also reaches clients on the listener for tokens. */
+  /**
+   * Like `Transport.send`, but also reaches clients on the listener for tokens and on WebSockets.
+   */
   send(peer: PeerId, parts: readonly Uint8Array[], channel?: Channel): boolean {
     return this.#transportOf(peer).send(peer, parts, channel)
   }
@@ -71,6 +79,7 @@ export class ClientLinks {
   }
 
   #transportOf(peer: PeerId): Pick<ClientLinks, 'send' | 'queuedBytes' | 'close'> {
+    if (this.sockets !== undefined && isSocketPeer(peer)) return this.sockets
     const isToken = this.#access.isActive && isTokenPeer(peer)
     return (isToken ? this.#listener : undefined) ?? this.#deps.transport
   }
@@ -79,6 +88,7 @@ export class ClientLinks {
     const access = this.#access
     const caller =
       this.#listener?.callerOf(peer) ??
+      this.sockets?.callerOf(peer) ??
       access.anonymous({ address: this.#deps.transport.hostOf?.(peer) ?? peer, via: 'client' })
     this.#guards.set(peer, new ClientGuard({ peer, caller, access, refuse }))
   }
@@ -87,7 +97,8 @@ export class ClientLinks {
     const guard = this.#guards.get(peer)
     this.#guards.delete(peer)
     guard?.close()
-    if (guard?.hasUsedKeys && !isTokenPeer(peer)) this.#access.onTokenlessUse(guard.caller.origin)
+    if (guard?.hasUsedKeys && isAnonymous(guard.caller))
+      this.#access.onTokenlessUse(guard.caller.origin)
   }
 
   /**
@@ -106,12 +117,15 @@ export class ClientLinks {
    * The view from which a client routes. A client with a token gets the client addresses of the
    * nodes, and only a caller with the `monitor` permission gets the status of the cluster.
    */
-  routingView(view: ClusterView, principal: string): ClusterView {
+  routingView(view: ClusterView, from: PeerId, principal: string): ClusterView {
     if (view.map.policy === undefined) return view
     const access = this.#access
     const listeners = new Map(access.policy.listeners.map((it) => [it.node, it.addresses]))
+    // The HTTP token is the only one without a principal.
+    const caller = this.sockets?.callerOf(from)
+    const hasToken = principal !== '' || (caller !== undefined && !isAnonymous(caller))
     const refusal =
-      principal === '' && access.isEnabled
+      !hasToken && access.isEnabled
         ? tokenRequired('client')
         : access.checkPrincipal(principal, [{ permission: 'monitor' }])
     const nodes = view.map.nodes.map((node) => ({
@@ -137,7 +151,7 @@ export class ClientLinks {
       if (idleMs < REPORT_MS) clients.set(via + address, { address, via, connections: 0, idleMs })
     }
     for (const [peer, { caller }] of this.#guards) {
-      if (peer === requester || isTokenPeer(peer)) continue
+      if (peer === requester || !isAnonymous(caller)) continue
       const { address, via } = caller.origin
       const connections = (clients.get(via + address)?.connections ?? 0) + 1
       clients.set(via + address, { address, via, connections, idleMs: 0 })

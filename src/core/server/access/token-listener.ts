@@ -31,7 +31,7 @@ const OPEN_RETRY_MS = 2_000
 const REGISTER_TIMEOUT_MS = 5_000
 const REGISTER_RETRY_MS = 1_000
 /** A link without a valid token stays open this long, so that the client can read the reason. */
-const LINGER_MS = 1_000
+export const LINGER_MS = 1_000
 
 interface TokenListenerDeps {
   readonly address: ClientAddress
@@ -218,7 +218,7 @@ export class TokenListener {
 export const requestIdOf = (peer: PeerId, number: number): string => `${peer.slice(-8)}-${number}`
 
 /** Anyone can read the hello, so it contains only the fields that a client needs. */
-function publicHello(hello: Uint8Array): Uint8Array {
+export function publicHello(hello: Uint8Array): Uint8Array {
   const { version, clusterId, nodeId } = decodeHello(hello)
   return encodeHello({ ...CLIENT_HELLO, client: false, version, clusterId, nodeId })
 }

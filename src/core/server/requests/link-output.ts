@@ -15,6 +15,7 @@ import {
   type Transport
 } from '../../../base/transport/transport.ts'
 import { type ReplyContent, rejected, unknown } from '../../replication/commands.ts'
+import { isSocketPeer } from '../access/socket-clients.ts'
 
 const MIB = 1024 * 1024
 /** A reply with a body up to this size, such as an error or a lock renewal, never waits. */
@@ -112,7 +113,7 @@ export class LinkOutput {
     const { budget, transport } = this.#deps
     const channel = role === 'node' ? 'bulk' : 'main'
     const account = budget.open({
-      kind: 'libp2p',
+      kind: isSocketPeer(peer) ? 'http' : 'libp2p',
       bytesMax: LINK_BYTES_MAX,
       progress: () => {
         const queuedBytes = transport.queuedBytes(peer, channel)

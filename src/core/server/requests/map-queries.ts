@@ -52,7 +52,7 @@ export function mapQueries(node: Node, publishMap: () => void): MapQueries {
     view: (from, principal) => {
       const view = node.view()
       if (view === undefined) return undefined
-      const visible = isClient(from) ? node.clientLinks.routingView(view, principal) : view
+      const visible = isClient(from) ? node.clientLinks.routingView(view, from, principal) : view
       // A client that has this request forwarded is new enough to ignore unknown fields.
       const version = isForwarded(from) ? node.versions.own : node.versions.of(from)
       return encodeClusterView(visible, version)

@@ -87,6 +87,7 @@ const operation = fc.oneof(
   shape('claim', { idempotency }),
   shape('once', { idempotency, operation: data }),
   shape('tick', {}),
+  shape('close-session', {}),
   shape('register-node', { node: fc.uint8Array({ maxLength: 60 }) }),
   transactionOperations(arbitraries),
   lockOperations(arbitraries)

@@ -1,0 +1,151 @@
+import type { Cancel, Timers } from '../platform/clock.ts'
+import { concatBytes, Malformed } from '../protocol/bytes.ts'
+import { decodeHello } from '../protocol/handshake.ts'
+import { decodeVerdict, encodeSocketLogin, SOCKET_PATH } from '../protocol/socket-login.ts'
+import type { DialFailure, PeerId, Transport, TransportHandlers } from './transport.ts'
+
+/** While this much is unsent, `send` returns false. */
+const QUEUED_BYTES_MAX = 4 * 1024 * 1024
+const NO_BYTES = new Uint8Array(0)
+
+export interface WebSocketOptions {
+  /** Empty for none. */
+  readonly token: string
+  readonly timers: Timers
+  /** The time limit for opening a socket and logging in. */
+  readonly dialTimeoutMs: number
+}
+
+interface Connection {
+  readonly address: string
+  readonly socket: WebSocket
+  readonly stopTimer: Cancel
+  /** Set when the node has accepted the login. */
+  peer: PeerId | undefined
+}
+
+/**
+ * Links a client to one node at a time, through the node's HTTP port. It uses only the standard
+ * WebSocket class, so it runs in browsers. protocol/socket-login.ts describes the messages.
+ */
+export class WebSocketTransport
+  implements Pick<Transport, 'start' | 'dial' | 'send' | 'close' | 'stop'>
+{
+  readonly #options: WebSocketOptions
+  /** By address: either the dials in progress, or only the link. */
+  readonly #connections = new Map<string, Connection>()
+  #link: Connection | undefined
+  #handlers: TransportHandlers | undefined
+
+  constructor(options: WebSocketOptions) {
+    this.#options = options
+  }
+
+  start(handlers: TransportHandlers): void {
+    this.#handlers = handlers
+  }
+
+  /** `address` is a `ws:` or `wss:` URL. Does nothing while there is a link. */
+  dial(address: string): void {
+    if (this.#link !== undefined || this.#connections.has(address)) return
+    const { timers, token, dialTimeoutMs } = this.#options
+    const socket = openSocket(address)
+    if (socket === undefined) {
+      timers.soon(() => this.#handlers?.dialFailed(address, 'no-socket'))
+      return
+    }
+    const stopTimer = timers.after(dialTimeoutMs, () => this.#onEnd(connection, 'timed-out'))
+    const connection: Connection = { address, socket, stopTimer, peer: undefined }
+    this.#connections.set(address, connection)
+    let failure: DialFailure = 'no-socket'
+    socket.binaryType = 'arraybuffer'
+    socket.addEventListener('open', () => {
+      failure = 'unreachable'
+      if (!this.#isCurrent(connection)) return
+      socket.send(encodeSocketLogin({ token, hello: this.#handlers?.hello() ?? NO_BYTES }))
+    })
+    socket.addEventListener('message', ({ data }) => {
+      if (!this.#isCurrent(connection)) return
+      const bytes = typeof data === 'string' ? NO_BYTES : new Uint8Array(data as ArrayBuffer)
+      if (connection.peer === undefined) this.#onVerdict(connection, bytes)
+      else this.#handlers?.frame(connection.peer, bytes, 'main')
+    })
+    // Some runtimes report a failed handshake only as an error.
+    for (const event of ['close', 'error'])
+      socket.addEventListener(event, () => this.#onEnd(connection, failure))
+  }
+
+  send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
+    if (this.#link?.peer !== peer) return false
+    const { socket } = this.#link
+    if (socket.readyState !== WebSocket.OPEN || socket.bufferedAmount > QUEUED_BYTES_MAX)
+      return false
+    socket.send(concatBytes(parts))
+    return true
+  }
+
+  close(peer: PeerId, reason: string): void {
+    if (this.#link?.peer !== peer) return
+    this.#drop(this.#link)
+    this.#options.timers.soon(() => this.#handlers?.down(peer, reason))
+  }
+
+  stop(done: () => void): void {
+    this.#handlers = undefined
+    for (const connection of this.#connections.values()) this.#drop(connection)
+    this.#options.timers.soon(done)
+  }
+
+  #isCurrent(connection: Connection): boolean {
+    return this.#connections.get(connection.address) === connection
+  }
+
+  #onVerdict(connection: Connection, message: Uint8Array): void {
+    const { verdict = 'not-keymesh', hello } = decodeVerdict(message)
+    const peer = verdict === 'accepted' ? nodeIdIn(hello) : undefined
+    if (peer === undefined) {
+      this.#onEnd(connection, verdict === 'accepted' ? 'not-keymesh' : verdict)
+      return
+    }
+    for (const other of this.#connections.values()) if (other !== connection) this.#drop(other)
+    connection.stopTimer()
+    connection.peer = peer
+    this.#link = connection
+    this.#handlers?.up({ peer, role: 'node', hello, address: connection.address })
+  }
+
+  #onEnd(connection: Connection, failure: DialFailure): void {
+    if (!this.#isCurrent(connection)) return
+    this.#drop(connection)
+    const { peer, address } = connection
+    if (peer === undefined) this.#handlers?.dialFailed(address, failure)
+    else this.#handlers?.down(peer, 'the WebSocket closed')
+  }
+
+  #drop(connection: Connection): void {
+    this.#connections.delete(connection.address)
+    if (connection === this.#link) this.#link = undefined
+    connection.stopTimer()
+    if (connection.socket.readyState < WebSocket.CLOSING) connection.socket.close(1000)
+  }
+}
+
+/**
+ * Undefined if the runtime forbids the connection, as a browser does for `ws:` in a secure page.
+ */
+function openSocket(address: string): WebSocket | undefined {
+  try {
+    return new WebSocket(address.replace(/\/$/, '') + SOCKET_PATH)
+  } catch {
+    return undefined
+  }
+}
+
+function nodeIdIn(hello: Uint8Array): PeerId | undefined {
+  try {
+    return decodeHello(hello).nodeId || undefined
+  } catch (error) {
+    if (error instanceof Malformed) return undefined
+    throw error
+  }
+}

@@ -1,0 +1,182 @@
+import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import {
+  decodeSocketLogin,
+  encodeVerdict,
+  type SocketLogin,
+  type Verdict
+} from '../../../base/protocol/socket-login.ts'
+import {
+  type PeerId,
+  QUEUE_FULL,
+  type TransportHandlers
+} from '../../../base/transport/transport.ts'
+import { LOGIN_TIMEOUT_MS } from '../../../client/auth/token-transport.ts'
+import type { AccessControl } from '../../auth/access-control.ts'
+import type { Caller } from '../../auth/caller.ts'
+import { LINGER_MS, publicHello, requestIdOf } from './token-listener.ts'
+
+const PEER_PREFIX = 'socket/'
+/** As on a libp2p link. */
+const QUEUED_BYTES_MAX = 16 * 1024 * 1024
+
+/** The node's end of a WebSocket. */
+export interface ClientSocket {
+  /** Unique, also across restarts, because the audit log uses it. */
+  readonly id: string
+  /** The IP address of the client. */
+  readonly address: string
+  /** Whether the HTTP API would serve this client without a token. */
+  readonly admitsAnonymous: boolean
+  readonly queuedBytes: number
+  /** Queues one message, the concatenation of `parts`. */
+  send(parts: readonly Uint8Array[]): void
+  /** From now on, the client may send messages of full size. */
+  onLogin(): void
+  close(): void
+}
+
+/** None of these may be called from inside a method of the socket. */
+export interface SocketEvents {
+  /** The handler keeps `bytes`. */
+  message(bytes: Uint8Array): void
+  drained(): void
+  closed(reason: string): void
+}
+
+interface SocketClientsDeps {
+  readonly access: AccessControl
+  readonly clock: Clock
+  readonly timers: Timers
+  readonly handlers: TransportHandlers
+}
+
+interface SocketClient {
+  readonly peer: PeerId
+  readonly socket: ClientSocket
+  hasSentLogin: boolean
+  /** Undefined until the login has succeeded. */
+  caller: Caller | undefined
+  closeAt: number
+}
+
+export const isSocketPeer = (peer: PeerId): boolean => peer.startsWith(PEER_PREFIX)
+
+/**
+ * Logs in the clients that connect to the HTTP port with a WebSocket. The rest of the node then
+ * treats each like a libp2p client, with the same permissions, audit and flow control.
+ */
+export class SocketClients {
+  readonly #deps: SocketClientsDeps
+  readonly #clients = new Map<PeerId, SocketClient>()
+  #isStopped = false
+
+  constructor(deps: SocketClientsDeps) {
+    this.#deps = deps
+  }
+
+  accept(socket: ClientSocket): SocketEvents {
+    const { clock, handlers } = this.#deps
+    const peer = PEER_PREFIX + socket.id
+    const closeAt = clock.monotonic() + LOGIN_TIMEOUT_MS
+    const client: SocketClient = { peer, socket, hasSentLogin: false, caller: undefined, closeAt }
+    if (this.#isStopped) socket.close()
+    else this.#clients.set(peer, client)
+    return {
+      message: (bytes) => {
+        if (!this.#clients.has(peer)) return
+        if (client.caller !== undefined) handlers.frame(peer, bytes, 'main')
+        else if (!client.hasSentLogin) this.#login(client, bytes)
+        else this.close(peer, 'the client has not logged in')
+      },
+      drained: () => {
+        if (this.callerOf(peer) !== undefined) handlers.drained?.(peer)
+      },
+      closed: (reason) => this.close(peer, reason)
+    }
+  }
+
+  callerOf(peer: PeerId): Caller | undefined {
+    return this.#clients.get(peer)?.caller
+  }
+
+  send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
+    if (this.queuedBytes(peer) > QUEUED_BYTES_MAX) this.close(peer, QUEUE_FULL)
+    const client = this.#clients.get(peer)
+    client?.socket.send(parts)
+    return client !== undefined
+  }
+
+  queuedBytes(peer: PeerId): number {
+    return this.#clients.get(peer)?.socket.queuedBytes ?? 0
+  }
+
+  close(peer: PeerId, reason: string): void {
+    const { timers, handlers } = this.#deps
+    const client = this.#clients.get(peer)
+    if (client === undefined) return
+    this.#clients.delete(peer)
+    client.socket.close()
+    if (client.caller === undefined) return
+    timers.soon(() => {
+      if (!this.#isStopped) handlers.down(peer, reason)
+    })
+  }
+
+  tick(now: number): void {
+    for (const client of this.#clients.values()) {
+      const isRevoked = client.caller?.check([]) !== undefined
+      if (isRevoked) client.closeAt = Math.min(client.closeAt, now + LINGER_MS)
+      if (now >= client.closeAt) this.close(client.peer, 'the client has no valid token')
+    }
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    for (const { socket } of this.#clients.values()) socket.close()
+    this.#clients.clear()
+  }
+
+  #login(client: SocketClient, bytes: Uint8Array): void {
+    const { access } = this.#deps
+    const { peer, socket } = client
+    client.hasSentLogin = true
+    const login = readLogin(bytes)
+    const origin = { address: socket.address, via: 'client' } as const
+    if (login === undefined) this.close(peer, 'malformed login')
+    else if (login.token !== '') {
+      const details = { ...origin, requestId: requestIdOf(peer, 0), isOnHttpPort: true }
+      access.login(login.token, details, (result) => {
+        if (result.ok) this.#admit(client, result.caller, login.hello)
+        else this.#refuse(client, 'wrong-token')
+      })
+    } else if (socket.admitsAnonymous && !access.isEnabled)
+      this.#admit(client, access.anonymous(origin), login.hello)
+    else this.#refuse(client, 'no-token')
+  }
+
+  #admit(client: SocketClient, caller: Caller, hello: Uint8Array): void {
+    const { handlers } = this.#deps
+    const { peer, socket } = client
+    if (!this.#clients.has(peer)) return
+    client.caller = caller
+    client.closeAt = Number.POSITIVE_INFINITY
+    socket.onLogin()
+    socket.send([encodeVerdict('accepted'), publicHello(handlers.hello(hello))])
+    handlers.up({ peer, role: 'client', hello, address: undefined })
+  }
+
+  #refuse({ peer }: SocketClient, verdict: Verdict): void {
+    this.send(peer, [encodeVerdict(verdict)])
+    this.close(peer, verdict)
+  }
+}
+
+function readLogin(bytes: Uint8Array): SocketLogin | undefined {
+  try {
+    return decodeSocketLogin(bytes)
+  } catch (error) {
+    if (error instanceof Malformed) return undefined
+    throw error
+  }
+}

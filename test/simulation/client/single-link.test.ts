@@ -1,0 +1,43 @@
+import { expect, test } from 'vitest'
+import { backendOf, openKeyMesh } from '../../../src/client/keymesh.ts'
+import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import { addressOf } from '../../../src/testing/simulation/node.ts'
+import { keyIn, PARTITIONS, runProgram } from './program.ts'
+
+test('a client with a single link leaves a node that is cut off or killed', async () => {
+  await runProgram('single link', {}, async ({ cluster, clients: [direct], runtime }) => {
+    const { sim, network, nodes } = cluster
+    const seeds = nodes.map(({ name }) => addressOf(name))
+    const { router } = new SimulatedClient(sim, network, 'page', { seeds, hasSingleLink: true })
+    while (router.view === undefined) await runtime.sleep(10)
+    const kv = openKeyMesh(backendOf(router), { timeoutMs: 20_000, consistency: 'strong' })
+    const keys = Array.from({ length: PARTITIONS }, (_, partition) => keyIn(partition, 'n'))
+    const incrementAll = async (): Promise<void> => {
+      let isDone = false
+      const calls = Promise.all(keys.map((key) => kv.increment(key))).finally(() => {
+        isDone = true
+      })
+      while (!isDone) await runtime.sleep(50)
+      await calls
+    }
+    const gateway = () => {
+      const linked = nodes.filter(({ server }) => server?.versions.of('page') !== undefined)
+      expect(linked).toHaveLength(1)
+      return linked[0] as (typeof nodes)[number]
+    }
+    await incrementAll()
+    const first = gateway()
+    const heal = network.partition(
+      [first.name],
+      nodes.map(({ name }) => name)
+    )
+    await incrementAll()
+    heal()
+    await runtime.sleep(3_000)
+    const interrupted = incrementAll()
+    await runtime.sleep(1)
+    gateway().kill()
+    await interrupted
+    expect(await direct.getMany(keys)).toEqual(keys.map(() => 3))
+  })
+})
