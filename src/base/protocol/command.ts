@@ -52,8 +52,7 @@ export type Operation =
     }
   /** Changes no data, but advances the group's time to the time of its log entry. */
   | { readonly type: 'tick' }
-  /** The sender has ended. Its session may soon be evicted, if the group needs the space. */
-  | { readonly type: 'close-session' }
+  | CloseSession
   /** System group only: admits a node, or changes its addresses. Body: an encoded NodeRecord. */
   | { readonly type: 'register-node'; readonly node: Uint8Array }
   | TransactionOperation
@@ -65,6 +64,11 @@ export type Operation =
   | ClusterOperation
   | BackupOperation
   | LogOperation
+
+/** The sender has ended. Its session may soon be evicted, if the group needs the space. */
+export interface CloseSession {
+  readonly type: 'close-session'
+}
 
 export type DecisionType = 'commit' | 'abort' | 'resolve' | 'forget'
 

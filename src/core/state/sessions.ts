@@ -43,8 +43,8 @@ export type Rejection = 'session_expired' | 'stale_request' | 'overloaded'
 
 const SHARE_RESERVED_FOR_NODES = 0.1
 /**
- * A closed session is kept this long. Evicting it rejects the first commands that other clients
- * prepared before it was closed, and those have usually finished by then.
+ * A closed session is kept this long after its last use. Evicting it rejects the first commands
+ * that other clients prepared before that use, and those have usually finished by then.
  */
 export const CLOSED_MS_MIN = 10_000
 
@@ -54,8 +54,8 @@ export interface Session {
   readonly minKnownApplied: number
   ackedUpTo: number
   lastUsed: CommandPosition
-  /** Its client has ended, so it may be evicted for space after CLOSED_MS_MIN. */
-  isClosed: boolean
+  /** 0 while the session is open. Otherwise it orders the closed sessions by their closing. */
+  closedRank: number
   /** Unacknowledged results by seq, in apply order. */
   results: Map<number, Result>
   /** The approximate number of keys in `results`, as a measure of their size. */
@@ -72,7 +72,7 @@ export interface Session {
 /** Up to this many results, rebuilding a session's result map is cheaper than deleting from it. */
 const REBUILT_RESULTS_MAX = 8
 const SESSION_VERSION = 1
-/** The same layout, for a closed session. Only cluster version 3 closes sessions. */
+/** A closed session, with its rank. Only cluster version 3 closes sessions. */
 const CLOSED_SESSION_VERSION = 2
 /** This many bytes of stored Redis replies count as one key towards `sessionKeysMax`. */
 const REPLY_BYTES_PER_KEY = 16
@@ -93,8 +93,10 @@ export class Sessions {
   readonly #limits: SessionLimits
   /** Least recently used first. */
   readonly #sessions = new Map<SessionId, Session>()
-  /** The closed ones of `#sessions`, in the same order. */
-  readonly #closed = new Set<Session>()
+  /** The closed ones of `#sessions`, by rank. */
+  readonly #closed: Set<Session>
+  /** The highest rank in `#closed`, or 0. A restart must arrive at the same value. */
+  #closedRankMax: number
   /** The last entry of `#sessions`, if known. Saves reordering the map on consecutive uses. */
   #mostRecent: Session | undefined
   readonly #hash = new MultisetHash()
@@ -110,9 +112,11 @@ export class Sessions {
   constructor(limits: SessionLimits, saved: readonly Session[], minKnownApplied: number) {
     this.#limits = limits
     this.#minKnownApplied = minKnownApplied
+    const closed = saved.filter(({ closedRank }) => closedRank > 0)
+    this.#closed = new Set(closed.sort((a, b) => a.closedRank - b.closedRank))
+    this.#closedRankMax = closed.at(-1)?.closedRank ?? 0
     for (const session of saved) {
       this.#sessions.set(session.id, session)
-      if (session.isClosed) this.#closed.add(session)
       this.#results += session.results.size
       if (session.recordHash !== undefined) this.#hash.add(session.recordHash)
     }
@@ -218,12 +222,13 @@ export class Sessions {
     return true
   }
 
-  /** Requires that `admit` has just returned the session. */
+  /** Lets the session be evicted for space sooner. */
   close(id: SessionId): void {
     const session = this.#sessions.get(id)
-    assert(session === this.#mostRecent && session !== undefined, `session ${id} is not admitted`)
-    session.isClosed = true
+    if (session === undefined || session.closedRank > 0) return
+    session.closedRank = ++this.#closedRankMax
     this.#closed.add(session)
+    this.#changed.add(session)
   }
 
   isAcknowledged({ session, seq }: TransactionId): boolean {
@@ -313,7 +318,7 @@ export class Sessions {
     return true
   }
 
-  /** The sessions that may be evicted for space, least recently used first. */
+  /** The sessions that may be evicted for space, idle ones before closed ones. */
   *#evictable(time: number, except?: Session): Generator<Session> {
     const isFree = (session: Session): boolean => session.pins === 0 && session !== except
     for (const session of this.#sessions.values()) {
@@ -338,7 +343,8 @@ export class Sessions {
     this.#results -= session.results.size
     if (session.recordHash !== undefined) this.#hash.remove(session.recordHash)
     this.#sessions.delete(session.id)
-    this.#closed.delete(session)
+    if (this.#closed.delete(session) && session.closedRank === this.#closedRankMax)
+      this.#closedRankMax = [...this.#closed].at(-1)?.closedRank ?? 0
     if (session === this.#mostRecent) this.#mostRecent = undefined
     this.#changed.delete(session)
     this.#unwritten.set(session.id, undefined)
@@ -371,7 +377,6 @@ export class Sessions {
     this.#mostRecent = session
     this.#sessions.delete(session.id)
     this.#sessions.set(session.id, session)
-    if (session.isClosed && this.#closed.delete(session)) this.#closed.add(session)
   }
 
   #acknowledge(session: Session, upTo: number): void {
@@ -413,7 +418,7 @@ function newSession(id: SessionId, minKnownApplied: number, context: CommandPosi
     minKnownApplied,
     ackedUpTo: 0,
     lastUsed: context,
-    isClosed: false,
+    closedRank: 0,
     results: new Map(),
     keys: 0,
     recordHash: undefined,
@@ -429,13 +434,14 @@ function keysIn(result: Result): number {
 }
 
 /**
- * Layout: version u8 · minKnownApplied, ackedUpTo · lastUsed (index, time, number) · count, results
- * (seq, result).
+ * Layout: version u8 · closedRank, if closed · minKnownApplied, ackedUpTo · lastUsed (index, time,
+ * number) · count, results (seq, result).
  */
 function encodeSession(session: Session): Uint8Array {
   const { minKnownApplied, ackedUpTo, lastUsed, results } = session
   const writer = new ByteWriter(64 + results.size * 12)
-  writer.u8(session.isClosed ? CLOSED_SESSION_VERSION : SESSION_VERSION)
+  if (session.closedRank === 0) writer.u8(SESSION_VERSION)
+  else writer.u8(CLOSED_SESSION_VERSION).varint(session.closedRank)
   writer.varint(minKnownApplied).varint(ackedUpTo)
   writer.varint(lastUsed.index).varint(lastUsed.time).varint(lastUsed.number).varint(results.size)
   for (const [seq, result] of results) {
@@ -451,6 +457,7 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
   const version = reader.u8()
   const isClosed = version === CLOSED_SESSION_VERSION
   if (version !== SESSION_VERSION && !isClosed) throw new Malformed('unknown session version')
+  const closedRank = isClosed ? reader.varint() : 0
   const minKnownApplied = reader.varint()
   const ackedUpTo = reader.varint()
   const lastUsed = { index: reader.varint(), time: reader.varint(), number: reader.varint() }
@@ -471,7 +478,7 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
     minKnownApplied,
     ackedUpTo,
     lastUsed,
-    isClosed,
+    closedRank,
     results,
     keys,
     recordHash: hashItem(key, value, 0),

@@ -1,20 +1,13 @@
 import { assert, panic, unreachable } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import {
-  type Command,
-  type DecisionType,
-  decodeCommand,
-  isDecisionType,
-  type Operation
-} from '../../base/protocol/command.ts'
+import { type Command, decodeCommand } from '../../base/protocol/command.ts'
 import {
   type EvaluationOperation,
   isEvaluation
 } from '../../base/protocol/evaluation/operations.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { isDataOperation } from '../../base/protocol/key-operation.ts'
-import type { LogOperation } from '../../base/protocol/log-change.ts'
 import type { KeyResult, Result } from '../../base/protocol/result.ts'
 import { needsTwoPhases, type TransactionOperation } from '../../base/protocol/transaction.ts'
 import type { Index, Term } from '../raft/types.ts'
@@ -44,15 +37,9 @@ import {
   NOT_SYSTEM
 } from './misplaced-commands.ts'
 import type { MultisetHash } from './multiset-hash.ts'
+import { type DecisionOperation, isDecision, type SessionOperation } from './operation-kinds.ts'
 import type { Pages } from './pages.ts'
-import {
-  type ExpiryOperation,
-  isExpiry,
-  type Parts,
-  runBackup,
-  runExpiry,
-  runLock
-} from './partition-commands.ts'
+import { isExpiry, type Parts, runBackup, runExpiry, runLock } from './partition-commands.ts'
 import type { RedisDatabases } from './redis-databases.ts'
 import { META_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
@@ -90,14 +77,6 @@ export interface Admission {
   readonly context: CommandContext
 }
 
-type DecisionOperation = Extract<TransactionOperation, { readonly type: DecisionType }>
-
-/** Operations that the session table deduplicates. */
-type SessionOperation = Exclude<
-  Operation,
-  DecisionOperation | ExpiryOperation | EvaluationOperation | LogOperation
->
-
 /** The starting point of a new group that takes over an existing state. */
 interface GroupStart {
   readonly applied: LogPosition
@@ -125,16 +104,13 @@ const STATE_LIMITS: StateLimits = {
   ...LOCK_LIMITS
 }
 
-function isDecision(operation: Operation): operation is DecisionOperation {
-  return isDecisionType(operation.type)
-}
-
 /**
  * The replicated state machine of one group. It is deterministic: replicas that applied the same
  * entries have the same state, regardless of flushes, restarts and snapshots.
  *
- * Every command, even a rejected one, takes the next value of the group's counter, which becomes
- * the revision of the keys it writes. Each lock grant takes another value as its token.
+ * Every command but `close-session`, even a rejected one, takes the next value of the group's
+ * counter, which becomes the revision of the keys it writes. Each lock grant takes another value as
+ * its token.
  */
 export class StateMachine {
   readonly #system: boolean
@@ -448,6 +424,7 @@ export class StateMachine {
       return { type: 'result', result: runExpiry(this.#parts, operation, this.#nextContext()) }
     if (isEvaluation(operation)) return this.#runEvaluation(operation, this.#nextContext())
     if (operation.type === 'change-log') return { type: 'skipped' }
+    if (operation.type === 'close-session') return this.#closeSession(command.session)
     const admission = this.admit(command)
     if ('type' in admission) return admission
     const result = this.#execute(command, operation, admission.context)
@@ -476,6 +453,12 @@ export class StateMachine {
   storeResult({ session }: Admission, seq: number, result: Result): void {
     const stored = result.type === 'known' ? ANSWERED_BY_IDEMPOTENCY_KEY : result
     this.#sessions.storeResult(session, seq, stored)
+  }
+
+  /** Idempotent. It takes no revision, so that short-lived clients leave no gaps between them. */
+  #closeSession(id: SessionId): FinalResult {
+    this.#sessions.close(id)
+    return { type: 'result', result: DONE }
   }
 
   #runEvaluation(operation: EvaluationOperation, context: CommandContext): FinalResult {
@@ -534,9 +517,6 @@ export class StateMachine {
       }
       case 'flush-sections':
         this.databases.flush(operation.sections, context.number)
-        return DONE
-      case 'close-session':
-        this.#sessions.close(command.session)
         return DONE
       case 'tick':
         return DONE

@@ -85,6 +85,8 @@ export class ExactlyOnceInvariants {
     effects.applied = Math.max(effects.applied, index)
     for (const [i, bytes] of decodeBody(data).commands.entries()) {
       const command = decodeCommand(bytes)
+      // This command acknowledges nothing, so those that it overtook may still take effect.
+      if (command.operation.type === 'close-session') continue
       const isFirst = isNew && takesEffect(effects.sessions, command, answers[i])
       for (const { key } of batchWritesOf(command)) effects.counters.set(textOf(key), undefined)
       const operation = singleWriteOf(command.operation)

@@ -337,7 +337,7 @@ test.each([false, true])('a closed session makes room soon (restarts: %s)', (res
   group.send(A, 1)
   group.send(B, 1, { knownApplied: 0 })
   group.send(B, 2, { acked: 1, closes: true })
-  expect(group.send(B, 1, { knownApplied: 0 })).toMatchObject({ code: 'stale_request' })
+  expect(group.send(B, 1, { knownApplied: 0 })).toEqual(counted(2, 2))
   group.time += CLOSED_MS_MIN
   expect(group.send(C, 1)).toMatchObject({ code: 'overloaded' })
   expect(group.machine.sessions.admitsClient(C, group.time)).toBe(false)
@@ -349,4 +349,25 @@ test.each([false, true])('a closed session makes room soon (restarts: %s)', (res
   expect(group.machine.lookup(A, 1)).toEqual(counted(1, 1))
   expect(group.send(B, 1, { knownApplied: 0 })).toMatchObject({ code: 'session_expired' })
   expect(group.value).toBe('3')
+})
+
+test('closing takes no revision, opens no session, and does not depend on restarts', () => {
+  const limits = { ...LIMITS, indexWindow: 1_000, unusedMsMin: 600_000 }
+  const digests = [false, true].map((restarts) => {
+    const group = new Group(limits)
+    const send = (...args: Parameters<Group['send']>): void => {
+      group.send(...args)
+      if (restarts) group.restart(true, limits)
+    }
+    for (const session of [A, B]) send(session, 1)
+    for (const session of [C, B, A, B]) send(session, 2, { closes: true })
+    expect([group.machine.counter, group.machine.sessions.count]).toEqual([2, 2])
+    group.time += CLOSED_MS_MIN + 1
+    send(C, 1)
+    expect(group.machine.lookup(B, 1)).toBeUndefined()
+    send(B, 3)
+    for (const session of [C, B]) send(session, 4, { closes: true })
+    return group.machine.digest()
+  })
+  expect(digests[1]).toBe(digests[0])
 })
