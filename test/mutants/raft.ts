@@ -115,6 +115,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M900b',
+    detectedBy: 'test/unit/core/raft/joint.test.ts',
     description: 'a joint configuration commits with its incoming voters alone',
     edits: [
       {
@@ -168,6 +169,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M904',
+    detectedBy: 'test/unit/core/raft/joint.test.ts',
     description: 'only the leader that entered a joint configuration leaves it',
     edits: [
       {

@@ -26,6 +26,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M752',
+    detectedBy: 'test/unit/core/server/cluster/cluster-clock.test.ts',
     description: 'a node keeps a clock that is up to 5 s ahead of the others',
     edits: [
       {
