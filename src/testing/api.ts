@@ -20,6 +20,8 @@ export interface SimulateOptions {
   replicas?: number
   /** A power of two. Default: 8. */
   partitions?: number
+  /** The number of Raft logs. With more than one, transactions use two-phase commit. Default: 1. */
+  logs?: number
   /** The number of connected clients that the program receives. Default: 2. */
   clients?: number
   /** The faults to inject at random until `cluster.heal` is called. Default: none. */

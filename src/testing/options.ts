@@ -1,5 +1,6 @@
 import { invalid } from '../base/protocol/errors.ts'
 import { REPLICAS_MAX, TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
+import { LOGS_DEFAULT } from '../base/protocol/log-placement.ts'
 import { checkInteger, checkNames, checkTimeout, describeArgument } from '../client/arguments.ts'
 import { checkPartitions } from '../client/placement.ts'
 import type { Fault, SimulateOptions } from './api.ts'
@@ -10,6 +11,7 @@ const OPTIONS: readonly (keyof SimulateOptions)[] = [
   'nodes',
   'replicas',
   'partitions',
+  'logs',
   'clients',
   'faults',
   'faultDuration',
@@ -39,15 +41,17 @@ export function checkSettings(options: SimulateOptions, defaultSeed: string): Se
     throw invalid(`seed must be a number or a string, not ${describeArgument(seed)}`)
   }
   const nodes = checkInteger(options.nodes, 'nodes', 1, NODES_MAX) ?? 3
+  const partitions = checkPartitions(
+    checkInteger(options.partitions, 'partitions', 1, PARTITIONS_MAX) ?? 8
+  )
   return {
     seed: String(seed),
     nodes,
     replicas:
       checkInteger(options.replicas, 'replicas', 1, Math.min(nodes, REPLICAS_MAX)) ??
       Math.min(3, nodes),
-    partitions: checkPartitions(
-      checkInteger(options.partitions, 'partitions', 1, PARTITIONS_MAX) ?? 8
-    ),
+    partitions,
+    logs: checkInteger(options.logs, 'logs', 1, partitions) ?? LOGS_DEFAULT,
     clients: checkInteger(options.clients, 'clients', 1, CLIENTS_MAX) ?? 2,
     faults: checkFaults(faults),
     namesCrash: faults !== 'all' && faults.includes('crash'),

@@ -1,7 +1,6 @@
 import { randomInt } from 'node:crypto'
 import { setImmediate } from 'node:timers'
 import { invalid } from '../base/protocol/errors.ts'
-import { LOGS_DEFAULT } from '../base/protocol/log-placement.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
 import { runtimeOf } from '../client/runtime.ts'
 import type { SimulateOptions, Simulation, SimulationReport, SimulationResult } from './api.ts'
@@ -81,11 +80,11 @@ class Run {
   async #start(): Promise<Simulation & { readonly cluster: ClusterControl }> {
     const sim = this.#sim
     const scheduler = this.#scheduler
-    const { seed, nodes, replicas, partitions, timeout, timeLimit } = this.#settings
+    const { seed, nodes, replicas, partitions, logs, timeout, timeLimit } = this.#settings
     const shape = { nodes, replicas, partitions, clients: 0, limits: {}, checksInvariants: false }
     const simulated = new SimulatedCluster(sim, {
       ...shape,
-      logs: LOGS_DEFAULT,
+      logs,
       knobs: { retransmits: true }
     })
     const main = sim.spawn('program')

@@ -10,7 +10,8 @@ const OPTIONS = { grace: 1_000, timeout: 1_500 }
 const SEEDS = seeds(scaled(1, 6), 0)
 
 test.each(SEEDS)('no file is torn or lost, and no chunk leaks: seed %i', async (seed) => {
-  await simulate({ seed, partitions: 4, clients: 3, ...MILD_FAULTS }, async (simulation) => {
+  const shape = { partitions: 4, logs: seed % 2 === 0 ? 1 : 4, clients: 3 }
+  await simulate({ seed, ...shape, ...MILD_FAULTS }, async (simulation) => {
     const { clients, cluster } = simulation
     const workload = new FileWorkload()
     const runs = clients.map((kv) => workload.run(kv, OPTIONS))

@@ -109,7 +109,8 @@ const PHASES_MS = scaled([0], [0, 350, 700])
 
 test.each(PHASES_MS)('two idle seconds reveal the copy of a running node (%i)', (phaseMs) => {
   const { cluster, victim, copy, restore, expectRefused } = start('running')
-  cluster.run(phaseMs)
+  // Wait until the writes that follow the cluster's formation have ended.
+  cluster.run(15_000 + phaseMs)
   const image = copy()
   cluster.run(2_000)
   restore(image)

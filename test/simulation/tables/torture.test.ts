@@ -65,6 +65,6 @@ async function torture(sim: Simulation): Promise<void> {
 test.each(SEEDS)(
   'indexes equal a recount after writers, builders and nodes were killed: seed %i',
   async (seed) => {
-    await simulate({ seed, partitions: 4, ...MILD_FAULTS }, torture)
+    await simulate({ seed, partitions: 4, logs: seed % 2 === 0 ? 1 : 4, ...MILD_FAULTS }, torture)
   }
 )
