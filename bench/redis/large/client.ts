@@ -16,6 +16,8 @@ export interface Summary {
 export class Client {
   readonly #socket: Socket
   #input = ''
+  /** The length at which `#input` has the rest of a long string. */
+  #neededLength = 0
   #itemsLeft = 0
   #summary: Summary = { error: undefined, last: '' }
   #pending: PromiseWithResolvers<Summary> | undefined
@@ -52,13 +54,19 @@ export class Client {
   }
 
   #onText(text: string): void {
-    const input = this.#input + text
+    this.#input += text
+    const input = this.#input
+    if (input.length < this.#neededLength) return
+    this.#neededLength = 0
     let at = 0
     for (let end = input.indexOf('\r\n'); end >= 0; end = input.indexOf('\r\n', at)) {
       const [type, line] = [input[at], input.slice(at + 1, end)]
       const hasBody = type === '$' && line !== '-1'
       const next = end + 2 + (hasBody ? Number(line) + 2 : 0)
-      if (next > input.length) break
+      if (next > input.length) {
+        this.#neededLength = next - at
+        break
+      }
       if (type === '-') this.#summary.error ??= line
       else if (type === '*') this.#itemsLeft += Math.max(0, Number(line))
       else this.#summary.last = hasBody ? input.slice(end + 2, next - 2) : line

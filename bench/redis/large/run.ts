@@ -20,7 +20,7 @@ const PARTITIONS = 64
 const PAUSE_MS = 20
 const OTHER_MS_MAX = 250
 const REFUSAL_MS_MAX = 5_000
-const NAMES_LIMIT = /maximum|limit/
+const NAMES_LIMIT = /maximum|limit|more than \d/
 
 interface Subject {
   readonly client: Client

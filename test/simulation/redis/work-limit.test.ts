@@ -35,6 +35,8 @@ longTest('a transaction samples a large database, and is refused if it must list
   for (const command of ['flushdb', 'keys k*'])
     expect(redis.exec('set new 1', command)).toContain('a maximum of 250000 keys')
   expect(redis.exec('dbsize', 'keys k50:4999')).toEqual([255_000, ['k50:4999']])
+  const [, typed] = redis.run('scan 0 count 9000 type string') as [string, string[]]
+  expect(typed).toHaveLength(1_024)
   // This reply is large enough to arrive in its encoded form.
   const [head, ...lines] = String(redis.run('keys k1*')).split('\r\n')
   expect([head, lines.length, new Set(lines).size]).toEqual(['*55000', 110_001, 55_006])

@@ -39,6 +39,8 @@ const TOO_MANY_KEYS = errorReply(
 )
 const UNENCODED_KEYS_MAX = 16_384
 const SCAN_COUNT_MAX = 16_384
+/** With `TYPE`, each key costs a command of its own, and all of them start in one turn. */
+const TYPED_SCAN_COUNT_MAX = 1_024
 const SAMPLE_KEYS = 128
 
 /** The commands that cover a whole database. The node that receives one runs it. */
@@ -184,9 +186,10 @@ export function scanKeys(
   done: OnReply
 ): void {
   const { database, cursor, count, type } = request
+  const countMax = type === undefined ? SCAN_COUNT_MAX : TYPED_SCAN_COUNT_MAX
   const resume = (from: ByteString): void => {
     const position = { segment: segmentOf(cursor), from }
-    new KeyScan(deps, request).step(position, Math.min(count, SCAN_COUNT_MAX), (page) => {
+    new KeyScan(deps, request).step(position, Math.min(count, countMax), (page) => {
       if (!page.ok) return done(failureReply(page.failure))
       const { keys, next } = page.value
       const nextCursor = next === undefined ? '0' : deps.cursors.issue(next)
