@@ -69,7 +69,7 @@ test.each([
 })
 
 test('a chain of backups keeps a flush and the expiry times of fields', async () => {
-  const [source, target] = await Promise.all([startStore('flushed', 2), startStore('copy', 3)])
+  const [source, target] = await Promise.all([startStore('flushed', 2), startStore('copy', 4)])
   const [full, increment] = [file('full.backup'), file('increment.backup')]
   await source.redis('mset old 1 {old} 1 both 1', '+OK')
   await source.keymesh(['backup', full])
