@@ -3,7 +3,7 @@ import type { Cancel } from '../base/platform/clock.ts'
 import type { KeyMesh } from '../client/api.ts'
 import type { Fault, TestNode } from './api.ts'
 import type { ClusterControl } from './cluster.ts'
-import { between, pick } from './simulation/faults/fault.ts'
+import { between, pick } from './simulation/draws.ts'
 import type { Process } from './simulation/simulator.ts'
 
 export const FAULTS: readonly Fault[] = ['kill', 'cut', 'clock', 'pause', 'crash']

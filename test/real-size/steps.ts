@@ -1,5 +1,5 @@
 import type { Random } from '../../src/base/platform/random.ts'
-import { pick, shuffled } from '../torture/faults/fault.ts'
+import { pick, shuffled } from '../../src/testing/simulation/draws.ts'
 import type { Backups } from './backups.ts'
 import type { Cluster } from './cluster.ts'
 import type { Load, Progress } from './load.ts'

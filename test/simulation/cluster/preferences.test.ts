@@ -11,7 +11,7 @@ import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { computePlan } from '../../../src/core/placement/preview.ts'
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { pick } from '../../../src/testing/simulation/faults/fault.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
 import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import {
   newestMap,

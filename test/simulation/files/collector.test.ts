@@ -16,7 +16,7 @@ const CHUNK = contentOf('chunk', CHUNK_BYTES)
 /** `files` belongs to the first client, and `other` to the second. */
 function scenario(name: string, run: (s: Simulation, files: Files, other: Files) => Promise<void>) {
   test(name, async () => {
-    await simulate({ seed: 1, nodes: 1, partitions: 2 }, async (simulation) => {
+    await simulate({ seed: 1, nodes: 1, partitions: 2, logs: 2 }, async (simulation) => {
       const open = (kv: KeyMesh) => openFiles(kv, { grace, timeout: 1_000 })
       const [first, second] = simulation.clients
       const other = await open(second)

@@ -1,5 +1,5 @@
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { pick } from '../../../src/testing/simulation/faults/fault.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
 import { newestMap } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 

@@ -2,7 +2,8 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
-import { ALWAYS_SUPPORTED, type Fault, pick } from './fault.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
+import { ALWAYS_SUPPORTED, type Fault } from './fault.ts'
 
 const DECIDED_MS_MAX = 120_000
 const CALLS = 50

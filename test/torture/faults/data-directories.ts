@@ -2,8 +2,9 @@ import { cpSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
+import { pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import type { TortureCluster } from '../cluster.ts'
-import { ALWAYS_SUPPORTED, type Fault, type FaultContext, pick, shuffled } from './fault.ts'
+import { ALWAYS_SUPPORTED, type Fault, type FaultContext } from './fault.ts'
 import { ExtraNode } from './membership.ts'
 
 const CALLS = 100

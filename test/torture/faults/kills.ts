@@ -1,13 +1,12 @@
 import { setTimeout as wait } from 'node:timers/promises'
+import { pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import {
   ALWAYS_SUPPORTED,
   type Fault,
   type FaultContext,
   findBusiestNode,
   majority,
-  pick,
-  randomDuration,
-  shuffled
+  randomDuration
 } from './fault.ts'
 
 /** Sends SIGKILL to one node, as the OOM killer would. */

@@ -1,6 +1,7 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Random } from '../../../src/base/platform/random.ts'
-import { type FaultContext, pick, randomDuration } from './fault.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
+import { type FaultContext, randomDuration } from './fault.ts'
 
 /** Any of `partitions` logs, but mostly one for all partitions or one for each. */
 export function drawLogs(random: Random, partitions: number): number {

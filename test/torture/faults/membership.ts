@@ -2,7 +2,8 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
-import { ALWAYS_SUPPORTED, type Fault, type FaultContext, pick, randomDuration } from './fault.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
+import { ALWAYS_SUPPORTED, type Fault, type FaultContext, randomDuration } from './fault.ts'
 
 const POLL_MS = 200
 /** Time limit for moving replicas while nodes are being killed. */

@@ -1,4 +1,5 @@
-import { ALWAYS_SUPPORTED, type Fault, pick } from './fault.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
+import { ALWAYS_SUPPORTED, type Fault } from './fault.ts'
 import { crashLoop, killAll, killMajority, killOne, killRound, stop } from './kills.ts'
 import { flap, isolate, oneWay, ring } from './network-partitions.ts'
 import { pause, stutter } from './pauses.ts'

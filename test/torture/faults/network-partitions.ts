@@ -1,5 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Random } from '../../../src/base/platform/random.ts'
+import { pick, shuffled } from '../../../src/testing/simulation/draws.ts'
 import type { TortureCluster } from '../cluster.ts'
 import { CALLERS } from '../network.ts'
 import {
@@ -7,9 +8,7 @@ import {
   type Fault,
   type FaultContext,
   findBusiestNode,
-  pick,
-  randomDuration,
-  shuffled
+  randomDuration
 } from './fault.ts'
 
 /** Pairs of sender and receiver whose traffic is blocked. */

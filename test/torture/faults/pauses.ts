@@ -1,14 +1,8 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Random } from '../../../src/base/platform/random.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
 import type { TortureCluster } from '../cluster.ts'
-import {
-  ALWAYS_SUPPORTED,
-  type Fault,
-  findBusiestNode,
-  majority,
-  pick,
-  randomDuration
-} from './fault.ts'
+import { ALWAYS_SUPPORTED, type Fault, findBusiestNode, majority, randomDuration } from './fault.ts'
 
 /** Pauses nodes with SIGSTOP. */
 export const pause: Fault = {

@@ -2,8 +2,9 @@ import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Random } from '../../../src/base/platform/random.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
 import type { TortureCluster } from '../cluster.ts'
-import { type Fault, findBusiestNode, majority, pick } from './fault.ts'
+import { type Fault, findBusiestNode, majority } from './fault.ts'
 
 /** A node must exit within this time after a failed sync. */
 const END_MS_MAX = 15_000

@@ -1,5 +1,6 @@
 import type { Random } from '../../../base/platform/random.ts'
 import type { SimulatedCluster } from '../cluster.ts'
+import { pick, shuffled } from '../draws.ts'
 import type { SimulatedNode } from '../node.ts'
 
 /** A range of durations in virtual milliseconds. */
@@ -10,25 +11,6 @@ export interface FaultContext {
   readonly random: Random
   /** Runs `undo` after a random duration, or earlier when fault injection stops. */
   later(duration: DurationRange, label: string, undo: () => void): void
-}
-
-export function pick<T>(random: Random, from: readonly T[]): T {
-  return from[random.below(from.length)] as T
-}
-
-export function between(random: Random, [shortest, longest]: DurationRange): number {
-  return shortest + random.below(Math.max(1, longest - shortest))
-}
-
-export function shuffled<T>(random: Random, from: readonly T[]): T[] {
-  const out = [...from]
-  for (let i = out.length - 1; i > 0; i--) {
-    const j = random.below(i + 1)
-    const swapped = out[i] as T
-    out[i] = out[j] as T
-    out[j] = swapped
-  }
-  return out
 }
 
 /**

@@ -1,6 +1,7 @@
 import { unreachable } from '../../../base/platform/assert.ts'
+import { between, pick } from '../draws.ts'
 import type { SimulatedNode } from '../node.ts'
-import { between, type DurationRange, type FaultContext, pick } from './fault.ts'
+import type { DurationRange, FaultContext } from './fault.ts'
 import { restartIfDown } from './process.ts'
 
 export const LEADER_FAULTS = [

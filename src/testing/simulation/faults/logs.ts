@@ -3,10 +3,10 @@ import { SHARED_LOGS_SINCE } from '../../../base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { logsWanted } from '../../../base/protocol/log-placement.ts'
 import type { SimulatedCluster } from '../cluster.ts'
+import { between, pick } from '../draws.ts'
 import { newestMap } from '../invariants/placement.ts'
 import type { Process } from '../simulator.ts'
 import type { DurationRange } from './fault.ts'
-import { between, pick } from './fault.ts'
 
 const PAUSE_MS: DurationRange = [300, 5_000]
 const TIMEOUT_MS = 3_000

@@ -2,9 +2,10 @@ import { unreachable } from '../../../base/platform/assert.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import { HEALTH_REPORTS_SINCE } from '../../../base/protocol/formats.ts'
 import type { SimulatedCluster } from '../cluster.ts'
+import { between, pick, shuffled } from '../draws.ts'
 import { newestMap } from '../invariants/placement.ts'
 import { DISTRIBUTIONS } from '../network-knobs.ts'
-import { between, type DurationRange, type FaultContext, pick, shuffled } from './fault.ts'
+import type { DurationRange, FaultContext } from './fault.ts'
 
 export const NETWORK_FAULTS = [
   'cut',

@@ -4,11 +4,11 @@ import { BOOTS_SINCE } from '../../../base/protocol/handshake.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { DiskImage } from '../disk.ts'
 import { identityOf, logEnd } from '../disk-state.ts'
+import { between, pick } from '../draws.ts'
 import type { SimulatedNode } from '../node.ts'
 import type { Process } from '../simulator.ts'
 import type { StoreImage } from '../state-store.ts'
 import { Violation } from '../violation.ts'
-import { between, pick } from './fault.ts'
 
 const POLL_MS = 20
 /** A member that has had no witness to ask for this long may accept the copy. */

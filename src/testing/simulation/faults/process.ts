@@ -3,16 +3,10 @@ import type { Random } from '../../../base/platform/random.ts'
 import { HEALTH_REPORTS_SINCE } from '../../../base/protocol/formats.ts'
 import { SKEW_MS_MAX } from '../../../core/server/cluster/clock-readings.ts'
 import type { SimulatedCluster } from '../cluster.ts'
+import { between, pick, shuffled } from '../draws.ts'
 import { newestMap } from '../invariants/placement.ts'
 import { ABSENCES, type PermanentFault, type SimulatedNode } from '../node.ts'
-import {
-  between,
-  type DurationRange,
-  type FaultContext,
-  failuresWith,
-  pick,
-  shuffled
-} from './fault.ts'
+import { type DurationRange, type FaultContext, failuresWith } from './fault.ts'
 import type { Redundancy } from './redundancy.ts'
 
 export const PROCESS_FAULTS = [

@@ -1,7 +1,8 @@
 import { unreachable } from '../../../base/platform/assert.ts'
+import { between, pick } from '../draws.ts'
 import type { SimulatedNode } from '../node.ts'
 import type { ProtocolStep } from '../protocol-steps.ts'
-import { between, type DurationRange, type FaultContext, pick } from './fault.ts'
+import type { DurationRange, FaultContext } from './fault.ts'
 import { restartIfDown } from './process.ts'
 
 /**

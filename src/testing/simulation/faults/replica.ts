@@ -1,8 +1,9 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import type { LogReplica } from '../../../core/replication/log-replica.ts'
 import type { NodeServer } from '../../../core/server/node.ts'
+import { pick } from '../draws.ts'
 import type { SimulatedNode } from '../node.ts'
-import { type DurationRange, type FaultContext, pick } from './fault.ts'
+import type { DurationRange, FaultContext } from './fault.ts'
 
 /** These faults are normal replica operations that are triggered at unexpected times. */
 export const REPLICA_FAULTS = [

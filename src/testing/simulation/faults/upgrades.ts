@@ -2,9 +2,10 @@ import type { Random } from '../../../base/platform/random.ts'
 import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { SimulatedCluster } from '../cluster.ts'
+import { between, pick } from '../draws.ts'
 import { newestMap } from '../invariants/placement.ts'
 import type { Process } from '../simulator.ts'
-import { between, type DurationRange, pick } from './fault.ts'
+import type { DurationRange } from './fault.ts'
 
 const PAUSE_MS: DurationRange = [100, 4_000]
 const TIMEOUT_MS = 3_000

@@ -3,11 +3,8 @@ import { recordProbes } from '../../../../../src/base/platform/code-probe.ts'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { SimulatedCluster } from '../../../../../src/testing/simulation/cluster.ts'
-import {
-  between,
-  type FaultContext,
-  shuffled
-} from '../../../../../src/testing/simulation/faults/fault.ts'
+import { between, shuffled } from '../../../../../src/testing/simulation/draws.ts'
+import type { FaultContext } from '../../../../../src/testing/simulation/faults/fault.ts'
 import { injectLeaderFault } from '../../../../../src/testing/simulation/faults/leader.ts'
 import {
   drawKnobs,
