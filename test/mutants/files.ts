@@ -29,7 +29,9 @@ export const FILE_MUTANTS: readonly Mutant[] = [
     detectedBy: COLLECTOR,
     description: 'an upload discards its chunks although its commit may have succeeded',
     edits: [
-      { file: 'src/layers/files/upload.ts', from: '!isCommitting || isNotApplied', to: 'true' }
+      { file: 'src/layers/files/upload.ts', from: '!isCommitting || isNotApplied', to: 'true' },
+      // The search for references would keep the chunks. That edit alone passes this test.
+      { file: 'src/layers/files/references.ts', from: 'unused.delete(id)', to: 'unused.has(id)' }
     ]
   },
   {
