@@ -16,12 +16,14 @@ const suite = (name: string, testTimeout: number, include = [`test/${name}/**/*.
   test: {
     name,
     include,
-    exclude: scaled(['test/processes/*/**/*.long.test.ts'], []),
+    exclude: scaled(['**/*.long.test.ts'], []),
     testTimeout,
     hookTimeout: testTimeout,
     // Files share a process, because loading the modules takes longer than most tests. Long process
     // tests do not, since some measure their own memory.
     isolate: IS_LONG && name === 'processes',
+    // A larger young generation saves collections.
+    execArgv: ['--max-semi-space-size=64'],
     env: { KEYMESH_WARM_UP: 'off' },
     server: { deps: { external: [UNTRANSFORMED] } },
     setupFiles: [

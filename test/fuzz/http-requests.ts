@@ -85,7 +85,8 @@ function valid(schema: Schema): fc.Arbitrary<unknown> {
   if (items !== undefined) return fc.array(mostlyValid(items), { maxLength: 5 })
   if (type === 'boolean') return fc.boolean()
   if (type === 'string') return text
-  const nearMinimum = fc.integer({ min: minimum, max: Math.min(maximum, minimum + 30) })
+  const min = Math.ceil(minimum)
+  const nearMinimum = fc.integer({ min, max: Math.min(maximum, min + 30) })
   return fc.oneof({ weight: 5, arbitrary: nearMinimum }, fc.constantFrom(1, minimum, maximum))
 }
 

@@ -97,7 +97,7 @@ export class StepBatches implements CommandSender {
           if (reply !== undefined) step.done({ type: 'result', ...reply })
           else if (!outcome.ok) step.done({ type: 'unknown' })
           else {
-            probe('server: a step of a batch is sent again alone')
+            probe('two-phase-commit: a step of a batch is sent again alone')
             this.#sendAlone(step)
           }
         }

@@ -4,7 +4,6 @@ import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { replicaCounts, requestChange } from '../harness/cluster.ts'
 
@@ -83,7 +82,7 @@ test('rejects writes to keep unflushed data bounded', () => {
   expect(counts.ok).toBeGreaterThan(500)
 })
 
-longTest('sends snapshots even if a flush takes longer than the flush interval', () => {
+test('sends snapshots even if a flush takes longer than the flush interval', () => {
   const cluster = startCluster('slow', { nodes: 4, partitions: 8, limits: { logEntriesKept: 10 } })
   load(cluster, { bytes: 500 })
   for (const { store } of cluster.nodes) store.delayMs = 1_100
@@ -92,7 +91,7 @@ longTest('sends snapshots even if a flush takes longer than the flush interval',
   expect(cluster.runTo(120_000, () => replicaCounts(cluster).node2 === 0)).toBe(true)
 })
 
-longTest('a move completes even if its snapshot outlasts the log retention', () => {
+test('a move completes even if its snapshot outlasts the log retention', () => {
   const small = { appendBytesMax: 1_000, inflightAppendsMax: 2 }
   const log = { segmentBytes: 4_096, logBytesMax: 180_000, logEntriesKept: 10, flushMs: 100 }
   const limits = { ...log, ...small }

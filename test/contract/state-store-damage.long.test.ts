@@ -17,7 +17,6 @@ import {
 } from '../../src/testing/simulation/leveldb-wal.ts'
 import { Simulator } from '../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../src/testing/simulation/state-store.ts'
-import { longTest } from '../long-test.ts'
 import { scaled } from '../scale.ts'
 
 // Verifies that the simulated store reacts to corruption as LevelDB does, by writing the same
@@ -216,7 +215,7 @@ async function afterFlip(original: string, at: number, valueAt: (i: number) => U
   return { seen, all }
 }
 
-longTest('a flipped bit in a table causes a wrong value, a missing key or an error', async () => {
+test('a flipped bit in a table causes a wrong value, a missing key or an error', async () => {
   const random = (i: number): Uint8Array => seededRandom(`value ${i}`).bytes(300)
   const plain = (i: number): Uint8Array => new Uint8Array(300).fill(i)
   const seen = new Set<string>()

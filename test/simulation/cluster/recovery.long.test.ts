@@ -13,7 +13,6 @@ import { DATA_PREFIX, META_KEY } from '../../../src/core/state/row-keys.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { longTest } from '../../long-test.ts'
 import { IS_LONG } from '../../scale.ts'
 import { PARTITIONS, RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { runTrial } from '../harness/recovery-trial.ts'
@@ -28,7 +27,7 @@ function recover(fixture: RecoveryFixture, number: number, ...siblings: number[]
   return result
 }
 
-longTest('the recovered cluster has the data of the survivor and can grow', () => {
+test('the recovered cluster has the data of the survivor and can grow', () => {
   const fixture = new RecoveryFixture('grows again')
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)
@@ -310,7 +309,7 @@ test('partitions are reported as outdated if both copies of their layout are cor
   expect(partitions.map(({ isOutdated }) => isOutdated)).toEqual([false, true, true, false])
 })
 
-longTest('a merge is replayed although the host of its source is corrupt', () => {
+test('a merge is replayed although the host of its source is corrupt', () => {
   const fixture = new RecoveryFixture('lost source', 3, 2)
   fixture.boot(1, 2, 3)
   const [old, survivor] = [fixture.client(1, 2, 3), fixture.node(1)]

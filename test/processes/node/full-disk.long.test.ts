@@ -1,7 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
 import { afterAll, expect, test } from 'vitest'
-import { longTest } from '../../long-test.ts'
 import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
 import { NodeSandbox, READY_MS_MAX, type TextResponse } from '../harness.ts'
 import { SmallDisk } from './small-disk.ts'
@@ -111,30 +110,26 @@ test('deleting keys frees disk space', async ({ skip }) => {
   expect(node.exitStatus).toBeUndefined()
 }, 120_000)
 
-longTest(
-  'deleted keys are compacted when another program fills the disk',
-  async ({ skip }) => {
-    const fixture = openSandbox(64)
-    if (typeof fixture === 'string') return skip(fixture)
-    const node = fixture.sandbox.start('node', ['--bootstrap', '--partitions', '2'])
-    const url = await node.ready(READY_MS_MAX)
-    const keys = Array.from({ length: 940 }, (_, i) => `k${i}`)
-    // These values stay in LevelDB. The files of larger ones would be deleted before the disk
-    // fills.
-    const body = randomBytes(8_000).toString('hex')
-    for (const key of keys) {
-      expect((await request(url, `/v1/kv/${key}`, { method: 'PUT', body })).status).toBe(200)
-    }
-    for (const key of keys) {
-      expect((await request(url, `/v1/kv/${key}`, { method: 'DELETE' })).status).toBe(200)
-    }
-    await until('the write-back cache is flushed', async () => (await unflushed(url)) === 0)
-    // The low level may be too brief to observe, so check the freed space. Log truncation frees at
-    // most 8 MiB; more can only come from the 15 MB of deleted values.
-    fixture.disk.fill(fixture.disk.freeBytes - 26 * MIB)
-    await until('the deleted values are compacted', async () => fixture.disk.freeBytes > 36 * MIB)
-    await until('the disk has enough free space', async () => (await levels([url]))[0] === 0)
-    expect(node.exitStatus).toBeUndefined()
-  },
-  120_000
-)
+test('deleted keys are compacted when another program fills the disk', async ({ skip }) => {
+  const fixture = openSandbox(64)
+  if (typeof fixture === 'string') return skip(fixture)
+  const node = fixture.sandbox.start('node', ['--bootstrap', '--partitions', '2'])
+  const url = await node.ready(READY_MS_MAX)
+  const keys = Array.from({ length: 940 }, (_, i) => `k${i}`)
+  // These values stay in LevelDB. The files of larger ones would be deleted before the disk
+  // fills.
+  const body = randomBytes(8_000).toString('hex')
+  for (const key of keys) {
+    expect((await request(url, `/v1/kv/${key}`, { method: 'PUT', body })).status).toBe(200)
+  }
+  for (const key of keys) {
+    expect((await request(url, `/v1/kv/${key}`, { method: 'DELETE' })).status).toBe(200)
+  }
+  await until('the write-back cache is flushed', async () => (await unflushed(url)) === 0)
+  // The low level may be too brief to observe, so check the freed space. Log truncation frees at
+  // most 8 MiB; more can only come from the 15 MB of deleted values.
+  fixture.disk.fill(fixture.disk.freeBytes - 26 * MIB)
+  await until('the deleted values are compacted', async () => fixture.disk.freeBytes > 36 * MIB)
+  await until('the disk has enough free space', async () => (await levels([url]))[0] === 0)
+  expect(node.exitStatus).toBeUndefined()
+}, 120_000)

@@ -3,7 +3,6 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 
 // Goal: under overload, excess requests are rejected at once, admitted ones meet their deadline, no
@@ -127,7 +126,7 @@ test('sheds a tenfold overload, serves the rest in time and recovers', () => {
   expect(cluster.divergence).toBeUndefined()
 })
 
-longTest('no request fails two seconds after a disk stall', () => {
+test('no request fails two seconds after a disk stall', () => {
   const cluster = startCluster('stall')
   const disks = (ms: number): void => {
     for (const { disk } of cluster.nodes) disk.syncDelayMs = ms

@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { connect } from '../../../src/client/connect.ts'
-import { longTest } from '../../long-test.ts'
 import {
   decreasedSeries,
   parseMetrics,
@@ -88,7 +87,7 @@ test('metrics describe the groups, the log and the links', async () => {
   }
 })
 
-longTest('a lost link is reported, and no counter decreases when it returns', async () => {
+test('a lost link is reported, and no counter decreases when it returns', async () => {
   const before = await scrapes()
   await cluster.kill(2)
   await expect

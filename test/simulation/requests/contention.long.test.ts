@@ -10,7 +10,6 @@ import type { CallOperation } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { routerContext } from '../harness/callers.ts'
 
@@ -73,7 +72,7 @@ test('fifty clients read and write the same two keys, and all commit', () => {
   expect(seen.sort((a, b) => a - b)).toEqual(Array.from(seen, (_, i) => i))
 })
 
-longTest('continuous writes do not starve a transaction that reads the key', () => {
+test('continuous writes do not starve a transaction that reads the key', () => {
   const cluster = startCluster('without a pause', 6)
   const [reader, ...writers] = cluster.clients as [SimulatedClient, ...SimulatedClient[]]
   const write = (client: SimulatedClient): void => {

@@ -1,5 +1,4 @@
 import { assert, expect, test } from 'vitest'
-import { longTest } from '../../long-test.ts'
 import { startCluster } from '../harness/cluster.ts'
 
 // Goal: the work of an idle node grows only with the number of its peers.
@@ -19,7 +18,7 @@ function start(seed: string) {
   return { cluster, hosts, followers, stalenessOf }
 }
 
-longTest('idle nodes share frames and ReadIndex rounds between their groups', () => {
+test('idle nodes share frames and ReadIndex rounds between their groups', () => {
   const { cluster, hosts } = start('frames')
   const rounds = () => hosts.reduce((sum, { readIndex }) => sum + readIndex.rounds, 0)
   const before = { frames: cluster.network.sent.frames, rounds: rounds() }
@@ -31,7 +30,7 @@ longTest('idle nodes share frames and ReadIndex rounds between their groups', ()
   expect(frames / NODES / (NODES - 1) / SECONDS).toBeLessThanOrEqual(23)
 })
 
-longTest('followers look active again right after a quorum check', () => {
+test('followers look active again right after a quorum check', () => {
   const { cluster, hosts } = start('active')
   const leaders = hosts.flatMap((host) => [...host.replicas()].filter(({ isLeader }) => isLeader))
   const inactive = () =>
@@ -48,7 +47,7 @@ longTest('followers look active again right after a quorum check', () => {
   }
 })
 
-longTest('an idle follower is stale by about a second', () => {
+test('an idle follower is stale by about a second', () => {
   const { cluster, followers, stalenessOf } = start('idle')
   for (let i = 0; i < 100; i++) {
     cluster.run(30)

@@ -4,7 +4,6 @@ import { groupOfPartition, type NodeId } from '../../../src/base/protocol/ids.ts
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import {
   fill,
@@ -19,7 +18,7 @@ import {
 
 const FIRST_PARTITION = groupOfPartition(0)
 
-longTest('a joining node gets its share of replicas and no key is lost', () => {
+test('a joining node gets its share of replicas and no key is lost', () => {
   const cluster = startCluster('joins', 4, 1)
   fill(cluster, 40)
   cluster.nodes[3]?.boot()
@@ -93,7 +92,7 @@ test('before the upgrade, a damaged replica is replaced on the same node', () =>
   expect(cluster.divergence).toBe(undefined)
 })
 
-longTest('an unreachable node is replaced, and gets replicas again on return', () => {
+test('an unreachable node is replaced, and gets replicas again on return', () => {
   const cluster = startCluster('gives up', 4, 0)
   fill(cluster, 20)
   const set = { type: 'set', settings: { replaceAfterMs: 10_000 } } as const

@@ -6,7 +6,6 @@ import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { longTest } from '../../long-test.ts'
 
 // Goal: a full disk affects only writes. Nodes keep running, reading and voting, and shrink their
 // logs. Writes are rejected at once if a majority lacks space, and resume without a restart.
@@ -201,26 +200,23 @@ test('a node with a low disk drops the entries kept for lagging followers', () =
   expect(cluster.runTo(3_000, () => Math.max(...logs()) < 3 * LIMITS.segmentBytes)).toBe(true)
 })
 
-longTest(
-  'many reads of expired keys in a shared log succeed although its followers are full',
-  () => {
-    const cluster = startCluster('expired', 3, 1)
-    const client = cluster.clients[0] as SimulatedClient
-    const keys = Array.from({ length: 12 }, (_, i) => utf8(`k${i}`))
-    for (const key of keys)
-      client.call(
-        { kind: 'mutate', operation: { type: 'put', key, value: key, ttlMs: 4_000 } },
-        1_000,
-        () => {}
-      )
-    cluster.run(500)
-    for (const node of cluster.nodes)
-      if (!node.server?.host.get(1)?.isLeader) setFreeBytes(node, 20 * KIB)
-    cluster.run(4_000)
-    const outcomes: boolean[] = []
-    for (const key of keys)
-      client.call({ kind: 'get', key, consistency: 'strong' }, 2_000, ({ ok }) => outcomes.push(ok))
-    cluster.run(3_000)
-    expect(outcomes).toEqual(keys.map(() => true))
-  }
-)
+test('many reads of expired keys in a shared log succeed although its followers are full', () => {
+  const cluster = startCluster('expired', 3, 1)
+  const client = cluster.clients[0] as SimulatedClient
+  const keys = Array.from({ length: 12 }, (_, i) => utf8(`k${i}`))
+  for (const key of keys)
+    client.call(
+      { kind: 'mutate', operation: { type: 'put', key, value: key, ttlMs: 4_000 } },
+      1_000,
+      () => {}
+    )
+  cluster.run(500)
+  for (const node of cluster.nodes)
+    if (!node.server?.host.get(1)?.isLeader) setFreeBytes(node, 20 * KIB)
+  cluster.run(4_000)
+  const outcomes: boolean[] = []
+  for (const key of keys)
+    client.call({ kind: 'get', key, consistency: 'strong' }, 2_000, ({ ok }) => outcomes.push(ok))
+  cluster.run(3_000)
+  expect(outcomes).toEqual(keys.map(() => true))
+})

@@ -7,7 +7,6 @@ import type { Readable } from 'node:stream'
 import { setTimeout as wait } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
-import { longTest } from '../../long-test.ts'
 import { spawnCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 
@@ -96,7 +95,7 @@ test('a node serves and stops although its log pipe is not read', async () => {
   closeSync(reader)
 })
 
-longTest('a node serves and stops although its log socket is not read', async () => {
+test('a node serves and stops although its log socket is not read', async () => {
   await using sandbox = new NodeSandbox()
   const node = startNode(sandbox, 'node', 'pipe')
   const url = await readyUrl(node)
@@ -127,7 +126,7 @@ test('a slow reader still receives the error with which a node exits', async () 
   closeSync(reader)
 })
 
-longTest('a command with a blocked output exits on the first signal', async () => {
+test('a command with a blocked output exits on the first signal', async () => {
   await using sandbox = new NodeSandbox()
   const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
   const url = await node.ready(READY_MS_MAX)

@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
-import { longTest } from '../../long-test.ts'
 import { runCommand, spawnCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
@@ -97,7 +96,7 @@ test('the lock is held until the last process has exited', async () => {
   expect([isAlive(pid), await isHeld('slow')]).toEqual([false, false])
 })
 
-longTest('losing the lock terminates all processes of the command', async () => {
+test('losing the lock terminates all processes of the command', async () => {
   const { file, worker } = script('lost', 'exec sleep 42')
   const child = lock('lost', 'sh', file)
   const pid = await worker()
@@ -107,7 +106,7 @@ longTest('losing the lock terminates all processes of the command', async () => 
   expect(isAlive(pid)).toBe(false)
 })
 
-longTest('if `keymesh lock` is killed, the command ends before the lock expires', async () => {
+test('if `keymesh lock` is killed, the command ends before the lock expires', async () => {
   const { file, worker } = script('killed', 'trap "" TERM; while :; do sleep 0.05; done')
   const child = lock('killed', 'sh', file)
   const pid = await worker()
@@ -143,7 +142,7 @@ test('the command can read from the terminal, and Ctrl-C terminates it', async (
   expect(await isHeld('terminal')).toBe(false)
 })
 
-longTest('nohup protects both a locked command and a node from SIGHUP', async () => {
+test('nohup protects both a locked command and a node from SIGHUP', async () => {
   const { file, worker } = script('nohup', 'exec sleep 42')
   const out = join(sandbox.directory, 'nohup.out')
   const data = join(sandbox.directory, 'kept')
@@ -174,7 +173,7 @@ longTest('nohup protects both a locked command and a node from SIGHUP', async ()
   expect(isAlive(work)).toBe(false)
 })
 
-longTest('a signal reaches a worker in another process group', async () => {
+test('a signal reaches a worker in another process group', async () => {
   const { file, worker } = script('group', 'exec sleep 42')
   const child = lock('group', 'sh', '-c', `timeout 40 sh ${file}; true`)
   const pid = await worker()
@@ -183,7 +182,7 @@ longTest('a signal reaches a worker in another process group', async () => {
   expect(isAlive(pid)).toBe(false)
 })
 
-longTest('if a signal kills the script, its worker exits before the release', async () => {
+test('if a signal kills the script, its worker exits before the release', async () => {
   const { file, worker } = script('orphan', 'kill $SCRIPT; exec sleep 42')
   const exited = once(lock('orphan', 'sh', '-c', `SCRIPT=$$ exec sh ${file}`), 'exit')
   const pid = await worker()
@@ -191,7 +190,7 @@ longTest('if a signal kills the script, its worker exits before the release', as
   expect(isAlive(pid)).toBe(false)
 })
 
-longTest('if `keymesh lock` is killed on a terminal, the worker is terminated', async () => {
+test('if `keymesh lock` is killed on a terminal, the worker is terminated', async () => {
   const { file, worker } = script('tty', 'sleep 1; kill -9 $LOCK; exec sleep 42')
   const command = `sh -c 'LOCK=$PPID exec sh ${file}'`
   inTerminal(`${process.execPath} ${BIN} lock tty --ttl 30s -- ${command}; sleep 41`)
@@ -200,7 +199,7 @@ longTest('if `keymesh lock` is killed on a terminal, the worker is terminated', 
   expect(await isHeld('tty')).toBe(true)
 })
 
-longTest('nohup protects the worker even if the shell does not set $_', async () => {
+test('nohup protects the worker even if the shell does not set $_', async () => {
   const { file, worker } = script('dash', 'exec sleep 42')
   const child = spawn('nohup', [process.execPath, BIN, 'lock', 'dash', '--', 'sh', file], {
     env: { ...process.env, ...environment, _: '/bin/dash' },
@@ -212,7 +211,7 @@ longTest('nohup protects the worker even if the shell does not set $_', async ()
   expect(await once(child, 'exit')).toEqual([143, null])
 })
 
-longTest('--value lasts as long as the command, and --status shows a semaphore', async () => {
+test('--value lasts as long as the command, and --status shows a semaphore', async () => {
   const run = async (...args: string[]) => {
     const { code, stdout } = await runCommand(args, { environment })
     return [code, stdout.toString().trim()]

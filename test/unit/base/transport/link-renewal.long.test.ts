@@ -14,7 +14,6 @@ import type { Channel } from '../../../../src/base/transport/transport.ts'
 import { type Libp2pFixture, libp2pFixture, until } from '../../../contract/libp2p-fixture.ts'
 import { tcpProxy } from '../../../contract/tcp-proxy.ts'
 import { Recorder } from '../../../contract/transport-harness.ts'
-import { longTest } from '../../../long-test.ts'
 
 let stage: Libp2pFixture
 const bounds = { renewAfterRecords: 150, closeTimeoutMs: 50 }
@@ -74,7 +73,7 @@ test.each(['node', 'client'] as const)(
   }
 )
 
-longTest('large frames in flight arrive complete and in order', async () => {
+test('large frames in flight arrive complete and in order', async () => {
   const [a, b] = await pair('node')
   const big = new Uint8Array(3 * 1024 * 1024)
   const sockets = patchCounts.sockets

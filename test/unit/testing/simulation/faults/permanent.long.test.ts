@@ -8,7 +8,6 @@ import { injectPermanentFaults } from '../../../../../src/testing/simulation/fau
 import { Redundancy } from '../../../../../src/testing/simulation/faults/redundancy.ts'
 import { ABSENCES } from '../../../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
-import { longTest } from '../../../../long-test.ts'
 import { scaled } from '../../../../scale.ts'
 
 function startCluster(
@@ -34,7 +33,7 @@ function holders(cluster: SimulatedCluster): string[][] {
   return placements.map(({ members }) => members.map(({ node }) => node))
 }
 
-longTest('permanent faults leave every group a majority', () => {
+test('permanent faults leave every group a majority', () => {
   for (const [nodes, replicas] of [
     [3, 3],
     [5, 3],
