@@ -3,7 +3,7 @@ import type { StateWrite } from '../../base/platform/state-store.ts'
 /*
  * A model of how LevelDB 1.20 recovers a damaged write-ahead log without `paranoid_checks`, which
  * classic-level does not offer. Based on db/log_writer.cc, db/log_reader.cc and db/db_impl.cc, and
- * verified by test/contract/state-store-damage.test.ts.
+ * verified by test/contract/state-store-damage.long.test.ts.
  *
  * Each batch is one record, split into fragments at block boundaries. A checksum mismatch silently
  * drops the record and the rest of the block. Reading continues at the next block.
