@@ -44,8 +44,8 @@ interface CommandResult {
 
 /** A step that hangs is killed after this time, so that the run still prints its summary. */
 const STEP_MINUTES_MAX = 25
-/** About a third of the normal CPU share. A lower share would starve the step on a busy machine. */
-const BACKGROUND_NICE = 5
+/** About a fifth of the normal CPU share. A lower share would starve the step on a busy machine. */
+const BACKGROUND_NICE = 7
 const PARTS = longParts()
 const PART_NAMES = PARTS.map(({ name }) => name)
 
@@ -102,9 +102,8 @@ async function main({ steps, isLong }: Options): Promise<number> {
   const context = { directory, env }
   console.log(`running ${steps.map(({ name }) => name).join(', ')}`)
   const build = await runStep(BUILD, context)
-  const background = steps.filter((step) => step.isBackground)
-  const foreground = steps.filter((step) => !step.isBackground)
-  const lanes = await Promise.all([runSteps(background, context), runSteps(foreground, context)])
+  const byLane = Map.groupBy(steps, ({ backgroundLane }) => backgroundLane)
+  const lanes = await Promise.all([...byLane.values()].map((lane) => runSteps(lane, context)))
   const results = [...build, ...lanes.flat()]
   console.log(formatSummary(results, sumFacts(factsFile), performance.now() - startedAt))
   rmSync(directory, { recursive: true })
@@ -160,7 +159,7 @@ function runCommand(
     timeout: STEP_MINUTES_MAX * 60_000,
     killSignal: 'SIGKILL'
   })
-  if (step.isBackground && child.pid !== undefined) {
+  if (step.backgroundLane !== undefined && child.pid !== undefined) {
     // A higher number is a lower priority, and only root may raise a priority.
     setPriority(child.pid, Math.max(getPriority(), BACKGROUND_NICE))
   }

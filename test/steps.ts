@@ -10,14 +10,14 @@ export interface Step {
   readonly printsCounts?: true
   /**
    * Runs at low priority beside the other steps, on the CPU time that waiting tests leave unused.
-   * Only for steps that do not depend on real time.
+   * Only for steps that do not depend on real time. The steps of one lane run in order.
    */
-  readonly isBackground?: true
+  readonly backgroundLane?: 1 | 2
 }
 
 /** `npm test` simulates seeds 1 to SHORT_SEEDS, and `npm run test:long` the following ones. */
-export const SHORT_SEEDS = 3
-const LONG_SEEDS = 197
+export const SHORT_SEEDS = 2
+const LONG_SEEDS = 198
 const MUTANT_SHARDS = 6
 /** Each of two parts runs the correct programs for `keymesh/testing` with this many seeds. */
 const TEXTBOOK_SEEDS = 250
@@ -58,10 +58,10 @@ export const BUILD: Step = { name: 'build', command: ['npm', 'run', '--silent', 
 /** The steps of `npm test`. Together they must take at most six minutes on two cores. */
 export function shortSteps(seedCount: number): Step[] {
   return [
-    { name: 'types', command: ['npm', 'run', '--silent', 'typecheck'], isBackground: true },
-    { name: 'lint', command: ['biome', 'check', '--error-on-warnings'], isBackground: true },
-    { ...seeds(1, seedCount, '--workers', '1'), isBackground: true },
-    { ...vitest('simulation', ['simulation']), isBackground: true },
+    { name: 'types', command: ['npm', 'run', '--silent', 'typecheck'], backgroundLane: 1 },
+    { name: 'lint', command: ['biome', 'check', '--error-on-warnings'], backgroundLane: 1 },
+    { ...seeds(1, seedCount, '--workers', '1'), backgroundLane: 1 },
+    { ...vitest('simulation', ['simulation']), backgroundLane: 2 },
     vitest('processes', ['processes']),
     vitest('in-process', IN_PROCESS)
   ]

@@ -11,7 +11,6 @@ import { computePlan } from '../../../src/core/placement/preview.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
-import { longTest } from '../../long-test.ts'
 import { routerContext } from '../harness/callers.ts'
 import { clockDivergence } from '../harness/clock-tolerance.ts'
 import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
@@ -260,7 +259,7 @@ test('the last relay of a broken link can neither stop, nor be drained or remove
   expect(requestChange(cluster, { type: 'drain', node: 'node1' })).toBe('')
 })
 
-longTest('a removal waits for a link that breaks after it has begun', () => {
+test('a removal waits for a link that breaks after it has begun', () => {
   const cluster = startHealthy(3, { replicas: 1 })
   const stateOf = () => statusAt(cluster, 2).nodes.find(({ id }) => id === 'node1')?.state
   // Holds back the moves, until the broken link has been noticed.

@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
-import { longTest } from '../../long-test.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 
@@ -58,7 +57,7 @@ test('flags override the environment, which overrides the file', async () => {
   expect(node.log).toBe('')
 })
 
-longTest('an unavailable address or a missing file exits with 1', async () => {
+test('an unavailable address or a missing file exits with 1', async () => {
   await using sandbox = new NodeSandbox()
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
@@ -83,7 +82,7 @@ longTest('an unavailable address or a missing file exits with 1', async () => {
   taken.close()
 })
 
-longTest('a node waits for its key file, its port and its data directory', async () => {
+test('a node waits for its key file, its port and its data directory', async () => {
   await using sandbox = new NodeSandbox()
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
@@ -110,7 +109,7 @@ longTest('a node waits for its key file, its port and its data directory', async
   expect(await third.exited()).toBe(0)
 })
 
-longTest('an unwritable data directory exits with 2', async () => {
+test('an unwritable data directory exits with 2', async () => {
   await using sandbox = new NodeSandbox()
   const impossible = sandbox.run('data', ['--data', '/proc/keymesh', '--http', 'off'])
   expect(await startupError(impossible)).toMatch(/cannot create \/proc\/keymesh/)
@@ -141,7 +140,7 @@ test('only one process can use a data directory at a time', async () => {
   expect(first.exitStatus).toBeUndefined()
 })
 
-longTest('a data directory that is damaged or belongs to another node is rejected', async () => {
+test('a data directory that is damaged or belongs to another node is rejected', async () => {
   await using sandbox = new NodeSandbox()
   const first = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
   const url = await first.ready(READY_MS_MAX)
@@ -180,7 +179,7 @@ longTest('a data directory that is damaged or belongs to another node is rejecte
   }
 })
 
-longTest('two connected nodes that both have --bootstrap exit', async () => {
+test('two connected nodes that both have --bootstrap exit', async () => {
   await using sandbox = new NodeSandbox()
   const bootstrapArgs = ['--bootstrap', '--expect', '2', '--partitions', '4']
   const first = sandbox.start('first', bootstrapArgs)
@@ -188,7 +187,7 @@ longTest('two connected nodes that both have --bootstrap exit', async () => {
   for (const node of [first, second]) expect(await startupError(node)).toMatch(/bootstrap/)
 })
 
-longTest('a node cannot join without the cluster key', async () => {
+test('a node cannot join without the cluster key', async () => {
   await using sandbox = new NodeSandbox()
   const first = sandbox.start('first', ['--bootstrap', '--partitions', '4'], {
     KEYMESH_CLUSTER_KEY: KEY
