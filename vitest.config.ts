@@ -1,5 +1,5 @@
 import { defineConfig } from 'vitest/config'
-import { IS_LONG, scaled } from './test/scale.ts'
+import { IS_LONG } from './test/scale.ts'
 
 /** The suites that contain fast-check properties. */
 const WITH_PROPERTIES = ['unit', 'fuzz']
@@ -11,12 +11,15 @@ const WITH_PROPERTIES = ['unit', 'fuzz']
 const UNTRANSFORMED =
   /^(?!.*\/(node_modules|cli|docs)\/|.*\.test\.ts$).*\/(src|test|bench|cluster|dist)\//
 
+/** A long file also runs, with the short counts, if the command names it. Mutants rely on that. */
+const INCLUDES_LONG_FILES = IS_LONG || process.argv.some((word) => word.includes('.long'))
+
 /** One project per kind of test (docs/testing.md). */
 const suite = (name: string, testTimeout: number, include = [`test/${name}/**/*.test.ts`]) => ({
   test: {
     name,
     include,
-    exclude: scaled(['**/*.long.test.ts'], []),
+    exclude: INCLUDES_LONG_FILES ? [] : ['**/*.long.test.ts'],
     testTimeout,
     hookTimeout: testTimeout,
     // Files share a process, because loading the modules takes longer than most tests. Long process

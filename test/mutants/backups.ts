@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-const MOMENT = 'test/simulation/backup/moment.test.ts'
+const MOMENT = 'test/simulation/backup/moment.long.test.ts'
 const RESTORE = 'test/simulation/backup/restore.test.ts'
 const STATE = 'test/unit/layers/backup/state.test.ts'
 

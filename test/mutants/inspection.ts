@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-const detectedBy = 'test/simulation/cluster/inspection.test.ts'
+const detectedBy = 'test/simulation/cluster/inspection.long.test.ts'
 
 export const INSPECTION_MUTANTS: readonly Mutant[] = [
   {

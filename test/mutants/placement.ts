@@ -168,7 +168,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M911',
-    detectedBy: 'test/simulation/storage/damaged-replica.test.ts',
+    detectedBy: 'test/simulation/storage/damaged-replica.long.test.ts',
     description: 'a damaged replica drops the entries that follow its incoming snapshot',
     edits: [
       {
@@ -180,7 +180,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M912',
-    detectedBy: 'test/simulation/storage/damaged-replica.test.ts',
+    detectedBy: 'test/simulation/storage/damaged-replica.long.test.ts',
     description: 'a damaged replica is removed before its copy exists',
     edits: [
       {

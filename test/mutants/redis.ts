@@ -1,7 +1,7 @@
 import type { Edit, Mutant } from './mutant.ts'
 import { JOIN_BEGUN_ROUND } from './rounds.ts'
 
-const FAULTS = 'test/simulation/redis/faults.test.ts'
+const FAULTS = 'test/simulation/redis/faults.long.test.ts'
 const COMMANDS = 'test/simulation/redis/commands.test.ts'
 const DATABASES = 'test/unit/core/state/redis-databases.test.ts'
 const FIELDS = 'test/simulation/redis/field-expiry.test.ts'

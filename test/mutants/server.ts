@@ -38,7 +38,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M753',
-    detectedBy: 'test/simulation/time.test.ts',
+    detectedBy: 'test/simulation/time.long.test.ts',
     description: 'a leader serves before its node has learned the cluster time',
     edits: [
       {

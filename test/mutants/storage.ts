@@ -116,7 +116,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M880',
-    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.test.ts',
+    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.long.test.ts',
     description: 'an older version above a newer one is kept',
     edits: [
       {
@@ -128,7 +128,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M881',
-    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.test.ts',
+    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.long.test.ts',
     description: 'the repair deletes tables before its manifest is durable',
     edits: [
       {
@@ -140,7 +140,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M882',
-    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.test.ts',
+    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.long.test.ts',
     description: 'the repair does not sync its files',
     edits: [
       {
@@ -152,7 +152,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M883',
-    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.test.ts',
+    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.long.test.ts',
     description: 'the marker of a version that splits keys is trusted',
     edits: [
       {
@@ -200,7 +200,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M893',
-    detectedBy: 'test/simulation/storage/damaged-replica.test.ts',
+    detectedBy: 'test/simulation/storage/damaged-replica.long.test.ts',
     description: 'a damaged replica does not hand over its log',
     edits: [
       {
@@ -212,7 +212,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M894',
-    detectedBy: 'test/simulation/storage/damaged-replica.test.ts',
+    detectedBy: 'test/simulation/storage/damaged-replica.long.test.ts',
     description: 'a leader does not verify the snapshot that it sends',
     edits: [
       {
@@ -224,7 +224,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M895',
-    detectedBy: 'test/unit/core/storage/checksums/block-damage.test.ts',
+    detectedBy: 'test/unit/core/storage/checksums/block-damage.long.test.ts',
     description: 'a block with keys out of order counts as damage to single groups',
     edits: [
       {

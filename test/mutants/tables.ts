@@ -107,7 +107,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M629',
-    detectedBy: 'test/simulation/tables/busy-table.test.ts',
+    detectedBy: 'test/simulation/tables/busy-table.long.test.ts',
     description: 'overlapping read locks starve a write',
     edits: [
       {
