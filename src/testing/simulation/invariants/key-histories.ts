@@ -1,3 +1,4 @@
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { Violation } from '../violation.ts'
 
 /** The state of a key from logical time `at` until its next version. */
@@ -12,8 +13,20 @@ export interface KeyChange {
   readonly key: string
   readonly revision: number
   readonly exists: boolean
-  /** Keys with a TTL or a lease are not checked, because they can expire without a write. */
+  /** Keys with a TTL are not checked, because they can expire without a write. */
   readonly hasTtl: boolean
+  /** The grant with which the key ends. `kept` leaves that as it was. */
+  readonly lease?: Grant | 'kept' | undefined
+}
+
+export interface Grant {
+  readonly group: GroupId
+  readonly token: number
+}
+
+interface Lease extends Grant {
+  /** Whether the last write kept the lease. After the end of the grant, it created a plain key. */
+  readonly wasKept: boolean
 }
 
 /** A key and the revision that a read returned. Revision 0 means that the key was absent. */
@@ -29,6 +42,7 @@ const NEVER: Version = { at: 0, revision: 0, exists: false }
 export class KeyHistories {
   readonly #versions = new Map<string, Version[]>()
   readonly #withTtl = new Set<string>()
+  readonly #leases = new Map<string, Lease>()
   #moment = 0
 
   now(): number {
@@ -38,7 +52,8 @@ export class KeyHistories {
   /** Records the changes as one atomic step. */
   record(changes: readonly KeyChange[]): void {
     const at = this.now()
-    for (const { key, revision, exists, hasTtl } of changes) {
+    for (const { key, revision, exists, hasTtl, lease } of changes) {
+      this.#setLease(key, lease)
       if (hasTtl) this.#withTtl.add(key)
       const versions = this.#of(key)
       const before = (versions.at(-1) as Version).revision
@@ -53,14 +68,25 @@ export class KeyHistories {
 
   /** Records a deletion whose revision is not known. */
   remove(key: string): void {
+    this.#leases.delete(key)
     const versions = this.#of(key)
     const last = versions.at(-1) as Version
     if (last.exists) versions.push({ at: this.now(), revision: last.revision, exists: false })
   }
 
-  /** Treats the key like one with a TTL. */
-  ignore(key: string): void {
-    this.#withTtl.add(key)
+  /** The keys of `group` that are leased to a grant for which `isHeld` returns false. */
+  withEndedLease(group: GroupId, isHeld: (token: number) => boolean): (readonly [string, Lease])[] {
+    return [...this.#leases].filter(([, lease]) => lease.group === group && !isHeld(lease.token))
+  }
+
+  dropLease(key: string): void {
+    this.#leases.delete(key)
+  }
+
+  #setLease(key: string, lease: KeyChange['lease']): void {
+    const grant = lease === 'kept' ? this.#leases.get(key) : lease
+    if (grant === undefined) this.#leases.delete(key)
+    else this.#leases.set(key, { ...grant, wasKept: lease === 'kept' })
   }
 
   isKnown({ key, revision }: KeyChange): boolean {

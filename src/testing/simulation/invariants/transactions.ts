@@ -23,7 +23,7 @@ import { decodeBody } from '../../../core/state/log-entry.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
-import { type KeyChange, KeyHistories } from './key-histories.ts'
+import { type Grant, type KeyChange, KeyHistories } from './key-histories.ts'
 
 /** The operations that this invariant ignores. */
 type Unchecked =
@@ -53,13 +53,15 @@ interface TransactionState {
   others: readonly GroupId[]
 }
 
+type State = Pick<StateMachine, 'group' | 'applied' | 'counter' | 'lookup' | 'locks' | 'read'>
+
 interface ReplicaState {
   readonly group: GroupId
-  readonly state: Pick<StateMachine, 'counter' | 'lookup'>
+  readonly state: State
 }
 
 interface Execution {
-  readonly touched: readonly Pick<StateMachine, 'group' | 'applied' | 'counter' | 'lookup'>[]
+  readonly touched: readonly State[]
   readonly results: readonly ApplyResult[]
   readonly isIntact: boolean
 }
@@ -114,6 +116,8 @@ export class TransactionInvariants {
    * replica's results may be wrong.
    */
   #isDisabled = false
+  /** The state after the current entry, of each partition that it concerns. */
+  #states: readonly State[] = []
 
   /** Checks an entry's commands. `isIntact` is false if the replica was corrupted on purpose. */
   onExecuted(log: GroupId, { kind, data }: Entry, { touched, results, isIntact }: Execution): void {
@@ -129,6 +133,7 @@ export class TransactionInvariants {
     }
     if (fresh.size === 0 || this.#isDisabled || kind !== 'command') return
     const { commands, groups } = decodeBody(data)
+    this.#states = Array.from(fresh.values(), ({ replica }) => replica.state)
     results.forEach((answer, i) => {
       const at = fresh.get(groups?.[i] ?? log)
       if (answer.type !== 'result' || at === undefined || commands[i]?.length === 0) return
@@ -137,6 +142,26 @@ export class TransactionInvariants {
       const replicaOf = (group: GroupId) => fresh.get(group)?.replica
       this.#checkStep({ ...at, command, result: answer.result, isFollowed, replicaOf })
     })
+    for (const state of this.#states) this.#endLeases(state)
+  }
+
+  /** Deletes the keys whose grants have ended, except those that a prepared transaction holds. */
+  #endLeases(state: State): void {
+    for (const [key, { wasKept }] of this.#withEndedLease(state)) {
+      const record = wasKept ? state.read(Buffer.from(key, 'latin1')) : undefined
+      if (record !== undefined && record.lease === undefined) this.keys.dropLease(key)
+      else if (!this.#partsOf(state.group).isHeld(key)) this.keys.remove(key)
+    }
+  }
+
+  #withEndedLease({ group, locks }: State): ReturnType<KeyHistories['withEndedLease']> {
+    const isHeld = (token: number) => [...locks.entries()].some(([, one]) => one.token === token)
+    return this.keys.withEndedLease(group, isHeld)
+  }
+
+  /** Whether the key's grant ends in the current entry. Which command ends it is not known. */
+  #isEnding(key: string): boolean {
+    return this.#states.some((state) => this.#withEndedLease(state).some(([one]) => one === key))
   }
 
   /** Returns the logical time to pass to `checkRead`. */
@@ -229,23 +254,20 @@ export class TransactionInvariants {
     const checks = [...reads, ...overwritten].map((read): Check => ({ type: 'revision', ...read }))
     const deleted = { type: 'deleted', revision: result.revision } as const
     const results = writes.map(({ type }) => (type === 'delete' ? deleted : result))
-    const part = partOf({ checks, writes }, results)
+    const part = partOf(parts.group, { checks, writes }, results)
     this.#checkFree(parts, 'a batch', part)
     this.#applyParts(this.#of(command), [part])
   }
 
-  /**
-   * A prepared transaction counts as preceding the flush, although it may commit later. The history
-   * of its keys cannot express that, so they are not checked any further.
-   */
+  /** A prepared transaction counts as preceding the flush, although it may commit later. */
   #onFlush({ parts, command }: ExecutedCommand, { sections }: FlushSections): void {
     const name = transactionName(command)
     if (parts.isFinished(name)) return
     parts.end(name)
     for (const [key, section] of parts.redisKeys) {
       if (!sections.includes(section)) continue
-      if (parts.isHeld(key)) this.keys.ignore(key)
-      else this.keys.remove(key)
+      parts.onFlushed(key, this.keys.revisionOf(key))
+      this.keys.remove(key)
     }
   }
 
@@ -256,7 +278,9 @@ export class TransactionInvariants {
       this.#onAnchorResult(txn, result)
       return
     }
-    const all = operation.parts.map((work, i) => partOf(work, result.votes[i]?.results ?? []))
+    const all = operation.parts.map((work, i) =>
+      partOf(work.group, work, result.votes[i]?.results ?? [])
+    )
     const isCopy = all[0]?.changes.some(({ revision }) => revision <= before)
     if (isCopy || txn.decision === 'committed') return
     if (txn.decision === 'aborted') fail(txn, 'was committed after it was aborted')
@@ -292,7 +316,7 @@ export class TransactionInvariants {
       fail(this.#of(command), `was prepared in group ${parts.group} after it finished there`)
     }
     if (parts.get(name) !== undefined) return
-    const part = partOf(work, vote.results)
+    const part = partOf(parts.group, work, vote.results)
     this.#checkFree(parts, name, part)
     parts.open(name, part)
   }
@@ -384,7 +408,7 @@ export class TransactionInvariants {
   #applyParts(txn: TransactionState, parts: readonly Part[]): void {
     for (const { key, holds } of parts.flatMap(({ checks }) => checks)) {
       const revision = this.keys.revisionOf(key)
-      if (revision === undefined || holds(revision)) continue
+      if (revision === undefined || holds(revision) || (holds(0) && this.#isEnding(key))) continue
       fail(txn, `was committed although a condition fails: ${key} has revision ${revision}`)
     }
     this.keys.record(parts.flatMap(({ changes }) => changes))
@@ -501,6 +525,19 @@ class Parts {
     return [...this.#open.values()].some((part) => isHeld(part, key))
   }
 
+  /** A flush settles the conditions of the prepared parts on `key`, and discards their writes. */
+  onFlushed(key: string, revision: number | undefined): void {
+    for (const [name, part] of this.#open) {
+      const settle =
+        ({ holds }: KeyCheck) =>
+        () =>
+          revision === undefined || holds(revision)
+      const checks = part.checks.map((one) => (one.key === key ? { key, holds: settle(one) } : one))
+      const changes = part.changes.filter((change) => change.key !== key)
+      this.#open.set(name, { ...part, checks, changes })
+    }
+  }
+
   open(name: string, part: Part): void {
     this.#open.set(name, part)
   }
@@ -530,16 +567,21 @@ const isHeld = ({ checks, written }: Part, key: string): boolean =>
 export const keyNameOf = (key: Uint8Array): string =>
   Buffer.prototype.latin1Slice.call(key, 0, key.length)
 
-function partOf({ checks, writes }: Work, results: readonly KeyResult[]): Part {
+function partOf(group: GroupId, { checks, writes }: Work, results: readonly KeyResult[]): Part {
   const changes = new Map<string, KeyChange>()
-  const leased = checks.flatMap((check) =>
-    check.type === 'lock' && check.leasedKey ? [keyNameOf(check.leasedKey)] : []
-  )
+  const grants = new Map<string, Grant>()
+  for (const check of checks) {
+    if (check.type === 'lock' && check.leasedKey)
+      grants.set(keyNameOf(check.leasedKey), { group, token: check.token })
+  }
   writes.forEach((operation, i) => {
     const result = results[i]
     const change = result === undefined ? undefined : changeOf(operation, result)
     if (change === undefined) return
-    changes.set(change.key, leased.includes(change.key) ? { ...change, hasTtl: true } : change)
+    const earlier = changes.get(change.key)
+    const own = change.lease === 'kept' && earlier !== undefined ? earlier.lease : change.lease
+    const lease = change.exists ? (grants.get(change.key) ?? own) : undefined
+    changes.set(change.key, { ...change, lease })
   })
   return {
     // Omit lock conditions, which are verified in locks.ts, and ranges, which have no key.
@@ -557,7 +599,8 @@ function changeOf(operation: DataOperation, result: KeyResult): KeyChange | unde
       const { revision } = result
       const expires = operation.type === 'put' && operation.paged?.expiresAt !== undefined
       const hasTtl = expires || ('ttlMs' in operation && operation.ttlMs !== undefined)
-      return { key, revision, exists: true, hasTtl }
+      const lease = operation.type === 'put' ? undefined : 'kept'
+      return { key, revision, exists: true, hasTtl, lease }
     }
     case 'deleted':
       return { key, revision: result.revision, exists: false, hasTtl: false }

@@ -1,6 +1,7 @@
 import { beforeEach, expect, test } from 'vitest'
-import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
+import { prefixOfSection } from '../../../../../src/base/protocol/evaluation/databases.ts'
 import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
 import type { KeyResult, Result } from '../../../../../src/base/protocol/result.ts'
 import type { Check } from '../../../../../src/base/protocol/transaction.ts'
@@ -25,6 +26,13 @@ let counters: Map<number, number>
 let sequence: number
 /** Extra revisions that each command consumes. */
 let draws: number
+/** The fencing tokens of the grants that are held. */
+let tokens: number[]
+
+const LOCKS_AND_KEYS = {
+  locks: { entries: () => tokens.map((token) => ['', { token }]) } as never,
+  read: () => undefined
+}
 
 beforeEach(() => {
   invariants = new TransactionInvariants()
@@ -32,6 +40,7 @@ beforeEach(() => {
   counters = new Map()
   sequence = 100
   draws = 0
+  tokens = []
 })
 
 /** Reports an entry with one command. A `result` function receives the command's revision. */
@@ -48,7 +57,13 @@ function run(
   const actual = typeof result === 'function' ? result(number) : result
   const kept: ApplyResult = { type: 'result', result: actual }
   const lookup = (): ApplyResult | undefined => (isKept ? kept : undefined)
-  const state = { group, applied: entry, counter: number + draws, lookup: lookup as never }
+  const state = {
+    ...LOCKS_AND_KEYS,
+    group,
+    applied: entry,
+    counter: number + draws,
+    lookup: lookup as never
+  }
   invariants.onExecuted(group, entry, { touched: [state], results: [kept], isIntact: true })
 }
 
@@ -233,6 +248,7 @@ test('accepts commands that consume several revisions, and their duplicates', ()
 
 test('ignores the results of a corrupted replica', () => {
   const state = {
+    ...LOCKS_AND_KEYS,
     group: ANCHOR,
     applied: { index: 1, term: 1 },
     counter: 1,
@@ -244,4 +260,33 @@ test('ignores the results of a corrupted replica', () => {
   counters.set(ANCHOR, 1)
   isKept = false
   run(ANCHOR, ABORT, ABORTED)
+})
+
+const read = (key: string, revision: number) => (): void =>
+  invariants.checkRead([[key, revision]], invariants.beginRead())
+
+test('a leased key must be present while its grant is held, and absent afterwards', () => {
+  tokens = [5]
+  create([{ type: 'lock', key: utf8('a'), token: 5, guard: false, leasedKey: utf8('a') }])
+  prepare()
+  commit()
+  expect(read('a', 1)).not.toThrow()
+  expect(read('a', 0)).toThrow('was stale')
+  tokens = []
+  plainPut(ANCHOR, 'other')
+  expect(read('a', 0)).not.toThrow()
+  expect(read('a', 1)).toThrow('was stale')
+})
+
+test('a flush removes what a prepared transaction writes, and the key is still checked', () => {
+  const key = `${utf8Text(prefixOfSection(0))}k`
+  create()
+  prepare([], key)
+  run(OTHER, { type: 'flush-sections', sections: [0] }, { type: 'done' }, ++sequence)
+  commit()
+  resolve(true)
+  expect(read(key, 0)).not.toThrow()
+  expect(read(key, 1)).toThrow('never committed')
+  plainPut(OTHER, key)
+  expect(read(key, 0)).toThrow('was stale')
 })
