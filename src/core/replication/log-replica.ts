@@ -14,6 +14,7 @@ import { ApplyWaits } from './apply-waits.ts'
 import { leaderCommand, type ReplyContent, type Responder, rejected, unknown } from './commands.ts'
 import { mustDropAppend } from './disk-space.ts'
 import { GroupClock, type TrustedClock } from './group-clock.ts'
+import { LargeWrites } from './large-writes.ts'
 import type { ReplicaObserver } from './ports.ts'
 import { Proposal, type Proposer } from './proposals.ts'
 import { Replica, type ReplicaDeps, type ReplicaLog, TRANSFER_WAIT_MS_MAX } from './replica.ts'
@@ -78,6 +79,7 @@ export class LogReplica implements ReplicaLog {
   readonly locations: ReplicaLocations
   readonly waits = new ApplyWaits()
   readonly clock: GroupClock
+  readonly largeWrites: LargeWrites
   states: LogState
   /** Whether the host will call `advance` at the end of this turn. Only the host sets this. */
   isDirty = false
@@ -117,6 +119,7 @@ export class LogReplica implements ReplicaLog {
     this.states = states
     this.#deps = deps
     this.clock = new GroupClock(deps.clock, deps.trusted, states.time)
+    this.largeWrites = new LargeWrites(this, deps.clock)
     if (parent === undefined) this.#matchReplicas()
     else {
       this.#isDormant = true
@@ -294,8 +297,13 @@ export class LogReplica implements ReplicaLog {
       for (let ready = this.raft.ready(); ready !== undefined; ready = this.raft.ready())
         this.#handleReady(ready)
       this.#checkLeadership()
+      this.largeWrites.release()
     } while (this.#nextProposal !== undefined && !this.#collectsCommands)
     if (this.raft.committedInTerm) this.waits.releaseCommitWaiters(true)
+  }
+
+  get bytesInFlight(): number {
+    return this.#proposals.reduce((sum, { bytes }) => sum + bytes, this.#nextProposal?.bytes ?? 0)
   }
 
   get #collectsCommands(): boolean {
@@ -415,6 +423,7 @@ export class LogReplica implements ReplicaLog {
     // `#proposals`.
     assert(proposal.index === index && proposal.term === term, 'a pending proposal was overwritten')
     this.commitMs = this.#deps.clock.monotonic() - proposal.proposedAt
+    this.largeWrites.onCommitted(this.commitMs)
     proposal.complete(results, this.states.release !== undefined)
   }
 

@@ -28,6 +28,7 @@ import { type DiskSpace, diskSpaceRejection } from './disk-space.ts'
 import type { GroupClock } from './group-clock.ts'
 import { HeldRequests } from './held-requests.ts'
 import { type IntentResolver, IntentWaits } from './intent-waits.ts'
+import type { LargeWrites } from './large-writes.ts'
 import { LeaderReads } from './leader-reads.ts'
 import { LockSets } from './lock-sets.ts'
 import { LockWaits } from './lock-waits.ts'
@@ -53,6 +54,7 @@ export interface ReplicaLog extends LogView {
   readonly installing: boolean
   readonly leaderNode: NodeId | undefined
   readonly awaitsNewLeader: boolean
+  readonly largeWrites: LargeWrites
   /** Whether damage has interrupted an entry, so that the states match no index. */
   readonly isStatePartial: boolean
   get(group: GroupId): Replica | undefined

@@ -96,3 +96,34 @@ test('a strong read that is confirmed by a log is not served after its release',
   leader.disk.syncDelayMs = 0
   fixture.expectLogs(1)
 })
+
+/** Sends a put of each size at once. Returns the sizes and outcomes in the order of the replies. */
+function sendPuts(fixture: LogsFixture, sizes: readonly number[]): string[] {
+  const replies: string[] = []
+  const { requestHandler } = serverOf(fixture.leaderOf(1))
+  for (const [i, size] of sizes.entries()) {
+    const operation = { type: 'put', key: keyIn(1), value: new Uint8Array(size) } as const
+    const command = { session: 'a'.repeat(32), seq: i + 1, ackedUpTo: 0, knownApplied: 1 }
+    requestHandler.mutate(replicaOf(fixture, 1), encodeCommand({ ...command, operation }), {
+      respond: ({ outcome }) => replies.push(`${size} ${outcome}`),
+      isExpired: () => false
+    })
+  }
+  return replies
+}
+
+test('a small write overtakes large ones, which keep their order', () => {
+  const fixture = new LogsFixture('large writes', 1)
+  const replies = sendPuts(fixture, [600_001, 600_002, 600_003, 20_000, 1])
+  fixture.cluster.run(1_000)
+  expect(replies).toEqual(['600001 ok', '600002 ok', '1 ok', '600003 ok', '20000 ok'])
+})
+
+test('large writes that wait for their turn are rejected when the leader steps down', () => {
+  const fixture = new LogsFixture('large writes', 1)
+  const leader = fixture.leaderOf(1)
+  const replies = sendPuts(fixture, [600_001, 600_002, 600_003])
+  fixture.isolate(leader)
+  fixture.cluster.run(5_000)
+  expect(replies).toEqual(['600001 unknown', '600002 unknown', '600003 rejected'])
+})

@@ -29,6 +29,7 @@ import {
   resultReply,
   unknown
 } from '../../replication/commands.ts'
+import { LARGE_WRITE_BYTES } from '../../replication/large-writes.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { Scans } from '../../replication/scans.ts'
@@ -427,6 +428,11 @@ export class RequestHandler implements RequestTracker {
 
   /** Serves an admitted `mutate` request. */
   mutate(replica: Replica, body: Uint8Array, responder: Responder): void {
+    if (body.length < LARGE_WRITE_BYTES) this.#submit(replica, body, responder)
+    else replica.log.largeWrites.add(responder, () => this.#submit(replica, body, responder))
+  }
+
+  #submit(replica: Replica, body: Uint8Array, responder: Responder): void {
     const command = decodeOrReject(body, decodeCommand, responder)
     if (command === undefined) return
     if (isTwoPhase(command)) this.#deps.transactions.commit(replica, command, body, responder)
