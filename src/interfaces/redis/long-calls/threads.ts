@@ -6,6 +6,11 @@ import type { Answer, Job, JobOwner, JobResult, Question, Workers } from './job.
 
 /** An idle thread ends after this time, which frees its memory. Starting one takes about 100 ms. */
 const IDLE_MS_MAX = 10_000
+/**
+ * A thread ends before an outcome of this size is passed on. Its heap holds several copies of the
+ * reply, and the event loop is about to make its own.
+ */
+const LARGE_OUTCOME_BYTES = 8 * 1024 * 1024
 /** About as much as the main thread has, so that a script may nest equally deep in both. */
 const STACK_MIB = 1.2
 
@@ -115,10 +120,23 @@ export class Threads implements Workers {
       else task.owner.onQuestion(message.question, (answer) => task.reply?.(answer))
       return
     }
+    const { result } = message
+    const finish = (): void => {
+      if (result !== undefined) task.owner?.onResult(result)
+      this.#dispatch()
+    }
+    if ((result?.outcome.length ?? 0) >= LARGE_OUTCOME_BYTES) {
+      thread.worker.once('exit', () => {
+        if (!this.#threads.has(thread)) return
+        this.#end(thread)
+        finish()
+      })
+      void thread.worker.terminate()
+      return
+    }
     thread.task = undefined
     thread.idleTimer = setTimeout(() => this.#end(thread), IDLE_MS_MAX).unref()
-    if (message.result !== undefined) task.owner?.onResult(message.result)
-    this.#dispatch()
+    finish()
   }
 
   #end(thread: Thread): void {

@@ -14,8 +14,8 @@ const MIB = 1024 * 1024
 const OUTPUT_BYTES_HIGH = MIB
 const SUBSCRIBER_BYTES_MAX = 32 * MIB
 /**
- * A socket copies what it is given, so a shared message is written in slices of this size. A socket
- * that holds as much has not been able to send it, and reports when it has.
+ * A socket copies what it is given, so a shared message or a large reply is written in slices of
+ * this size. A socket that holds as much has not been able to send it, and reports when it has.
  */
 const SLICE_BYTES = 64 * 1024
 
@@ -72,7 +72,7 @@ export class ConnectionOutput implements ReplyFlow {
   readonly #deps: OutputDeps
   readonly #owner: OutputOwner
   readonly #account: OutputAccount
-  /** Shared messages and the output between them. They precede `#text`. */
+  /** Shared messages, large replies and the output between them. They precede `#text`. */
   readonly #pieces: Piece[] = []
   #pieceBytes = 0
   #text = ''
@@ -128,8 +128,9 @@ export class ConnectionOutput implements ReplyFlow {
   }
 
   append(text: ByteString): void {
-    this.#text += text
-    if (this.#text.length >= OUTPUT_BYTES_HIGH) this.flush()
+    if (text.length > OUTPUT_BYTES_HIGH) this.#enqueue(text, undefined)
+    else this.#text += text
+    if (Math.max(text.length, this.#text.length) >= OUTPUT_BYTES_HIGH) this.flush()
   }
 
   /** Appends the reply to the first command in flight. */
@@ -150,12 +151,7 @@ export class ConnectionOutput implements ReplyFlow {
       if (!output.allows(this.#account, text.length)) return false
     }
     if (text.length <= GUARANTEED_BYTES) this.append(text)
-    else {
-      const earlier = this.#text
-      this.#text = ''
-      if (earlier !== '') this.#enqueue(earlier, undefined)
-      this.#enqueue(text, message)
-    }
+    else this.#enqueue(text, message)
     return true
   }
 
@@ -216,6 +212,9 @@ export class ConnectionOutput implements ReplyFlow {
   }
 
   #enqueue(text: ByteString, shared: SharedText | undefined): void {
+    const earlier = this.#text
+    this.#text = ''
+    if (earlier !== '') this.#enqueue(earlier, undefined)
     const reservation = this.#deps.output.reserve(this.#account, text.length, shared)
     this.#pieces.push({ text, reservation })
     this.#pieceBytes += text.length
