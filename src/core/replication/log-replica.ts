@@ -103,7 +103,7 @@ export class LogReplica implements ReplicaLog {
   readonly #unsynced = new UnsyncedBatches()
   #lastLeaderTerm: Term = 0
   #hasSeenLeader = false
-  #transferStartedAt = Number.NEGATIVE_INFINITY
+  #leaderChangeAt = Number.NEGATIVE_INFINITY
   #damage: string | undefined
   #isStatePartial = false
   #skippedIndex: Index = 0
@@ -220,6 +220,7 @@ export class LogReplica implements ReplicaLog {
 
   leaderGone(): void {
     if (this.#isDormant) return
+    this.#leaderChangeAt = this.#deps.clock.monotonic()
     this.raft.step({ type: 'leader-gone' })
     this.#deps.markDirty(this)
   }
@@ -231,19 +232,19 @@ export class LogReplica implements ReplicaLog {
 
   transfer(to: ReplicaId): void {
     this.#proposeCommands()
-    if (this.mayServe) this.#transferStartedAt = this.#deps.clock.monotonic()
+    if (this.mayServe) this.#leaderChangeAt = this.#deps.clock.monotonic()
     this.raft.step({ type: 'transfer', to })
     this.#deps.markDirty(this)
   }
 
   /**
-   * Whether this replica has just begun a leadership transfer or a merge, and does not know the
-   * result.
+   * Whether this replica has just begun a leadership transfer or a merge, or has seen its leader
+   * exit, and does not know the result.
    */
   get awaitsNewLeader(): boolean {
     const { raft, states } = this
     if (!raft.transferring && raft.leader !== 0 && states.release === undefined) return false
-    return this.#deps.clock.monotonic() - this.#transferStartedAt < TRANSFER_WAIT_MS_MAX
+    return this.#deps.clock.monotonic() - this.#leaderChangeAt < TRANSFER_WAIT_MS_MAX
   }
 
   get mayServe(): boolean {
@@ -519,7 +520,7 @@ export class LogReplica implements ReplicaLog {
   }
 
   #onReleased(): void {
-    this.#transferStartedAt = this.#deps.clock.monotonic()
+    this.#leaderChangeAt = this.#deps.clock.monotonic()
     for (const replica of this.#replicas.values()) replica.moves++
     this.#deps.onReleased(this)
     this.#announceCommit()

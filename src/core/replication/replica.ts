@@ -43,8 +43,8 @@ import type { Write } from './write.ts'
 const CHECKPOINT_ENTRIES = 1_000
 const CHECKPOINTS_MAX = 4
 /**
- * How long requests may wait for a leadership transfer, a split or a merge. This is below the 1 s
- * after which callers try other nodes.
+ * How long requests may wait for a leadership transfer, a failover, a split or a merge. This is
+ * below the 1 s after which callers try other nodes.
  */
 export const TRANSFER_WAIT_MS_MAX = 500
 

@@ -47,7 +47,7 @@ export class Sender {
     return this.#node.server?.requestHandler.inFlight ?? Number.NaN
   }
 
-  send(kind: 'get' | 'mutate', timeoutMs: number): number {
+  send(kind: 'get' | 'mutate', timeoutMs: number, valueBytes = 0): number {
     const map = this.#node.server?.view()?.map
     const id = ++this.#lastId
     const request: Request = {
@@ -61,7 +61,7 @@ export class Sender {
       minApplied: 0,
       principal: '',
       trace: '',
-      body: kind === 'get' ? KEY : put(id)
+      body: kind === 'get' ? KEY : put(id, valueBytes)
     }
     this.#node.server?.requestHandler.handle(
       'sender',
@@ -105,7 +105,7 @@ export class Sender {
   }
 }
 
-function put(seq: number): Uint8Array {
-  const operation = { type: 'put', key: KEY, value: utf8(String(seq)) } as const
+function put(seq: number, valueBytes: number): Uint8Array {
+  const operation = { type: 'put', key: KEY, value: utf8(String(seq).padEnd(valueBytes)) } as const
   return encodeCommand({ session: 'a'.repeat(32), seq, ackedUpTo: 0, knownApplied: 0, operation })
 }

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { CONCURRENCY_MIN } from '../../../src/core/server/requests/admission-control.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { KEY, Sender, startSinglePartition } from '../harness/request-sender.ts'
 
 // Goal: under event-loop lag a node limits concurrency, queues the other requests, and rejects them
@@ -95,4 +96,32 @@ test('a request that would time out in the queue is rejected at once', () => {
   for (let i = 0; i < MANY; i++) sender.send('mutate', 4_000)
   sender.send('mutate', 50)
   expect(sender.codes).toEqual({ '': 1, overloaded: 1 })
+})
+
+test('large writes that fill their queue and their limit do not hold up a small one', () => {
+  const { cluster, leader } = startSinglePartition('large')
+  const sender = new Sender(leader)
+  sender.reportLag()
+  while (sender.codes.overloaded === undefined) sender.send('mutate', 4_000, 512 * 1024)
+  while (sender.codes.overloaded < 2) sender.send('mutate', 4_000, 16 * 1024)
+  const { waiting } = sender
+  expect(waiting).toBeGreaterThan(0)
+  sender.send('mutate', 4_000, 16_000)
+  sender.send('mutate', 4_000, 16_000)
+  expect(sender.waiting).toBe(waiting)
+  cluster.run(2_000)
+  expect(sender.codes.overloaded).toBe(2)
+  expect(sender.inFlight).toBe(0)
+})
+
+test('a follower whose leader has exited holds a request until it knows the new leader', () => {
+  const { cluster, leader } = startSinglePartition('failover')
+  const follower = cluster.nodes.find((node) => node !== leader) as SimulatedNode
+  leader.kill()
+  cluster.sim.runWhile(cluster.sim.now + 500, () => follower.server?.host.get(1)?.raft.leader === 0)
+  const sender = new Sender(follower)
+  sender.send('mutate', 4_000)
+  cluster.run(500)
+  const named = sender.answers.map(({ outcome, leader }) => outcome === 'ok' || leader !== '')
+  expect(named).toEqual([true])
 })

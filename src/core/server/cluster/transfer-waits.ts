@@ -9,8 +9,9 @@ import type { Replica } from '../../replication/replica.ts'
 const HELD_KINDS: ReadonlySet<Request['kind']> = new Set(['mutate', 'get', 'scan', 'evaluate'])
 
 /**
- * Holds requests while a replica transfers its leadership, until it can name the new leader. If
- * they were rejected at once, callers would try all replicas in vain and then back off.
+ * Holds requests while a replica transfers its leadership or replaces a leader that has exited,
+ * until it can name the new leader. If they were rejected at once, callers would try all replicas
+ * in vain and then back off.
  */
 export class TransferWaits<T extends { readonly request: Request }> {
   readonly #serve: (active: T) => void

@@ -29,7 +29,7 @@ import {
   resultReply,
   unknown
 } from '../../replication/commands.ts'
-import { LARGE_WRITE_BYTES } from '../../replication/large-writes.ts'
+import { isLargeWrite } from '../../replication/large-writes.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { Scans } from '../../replication/scans.ts'
@@ -95,8 +95,16 @@ export class RequestHandler implements RequestTracker {
   readonly #reads: AdmissionLimiter
   readonly #scans: AdmissionLimiter
   readonly #mutations: AdmissionLimiter
-  readonly #mutationBytes: AdmissionLimiter
-  readonly #queues = { get: this.#createQueue(), mutate: this.#createQueue() } as const
+  /**
+   * Large writes have a limit and a queue of their own, so that small ones do not wait for them.
+   */
+  readonly #smallBytes: AdmissionLimiter
+  readonly #largeBytes: AdmissionLimiter
+  readonly #queues = {
+    get: this.#createQueue(),
+    mutate: this.#createQueue(),
+    large: this.#createQueue()
+  } as const
   readonly #transferWaits = new TransferWaits<ActiveRequest>((active) => this.#resume(active))
   readonly #pacer: ReadPacer
   /** These commits bypass admission, because other writes wait for them. */
@@ -112,7 +120,8 @@ export class RequestHandler implements RequestTracker {
     this.#reads = new AdmissionLimiter(this.#now(), REQUEST_BOUNDS)
     this.#scans = new AdmissionLimiter(this.#now(), SCAN_PAGE_BOUNDS)
     this.#mutations = new AdmissionLimiter(this.#now(), REQUEST_BOUNDS)
-    this.#mutationBytes = new AdmissionLimiter(this.#now(), BYTE_BOUNDS)
+    this.#smallBytes = new AdmissionLimiter(this.#now(), BYTE_BOUNDS)
+    this.#largeBytes = new AdmissionLimiter(this.#now(), BYTE_BOUNDS)
   }
 
   get limits(): { readonly reads: number; readonly mutations: number } {
@@ -120,11 +129,12 @@ export class RequestHandler implements RequestTracker {
   }
 
   get bytesLimit(): number {
-    return this.#mutationBytes.limit
+    return this.#largeBytes.limit
   }
 
   get waiting(): number {
-    return this.#queues.get.waiting + this.#queues.mutate.waiting
+    const { get, mutate, large } = this.#queues
+    return get.waiting + mutate.waiting + large.waiting
   }
 
   /** Adapts the limits; `lagMs` is the event-loop lag. Call it about ten times a second. */
@@ -132,18 +142,21 @@ export class RequestHandler implements RequestTracker {
     this.#reads.tick(now)
     this.#scans.tick(now)
     this.#mutations.tick(now)
-    this.#mutationBytes.tick(now)
-    const { get, mutate } = this.#queues
-    for (const queue of [get, mutate]) for (const active of queue.queued()) active.shedIfLate(now)
+    this.#smallBytes.tick(now)
+    this.#largeBytes.tick(now)
+    const { get, mutate, large } = this.#queues
+    for (const queue of [get, mutate, large])
+      for (const active of queue.queued()) active.shedIfLate(now)
     get.tick(lagMs, this.#reads.limit)
-    mutate.tick(lagMs, this.#mutations.limit)
+    for (const queue of [mutate, large]) queue.tick(lagMs, this.#mutations.limit)
   }
 
   /** Returns whether any queued request was started. */
   startQueued(): boolean {
     const hasReleased = this.#transferWaits.release()
     const hasStartedWrites = this.#queues.mutate.startQueued()
-    return this.#queues.get.startQueued() || hasStartedWrites || hasReleased
+    const hasStartedLarge = this.#queues.large.startQueued()
+    return this.#queues.get.startQueued() || hasStartedWrites || hasStartedLarge || hasReleased
   }
 
   get inFlight(): number {
@@ -238,10 +251,12 @@ export class RequestHandler implements RequestTracker {
     if (!active.isAdmitted) return
     active.isAdmitted = false
     const { kind } = active.request
-    if (kind === 'get' || kind === 'mutate') this.#queues[kind].release(active)
+    if (kind === 'get') this.#queues.get.release(active)
+    else if (kind === 'mutate') this.#writeQueueOf(active.request).release(active)
     const limiter = this.#limiterOf(active.request)
     limiter?.release(costOf(active.request), isCompleted)
-    if (limiter === this.#mutations) this.#mutationBytes.release(active.bytes, isCompleted)
+    if (limiter === this.#mutations)
+      this.#byteLimiterOf(active.request).release(active.bytes, isCompleted)
   }
 
   #record(from: PeerId, request: Request, result: string, receivedAt: number): void {
@@ -282,7 +297,7 @@ export class RequestHandler implements RequestTracker {
     if (limiter === undefined) return undefined
     const isMutation = request.kind === 'mutate'
     // Reject a request that would probably time out, because a timeout leaves its outcome unknown.
-    const queue = isMutation ? this.#queues.mutate : this.#queues.get
+    const queue = isMutation ? this.#writeQueueOf(request) : this.#queues.get
     const isLate =
       queue.waiting > 0 && limiter.expectedLatencyMs > LATENCY_SHARE_MAX * request.timeoutMs
     if (isLate || !limiter.admit(costOf(request))) return 'requests'
@@ -290,9 +305,18 @@ export class RequestHandler implements RequestTracker {
     const isPrepare = operationTypeOf(request.body) === 'prepare'
     const isAcceptable = isPrepare || !this.#deps.isStoreBehind()
     const extra = isPrepare ? PREPARE_EXTRA_BYTES : 0
-    if (isAcceptable && this.#mutationBytes.admit(request.body.length, extra)) return undefined
+    if (isAcceptable && this.#byteLimiterOf(request).admit(request.body.length, extra))
+      return undefined
     limiter.release(1, false)
     return 'bytes'
+  }
+
+  #writeQueueOf({ body }: Request): RequestQueue<ActiveRequest> {
+    return isLargeWrite(body) ? this.#queues.large : this.#queues.mutate
+  }
+
+  #byteLimiterOf({ body }: Request): AdmissionLimiter {
+    return isLargeWrite(body) ? this.#largeBytes : this.#smallBytes
   }
 
   /** Returns the request's limiter, or undefined if it bypasses admission, as map queries do. */
@@ -325,7 +349,7 @@ export class RequestHandler implements RequestTracker {
     if (this.#limiterOf(request) === undefined || !this.#deps.host.get(group)?.isLeader) {
       return undefined
     }
-    if (kind === 'mutate') return this.#queues.mutate
+    if (kind === 'mutate') return this.#writeQueueOf(request)
     return kind === 'get' && consistency === 'strong' ? this.#queues.get : undefined
   }
 
@@ -428,7 +452,7 @@ export class RequestHandler implements RequestTracker {
 
   /** Serves an admitted `mutate` request. */
   mutate(replica: Replica, body: Uint8Array, responder: Responder): void {
-    if (body.length < LARGE_WRITE_BYTES) this.#submit(replica, body, responder)
+    if (!isLargeWrite(body)) this.#submit(replica, body, responder)
     else replica.log.largeWrites.add(responder, () => this.#submit(replica, body, responder))
   }
 
