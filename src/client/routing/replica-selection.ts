@@ -118,7 +118,8 @@ export class ReplicaSelector {
     if (this.#self !== undefined && candidates.includes(this.#self)) return this.#self
     this.#connectAll(route, now)
     if (candidates.length === 0) {
-      this.#selectProbe(call, route, now)
+      // A hedge that finds no further replica must not pause the route for the other calls.
+      if (call.copies.length === 0) this.#selectProbe(call, route, now)
       return undefined
     }
     const isSession = consistencyOf(call.operation) === 'session'

@@ -135,6 +135,19 @@ test('reads fail over from an unresponsive node and then avoid it', () => {
   expect(reads(cluster, 'eventual', 5)).not.toContain(silent)
 })
 
+test('an eventual read that waits for every replica does not delay a strong one', () => {
+  const cluster = warmCluster()
+  reads(cluster, 'eventual', 6)
+  for (const node of NODES) cluster.extraDelayMs.set(node, 900)
+  cluster.get(2, 'key', 'eventual')
+  for (let call = 3; call < 40; call++) {
+    cluster.run(20)
+    const sent = cluster.sent.length
+    cluster.get(call, 'key')
+    expect(cluster.sent, `call ${call}`).toHaveLength(sent + 1)
+  }
+})
+
 test('a session read carries the highest applied index seen', () => {
   const cluster = warmCluster()
   reads(cluster, 'eventual', 3)
