@@ -138,9 +138,9 @@ test('reads fail over from an unresponsive node and then avoid it', () => {
 test('an eventual read that waits for every replica does not delay a strong one', () => {
   const cluster = warmCluster()
   reads(cluster, 'eventual', 6)
-  for (const node of NODES) cluster.extraDelayMs.set(node, 900)
+  for (const node of NODES) cluster.extraDelayMs.set(node, 1_900)
   cluster.get(2, 'key', 'eventual')
-  for (let call = 3; call < 40; call++) {
+  for (let call = 3; call < 90; call++) {
     cluster.run(20)
     const sent = cluster.sent.length
     cluster.get(call, 'key')
