@@ -12,9 +12,10 @@ groups:
           summary: "Prometheus cannot scrape {{ $labels.instance }}"
 
       - alert: KeyMeshNodeMissing
+        # With --processes, one target reports several nodes.
         expr: >-
-          max by (job) (sum by (job, instance) (keymesh_nodes{state!~"down|removed"}))
-          > count by (job) (up{job="keymesh"} == 1)
+          max by (job) (sum by (job, instance, process) (keymesh_nodes{state!~"down|removed"}))
+          > count by (job) (keymesh_ready)
         for: 10m
         labels: { severity: warning }
         annotations:

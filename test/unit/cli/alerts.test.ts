@@ -67,6 +67,16 @@ const gauge = (name: string, value: number): Case['series'] => ({
   [`${name}{${OF}}`]: `0x5 ${value}x80`
 })
 
+/** A machine with two processes, which report `nodes` as the size of the cluster. */
+const machine = (nodes: string): Case['series'] =>
+  Object.fromEntries([
+    [`up{${OF}}`, '1x80'],
+    ...[1, 2].flatMap((number) => [
+      [`keymesh_ready{${OF},process="${number}"}`, '1x80'],
+      [`keymesh_nodes{${OF},process="${number}",state="up"}`, nodes]
+    ])
+  ])
+
 /** Samples are 15 seconds apart, and each problem begins after 90 seconds. */
 const CASES: Readonly<Record<string, Case>> = {
   KeyMeshNodeDown: {
@@ -77,13 +87,15 @@ const CASES: Readonly<Record<string, Case>> = {
   },
   KeyMeshNodeMissing: {
     series: {
-      [`up{${OF}}`]: '1x80',
+      // The machine b is scraped and runs one process. A fourth node joins, and is not scraped.
+      ...machine('3x5 4x80'),
       'up{job="keymesh",instance="b"}': '1x80',
-      [`keymesh_nodes{${OF},state="up"}`]: '2x5 3x80',
-      [`keymesh_nodes{${OF},state="removed"}`]: '4x80'
+      'keymesh_ready{job="keymesh",instance="b"}': '1x80',
+      'keymesh_nodes{job="keymesh",instance="b",state="up"}': '3x5 4x80',
+      [`keymesh_nodes{${OF},process="1",state="removed"}`]: '4x80'
     },
     labels: { job: 'keymesh' },
-    summary: 'Prometheus scrapes fewer than the 3 nodes of the cluster',
+    summary: 'Prometheus scrapes fewer than the 4 nodes of the cluster',
     at: '12m'
   },
   KeyMeshNotReady: {
@@ -239,6 +251,8 @@ test('each problem fires its own alert and no other', (context) => {
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-alerts-'))
   const file = join(directory, 'tests.yaml')
   const tests = Object.entries(CASES).map(([name, one]) => ruleTest(name, one))
+  const healthy = { series: machine('2x80'), labels: {}, summary: '', at: '15m' }
+  tests.push(ruleTest('no alert for a healthy machine with two processes', healthy))
   // JSON is YAML.
   writeFileSync(file, JSON.stringify({ rule_files: [resolve(FILE)], tests }))
   const { status, stdout, stderr } = spawnSync('promtool', ['test', 'rules', file], {
