@@ -109,6 +109,23 @@ you pass --accept-data-loss.`,
   run: async (values) => (await import('./node/recover.ts')).recover(values)
 }
 
+const PROBED_SETTINGS = ['http', 'tlsCert', 'tlsClientCa', 'monitor']
+
+const probe: LocalCommand = {
+  kind: 'local',
+  name: 'probe',
+  args: [],
+  summary: 'check that the node on this machine is live',
+  description: `Takes the settings of the node, and asks its monitor address, or else its HTTP
+API. Exits with 1 if the check fails.`,
+  options: options(
+    [...START_SETTINGS.filter(({ name }) => PROBED_SETTINGS.includes(name)), JSON_OUTPUT],
+    [flag('ready', 'check that the node is ready')]
+  ),
+  examples: ['keymesh probe --ready'],
+  run: async (values) => (await import('./node/probe.ts')).probe(values)
+}
+
 const get: ClientCommand = {
   kind: 'client',
   name: 'get',
@@ -530,5 +547,6 @@ export const COMMANDS: readonly CliCommand[] = [
   ),
   redisGet,
   redisDatabase,
+  probe,
   recover
 ]

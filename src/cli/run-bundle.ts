@@ -10,7 +10,7 @@ const { crc32 } = process.getBuiltinModule('node:zlib')
 
 const BUNDLE = join(import.meta.dirname, 'bundle.js')
 /** The commands that scripts call often. Each runs different code, so each has its own cache. */
-const CACHED_COMMANDS = ['get', 'put', 'delete', 'scan', 'txn', 'lock', 'cluster']
+const CACHED_COMMANDS = ['get', 'put', 'delete', 'scan', 'txn', 'lock', 'cluster', 'probe']
 const CHECKSUM_BYTES = 4
 const OWNER_ONLY = 0o600
 

@@ -5,7 +5,7 @@ const RESERVED_FILES = 3_500
 const FILE_SHARE_MIN = 1 / 4
 /** The part of the reserve that links leave to the storage. LevelDB maps its tables instead. */
 const STORAGE_FILES = 500
-const WEIGHTS: Readonly<Record<ListenerName, number>> = { http: 4, redis: 4, s3: 1 }
+const WEIGHTS: Readonly<Record<ListenerName, number>> = { http: 4, redis: 4, s3: 1, monitor: 0.25 }
 
 /**
  * Returns how many sockets the listener `name` may have open. The listeners that have an address

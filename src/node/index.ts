@@ -22,6 +22,8 @@ export interface Node<V = unknown> extends AsyncDisposable, PerListener<URL> {
   readonly redis: URL | undefined
   /** The endpoint for S3 clients; undefined unless the option `s3` is set. */
   readonly s3: URL | undefined
+  /** The URL for probes and metrics; undefined unless the option `monitor` is set. */
+  readonly monitor: URL | undefined
   /** A multiaddr that clients and other nodes can use as a seed. */
   readonly p2p: string
   /** Resolves when the node can serve requests; rejects if it stops or fails first. */

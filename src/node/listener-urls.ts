@@ -1,7 +1,7 @@
 import { isLoopback } from '../interfaces/http/request-checks.ts'
 
 /** The protocols that a node can serve beside libp2p. Each has an option of the same name. */
-export const LISTENER_NAMES = ['http', 'redis', 's3'] as const
+export const LISTENER_NAMES = ['http', 'redis', 's3', 'monitor'] as const
 export type ListenerName = (typeof LISTENER_NAMES)[number]
 /** A listener that is off has no value. */
 export type PerListener<T> = { readonly [N in ListenerName]: T | undefined }

@@ -2,8 +2,9 @@ import type { Logger } from '../base/platform/logger.ts'
 import { measureProcess } from '../base/platform/process-usage.ts'
 import { realClock, realTimers } from '../base/platform/system.ts'
 import type { Certificates } from '../base/transport/tls/certificates.ts'
+import { type Backend, STARTING_BACKEND } from '../interfaces/backend/backend.ts'
 import type { NodeBackend } from '../interfaces/backend/node-backend.ts'
-import { metricsText } from '../interfaces/http/metrics.ts'
+import { metricsText, processMetrics } from '../interfaces/http/metrics.ts'
 import { startHttpServer } from '../interfaces/http/server.ts'
 import { socketLimit } from './connection-limits.ts'
 import type { Features } from './features.ts'
@@ -23,12 +24,21 @@ export interface Listener {
   stop(graceMs: number): Promise<void>
 }
 
+export type Listeners = ReadonlyMap<ListenerName, Listener>
+
+/** All metrics of the process, whether or not the HTTP API is on. */
+export async function scrapeProcess(listeners: Listeners, backend: Backend): Promise<string> {
+  return (await listeners.get('http')?.scrape?.()) ?? backend.metrics() + processMetrics()
+}
+
 export interface ListenerDeps {
   readonly options: CheckedOptions
   readonly certificates: Certificates | undefined
   readonly logger: Logger
   /** The multiaddrs of this node. */
   addresses(): readonly string[]
+  /** The listeners of this node, as far as they are open. */
+  readonly listeners: Listeners
 }
 
 export type OpenListener<N extends ListenerName> = (
@@ -83,5 +93,22 @@ export const LISTENERS: { readonly [N in ListenerName]: OpenListener<N> } = {
     const { startS3Server } = await import('../interfaces/s3/listener.ts')
     const socketsMax = socketLimit('s3', options)
     return await startS3Server({ ...address, socketsMax, certificates, logger })
+  },
+
+  monitor: async (address, { options, listeners }) => {
+    const { startMonitorServer } = await import('../interfaces/http/monitor-server.ts')
+    let backend = STARTING_BACKEND
+    const server = await startMonitorServer(
+      { ...address, socketsMax: socketLimit('monitor', options) },
+      {
+        notLiveReasons: async () => [],
+        notReadyReasons: async () => backend.notReadyReasons(),
+        metrics: () => scrapeProcess(listeners, backend)
+      }
+    )
+    const serve: Listener['serve'] = (nodeBackend) => {
+      backend = nodeBackend
+    }
+    return { ...server, serve }
   }
 }

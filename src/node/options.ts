@@ -22,6 +22,7 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   redis: true,
   s3: true,
   s3MasterKey: true,
+  monitor: true,
   tlsCert: true,
   tlsKey: true,
   tlsClientCa: true,
@@ -101,7 +102,12 @@ export interface NodeOptions {
   /** Decrypts the S3 access keys. Required with `s3`, and has the same forms as `clusterKey`. */
   readonly s3MasterKey?: string | Uint8Array
   /**
-   * The path of a PEM file with the certificate chain. With it, all listeners except libp2p require
+   * `HOST:PORT` that serves only `/livez`, `/readyz` and `/metrics`, without TLS and without a
+   * token. It has the same forms as `http`. Default `off`.
+   */
+  readonly monitor?: string | number
+  /**
+   * The path of a PEM file with the certificate chain. With it, `http`, `redis` and `s3` require
    * TLS. The node reloads the three TLS files when they change.
    */
   readonly tlsCert?: string
@@ -167,6 +173,7 @@ export interface CheckedOptions extends ClusterKeys {
   readonly allowOrigins: readonly string[]
   readonly redis: HttpAddress | undefined
   readonly s3: (HttpAddress & { readonly masterKeys: MasterKeys }) | undefined
+  readonly monitor: HttpAddress | undefined
   readonly zone: string
   readonly slowMs: number
   readonly redisScriptMs: number
@@ -221,6 +228,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     allowOrigins: [options.allowOrigins ?? []].flat().map(checkOrigin),
     redis: checkRedis(options),
     s3: checkS3(options),
+    monitor: checkHostPort('monitor', options.monitor ?? 'off'),
     zone: checkZone(options.zone ?? ''),
     slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
     redisScriptMs: checkScriptMs(options.redisScriptMs ?? NODE_LIMITS.redisScriptMsMax),
@@ -374,7 +382,7 @@ export function checkS3MasterKey(key: NodeOptions['s3MasterKey']): MasterKeys {
   )
 }
 
-function checkHostPort(name: string, value: string | number): HttpAddress | undefined {
+export function checkHostPort(name: string, value: string | number): HttpAddress | undefined {
   if (value === 'off') return undefined
   const text = /^\d+$/.test(String(value)) ? `127.0.0.1:${value}` : String(value)
   const at = text.lastIndexOf(':')

@@ -5,7 +5,6 @@ import { measureProcess } from '../base/platform/process-usage.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../base/platform/system.ts'
 import type { ClusterSettings } from '../base/protocol/cluster-map.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
-import { ListenError, listenFailureOf } from '../base/transport/errors.ts'
 import { type Libp2pTransport, openLibp2p } from '../base/transport/libp2p.ts'
 import { isDialable } from '../base/transport/libp2p-host.ts'
 import { InvalidCertificate } from '../base/transport/tls/certificate-files.ts'
@@ -19,6 +18,7 @@ import type { Backend } from '../interfaces/backend/backend.ts'
 import { createBackend } from '../interfaces/backend/node-backend.ts'
 import { metricsText } from '../interfaces/http/metrics.ts'
 import { type LoadRedis, REDIS_DATABASE_METRICS } from '../interfaces/redis/feature.ts'
+import { awaitListening } from './await-listening.ts'
 import { linkSocketLimit } from './connection-limits.ts'
 import { checkDataDirectory, cleanDataPath, markDataDirectory } from './data-directory.ts'
 import { addFeatures, type Features } from './features.ts'
@@ -31,7 +31,14 @@ import {
   mapListeners,
   type PerListener
 } from './listener-urls.ts'
-import { LISTENERS, type Listener, type ListenerDeps, type OpenListener } from './listeners.ts'
+import {
+  LISTENERS,
+  type Listener,
+  type ListenerDeps,
+  type Listeners,
+  type OpenListener,
+  scrapeProcess
+} from './listeners.ts'
 import { openAccess } from './open-access.ts'
 import {
   createDataDirectory,
@@ -55,8 +62,8 @@ export interface RunningNode {
   readonly urls: PerListener<URL>
   readonly p2p: string
   readonly ready: Promise<void>
-  /** The Prometheus text of this process; undefined if the HTTP API is off. */
-  readonly metrics: Listener['scrape']
+  /** The Prometheus text of this process. */
+  metrics(): Promise<string>
   stop(): Promise<void>
 }
 
@@ -70,7 +77,7 @@ interface OpenedNode extends NodeResources {
   readonly store: OpenedStore
   readonly privateKey: Uint8Array
   readonly transport: Libp2pTransport
-  readonly listeners: ReadonlyMap<ListenerName, Listener>
+  readonly listeners: Listeners
   readonly certificates: Certificates | undefined
 }
 
@@ -129,7 +136,7 @@ export async function startNode(
   const backend = { ...createBackend(server), inspection, metrics, machineMetrics }
   for (const listener of listeners.values()) listener.serve(backend, features)
   lifecycle.onStopping(scheduleFileCollection(backend, logger))
-  return handleOf(server, resources, lifecycle)
+  return handleOf(server, backend, resources, lifecycle)
 }
 
 function limitsOf({ data, redisScriptMs }: CheckedOptions): NodeLimits {
@@ -158,6 +165,7 @@ function renderMetrics(
 
 function handleOf(
   server: NodeServer,
+  backend: Backend,
   { transport, listeners }: OpenedNode,
   lifecycle: Lifecycle
 ): RunningNode {
@@ -166,7 +174,7 @@ function handleOf(
     urls: mapListeners(Object.fromEntries(listeners), ({ url }: Listener) => url),
     p2p: transport.addresses()[0] ?? `/p2p/${transport.self}`,
     ready: lifecycle.ready,
-    metrics: listeners.get('http')?.scrape,
+    metrics: () => scrapeProcess(listeners, backend),
     stop: () => lifecycle.stop()
   }
 }
@@ -256,13 +264,9 @@ async function openResources(
       logger.log('warn', 'cannot listen on an address', { address, reason: message })
     }
     const addresses = transport.addresses.bind(transport)
+    const deps = { options: checked, certificates, logger, addresses, listeners }
     for (const name of LISTENER_NAMES) {
-      const listener = await openListener(name, {
-        options: checked,
-        certificates,
-        logger,
-        addresses
-      })
+      const listener = await openListener(name, deps)
       if (listener !== undefined) listeners.set(name, listener)
     }
     return { store, privateKey, transport, listeners, certificates }
@@ -293,21 +297,5 @@ async function openCertificates(
     if (!(cause instanceof InvalidCertificate)) throw cause
     const ErrorClass = errorCode(cause.cause) === 'ENOENT' ? TemporaryFailure : InvalidOptions
     throw new ErrorClass(cause.message, { cause })
-  }
-}
-
-/**
- * Awaits `opening`. Its error becomes InvalidOptions if permission was denied, and otherwise
- * TemporaryFailure.
- */
-async function awaitListening<T>(address: string, opening: Promise<T>): Promise<T> {
-  try {
-    return await opening
-  } catch (cause) {
-    const error =
-      cause instanceof ListenError ? cause : new ListenError([listenFailureOf(address, cause)])
-    const isForbidden = error.failures.every(({ problem }) => problem === 'not-permitted')
-    const ErrorClass = isForbidden ? InvalidOptions : TemporaryFailure
-    throw new ErrorClass(error.message, { cause: error })
   }
 }

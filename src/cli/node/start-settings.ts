@@ -28,7 +28,12 @@ export const LISTENER_SETTINGS: Readonly<Record<ListenerName, Setting>> = {
     `address of the HTTP API, or off (default ${NODE_DEFAULTS.http})`
   ),
   redis: setting('redis', 'HOST:PORT', 'address for Redis clients (default off)'),
-  s3: setting('s3', 'HOST:PORT', 'address for S3 clients (default off)')
+  s3: setting('s3', 'HOST:PORT', 'address for S3 clients (default off)'),
+  monitor: setting(
+    'monitor',
+    'HOST:PORT',
+    'additional address for probes and metrics, without TLS or a token (default off)'
+  )
 }
 const { http: HTTP, ...OTHER_LISTENERS } = LISTENER_SETTINGS
 export const S3_MASTER_KEY_FILE = path(
@@ -95,7 +100,7 @@ export const START_SETTINGS: readonly Setting[] = [
   path('httpTokenFile', 'FILE', 'file with the bearer token that HTTP clients must send'),
   flag('noUi', 'do not serve the console at /ui/'),
   list('allowOrigin', 'ORIGIN', 'origin of web pages that may connect with a WebSocket'),
-  path('tlsCert', 'FILE', 'certificate chain (PEM); turns on TLS for all listeners except libp2p'),
+  path('tlsCert', 'FILE', 'certificate chain (PEM); turns on TLS for HTTP, Redis and S3'),
   path('tlsKey', 'FILE', 'private key of --tls-cert (PEM)'),
   path(
     'tlsClientCa',

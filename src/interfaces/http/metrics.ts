@@ -28,7 +28,7 @@ const DATA_ENDPOINTS = (Object.keys(API) as EndpointName[]).filter((name) =>
 
 const errorCodes = new WeakMap<ServerResponse, string>()
 
-const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
+export const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 interface SentResponse {
   readonly status: number
@@ -161,9 +161,10 @@ export async function sendMetrics(
 }
 
 export function ownMetrics(metrics: HttpMetrics, backend: Backend): string {
-  const processText = metricsText(PROCESS_METRICS, sampleProcess())
-  return backend.metrics() + metricsText(HTTP_METRICS, metrics) + processText
+  return backend.metrics() + metricsText(HTTP_METRICS, metrics) + processMetrics()
 }
+
+export const processMetrics = (): string => metricsText(PROCESS_METRICS, sampleProcess())
 
 export function metricsText<S>(metrics: readonly Metric<S>[], source: S): string {
   let text = ''

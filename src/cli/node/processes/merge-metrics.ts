@@ -2,9 +2,9 @@
  * Merges Prometheus texts, keyed by process number, and adds the label `process` to each sample.
  * The format requires all samples of a metric to follow its HELP and TYPE lines.
  */
-export function mergeMetrics(texts: ReadonlyMap<number, string>): string {
+export function mergeMetrics(texts: ReadonlyMap<number, string | undefined>): string {
   const families = new Map<string, string>()
-  for (const [number, text] of texts) {
+  for (const [number, text = ''] of texts) {
     const label = `process="${number}"`
     for (const [, head = '', body = ''] of text.matchAll(
       /^(# HELP .*\n# TYPE .*\n)((?:\w.*\n)*)/gm

@@ -35,10 +35,12 @@ type MetricsMessage =
 
 export type ToWorker =
   | { readonly type: 'start'; readonly settings: WorkerSettings }
+  | { readonly type: 'probe' }
   | MetricsMessage
 
 export type ToSupervisor =
   | { readonly type: 'loaded' | 'ready' | 'removed' }
   | Listening
   | { readonly type: 'cluster-version'; readonly version: number }
+  | { readonly type: 'readiness'; readonly problems: readonly string[] }
   | MetricsMessage

@@ -5,12 +5,14 @@ import { fileURLToPath } from 'node:url'
 import { type Logger, silentLogger } from '../../../base/platform/logger.ts'
 import { removeTemporary } from '../../../base/platform/temporary-files.ts'
 import { MACHINES_SINCE } from '../../../base/protocol/formats.ts'
+import { awaitListening } from '../../../node/await-listening.ts'
 import { mapListeners } from '../../../node/listener-urls.ts'
-import type { NodeOptions } from '../../../node/options.ts'
+import { checkOptions, type HttpAddress, type NodeOptions } from '../../../node/options.ts'
 import type { StartedNode } from '../next-steps.ts'
 import { optionsOf, processNumbers, WORKER_VARIABLE } from './layout.ts'
 import { mergeMetrics } from './merge-metrics.ts'
 import type { Listening, ToSupervisor, ToWorker, WorkerSettings } from './messages.ts'
+import { Survey } from './survey.ts'
 
 const PROGRAM = fileURLToPath(new URL('../../../../bin/keymesh.js', import.meta.url))
 /**
@@ -21,6 +23,9 @@ const RESTART_MS_MIN = 100
 const RESTART_MS_MAX = 30_000
 /** A scrape omits processes that do not answer in this time. */
 const SCRAPE_MS_MAX = 2_000
+/** Below the 5 s that the probes of the deployment files wait. */
+const PROBE_MS_MAX = 4_000
+const SILENT = `has not answered for ${PROBE_MS_MAX} ms`
 const EXIT_NEEDS_OPERATOR = 2
 
 interface SupervisorSettings extends Pick<WorkerSettings, 'logLevel' | 'timeoutMs' | 'warmsUp'> {
@@ -36,13 +41,6 @@ interface Slot {
   restartMs: number
 }
 
-interface Scrape {
-  readonly texts: Map<number, string>
-  readonly expected: number
-  readonly requesters: Set<Slot>
-  readonly timer: NodeJS.Timeout
-}
-
 /**
  * Runs each node of a machine in a worker process, and restarts those that exit. `node:cluster`
  * distributes the connections of shared listeners, and ends the workers if this process dies.
@@ -54,8 +52,10 @@ export class Supervisor {
   readonly #listening = Promise.withResolvers<Listening>()
   readonly #ready = Promise.withResolvers<void>()
   readonly #stopped = Promise.withResolvers<void>()
+  readonly #monitorAddress: HttpAddress | undefined
+  readonly #scrapes = new Survey<string>(() => this.#ask('scrape'), SCRAPE_MS_MAX)
+  readonly #probes = new Survey<readonly string[]>(() => this.#ask('probe'), PROBE_MS_MAX)
   #first: Listening | undefined
-  #scrape: Scrape | undefined
   #isStopping = false
 
   /** Throws InvalidOptions. */
@@ -63,9 +63,10 @@ export class Supervisor {
     const { logger = silentLogger, onFatal: _, ...options } = nodeOptions
     this.#settings = settings
     this.#logger = logger
+    this.#monitorAddress = checkOptions(options).monitor
     this.#slots = processNumbers(options.data, settings.count).map((number) => ({
       number,
-      options: optionsOf(options, number),
+      options: optionsOf({ ...options, monitor: 'off' }, number),
       state: 'waiting',
       restartMs: RESTART_MS_MIN
     }))
@@ -76,6 +77,8 @@ export class Supervisor {
    * code.
    */
   async open(stopping: AbortSignal): Promise<StartedNode> {
+    const monitor = await this.#openMonitor()
+    if (stopping.aborted) process.exit(0)
     // Workers get their options by IPC, not as arguments. The options contain secrets, and some may
     // come from a pipe, which can be read only once.
     cluster.setupPrimary({
@@ -86,7 +89,7 @@ export class Supervisor {
     stopping.addEventListener('abort', () => this.#stop())
     this.#startWaiting(({ number }) => number === 1)
     const { p2p, urls: texts } = await this.#listening.promise
-    const urls = mapListeners(texts, (text) => new URL(text))
+    const urls = { ...mapListeners(texts, (text) => new URL(text)), monitor }
     return { p2p, urls, ready: this.#ready.promise, stop: () => this.#stopped.promise }
   }
 
@@ -137,12 +140,13 @@ export class Supervisor {
         slot.state = 'ended'
         break
       case 'scrape':
-        this.#scrape ??= this.#beginScrape()
-        this.#scrape.requesters.add(slot)
+        void this.#sendMetrics(slot)
         break
       case 'metrics':
-        this.#scrape?.texts.set(slot.number, message.text)
-        if (this.#scrape?.texts.size === this.#scrape?.expected) this.#endScrape()
+        this.#scrapes.onAnswer(slot.number, message.text)
+        break
+      case 'readiness':
+        this.#probes.onAnswer(slot.number, message.problems)
     }
     this.#settle()
   }
@@ -180,6 +184,7 @@ export class Supervisor {
 
   #onExit(slot: Slot, status: number | string): void {
     slot.worker = undefined
+    for (const survey of [this.#scrapes, this.#probes]) survey.onExit(slot.number)
     if (this.#first === undefined) process.exit(this.#isStopping ? 0 : Number(status) || 1)
     const fields = { process: slot.number, status }
     if (slot.state === 'ended') {
@@ -199,7 +204,7 @@ export class Supervisor {
   /** Reports that the machine is ready or has stopped, or exits if no process is left. */
   #settle(): void {
     const isRunning = this.#slots.some(({ worker }) => worker !== undefined)
-    const active = this.#slots.filter(({ state }) => state !== 'waiting' && state !== 'ended')
+    const active = this.#slots.filter(isActive)
     if (this.#isStopping) {
       if (!isRunning) this.#stopped.resolve()
     } else if (active.length === 0) {
@@ -207,22 +212,61 @@ export class Supervisor {
     } else if (active.every(({ state }) => state === 'ready')) this.#ready.resolve()
   }
 
-  #beginScrape(): Scrape {
+  /** Sends a question to the processes that can answer, and returns their numbers. */
+  #ask(type: 'scrape' | 'probe'): number[] {
     const serving = this.#slots.filter(({ state }) => state === 'listening' || state === 'ready')
-    for (const slot of serving) send(slot, { type: 'scrape' })
-    const timer = setTimeout(() => this.#endScrape(), SCRAPE_MS_MAX)
-    return { texts: new Map(), expected: serving.length, requesters: new Set(), timer }
+    for (const slot of serving) send(slot, { type })
+    return serving.map(({ number }) => number)
   }
 
-  #endScrape(): void {
-    if (this.#scrape === undefined) return
-    const { texts, requesters, timer } = this.#scrape
-    this.#scrape = undefined
-    clearTimeout(timer)
-    const text = mergeMetrics(texts)
-    for (const slot of requesters) send(slot, { type: 'metrics', text })
+  async #metrics(): Promise<string> {
+    return mergeMetrics(await this.#scrapes.run())
+  }
+
+  async #sendMetrics(slot: Slot): Promise<void> {
+    const { worker } = slot
+    const text = await this.#metrics()
+    // A process that was restarted meanwhile expects its settings as the first message.
+    if (slot.worker === worker) send(slot, { type: 'metrics', text })
+  }
+
+  /**
+   * A process that has exited does not count, because it is restarted here. One that hangs does.
+   */
+  async #notLiveReasons(): Promise<string[]> {
+    if (this.#first === undefined) return ['process 1: is starting']
+    const silent = [...(await this.#probes.run())].filter(([, problems]) => problems === undefined)
+    return silent.map(([number]) => `process ${number}: ${SILENT}`)
+  }
+
+  /** The machine is ready if all its processes are, except those that leave or cannot run. */
+  async #notReadyReasons(): Promise<string[]> {
+    if (this.#isStopping) return ['this machine is stopping']
+    const answers = await this.#probes.run()
+    return this.#slots
+      .filter((slot) => isActive(slot) && slot.number <= this.#settings.count)
+      .flatMap(({ number, state }) => {
+        const problems = answers.has(number) ? (answers.get(number) ?? [SILENT]) : []
+        const isStarting = problems.length === 0 && state !== 'ready'
+        return (isStarting ? ['is starting'] : problems).map((text) => `process ${number}: ${text}`)
+      })
+  }
+
+  /** The workers do not share this listener, because each could answer only for itself. */
+  async #openMonitor(): Promise<URL | undefined> {
+    const address = this.#monitorAddress
+    if (address === undefined) return undefined
+    const { startMonitorServer } = await import('../../../interfaces/http/monitor-server.ts')
+    const opening = startMonitorServer(address, {
+      notLiveReasons: () => this.#notLiveReasons(),
+      notReadyReasons: () => this.#notReadyReasons(),
+      metrics: () => this.#metrics()
+    })
+    return (await awaitListening(`${address.host}:${address.port}`, opening)).url
   }
 }
+
+const isActive = ({ state }: Slot): boolean => state !== 'waiting' && state !== 'ended'
 
 function send({ worker }: Slot, message: ToWorker): void {
   worker?.send(message)

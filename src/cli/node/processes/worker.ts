@@ -9,7 +9,7 @@ import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { changeCluster } from '../../../client/operations/cluster-admin.ts'
 import { machinesOf } from '../../../core/placement/planner.ts'
 import { isRemovedError } from '../../../core/server/cluster/map-manager.ts'
-import type { NodeServer } from '../../../core/server/node.ts'
+import { type NodeServer, readinessProblems } from '../../../core/server/node.ts'
 import { candidateNodes } from '../../../core/state/cluster.ts'
 import { mapListeners } from '../../../node/listener-urls.ts'
 import type { NodeOptions } from '../../../node/options.ts'
@@ -72,7 +72,9 @@ class NodeWorker {
 
   #onMessage(node: RunningNode, message: ToWorker): void {
     if (message.type === 'scrape') {
-      void node.metrics?.().then((text) => send({ type: 'metrics', text }))
+      void node.metrics().then((text) => send({ type: 'metrics', text }))
+    } else if (message.type === 'probe') {
+      send({ type: 'readiness', problems: readinessProblems(node.server) })
     } else if (message.type === 'metrics') {
       this.#scrape?.resolve(message.text)
       this.#scrape = undefined

@@ -1,0 +1,113 @@
+import { once } from 'node:events'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { quoteValue } from './bad-request.ts'
+import { Connections } from './connections.ts'
+import { METRICS_TYPE } from './metrics.ts'
+import { RequestPipeline } from './pipeline.ts'
+import { type AccessCheck, createAccessCheck } from './request-checks.ts'
+import { errorResponseOf } from './response.ts'
+
+/** What the monitor address reports on: one node, or all processes of a machine. */
+export interface Monitored {
+  /** Why a restart is needed. */
+  notLiveReasons(): Promise<readonly string[]>
+  notReadyReasons(): Promise<readonly string[]>
+  metrics(): Promise<string>
+}
+
+interface MonitorOptions {
+  readonly host: string
+  readonly port: number
+  /** This listener's share of the file descriptors. */
+  readonly socketsMax?: number
+}
+
+export interface MonitorServer {
+  readonly url: URL
+  stop(graceMs: number): Promise<void>
+}
+
+interface Answer {
+  readonly status: number
+  /** A string is the text of the metrics, and an object is sent as JSON. */
+  readonly body: string | object
+}
+
+const CONNECTIONS_MAX = 128
+const REQUEST_TIMEOUT_MS = 10_000
+const TIMEOUT_CHECK_MS = 2_000
+
+/**
+ * Serves the probes and the metrics without TLS and without a token, because the kubelet can
+ * present no certificate. It reaches no keys and changes nothing. Rejects if it cannot listen.
+ */
+export async function startMonitorServer(
+  { host, port, socketsMax = CONNECTIONS_MAX }: MonitorOptions,
+  monitored: Monitored
+): Promise<MonitorServer> {
+  const pipeline = new RequestPipeline({ readsMax: 1 })
+  const checkOrigin = createAccessCheck(host, undefined)
+  const timeouts = {
+    headersTimeout: REQUEST_TIMEOUT_MS,
+    requestTimeout: REQUEST_TIMEOUT_MS,
+    connectionsCheckingInterval: TIMEOUT_CHECK_MS
+  }
+  const server = createServer(timeouts, (request, response) => {
+    pipeline.enqueue(request, response, () => {
+      void answer(request, monitored, checkOrigin).then((result) => send(response, result))
+    })
+  })
+  server.maxConnections = Math.min(CONNECTIONS_MAX, socketsMax)
+  const connections = new Connections(server, pipeline)
+  await once(server.listen({ host, port }), 'listening')
+  const bound = (server.address() as AddressInfo).port
+  return {
+    url: new URL(`http://${host.includes(':') ? `[${host}]` : host}:${bound}`),
+    stop: async (graceMs) => {
+      await connections.end(graceMs)
+      server.close()
+    }
+  }
+}
+
+async function answer(
+  { method, url = '', headers }: IncomingMessage,
+  monitored: Monitored,
+  checkOrigin: AccessCheck
+): Promise<Answer> {
+  const path = method === 'GET' || method === 'HEAD' ? url.split('?')[0] : undefined
+  switch (path) {
+    case '/livez':
+    case '/healthz':
+      return verdict('live', await monitored.notLiveReasons())
+    case '/readyz':
+      return verdict('ready', await monitored.notReadyReasons())
+    case '/metrics': {
+      const refusal = checkOrigin(headers, url)
+      return refusal ? refuse(refusal) : { status: 200, body: await monitored.metrics() }
+    }
+    default: {
+      const message =
+        `no endpoint matches ${method} ${quoteValue(url)}; the monitor address serves only ` +
+        'GET /livez, /readyz and /metrics'
+      return refuse(failure('unknown_route', message))
+    }
+  }
+}
+
+function verdict(name: 'live' | 'ready', reasons: readonly string[]): Answer {
+  if (reasons.length === 0) return { status: 200, body: { [name]: true } }
+  return { status: 503, body: { [name]: false, reasons } }
+}
+
+const refuse = (refusal: Failure): Answer => errorResponseOf(refusal)
+
+function send(response: ServerResponse, { status, body }: Answer): void {
+  const isText = typeof body === 'string'
+  response.statusCode = status
+  response.setHeader('content-type', isText ? METRICS_TYPE : 'application/json; charset=utf-8')
+  response.setHeader('cache-control', 'no-store')
+  response.end(isText ? body : JSON.stringify(body))
+}
