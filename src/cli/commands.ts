@@ -14,6 +14,7 @@ import {
   DATA,
   LISTENER_SETTINGS,
   LOG_LEVEL,
+  S3_DOMAIN,
   S3_MASTER_KEY_FILE,
   START_SETTINGS,
   WARM_UP
@@ -67,6 +68,7 @@ try. The data is kept between runs.`,
       },
       { ...LISTENER_SETTINGS.s3, help: 'S3 address of node 1 (default off)' },
       S3_MASTER_KEY_FILE,
+      S3_DOMAIN,
       WARM_UP,
       { ...LOG_LEVEL, help: 'lowest level to log on standard error (default warn)' },
       JSON_OUTPUT

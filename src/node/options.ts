@@ -22,6 +22,7 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   redis: true,
   s3: true,
   s3MasterKey: true,
+  s3Domains: true,
   monitor: true,
   tlsCert: true,
   tlsKey: true,
@@ -101,6 +102,8 @@ export interface NodeOptions {
   readonly s3?: string | number
   /** Decrypts the S3 access keys. Required with `s3`, and has the same forms as `clusterKey`. */
   readonly s3MasterKey?: string | Uint8Array
+  /** The host names of the S3 endpoint. The host `NAME.DOMAIN` then selects the bucket `NAME`. */
+  readonly s3Domains?: string | readonly string[]
   /**
    * `HOST:PORT` that serves only `/livez`, `/readyz` and `/metrics`, without TLS and without a
    * token. It has the same forms as `http`. Default `off`.
@@ -172,7 +175,9 @@ export interface CheckedOptions extends ClusterKeys {
   readonly ui: boolean
   readonly allowOrigins: readonly string[]
   readonly redis: HttpAddress | undefined
-  readonly s3: (HttpAddress & { readonly masterKeys: MasterKeys }) | undefined
+  readonly s3:
+    | (HttpAddress & { readonly masterKeys: MasterKeys; readonly domains: readonly string[] })
+    | undefined
   readonly monitor: HttpAddress | undefined
   readonly zone: string
   readonly slowMs: number
@@ -368,9 +373,16 @@ function checkRedis({ redis = 'off', httpToken, insecure }: NodeOptions): HttpAd
   refuse(`redis: ${address.host} is reachable from other machines: ${advice}`)
 }
 
-function checkS3({ s3 = 'off', s3MasterKey }: NodeOptions): CheckedOptions['s3'] {
+function checkS3({ s3 = 'off', s3MasterKey, s3Domains = [] }: NodeOptions): CheckedOptions['s3'] {
   const address = checkHostPort('s3', s3)
-  return address && { ...address, masterKeys: checkS3MasterKey(s3MasterKey) }
+  const domains = [s3Domains].flat().map(checkS3Domain)
+  return address && { ...address, masterKeys: checkS3MasterKey(s3MasterKey), domains }
+}
+
+function checkS3Domain(domain: string): string {
+  const [, name] = /^(([\w-]+\.)*(?!\d+\.?$)[\w-]+)\.?$/.exec(domain) ?? []
+  if (name !== undefined) return name.toLowerCase()
+  refuse(`s3Domains: ${JSON.stringify(domain)} must be a host name such as s3.example.com`)
 }
 
 export function checkS3MasterKey(key: NodeOptions['s3MasterKey']): MasterKeys {

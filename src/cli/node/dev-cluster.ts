@@ -21,7 +21,7 @@ interface DevOptions {
   /** The child processes for nodes 2 and up. Each waits for `start()` before it runs its node. */
   readonly others: readonly DevProcess[]
   /** Only node 1 serves S3. */
-  readonly s3: Pick<NodeOptions, 's3' | 's3MasterKey'>
+  readonly s3: Pick<NodeOptions, 's3' | 's3MasterKey' | 's3Domains'>
   readonly logLevel: LogLevel
   readonly json: boolean
   readonly warmsUp: boolean

@@ -41,6 +41,7 @@ export const S3_MASTER_KEY_FILE = path(
   'FILE',
   'file with the key that encrypts the S3 access keys (64 hex digits)'
 )
+export const S3_DOMAIN = list('s3Domain', 'NAME', 'serve S3 buckets as BUCKET.NAME')
 export const LOG_LEVEL = choice(
   'logLevel',
   LOG_LEVELS,
@@ -109,6 +110,7 @@ export const START_SETTINGS: readonly Setting[] = [
   ),
   ...Object.values(OTHER_LISTENERS),
   S3_MASTER_KEY_FILE,
+  S3_DOMAIN,
   setting('zone', 'NAME', 'failure domain of this node; replicas are spread across zones'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
   flag('insecure', 'allow listening beyond loopback without a cluster key or HTTP token'),
@@ -225,9 +227,13 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
   return { node, ...processSettings(values) }
 }
 
-export function s3Settings(values: SettingValues): Pick<NodeOptions, 's3' | 's3MasterKey'> {
+export function s3Settings(
+  values: SettingValues
+): Pick<NodeOptions, 's3' | 's3MasterKey' | 's3Domains'> {
   const s3 = String(values.get('s3') ?? 'off')
-  return s3 === 'off' ? {} : { s3, ...optional('s3MasterKey', readS3MasterKey(values)) }
+  if (s3 === 'off') return {}
+  const domains = optional('s3Domains', values.get('s3Domain') as readonly string[] | undefined)
+  return { s3, ...domains, ...optional('s3MasterKey', readS3MasterKey(values)) }
 }
 
 export function readS3MasterKey(values: SettingValues): string | undefined {

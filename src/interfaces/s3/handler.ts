@@ -12,20 +12,31 @@ import { newTraceId, parseTraceId } from '../http/tracing.ts'
 import type { MasterKeys } from './access-keys.ts'
 import { Authenticator } from './authenticator.ts'
 import { S3Error, toS3Error } from './errors.ts'
+import { HostGuard } from './host-guard.ts'
 import type { Result } from './operations/context.ts'
 import { Payload } from './payload.ts'
 import { parseRequest } from './request.ts'
 import { operationOf } from './routes.ts'
 import { formatXml, XML_DECLARATION } from './xml.ts'
 
+export interface HandlerOptions {
+  readonly masterKeys: MasterKeys
+  /** The domains whose subdomains are buckets, in lower case. */
+  readonly domains: readonly string[]
+  readonly logger: Logger
+}
+
 export class S3Handler {
   readonly #backend: Backend
+  readonly #domains: readonly string[]
   readonly #logger: Logger
+  readonly #hosts = new HostGuard()
   readonly #authenticator: Authenticator
   readonly #stores = new Stores()
   readonly #transfers = new Transfers('s3')
 
-  constructor(backend: Backend, masterKeys: MasterKeys, logger: Logger) {
+  constructor(backend: Backend, { masterKeys, domains, logger }: HandlerOptions) {
+    this.#domains = domains
     this.#backend = backend
     this.#logger = logger
     this.#authenticator = new Authenticator(backend, masterKeys)
@@ -51,11 +62,12 @@ export class S3Handler {
     const misframed = checkFraming(raw)
     if (misframed !== undefined) throw errorOf(misframed)
     if (raw.method === 'OPTIONS') return PREFLIGHT
-    const request = parseRequest(raw)
+    const request = parseRequest(raw, this.#domains)
     const { caller, prefix, signatures } = await this.#authenticator.authenticate(request, trace)
-    const operation = operationOf(request)
     const kv = clientOf(guardBackend(this.#backend, caller), trace)
     const store = await this.#stores.open(kv, { prefix, response })
+    await this.#hosts.check(store, request)
+    const operation = operationOf(request)
     const transfers = this.#transfers
     const payload = new Payload(request, signatures, this.#receive(raw, response))
     const budget = this.#backend.output

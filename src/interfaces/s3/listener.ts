@@ -1,23 +1,19 @@
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
-import type { Logger } from '../../base/platform/logger.ts'
 import type { Certificates } from '../../base/transport/tls/certificates.ts'
 import { STARTING_BACKEND } from '../backend/backend.ts'
 import { Connections } from '../http/connections.ts'
 import { countUnsent } from '../http/output/response-output.ts'
 import { RequestPipeline } from '../http/pipeline.ts'
 import { type HttpServer, openServer } from '../http/server.ts'
-import type { MasterKeys } from './access-keys.ts'
-import { S3Handler } from './handler.ts'
+import { type HandlerOptions, S3Handler } from './handler.ts'
 
-export interface S3Options {
+export interface S3Options extends HandlerOptions {
   readonly host: string
   readonly port: number
-  readonly masterKeys: MasterKeys
   readonly certificates: Certificates | undefined
   /** This listener's share of the file descriptors. */
   readonly socketsMax: number
-  readonly logger: Logger
 }
 
 export type S3Server = Pick<HttpServer, 'url' | 'serve' | 'stop'>
@@ -26,8 +22,8 @@ const CONNECTIONS_MAX = 2_500
 
 /** Rejects if it cannot listen. */
 export async function startS3Server(options: S3Options): Promise<S3Server> {
-  const { host, port, masterKeys, certificates, logger } = options
-  let handler = new S3Handler(STARTING_BACKEND, masterKeys, logger)
+  const { host, port, certificates } = options
+  let handler = new S3Handler(STARTING_BACKEND, options)
   let { output } = STARTING_BACKEND
   // Listings are large, so the reads of a connection run one at a time.
   const pipeline = new RequestPipeline({
@@ -51,7 +47,7 @@ export async function startS3Server(options: S3Options): Promise<S3Server> {
     url: new URL(`${scheme}://${host.includes(':') ? `[${host}]` : host}:${bound}`),
     serve: (backend) => {
       output = backend.output
-      handler = new S3Handler(backend, masterKeys, logger)
+      handler = new S3Handler(backend, options)
     },
     stop: async (graceMs) => {
       await connections.end(graceMs)

@@ -1,6 +1,7 @@
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { quote } from '../http/bad-request.ts'
 import { S3Error } from './errors.ts'
+import { type Host, parseHost } from './host.ts'
 
 const KEY_BYTES_MAX = 1_024
 
@@ -13,6 +14,7 @@ export interface ObjectName {
 
 export interface S3Request extends ObjectName {
   readonly raw: IncomingMessage
+  readonly host: Host
   /** The path of the URL, still percent-encoded. */
   readonly urlPath: string
   readonly query: URLSearchParams
@@ -21,7 +23,7 @@ export interface S3Request extends ObjectName {
 }
 
 /** Does not use `URL`, which would resolve the `..` segments that a key may contain. */
-export function parseRequest(raw: IncomingMessage): S3Request {
+export function parseRequest(raw: IncomingMessage, domains: readonly string[]): S3Request {
   const [, urlPath, search] = /^(\/[^?]*)(.*)$/s.exec(raw.url ?? '') ?? []
   if (urlPath === undefined) throw new S3Error('InvalidURI', 'the path must begin with a slash')
   const query = new URLSearchParams(search)
@@ -29,9 +31,9 @@ export function parseRequest(raw: IncomingMessage): S3Request {
   for (const [name, value] of query) {
     if (/^x-amz-/i.test(name)) headers[name.toLowerCase()] ??= toHeaderValue(value)
   }
-  // With the endpoint `localhost`, SDKs put the bucket into the host name by default.
-  const [, hostBucket = ''] = /^(.+)\.localhost(:\d+)?$/.exec(headers.host ?? '') ?? []
-  return { raw, urlPath, query, headers, ...parseObjectName(hostBucket + urlPath) }
+  const host = parseHost(headers.host, domains)
+  const path = host.style === 'virtual-hosted' ? uriEncode(host.bucket) + urlPath : urlPath
+  return { raw, host, urlPath, query, headers, ...parseObjectName(path) }
 }
 
 /** Parses `BUCKET/KEY`, which is percent-encoded and may begin with a slash. */

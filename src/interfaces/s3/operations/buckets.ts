@@ -15,11 +15,11 @@ const NAME = /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/
 export async function checkBucket(store: Store, bucket: string): Promise<void> {
   if (await store.records.has(BUCKETS + bucket, store.strong)) return
   if (await hasFiles(store, bucket)) return
-  const advice = 'create it, and check that the client uses path-style URLs'
+  const advice = 'create it, and use path-style URLs unless the nodes have --s3-domain'
   throw new S3Error('NoSuchBucket', `the bucket ${quote(bucket)} does not exist; ${advice}`)
 }
 
-async function hasFiles({ records, strong }: Store, bucket: string): Promise<boolean> {
+export async function hasFiles({ records, strong }: Store, bucket: string): Promise<boolean> {
   const keys = records.scan({ prefix: fileKey(`${bucket}/`), limit: 1, keysOnly: true, ...strong })
   return (await takePage(keys, 0)).hasMore
 }
