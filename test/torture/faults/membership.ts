@@ -37,13 +37,18 @@ export class ExtraNode {
     context.log('add an extra node')
   }
 
-  /** Waits until the node has replicas and returns any problems. */
+  /**
+   * Waits until the node has replicas, and returns any problems. A node whose share is less than
+   * one replica only has to join.
+   */
   async waitForReplicas(): Promise<string[]> {
     const id = await this.#id()
+    const { nodes, partitions, replicas } = this.#context.cluster.options
+    const replicasMin = partitions * replicas > nodes ? 1 : 0
     const hasReplicas = await this.#waitWhileKilling(async () => {
       const [node = 0] = this.#context.cluster.alive
       const status = await this.#context.cluster.status(node)
-      return status?.nodes.some((one) => one.id === id && one.replicas > 0) === true
+      return status?.nodes.some((one) => one.id === id && one.replicas >= replicasMin) === true
     })
     return hasReplicas
       ? []
