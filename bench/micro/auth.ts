@@ -57,7 +57,7 @@ function logIn(prefixes: number): { readonly access: AccessControl; readonly cal
 function checks(prefixes: number): Work[] {
   const { access, caller } = logIn(prefixes)
   const refuse = () => assert(false, 'the put was refused')
-  const guard = new ClientGuard({ peer: '', access, caller, refuse })
+  const guard = new ClientGuard({ peer: '', access, caller, refuse, hasOnlyHttpRights: false })
   const header = `Bearer ${TOKEN}`
   const authorize = () => caller.authorize(actionOfCall({ kind: 'mutate', operation: PUT }))
   return [

@@ -13,12 +13,16 @@ import {
   encodeSocketLogin,
   SOCKET_PATH
 } from '../../../src/base/protocol/socket-login.ts'
-import { changePolicy } from '../../../src/client/auth/administration.ts'
+import { changePolicy, policyCall } from '../../../src/client/auth/administration.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
-import { connect } from '../../../src/client/connect.ts'
+import { connect, openClient } from '../../../src/client/connect.ts'
+import { hold } from '../../../src/client/hold.ts'
+import { mirror } from '../../../src/client/mirror.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import { queue } from '../../../src/layers/queue/queue.ts'
 import type { NodeOptions } from '../../../src/node/options.ts'
 import { type RunningNode, startNode } from '../../../src/node/start-node.ts'
-import { tokenOf, USERS } from '../../unit/core/auth/users.ts'
+import { roleOf, tokenOf, USERS } from '../../unit/core/auth/users.ts'
 import { createCertificate } from '../certificates.ts'
 import { NodeSandbox } from '../harness.ts'
 
@@ -68,6 +72,23 @@ async function change({ server }: RunningNode, requested: PolicyChange): Promise
   await changePolicy(server, requested, timeout)
   const epoch = server.host.get(0)?.state.clusterMap()?.epoch ?? 0
   await expect.poll(() => server.access.epoch).toBeGreaterThanOrEqual(epoch)
+}
+
+async function codesOf(
+  node: RunningNode,
+  token: string | undefined,
+  calls: readonly CallOperation[]
+) {
+  const { router } = await openClient({ seeds: seedOf(node), token, timeout }, {})
+  const codes: string[] = []
+  for (const call of calls) {
+    const outcome = await new Promise<CallOutcome>((done) =>
+      router.call(call, { timeoutMs: timeout }, done)
+    )
+    codes.push(outcome.ok ? 'ok' : outcome.failure.code)
+  }
+  await new Promise<void>((done) => router.close(done))
+  return codes
 }
 
 test('only programs and pages of allowed origins may connect', async () => {
@@ -174,6 +195,49 @@ test('users have their permissions, until they are removed', async () => {
   await change(node, { type: 'user remove', name: 'ada' })
   await ended
   await expect(ada.get('ada/key')).rejects.toMatchObject(unauthenticated)
+})
+
+test.each([
+  { caller: '(anonymous)', options: {} },
+  { caller: '(http-token)', options: { httpToken: HTTP_TOKEN, audit } }
+])('$caller may do only what HTTP offers', async ({ caller, options }) => {
+  const node = await start(options)
+  const prefix = utf8('a')
+  const beyondHttp: CallOperation[] = [
+    { kind: 'policy' },
+    { kind: 'clients', node: node.server.clientLinks.self },
+    policyCall({ type: 'role add', role: roleOf('extra', { admin: true }) }),
+    { kind: 'backup', group: 1, query: { type: 'cut', id: 'ab'.repeat(16), prefix } },
+    { kind: 'mutate', group: 1, operation: { type: 'restore', records: [], followsPage: false } }
+  ]
+  const token = options.httpToken
+  const refused = beyondHttp.map(() => 'forbidden')
+  expect(await codesOf(node, token, beyondHttp)).toEqual(refused)
+  const sweep = { kind: 'mutate', group: 1, operation: { type: 'sweep', keys: [prefix] } } as const
+  const set = {
+    type: 'change-cluster',
+    change: { type: 'set', settings: { movesMax: 3 } }
+  } as const
+  expect(
+    await codesOf(node, token, [sweep, { kind: 'prospect' }, { kind: 'mutate', operation: set }])
+  ).toEqual(['forbidden', 'ok', 'ok'])
+
+  await using kv = await connect({ seeds: seedOf(node), token, timeout })
+  const jobs = queue(kv, 'jobs')
+  await using config = await mirror(kv, { prefix: 'a' })
+  await hold(kv, 'a', { value: 1 }, () => kv.transaction(async (tx) => jobs.add(tx, config.size)))
+  const stop = new AbortController()
+  await jobs.work({ signal: stop.signal }, () => stop.abort())
+  expect([await kv.count(), await kv.redis().get('a')]).toEqual([0, undefined])
+
+  await change(node, { type: 'user import', policy: USERS })
+  expect(await codesOf(node, token, beyondHttp)).toEqual(refused)
+  expect(await codesOf(node, formatToken(tokenOf('root')), beyondHttp)).not.toContain('forbidden')
+  if (token === undefined) return
+  const lines = readFileSync(audit, 'utf8').split('\n')
+  expect(lines.filter((line) => line.includes(caller)).join('\n')).toMatch(
+    /"role add".*"forbidden"/
+  )
 })
 
 test('enabling authentication ends the sockets without a token', async () => {

@@ -9,6 +9,7 @@ import type { PeerId } from '../../../base/transport/transport.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import { outcomeOfResult } from '../../auth/audit-log.ts'
 import type { Caller } from '../../auth/caller.ts'
+import { checkHttpRights } from '../../auth/http-rights.ts'
 import type { Action } from '../../auth/permissions.ts'
 import { actionOfRequest } from '../../auth/rules.ts'
 import { type ReplyContent, rejected } from '../../replication/commands.ts'
@@ -27,9 +28,11 @@ interface ClientGuardDeps {
   readonly caller: Caller
   readonly access: AccessControl
   readonly refuse: Refuse
+  /** Whether the caller has come through the HTTP port, without a user's token. */
+  readonly hasOnlyHttpRights: boolean
 }
 
-/** Checks and audits the requests on the link of one libp2p client. */
+/** Checks and audits the requests on the link of one client. */
 export class ClientGuard {
   readonly #deps: ClientGuardDeps
   /**
@@ -55,6 +58,7 @@ export class ClientGuard {
     const { principal } = caller
     const { kind } = request
     const isLongPoll = waitsIdly(kind)
+    if (this.#deps.hasOnlyHttpRights && this.#refusesBeyondHttp(request)) return undefined
     if (!access.isActive) {
       // Track long polls anyway, because authentication may be enabled while they are open.
       if (isLongPoll) this.#track(request, { call: kind, category: 'other', needs: [] }, '')
@@ -100,6 +104,17 @@ export class ClientGuard {
 
   close(): void {
     for (const id of this.#open.keys()) this.onFinished(id)
+  }
+
+  /** Throws Malformed. */
+  #refusesBeyondHttp(request: Request): boolean {
+    const { peer, caller, refuse } = this.#deps
+    const action = actionOfRequest(request)
+    const refusal = checkHttpRights(action)
+    if (refusal === undefined) return false
+    caller.recordRefusal(action, refusal, request.trace || requestIdOf(peer, request.id))
+    refuse(request, rejected(refusal.code, refusal.message))
+    return true
   }
 
   #track(request: Request, action: Action, requestId: string): void {

@@ -90,7 +90,8 @@ export class ClientLinks {
       this.#listener?.callerOf(peer) ??
       this.sockets?.callerOf(peer) ??
       access.anonymous({ address: this.#deps.transport.hostOf?.(peer) ?? peer, via: 'client' })
-    this.#guards.set(peer, new ClientGuard({ peer, caller, access, refuse }))
+    const hasOnlyHttpRights = isSocketPeer(peer) && caller.principal === ''
+    this.#guards.set(peer, new ClientGuard({ peer, caller, access, refuse, hasOnlyHttpRights }))
   }
 
   onLinkDown(peer: PeerId): void {
