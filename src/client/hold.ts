@@ -52,8 +52,8 @@ export async function hold<V>(
   if ('value' in options && request.shared)
     throw invalid('value and limit cannot be combined, because all holders would write one key')
   await new Holder(kv.namespace('', { codec: bytes }), client, {
-    key: typeof key === 'string' ? key : new Uint8Array(key),
     spec: { ...request, key: client.namespace.fullKey(key) },
+    key: typeof key === 'string' ? key : new Uint8Array(key),
     value: 'value' in options ? checkValue(client.namespace.codec, value as V) : undefined,
     signal,
     run

@@ -31,8 +31,9 @@ export async function clearRange<V>(
 ): Promise<Cleared> {
   const { span, groups, signal, timeoutMs } = checkRange(client, options, ['signal', 'timeout'])
   // An unset variable must not widen the range.
-  const unset = BOUNDS.find((name) => name in options && options[name] === undefined)
-  if (unset !== undefined) throw invalid(`${unset} is undefined; give it a value, or omit it`)
+  const unset = BOUNDS.find((name) => name in options && (options[name] ?? null) === null)
+  if (unset !== undefined)
+    throw invalid(`${unset} is ${options[unset]}; give it a value, or omit it`)
   if (span.start.length === 0 && span.end === undefined)
     throw invalid('the range has all keys of the cluster; give a prefix, or clear a namespace')
   const limits = { timeoutMs, deadline: Number.POSITIVE_INFINITY }

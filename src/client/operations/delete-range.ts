@@ -34,7 +34,7 @@ export function deleteRange(
   const query = { groups, span, ...order, consistency: 'strong' } as const
   const deletion = new Deletion(context, { ...options, deadline }, done)
   deletion.run(new ScanStream(context, query, { ...options, deadline }))
-  return () => deletion.fail(failure('timeout', 'the call was cancelled'))
+  return () => deletion.cancel()
 }
 
 class Deletion {
@@ -43,6 +43,7 @@ class Deletion {
   readonly #done: (outcome: DeleteRangeOutcome) => void
   readonly #applied = new Map<GroupId, number>()
   readonly #cancels = new Set<Cancel>()
+  readonly #retryTimers = new Set<Cancel>()
   #keys: Uint8Array[] = []
   #stream: ScanStream | undefined
   #inFlight = 0
@@ -50,6 +51,8 @@ class Deletion {
   #isInDoubt = false
   #isScanning = false
   #isScanDone = false
+  /** The first failure. After it, no further delete is sent. */
+  #failure: Failure | undefined
   #isDone = false
 
   constructor(
@@ -68,13 +71,25 @@ class Deletion {
   }
 
   /** Cancels the deletes in flight; they may still be applied. */
-  fail(failed: Failure): void {
-    if (this.#isDone) return
-    this.#isDone = true
-    this.#stream?.stop()
+  cancel(): void {
+    this.#fail(failure('timeout', 'the call was cancelled'))
     for (const cancel of [...this.#cancels]) cancel()
+  }
+
+  #fail(failed: Failure): void {
+    if (this.#failure === undefined && !this.#isDone) {
+      this.#failure = failed
+      this.#stream?.stop()
+      for (const stop of this.#retryTimers) stop()
+      this.#inFlight -= this.#retryTimers.size
+    }
+    this.#advance()
+  }
+
+  /** Call it only when every delete has its outcome, or it could deny one that was applied. */
+  #describe(failed: Failure): Failure {
     const isUnchanged = this.#deleted === 0 && !this.#isInDoubt && failed.outcome === 'not_applied'
-    this.#end(isUnchanged ? nothingDeleted(failed) : this.#partialFailure(failed))
+    return isUnchanged ? nothingDeleted(failed) : this.#partialFailure(failed)
   }
 
   #partialFailure({ message }: Failure): Failure {
@@ -93,16 +108,18 @@ class Deletion {
   }
 
   #advance(): void {
-    while (!this.#isDone && this.#inFlight < DELETES_IN_FLIGHT_MAX && this.#keys.length > 0) {
+    const maySend = () => this.#failure === undefined && this.#inFlight < DELETES_IN_FLIGHT_MAX
+    while (maySend() && this.#keys.length > 0) {
       const requestDeadline = this.#context.clock.monotonic() + this.#options.timeoutMs
       const deadline = Math.min(this.#options.deadline, requestDeadline)
       this.#delete(this.#keys.pop() as Uint8Array, deadline)
     }
-    if (this.#isDone || this.#isScanning || this.#keys.length > 0) return
-    if (!this.#isScanDone) this.#readMore()
-    else if (this.#inFlight === 0) {
+    const failed = this.#failure
+    if (failed === undefined && (this.#isScanning || this.#keys.length > 0)) return
+    if (failed === undefined && !this.#isScanDone) this.#readMore()
+    else if (this.#inFlight === 0 && !this.#isDone) {
       this.#isDone = true
-      this.#end(undefined)
+      this.#end(failed && this.#describe(failed))
     }
   }
 
@@ -110,9 +127,9 @@ class Deletion {
     this.#isScanning = true
     this.#stream?.next((batch: ScanBatch) => {
       this.#isScanning = false
-      if (this.#isDone) return
+      if (this.#failure !== undefined) return
       if (!batch.ok) {
-        this.fail(batch.failure)
+        this.#fail(batch.failure)
         return
       }
       this.#isScanDone = batch.entries.length === 0
@@ -125,7 +142,7 @@ class Deletion {
   #delete(key: Uint8Array, deadline: number): void {
     const timeoutMs = deadline - this.#context.clock.monotonic()
     if (timeoutMs <= 0) {
-      this.fail(
+      this.#fail(
         failure('timeout', `the timeout of ${Math.round(this.#options.timeoutMs)} ms has passed.`)
       )
       return
@@ -147,10 +164,10 @@ class Deletion {
     if (!outcome.ok) {
       this.#isInDoubt ||= outcome.failure.outcome === 'unknown'
       const { retryAfterMs = OVERLOADED_RETRY_MS, code } = outcome.failure
-      const isOverloaded = code === 'overloaded' && !this.#isDone
+      const isOverloaded = code === 'overloaded' && this.#failure === undefined
       if (isOverloaded && this.#context.clock.monotonic() + retryAfterMs < deadline) {
         this.#retryAfter(key, deadline, retryAfterMs)
-      } else this.fail(outcome.failure)
+      } else this.#fail(outcome.failure)
       return
     }
     const { group, applied, result } = outcome
@@ -166,11 +183,11 @@ class Deletion {
   #retryAfter(key: Uint8Array, deadline: number, waitMs: number): void {
     this.#inFlight++
     const cancel = this.#context.timers.after(waitMs, () => {
-      this.#cancels.delete(cancel)
+      this.#retryTimers.delete(cancel)
       this.#inFlight--
-      if (!this.#isDone) this.#delete(key, deadline)
+      this.#delete(key, deadline)
     })
-    this.#cancels.add(cancel)
+    this.#retryTimers.add(cancel)
   }
 }
 

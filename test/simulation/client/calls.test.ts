@@ -10,8 +10,8 @@ test('count and clear cover their range, however long that takes', async () => {
     await kv.batch(keys.map((put) => ({ put, value: 1 })))
     const view = kv.namespace('b/')
     expect([await kv.count(), await view.count({ start: '1800' })]).toEqual([902, 100])
-    const unset = { prefix: undefined as never }
-    for (const refused of [kv.clear({}), kv.clear({ prefix: '' }), view.clear(unset)].map(errorOf))
+    const unset = [undefined, null].map((prefix) => view.clear({ prefix: prefix as never }))
+    for (const refused of [kv.clear({}), kv.clear({ prefix: '' }), ...unset].map(errorOf))
       expect(await refused).toMatchObject({ code: 'invalid_argument' })
     expect(await view.clear({ end: '1010' })).toEqual({ deleted: 10 })
     const [startedAt, timeout] = [runtime.monotonic(), 30]

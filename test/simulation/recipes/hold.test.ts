@@ -96,6 +96,7 @@ test('errors of the callback and of the arguments reach the caller', async () =>
     expect(await kv.lockStatus('app/leader')).toMatchObject({ held: false })
     expect(await kv.has('app/leader')).toBe(false)
     await expect(hold(kv, 'k', { value: 1, limit: 2 })).rejects.toThrow('cannot be combined')
+    await expect(hold(kv, -1 as never)).rejects.toMatchObject({ code: 'invalid_argument' })
 
     const slot: Lock = await app.lock('{s}', { limit: 1 })
     expect(await app.lockStatus('{s}')).toMatchObject({ limit: 1, holders: 1, shared: true })
