@@ -65,5 +65,29 @@ export const STATE_MUTANTS: readonly Mutant[] = [
         to: ''
       }
     ]
+  },
+  {
+    id: 'M1820',
+    detectedBy: 'test/unit/core/state/sessions.test.ts',
+    description: 'closing drops a session at once, so a delayed duplicate runs again',
+    edits: [
+      {
+        file: 'src/core/state/sessions.ts',
+        from: '    this.#closed.add(session)\n    this.#changed.add(session)\n',
+        to: '    this.#drop(session)\n'
+      }
+    ]
+  },
+  {
+    id: 'M1821',
+    detectedBy: 'test/unit/core/state/sessions.test.ts',
+    description: 'a restart forgets that a session is closed',
+    edits: [
+      {
+        file: 'src/core/state/sessions.ts',
+        from: '    this.#closed.add(session)\n    this.#changed.add(session)\n',
+        to: '    this.#closed.add(session)\n'
+      }
+    ]
   }
 ]

@@ -571,7 +571,7 @@ function overloaded(exceeded: 'bytes' | 'requests'): ReplyContent {
 function tooManySessions({ state }: Replica): ReplyContent {
   const message =
     'too many clients wrote to this partition within ten minutes (the limit is 10,000 ' +
-    'sessions). Reuse one connected client, or use the HTTP API'
+    'sessions). Reuse one connected client, call close() on each that is done, or use the HTTP API'
   return rejected('overloaded', message, { waitMs: 1_000, applied: state.applied.index })
 }
 
