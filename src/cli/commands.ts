@@ -19,6 +19,7 @@ import {
   START_SETTINGS,
   WARM_UP
 } from './node/start-settings.ts'
+import { QUEUE_COMMANDS } from './queues/commands.ts'
 import { anyText, count, duration, flag, list, setting } from './settings.ts'
 import { TABLE_COMMANDS } from './tables/commands.ts'
 import { TRANSFER_COMMANDS } from './transfer/commands.ts'
@@ -437,6 +438,7 @@ const set: ClientCommand = {
   replace-after TIME   downtime after which the replicas of a node are replaced
   moves N              partitions that move at the same time
   move-rate SIZE       bytes per second that each node sends for moves
+  logs N               least number of Raft logs that the partitions share
   leader-zones ZONES   zones whose replicas lead, such as a,b; '' for all`,
   options: options(CLIENT_SETTINGS, [WAIT]),
   examples: [
@@ -509,6 +511,7 @@ database that is already in one partition.`,
 export const GROUPS: Readonly<Record<string, string>> = {
   cluster: 'inspect and change the cluster',
   ...FILE_GROUPS,
+  queue: 'add jobs and handle dead letters',
   table: 'inspect tables and drop their indexes',
   ...ACCESS_GROUPS,
   redis: 'inspect Redis databases'
@@ -538,6 +541,7 @@ export const COMMANDS: readonly CliCommand[] = [
   upgrade,
   ...BACKUP_COMMANDS,
   ...TRANSFER_COMMANDS,
+  ...QUEUE_COMMANDS,
   ...TABLE_COMMANDS,
   ...FILE_COMMANDS,
   ...ACCESS_COMMANDS.map(

@@ -223,6 +223,10 @@ export class TxView<V> implements Tx<V> {
     throw invalid('the first argument must be the "tx" that kv.transaction passes to its callback')
   }
 
+  static isRolledBack<V>(tx: Tx<V>): boolean {
+    return tx instanceof TxView && tx.#attempt.isRolledBack
+  }
+
   get signal(): AbortSignal {
     return this.#attempt.signal
   }

@@ -41,6 +41,7 @@ const PAGES: Readonly<Record<string, string>> = {
   restore: 'backup.md#restoring',
   export: 'backup.md#export-and-import',
   import: 'backup.md#export-and-import',
+  queue: 'recipes.md#work-queue',
   table: 'tables.md#the-command-line-and-sql',
   sql: 'tables.md#the-command-line-and-sql',
   files: 'files.md',

@@ -16,6 +16,7 @@ import { type BackendOf, HttpAccess } from './access/http-access.ts'
 import type { FILE_ENDPOINTS } from './api/files.ts'
 import type { InspectionEndpoint } from './api/inspection.ts'
 import { openApiDocument } from './api/openapi.ts'
+import type { QUEUE_ENDPOINTS } from './api/queues.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
@@ -36,6 +37,7 @@ import { ClusterRoutes } from './routes/cluster.ts'
 import type { FileRoutes } from './routes/files.ts'
 import { KeyRoutes } from './routes/keys.ts'
 import { LockRoutes } from './routes/locks.ts'
+import type { QueueRoutes } from './routes/queues.ts'
 import { getRedisValue } from './routes/redis.ts'
 import { ScanRoutes } from './routes/scans.ts'
 import { TransactionRoutes } from './routes/transactions.ts'
@@ -84,6 +86,7 @@ const TIMEOUT_CHECK_MS = 2_000
 type Handler = (request: FastifyRequest, reply: FastifyReply) => void | Promise<void>
 
 type FileEndpoint = keyof typeof FILE_ENDPOINTS
+type QueueEndpoint = keyof typeof QUEUE_ENDPOINTS
 
 type Handlers = Readonly<Record<EndpointName, Handler>>
 
@@ -150,6 +153,7 @@ function addAllRoutes(
   addRoutes(app, { ...createKeyHandlers(backendOf, bodies, inspection), ...inspection.handlers })
   addRoutes(app, createHandlers(backendOf, metrics, watches, bodies))
   addRoutes(app, createFileHandlers(backendOf, logger))
+  addRoutes(app, createQueueHandlers(backendOf, bodies))
   addErrorHandlers(app, logger)
   return { watches, bodies, inspection }
 }
@@ -327,7 +331,10 @@ function createHandlers(
   metrics: HttpMetrics,
   watches: WatchRoutes,
   bodies: RequestBodies
-): Omit<Handlers, FileEndpoint | InspectionEndpoint | keyof ReturnType<typeof createKeyHandlers>> {
+): Omit<
+  Handlers,
+  FileEndpoint | QueueEndpoint | InspectionEndpoint | keyof ReturnType<typeof createKeyHandlers>
+> {
   const locks = new LockRoutes(backend, bodies)
   const transactions = new TransactionRoutes(backend, bodies)
   const cluster = new ClusterRoutes(backend, bodies)
@@ -374,6 +381,28 @@ function createFileHandlers(backend: BackendOf, logger: Logger): Pick<Handlers, 
     await (await routes).handle(request, reply)
   }
   return { getFile: handle, putFile: handle, deleteFile: handle }
+}
+
+/** Creates handlers that import the queue modules on the first request for a queue. */
+function createQueueHandlers(
+  backend: BackendOf,
+  bodies: RequestBodies
+): Pick<Handlers, QueueEndpoint> {
+  let loaded: Promise<QueueRoutes> | undefined
+  const handler =
+    (serve: (routes: QueueRoutes, reply: FastifyReply) => void): Handler =>
+    async (_request, reply) => {
+      loaded ??= import('./routes/queues.ts').then((it) => new it.QueueRoutes(backend, bodies))
+      serve(await loaded, reply)
+      await reply
+    }
+  return {
+    addJob: handler((routes, reply) => routes.add(reply)),
+    countJobs: handler((routes, reply) => routes.count(reply)),
+    deadLetters: handler((routes, reply) => routes.listDead(reply)),
+    retryJob: handler((routes, reply) => routes.removeDead('retry', reply)),
+    discardJob: handler((routes, reply) => routes.removeDead('discard', reply))
+  }
 }
 
 function addErrorHandlers(app: FastifyInstance, logger: Logger): void {

@@ -42,7 +42,7 @@ export interface Job<T, V = unknown> {
   readonly signal: AbortSignal
   /**
    * Runs a transaction that also removes the job, so its writes happen once. Rejects with `fenced`
-   * or `lock_lost` if the job is no longer this worker's. Unless it succeeds, the attempt fails.
+   * or `lock_lost` if the job is no longer this worker's. Unless it commits, the attempt fails.
    */
   complete<R>(run: (tx: Tx<V>) => Promise<R> | R): Promise<R>
 }
@@ -56,6 +56,21 @@ export interface DeadLetter<T> {
   readonly error: string
 }
 
+/** Options of `deadLetters`. */
+export interface DeadLetterOptions extends CallOptions {
+  /** Begins after the dead letter with this id. */
+  after?: string
+}
+
+/** The numbers of jobs in a queue. They are counted one after another, so they are no snapshot. */
+export interface JobCounts {
+  /** The jobs that are waiting, delayed or running. */
+  readonly pending: number
+  /** The pending jobs that are not due yet, including those that wait for their next attempt. */
+  readonly delayed: number
+  readonly dead: number
+}
+
 /** A queue of jobs with values of type `T`. It is stored in one partition. */
 export interface Queue<T, V = unknown> {
   /** Adds a job when `tx` commits, and returns its id. */
@@ -66,8 +81,10 @@ export interface Queue<T, V = unknown> {
    * permanent error, such as `forbidden`, and if a handler throws after `job.complete`.
    */
   work(options: WorkOptions, handler: (job: Job<T, V>) => unknown): Promise<void>
-  /** Iterates over the jobs that have used up their attempts. */
-  deadLetters(options?: CallOptions): AsyncIterableIterator<DeadLetter<T>>
+  /** Counts the jobs, which takes as long as a scan of their keys. */
+  counts(options?: CallOptions): Promise<JobCounts>
+  /** Iterates over the jobs that have used up their attempts, in the order of their ids. */
+  deadLetters(options?: DeadLetterOptions): AsyncIterableIterator<DeadLetter<T>>
   /** Gives a dead letter all its attempts again. Resolves with false if there is no such letter. */
   retry(id: string, options?: CallOptions): Promise<boolean>
   /** Deletes a dead letter. Resolves with false if there is no such letter. */

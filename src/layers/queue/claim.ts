@@ -58,12 +58,14 @@ export class Claim<T, V> {
     await this.#write(KEYS_OF_PENDING_JOB.map((kind) => ({ delete: jobKey(kind, this.id) })))
   }
 
-  complete<R>(run: (tx: Tx<V>) => Promise<R> | R): Promise<R> {
-    const complete = async (tx: Tx<V>): Promise<R> => {
+  /** If `run` rolls the transaction back, the job stays pending. */
+  complete<R>(run: (tx: Tx<V>) => Promise<R> | R): Promise<{ result: R; isRolledBack: boolean }> {
+    const complete = async (tx: Tx<V>) => {
       const own = TxView.rebase(tx, this.#store.namespace)
       for (const check of this.#checks) own.check(check)
       for (const kind of KEYS_OF_PENDING_JOB) own.delete(jobKey(kind, this.id))
-      return await run(tx)
+      const result: R = await run(tx)
+      return { result, isRolledBack: TxView.isRolledBack(tx) }
     }
     return this.#store.kv.transaction(complete, { signal: this.lock.signal })
   }

@@ -11,6 +11,11 @@ export type HandlerOutcome =
   | { readonly type: 'returned' | 'completed' }
   | { readonly type: 'failed'; readonly error: unknown }
 
+const ROLLED_BACK: HandlerOutcome = {
+  type: 'failed',
+  error: 'the transaction of complete() was rolled back'
+}
+
 /** Runs one attempt. Rejects if the handler throws although it has completed its job. */
 export async function callHandler<T, V>(
   handler: Handler<T, V>,
@@ -23,9 +28,11 @@ export async function callHandler<T, V>(
     if (typeof run !== 'function') throw invalid('the argument of complete() must be a function')
     if (!mayComplete) throw invalid('call complete() only once, and before the handler returns')
     mayComplete = false
-    const result = claim.complete(run)
-    completion = result.then(
-      () => ({ type: 'completed' }),
+    const committed = claim.complete(run)
+    const result = committed.then((outcome) => outcome.result)
+    // This also handles the rejection of `result`, which a handler need not await.
+    completion = Promise.all([committed, result]).then(
+      ([{ isRolledBack }]) => (isRolledBack ? ROLLED_BACK : { type: 'completed' }),
       (error: unknown) => ({ type: 'failed', error })
     )
     return result

@@ -1,2 +1,11 @@
-export type { AddOptions, DeadLetter, Job, Queue, QueueOptions, WorkOptions } from './api.ts'
+export type {
+  AddOptions,
+  DeadLetter,
+  DeadLetterOptions,
+  Job,
+  JobCounts,
+  Queue,
+  QueueOptions,
+  WorkOptions
+} from './api.ts'
 export { queue } from './queue.ts'

@@ -1,12 +1,21 @@
 import { utf8Text } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { hex } from '../../base/protocol/ids.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
 import { JOB_KEYS } from '../../base/protocol/queue.ts'
 import type { CallOptions, KeyMesh, Tx } from '../../client/api.ts'
 import { checkInteger, checkNames, checkValue, describeArgument } from '../../client/arguments.ts'
 import { TxView } from '../../client/transaction-attempt.ts'
-import type { AddOptions, DeadLetter, Job, Queue, QueueOptions, WorkOptions } from './api.ts'
+import type {
+  AddOptions,
+  DeadLetter,
+  DeadLetterOptions,
+  Job,
+  JobCounts,
+  Queue,
+  QueueOptions,
+  WorkOptions
+} from './api.ts'
+import { newJobId, prefixOfQueue } from './names.ts'
 import { NO_BYTES, Store } from './store.ts'
 import { Worker } from './worker.ts'
 
@@ -22,10 +31,7 @@ export function queue<T = unknown, V = unknown>(
   name: string,
   options: QueueOptions<T> = {}
 ): Queue<T, V> {
-  if (typeof name !== 'string' || !/^[^{}]+$/.test(name)) {
-    throw invalid(`the name of a queue must be text without braces, not ${describeArgument(name)}`)
-  }
-  return new JobQueue(new Store(kv, `queue/{${name}}/`, options))
+  return new JobQueue(new Store(kv, prefixOfQueue(name), options))
 }
 
 class JobQueue<T, V> implements Queue<T, V> {
@@ -40,7 +46,7 @@ class JobQueue<T, V> implements Queue<T, V> {
     checkNames(options, ['delay'])
     const ttl = checkInteger(options.delay, 'delay', 0, TTL_MS_MAX) ?? 0
     const own = TxView.rebase(tx, this.#store.namespace)
-    const id = this.#newId(ttl)
+    const id = newJobId(this.#store.raw.runtime, ttl, this.#added++)
     own.put(JOB_KEYS.pending + id, checkValue(this.#store.codec, value))
     if (ttl > 0) own.put(JOB_KEYS.delay + id, NO_BYTES, { ttl })
     return id
@@ -50,11 +56,20 @@ class JobQueue<T, V> implements Queue<T, V> {
     await new Worker(this.#store, options, handler).run()
   }
 
-  async *deadLetters(options: CallOptions = {}): AsyncIterableIterator<DeadLetter<T>> {
+  async counts(options: CallOptions = {}): Promise<JobCounts> {
     checkNames(options, ['signal', 'timeout'])
+    const count = (prefix: string) => this.#store.raw.count({ ...options, prefix })
+    const delayed = await count(JOB_KEYS.delay)
+    return { pending: await count(JOB_KEYS.pending), delayed, dead: await count(JOB_KEYS.dead) }
+  }
+
+  async *deadLetters(options: DeadLetterOptions = {}): AsyncIterableIterator<DeadLetter<T>> {
+    checkNames(options, ['signal', 'timeout', 'after'])
+    const { after, ...call } = options
+    const start = after === undefined ? '' : `${checkId(after)}\0`
     const { raw, codec } = this.#store
-    for await (const entry of raw.namespace(JOB_KEYS.dead, { codec }).scan(options)) {
-      const error = await raw.namespace(JOB_KEYS.error).get(entry.keyBytes, options)
+    for await (const entry of raw.namespace(JOB_KEYS.dead, { codec }).scan({ ...call, start })) {
+      const error = await raw.namespace(JOB_KEYS.error).get(entry.keyBytes, call)
       yield {
         id: entry.key,
         error: utf8Text(error ?? NO_BYTES) ?? '',
@@ -74,8 +89,7 @@ class JobQueue<T, V> implements Queue<T, V> {
   }
 
   async #removeDeadLetter(id: string, retries: boolean, options?: CallOptions): Promise<boolean> {
-    if (typeof id !== 'string')
-      throw invalid(`the id of a job must be a string, not ${describeArgument(id)}`)
+    checkId(id)
     return await this.#store.raw.transaction(async (tx) => {
       const value = await tx.get(JOB_KEYS.dead + id)
       if (value === undefined) return false
@@ -85,12 +99,9 @@ class JobQueue<T, V> implements Queue<T, V> {
       return true
     }, options)
   }
+}
 
-  /** Ids sort by when the job is due. This client's clock thus affects only the order of jobs. */
-  #newId(delayMs: number): string {
-    const { runtime } = this.#store.raw
-    const digits = (number: number, length: number) => number.toString(16).padStart(length, '0')
-    const dueAt = digits(Math.max(0, Math.floor(runtime.now())) + delayMs, 12)
-    return dueAt + digits(this.#added++ % 2 ** 16, 4) + hex(runtime.randomBytes(8))
-  }
+function checkId(id: string): string {
+  if (typeof id === 'string') return id
+  throw invalid(`the id of a job must be a string, not ${describeArgument(id)}`)
 }

@@ -1,6 +1,4 @@
 import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
-import { invalid } from '../../base/protocol/errors.ts'
-import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
 import { JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
 import type { Codec, KeyMesh } from '../../client/api.ts'
 import { bytes } from '../../client/codecs.ts'
@@ -9,6 +7,7 @@ import type { Namespace } from '../../client/namespace.ts'
 import { toPromise } from '../../client/promises.ts'
 import type { OnOutcome } from '../../client/routing/types.ts'
 import type { QueueOptions } from './api.ts'
+import { checkOnePartition } from './names.ts'
 
 export const NO_BYTES: Uint8Array = new Uint8Array(0)
 const POLL_OPTIONS = { timeoutMs: JOB_POLL_MS + 1_000, admitted: true } as const
@@ -33,10 +32,7 @@ export class Store<T, V> {
     this.namespace = this.client.namespace.child(prefix, { codec: bytes })
     this.values = this.client.namespace.child(prefix, options)
     this.#prefix = this.namespace.fullKey('')
-    if (partitionOfPrefix(this.#prefix, 1) === undefined)
-      throw invalid(
-        'the namespace has an empty tag, {}, so the queue would not be in one partition'
-      )
+    checkOnePartition(this.#prefix)
   }
 
   get codec(): Codec<T> {

@@ -85,6 +85,27 @@ test('a failing job backs off, becomes a dead letter, and is retried or discarde
   })
 })
 
+test('a completion that is rolled back fails its attempt', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [kv] = sim.clients
+    const jobs = queue<number>(kv, 'q')
+    await addAll(kv, jobs, 1)
+    const stop = new AbortController()
+    const working = jobs.work({ attempts: 2, backoff: 400, signal: stop.signal }, async (job) => {
+      await job.complete((tx) => tx.rollback())
+      if (job.attempt === 1) throw new Error('declined')
+    })
+    await Promise.race([working, until(sim, async () => (await jobs.counts()).delayed === 1)])
+    await Promise.race([working, until(sim, async () => (await jobs.counts()).dead === 1)])
+    expect(await jobs.counts()).toEqual({ pending: 0, delayed: 0, dead: 1 })
+    expect(await collect(jobs.deadLetters())).toMatchObject([
+      { error: expect.stringContaining('rolled back') }
+    ])
+    stop.abort()
+    await working
+  })
+})
+
 test('a job that crashes its workers becomes a dead letter', async () => {
   await simulate(SMALL, async (sim) => {
     const [kv] = sim.clients

@@ -2,6 +2,7 @@ import { CODES, type Code } from '../../../base/protocol/errors.ts'
 import { TRACE_HEADER } from '../tracing.ts'
 import { FILE_SCHEMAS, PATH_PARAMETER } from './files.ts'
 import { PARTITION_PARAMETER } from './inspection.ts'
+import { QUEUE_PARAMETER } from './queues.ts'
 import { DATABASE_PARAMETER } from './redis.ts'
 import { PROBLEM, RESPONSE_HEADERS } from './schemas.ts'
 import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
@@ -131,6 +132,7 @@ function operation(operationId: string, endpoint: Endpoint, names: SchemaNames):
     ...(path.includes('{database}') ? [DATABASE_PARAMETER] : []),
     ...(path.includes('{key}') ? [KEY_PARAMETER] : []),
     ...(path.includes('{path}') ? [PATH_PARAMETER] : []),
+    ...(path.includes('{queue}') ? [QUEUE_PARAMETER] : []),
     ...(path.includes('{id}') ? [ID_PARAMETER] : []),
     ...(path.includes('{partition}') ? [PARTITION_PARAMETER] : []),
     ...parametersIn('query', query),

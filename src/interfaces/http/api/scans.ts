@@ -65,7 +65,7 @@ export const partialAfter = {
     '`missingPartitions` and no cursor. Repeat the request without this parameter to complete it.'
 } as const
 
-const bytes = {
+export const bytes = {
   oneOf: [{ type: 'string' }, strictObject(['base64'], { base64: { type: 'string' } })]
 } as const
 

@@ -21,6 +21,7 @@ import {
   RENEW_RESPONSE,
   token
 } from './locks.ts'
+import { QUEUE_ENDPOINTS } from './queues.ts'
 import { GET_REDIS_VALUE } from './redis.ts'
 import {
   COUNT_RESPONSE,
@@ -325,6 +326,7 @@ export const API = {
     responses: { 200: LOCK_STATE_RESPONSE },
     errors: ['unavailable', 'timeout']
   },
+  ...QUEUE_ENDPOINTS,
   redisValue: GET_REDIS_VALUE,
   ...FILE_ENDPOINTS,
   cluster: {

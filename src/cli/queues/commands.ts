@@ -1,0 +1,61 @@
+import { CLIENT_SETTINGS } from '../client-settings.ts'
+import { type CliCommand, options } from '../command-spec.ts'
+import { anyText, duration } from '../settings.ts'
+
+const PREFIX = anyText('prefix', 'P', 'the namespace of the queue')
+const QUEUE = ['QUEUE', 'the name of the queue'] as const
+const IDS = ['ID...', 'the id of the dead letter'] as const
+
+export const QUEUE_COMMANDS: readonly CliCommand[] = [
+  {
+    kind: 'client',
+    name: 'queue add',
+    args: [QUEUE, ['VALUE', 'the job; - reads standard input']],
+    summary: 'add a job',
+    description: 'Adds a job for the workers of keymesh/queue, and prints its id.',
+    options: options(CLIENT_SETTINGS, [PREFIX, duration('delay', 'postpone the job')]),
+    examples: [`keymesh queue add charges '{"order":7}' --delay 5m`],
+    run: async (invocation) => (await import('./jobs.ts')).add(invocation)
+  },
+  {
+    kind: 'client',
+    name: 'queue counts',
+    args: [QUEUE],
+    summary: 'count jobs',
+    description: 'Counts the dead letters and the pending jobs, which include the running ones.',
+    options: options(CLIENT_SETTINGS, [PREFIX]),
+    examples: ['keymesh queue counts charges'],
+    run: async (invocation) => (await import('./jobs.ts')).counts(invocation)
+  },
+  {
+    kind: 'client',
+    name: 'queue dead',
+    args: [QUEUE],
+    summary: 'list dead letters',
+    description:
+      'Prints one line per dead letter: its id, value and last error, separated by tabs.',
+    options: options(CLIENT_SETTINGS, [PREFIX]),
+    examples: ['keymesh queue dead charges'],
+    run: async (invocation) => (await import('./jobs.ts')).dead(invocation)
+  },
+  {
+    kind: 'client',
+    name: 'queue retry',
+    args: [QUEUE, IDS],
+    summary: 'retry dead letters',
+    description: 'Gives dead letters all their attempts again. Exits with 1 if one does not exist.',
+    options: options(CLIENT_SETTINGS, [PREFIX]),
+    examples: ['keymesh queue dead charges | cut -f1 | xargs keymesh queue retry charges'],
+    run: async (invocation) => (await import('./jobs.ts')).removeDead('retry', invocation)
+  },
+  {
+    kind: 'client',
+    name: 'queue discard',
+    args: [QUEUE, IDS],
+    summary: 'delete dead letters',
+    description: 'Deletes dead letters. Exits with 1 if one does not exist.',
+    options: options(CLIENT_SETTINGS, [PREFIX]),
+    examples: ['keymesh queue discard charges 01a2b3c4d5e600008f3e5a7c9b1d2e4f'],
+    run: async (invocation) => (await import('./jobs.ts')).removeDead('discard', invocation)
+  }
+]

@@ -1,0 +1,78 @@
+import { utf8 } from '../../base/protocol/bytes.ts'
+import type { CallOptions, KeyMesh } from '../../client/api.ts'
+import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
+import type { DeadLetter, Queue } from '../../layers/queue/api.ts'
+import { queue } from '../../layers/queue/queue.ts'
+import { withClient } from '../connection.ts'
+import { argumentBytes, readStdinValue } from '../input.ts'
+import { formatCount } from '../progress.ts'
+import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { jsonList, lines, printItems } from '../streamed-output.ts'
+import { formatBytes } from '../table.ts'
+
+type Letter = DeadLetter<Uint8Array>
+
+function withQueue<T>(
+  { args: [name = ''], values, connection, signal }: Invocation,
+  work: (
+    jobs: Queue<Uint8Array, Uint8Array>,
+    call: CallOptions,
+    kv: KeyMesh<Uint8Array>
+  ) => Promise<T>
+): Promise<T> {
+  const prefix = (values.get('prefix') as string | undefined) ?? ''
+  const call = { signal, timeout: connection.timeoutMs }
+  return withClient(connection, signal, (kv) => work(queue(kv.namespace(prefix), name), call, kv))
+}
+
+export async function add(invocation: Invocation): Promise<CommandResult> {
+  const {
+    args: [, text = ''],
+    values,
+    signal
+  } = invocation
+  const delay = (values.get('delay') as number | undefined) ?? 0
+  const value =
+    text === '-'
+      ? await readStdinValue(signal)
+      : argumentBytes('VALUE', text, 'use - to read a binary value from standard input')
+  const id = await withQueue(invocation, (jobs, call, kv) =>
+    kv.transaction(async (tx) => jobs.add(tx, value, { delay }), call)
+  )
+  return { json: () => ({ id }), plain: () => id, exitCode: EXIT.done }
+}
+
+export async function counts(invocation: Invocation): Promise<CommandResult> {
+  const result = await withQueue(invocation, (jobs, call) => jobs.counts(call))
+  const plain = `${result.pending} pending (${result.delayed} delayed), ${result.dead} dead`
+  return { json: () => result, plain: () => plain, exitCode: EXIT.done }
+}
+
+export function dead(invocation: Invocation): Promise<StreamedResult> {
+  const asJson = ({ id, value, error }: Letter) =>
+    JSON.stringify({ id, value: jsonBytes(value), error })
+  const asText = ({ id, value, error }: Letter) =>
+    [utf8(id), value, utf8(error)].map((field) => formatBytes(field)).join('\t')
+  const format =
+    invocation.values.get('json') === true ? jsonList('entries', asJson) : lines(asText)
+  return withQueue(invocation, (jobs, call) => printItems(jobs.deadLetters(call), format))
+}
+
+export async function removeDead(
+  method: 'retry' | 'discard',
+  invocation: Invocation
+): Promise<CommandResult> {
+  const ids = invocation.args.slice(1)
+  const missing: string[] = []
+  await withQueue(invocation, async (jobs, call) => {
+    for (const id of ids) if (!(await jobs[method](id, call))) missing.push(id)
+  })
+  const count = ids.length - missing.length
+  const verb = method === 'retry' ? 'retried' : 'discarded'
+  const notes = missing.map((id) => `\nthere is no dead letter ${JSON.stringify(id)}`)
+  return {
+    json: () => ({ [verb]: count, missing }),
+    plain: () => `${verb} ${formatCount(count, 'dead letter')}${notes.join('')}`,
+    exitCode: missing.length === 0 ? EXIT.done : EXIT.no
+  }
+}

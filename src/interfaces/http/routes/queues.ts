@@ -1,0 +1,261 @@
+import { createHash } from 'node:crypto'
+import type { FastifyReply } from 'fastify'
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { realClock, realTimers } from '../../../base/platform/system.ts'
+import { concatBytes, utf8 } from '../../../base/protocol/bytes.ts'
+import { type Code, errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { JOB_KEYS } from '../../../base/protocol/queue.ts'
+import type { CallOptions } from '../../../client/api.ts'
+import { bytes } from '../../../client/codecs.ts'
+import type { TransactionOutcome } from '../../../client/operations/transaction-steps.ts'
+import type { Queue } from '../../../layers/queue/api.ts'
+import { checkOnePartition, newJobId, prefixOfQueue } from '../../../layers/queue/names.ts'
+import { queue } from '../../../layers/queue/queue.ts'
+import type { Backend, OperationOptions } from '../../backend/backend.ts'
+import { clientOf } from '../../backend/client.ts'
+import type { BackendOf } from '../access/http-access.ts'
+import { DEAD_LETTERS_LIMIT } from '../api/queues.ts'
+import { API } from '../api/table.ts'
+import { BadRequest, quoteValue } from '../bad-request.ts'
+import type { RequestBodies } from '../body.ts'
+import {
+  digestOfTransaction,
+  type IdempotencyKey,
+  idempotentRequestOf,
+  readIdempotencyKey,
+  transactIdempotent
+} from '../idempotency.ts'
+import { jsonBytes } from '../json-bytes.ts'
+import { pathParameterOf, requestReader } from '../request.ts'
+import { runCancellable, sendError } from '../response.ts'
+import { type Change, type ChangeOutcome, runChange, serveChange } from '../stored-responses.ts'
+import { traceOf } from '../tracing.ts'
+import { ScanSlots } from './scan-slots.ts'
+
+const READERS = {
+  add: requestReader(API.addJob),
+  count: requestReader(API.countJobs),
+  listDead: requestReader(API.deadLetters),
+  retry: requestReader(API.retryJob),
+  discard: requestReader(API.discardJob)
+} as const
+
+/** A page of dead letters ends when its values and errors have reached this size. */
+const PAGE_BYTES = 256 * 1024
+const NO_BYTES = new Uint8Array(0)
+/** No header has a NUL, and a user's own keys continue with hex digits. */
+const JOB_KEY_PREFIX = utf8('\0job ')
+const BUSY = failure(
+  'overloaded',
+  'the request timed out waiting for other reads of queues on this node; retry later'
+)
+const TIMED_OUT = failure('timeout', 'the queue was not read in time; retry with a longer timeout')
+const CANCELLED = failure('unavailable', 'the client has disconnected')
+
+type Finish = (outcome: ChangeOutcome) => void
+type Use = (jobs: Queue<Uint8Array>, options: CallOptions) => Promise<object>
+
+interface QueueRequest {
+  readonly query: { readonly prefix?: string }
+  readonly timeoutMs: number
+}
+
+interface NewJob {
+  /** The prefix of the queue's keys. */
+  readonly prefix: string
+  readonly id: string
+  readonly value: Uint8Array
+  readonly delayMs: number
+  readonly idempotencyKey: IdempotencyKey | undefined
+}
+
+export class QueueRoutes {
+  readonly #backend: BackendOf
+  readonly #bodies: RequestBodies
+  /** The pages of scans are outside the output budget, so reads take turns. */
+  readonly #slots = new ScanSlots(realClock, realTimers)
+  #added = 0
+
+  constructor(backend: BackendOf, bodies: RequestBodies) {
+    this.#backend = backend
+    this.#bodies = bodies
+  }
+
+  /**
+   * With an idempotency key, it first stores the job's id as the response, so that every repeat
+   * writes the same keys. That write is then applied once, even if this node crashes in between.
+   */
+  add(reply: FastifyReply): void {
+    const { request } = reply
+    const { query, headers, timeoutMs } = READERS.add(request)
+    const { delay: delayMs = 0 } = query
+    const prefix = prefixOf(reply, query)
+    const backend = this.#backend(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
+    const limits = { bytesMax: VALUE_BYTES_MAX, timeoutMs }
+    this.#bodies.read(request, reply, limits, (value, remainingMs) => {
+      const options = { timeoutMs: remainingMs, trace: traceOf(request) }
+      const id = newJobId(clientOf(backend).runtime, delayMs, this.#added++)
+      const job = { prefix, id, value, delayMs, idempotencyKey }
+      const run = (finish: Finish) => addJob(backend, job, options, finish)
+      serveChange(reply, backend, { idempotency: undefined, run }, options)
+    })
+  }
+
+  count(reply: FastifyReply): void {
+    this.#read(reply, READERS.count(reply.request), (jobs, options) => jobs.counts(options))
+  }
+
+  listDead(reply: FastifyReply): void {
+    const parsed = READERS.listDead(reply.request)
+    const { after, limit = DEAD_LETTERS_LIMIT.default } = parsed.query
+    this.#read(reply, parsed, async (jobs, options) => {
+      const entries: { readonly id: string }[] = []
+      let size = 0
+      const start = after === undefined ? {} : { after }
+      for await (const { id, value, error } of jobs.deadLetters({ ...options, ...start })) {
+        if (entries.length === limit || size >= PAGE_BYTES)
+          return { entries, next: entries.at(-1)?.id }
+        const entry = { id, value: jsonBytes(value), error }
+        entries.push(entry)
+        size += id.length + value.length + error.length
+      }
+      return { entries }
+    })
+  }
+
+  removeDead(call: 'retry' | 'discard', reply: FastifyReply): void {
+    const { request } = reply
+    const { query, headers, timeoutMs } = READERS[call](request)
+    const { id } = query
+    if (id === undefined) throw new BadRequest('id is missing; give the id of a dead letter')
+    const backend = this.#backend(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
+    const prefix = utf8(prefixOf(reply, query))
+    const idempotency = idempotentRequestOf(idempotencyKey, `${call}Job`, prefix, { id })
+    const run: Change['run'] = (finish) => {
+      const use: Use = async (jobs, options) => ({ existed: await jobs[call](id, options) })
+      const stop = this.#start(reply, { query, timeoutMs }, use, finish)
+      return () => stop.abort(errorOf(CANCELLED))
+    }
+    serveChange(reply, backend, { idempotency, run }, { timeoutMs, trace: traceOf(request) })
+  }
+
+  #read(reply: FastifyReply, request: QueueRequest, use: Use): void {
+    prefixOf(reply, request.query)
+    const start = (finish: Finish): Cancel =>
+      this.#slots.acquire(
+        request.timeoutMs,
+        (remainingMs, leave) => {
+          const stopTimer = realTimers.after(remainingMs, () => stop.abort(errorOf(TIMED_OUT)))
+          const stop = this.#start(reply, request, use, (outcome) => {
+            stopTimer()
+            leave()
+            finish(outcome)
+          })
+          return () => stop.abort(errorOf(CANCELLED))
+        },
+        () => finish({ ok: false, failure: BUSY })
+      )
+    runCancellable(reply, start, (outcome) => {
+      if (outcome.ok) reply.send(outcome.body)
+      else sendError(reply, outcome.failure)
+    })
+  }
+
+  /** Runs `use` with the caller's permissions. Aborting the result cancels it. */
+  #start(reply: FastifyReply, { query, timeoutMs }: QueueRequest, use: Use, finish: Finish) {
+    const { request } = reply
+    const stop = new AbortController()
+    const run = async (): Promise<object> => {
+      const kv = clientOf(this.#backend(request), traceOf(request)).namespace(query.prefix ?? '')
+      const jobs = queue(kv, nameOf(reply), { codec: bytes })
+      return await use(jobs, { signal: stop.signal, timeout: timeoutMs })
+    }
+    run().then(
+      (body) => finish({ ok: true, body, groups: [] }),
+      (error: unknown) => {
+        if (!(error instanceof KeyMeshError)) throw error
+        finish({ ok: false, failure: failure(error.code as Code, error.message, error.outcome) })
+      }
+    )
+    return stop
+  }
+}
+
+function addJob(backend: Backend, job: NewJob, options: OperationOptions, finish: Finish): Cancel {
+  const { prefix, delayMs, idempotencyKey } = job
+  if (idempotencyKey === undefined) return writeJob(backend, job, options, finish)
+  const idempotency = idempotentRequestOf(idempotencyKey, 'addJob', job.value, { prefix, delayMs })
+  const chooseId: Change['run'] = (done) => {
+    done({ ok: true, body: { id: job.id }, groups: [] })
+    return () => {}
+  }
+  const deadline = realClock.monotonic() + options.timeoutMs
+  let cancelWrite: Cancel | undefined
+  const deps = { backend, clock: realClock }
+  const cancelChoice = runChange(deps, { idempotency, run: chooseId }, options, (chosen) => {
+    if (!chosen.ok) return finish(chosen)
+    const { id } = chosen.body as { readonly id: string }
+    const key = concatBytes([
+      JOB_KEY_PREFIX,
+      createHash('sha256').update(idempotencyKey.key).digest()
+    ])
+    const timeoutMs = Math.max(1, Math.floor(deadline - realClock.monotonic()))
+    const chosenJob = { ...job, id, idempotencyKey: { ...idempotencyKey, key } }
+    cancelWrite = writeJob(backend, chosenJob, { ...options, timeoutMs }, finish)
+  })
+  return () => (cancelWrite ?? cancelChoice)()
+}
+
+function writeJob(
+  backend: Backend,
+  job: NewJob,
+  options: OperationOptions,
+  finish: Finish
+): Cancel {
+  const { prefix, id, value, delayMs, idempotencyKey } = job
+  const keyOf = (kind: string): Uint8Array => utf8(prefix + kind + id)
+  const pending = { type: 'put', key: keyOf(JOB_KEYS.pending), value } as const
+  const delay = {
+    type: 'put',
+    key: keyOf(JOB_KEYS.delay),
+    value: NO_BYTES,
+    ttlMs: delayMs
+  } as const
+  const transaction = { if: [], steps: delayMs > 0 ? [pending, delay] : [pending], otherwise: [] }
+  const done = (outcome: TransactionOutcome): void =>
+    finish(outcome.ok ? { ok: true, body: { id }, groups: outcome.groups } : outcome)
+  if (pending.key.length > KEY_BYTES_MAX) {
+    const message = `the job's key has ${pending.key.length} bytes; the maximum is ${KEY_BYTES_MAX}`
+    finish({ ok: false, failure: failure('too_large', `${message}. Use a shorter name or prefix`) })
+    return () => {}
+  }
+  if (idempotencyKey === undefined) return backend.transact(transaction, options, done)
+  const digest = digestOfTransaction(transaction)
+  return transactIdempotent(backend, { transaction, idempotencyKey, digest }, options, done)
+}
+
+/** Returns the prefix of the queue's keys. Throws BadRequest if there can be no such queue. */
+function prefixOf(reply: FastifyReply, { prefix = '' }: QueueRequest['query']): string {
+  try {
+    const full = prefix + prefixOfQueue(nameOf(reply))
+    checkOnePartition(utf8(full))
+    return full
+  } catch (error) {
+    if (!(error instanceof KeyMeshError)) throw error
+    throw new BadRequest(error.message)
+  }
+}
+
+function nameOf({ request }: FastifyReply): string {
+  const text = pathParameterOf(request)
+  try {
+    return decodeURIComponent(text)
+  } catch (error) {
+    if (!(error instanceof URIError)) throw error
+    const problem = `the name ${quoteValue(text)} is not percent-encoded UTF-8`
+    throw new BadRequest(`${problem}; write a literal % as %25`)
+  }
+}

@@ -1,0 +1,130 @@
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { Queue } from '../../../src/layers/queue/api.ts'
+import { queue } from '../../../src/layers/queue/queue.ts'
+import { createNode, type Node } from '../../../src/node/index.ts'
+import { runCommand } from '../command.ts'
+import { NodeSandbox } from '../harness.ts'
+
+// Queues over HTTP and on the command line, together with the workers of the library.
+
+const sandbox = new NodeSandbox()
+let node: Node
+
+beforeAll(async () => {
+  const data = join(sandbox.directory, 'node')
+  node = await createNode({ data, listen: '127.0.0.1:0', http: 0, bootstrap: true, partitions: 4 })
+  await node.ready
+})
+
+afterAll(async () => {
+  await node.stop()
+  await sandbox[Symbol.asyncDispose]()
+})
+
+async function send(line: string, body: string | null = null, headers = {}) {
+  const [method = '', path] = line.split(' ')
+  const url = new URL(`/v1/queues/${path}`, node.http)
+  const response = await fetch(url, { method, body, headers })
+  return (await response.json()) as { id: string; next?: string; entries: { id: string }[] }
+}
+
+/** Fails the next `count` jobs for good, and returns their values. */
+async function failJobs(jobs: Queue<unknown>, count: number): Promise<unknown[]> {
+  const stop = new AbortController()
+  const values: unknown[] = []
+  await jobs.work({ attempts: 1, signal: stop.signal }, ({ value }) => {
+    if (values.push(value) === count) stop.abort()
+    throw new Error('no\tluck')
+  })
+  return values
+}
+
+test('HTTP adds and counts jobs, and lists, retries and discards dead letters', async () => {
+  const jobs = queue(node.kv.namespace('app/'), 'é/dead')
+  const at = (call: string, query = '') => `%C3%A9/dead/${call}?prefix=app/${query}`
+  const ids: string[] = []
+  for (const order of [1, 2, 3])
+    ids.push((await send(`POST ${at('jobs')}`, `{"order":${order}}`)).id)
+  await send(`POST ${at('jobs', '&delay=600000')}`, '4')
+  expect(await send(`GET ${at('counts')}`)).toEqual({ pending: 4, delayed: 1, dead: 0 })
+  expect(await failJobs(jobs, 3)).toEqual([{ order: 1 }, { order: 2 }, { order: 3 }])
+
+  const entries = ids.map((id, i) => ({
+    id,
+    value: `{"order":${i + 1}}`,
+    error: 'Error: no\tluck'
+  }))
+  expect(await send(`GET ${at('dead', '&limit=2')}`)).toEqual({
+    entries: entries.slice(0, 2),
+    next: ids[1]
+  })
+  expect(await send(`GET ${at('dead', `&after=${ids[1]}`)}`)).toEqual({ entries: entries.slice(2) })
+  const retry = `POST ${at('retry', `&id=${ids[0]}`)}`
+  const once = { 'idempotency-key': 'retry' }
+  expect([
+    await send(retry, null, once),
+    await send(retry, null, once),
+    await send(retry),
+    await send(`DELETE ${at('dead', `&id=${ids[1]}`)}`)
+  ]).toEqual([true, true, false, true].map((existed) => ({ existed })))
+  expect(await jobs.counts()).toEqual({ pending: 2, delayed: 1, dead: 1 })
+})
+
+test('a repeated request adds its job once, also after the job has run', async () => {
+  const jobs = queue(node.kv, 'once')
+  const add = (value = '1') => send('POST once/jobs', value, { 'idempotency-key': 'add' })
+  const [first, ...repeats] = await Promise.all([add(), add(), add()])
+  expect(first).toEqual({ id: expect.any(String) })
+  expect(repeats).toEqual([first, first])
+  await failJobs(jobs, 1)
+  expect(await add()).toEqual(first)
+  expect(await add('2')).toMatchObject({ error: { code: 'idempotency_reused' } })
+  expect(await jobs.counts()).toEqual({ pending: 0, delayed: 0, dead: 1 })
+})
+
+test('a page of large dead letters is short', async () => {
+  for (let i = 0; i < 2; i++) await send('POST large/jobs', 'x'.repeat(1024 * 1024))
+  await failJobs(queue(node.kv, 'large'), 2)
+  const { entries, next } = await send('GET large/dead')
+  expect(entries.map(({ id }) => id)).toEqual([next])
+})
+
+test.each([
+  ['POST /jobs', 'without braces'],
+  ['POST a%7Bb/jobs', 'without braces'],
+  ['GET %ff/counts', 'percent-encoded'],
+  ['POST q/jobs?prefix=%7B%7D', 'empty tag'],
+  ['POST q/jobs?delay=-1', 'too small'],
+  ['POST q/retry', 'id is missing'],
+  [`POST ${'x'.repeat(4_060)}/jobs`, 'the maximum is 4096'],
+  [`GET ${'x'.repeat(5_000)}/dead`, 'the maximum is 4096'],
+  [`DELETE q/dead?id=${'x'.repeat(5_000)}`, 'the maximum is 4096']
+])('a bad request names its cause: %#', async (line, cause) => {
+  expect(await send(line)).toMatchObject({ error: { message: expect.stringContaining(cause) } })
+})
+
+test('the command line does the same', async () => {
+  const environment = { KEYMESH_SEED: node.p2p, KEYMESH_TIMEOUT: '60s' }
+  const keymesh = async (line: string, code = 0, stdin = ''): Promise<string> => {
+    const run = await runCommand(['queue', ...line.split(' '), '--prefix', 'cli/'], {
+      environment,
+      stdin
+    })
+    expect(run.code, run.stderr).toBe(code)
+    return run.stdout.toString().trimEnd()
+  }
+  const first = await keymesh('add q [1]')
+  const second = JSON.parse(await keymesh('add q - --json', 0, 'text')).id
+  await keymesh('add q 3 --delay 1h')
+  expect(await failJobs(queue(node.kv.namespace('cli/'), 'q'), 2)).toEqual([[1], 'text'])
+  const error = JSON.stringify('Error: no\tluck')
+  expect(await keymesh('dead q')).toBe(`${first}\t[1]\t${error}\n${second}\ttext\t${error}`)
+  expect(JSON.parse(await keymesh('dead q --json'))).toHaveProperty('entries.1.id', second)
+  expect(await keymesh(`retry q ${first} none`, 1)).toBe(
+    'retried 1 dead letter\nthere is no dead letter "none"'
+  )
+  expect(await keymesh(`discard q ${second}`)).toBe('discarded 1 dead letter')
+  expect(await keymesh('counts q')).toBe('2 pending (1 delayed), 0 dead')
+  await keymesh('counts {q}', 2)
+})
