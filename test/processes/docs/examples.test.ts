@@ -57,6 +57,15 @@ test.each(examples.filter(({ kind }) => kind === 'commands'))(
   }
 )
 
+test('there are five recipes, each of at most ten lines', () => {
+  const recipes = examples.filter(({ location }) => location.startsWith('docs/recipes.md'))
+  expect(recipes.map(({ kind }) => kind)).toEqual(new Array(5).fill('program'))
+  for (const { location, code, output } of recipes) {
+    expect(code.trimEnd().split('\n').length, location).toBeLessThanOrEqual(10)
+    expect(output, location).not.toBe('')
+  }
+})
+
 test('the programs compile against the package and work as shown', async () => {
   using consumer = new Consumer()
   await consumer.install({ allPackages: true })
