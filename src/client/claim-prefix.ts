@@ -20,6 +20,9 @@ export interface LayerLayout {
 /** The key below the prefix that names the layer and its format. */
 export const MARKER = '.layer'
 
+/** Stores with a longer prefix are not looked for in the cluster. */
+export const PREFIX_LENGTH_MAX = 256
+
 type Store = KeyMesh<Uint8Array>
 
 /**
@@ -150,6 +153,17 @@ export function gapsOf({ sections }: LayerLayout): Range[] {
 
 export const markerOf = ({ name, format }: LayerLayout): string =>
   `keymesh/${name}, format ${format}`
+
+/** The inverse of `markerOf`, for any format. Returns undefined for other text. */
+export const layerNameOf = (marker: string): string | undefined =>
+  /^keymesh\/([\w-]{1,64}), format \d+$/.exec(marker)?.[1]
+
+/** The prefixes that a store around `key` can have, longest first. */
+export function possiblePrefixes(key: Uint8Array): string[] {
+  const [text = ''] = new TextDecoder().decode(key).split(/[{\ufffd]/, 1)
+  const characters = [...text].slice(0, PREFIX_LENGTH_MAX)
+  return [...characters.map((_, i) => characters.slice(0, characters.length - i).join('')), '']
+}
 
 export function foreignKey(prefix: string, key: string, { name }: LayerLayout): KeyMeshError {
   return invalid(

@@ -1,7 +1,7 @@
 import { errorCode } from '../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../base/platform/logger.ts'
 import { memoryLimit } from '../base/platform/memory-limit.ts'
-import { measureProcess } from '../base/platform/process-usage.ts'
+import { cpuMs, measureProcess, residentBytes } from '../base/platform/process-usage.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../base/platform/system.ts'
 import type { ClusterSettings } from '../base/protocol/cluster-map.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
@@ -17,6 +17,7 @@ import { openFiles, spaceUnder } from '../core/storage/files.ts'
 import type { Backend } from '../interfaces/backend/backend.ts'
 import { createBackend } from '../interfaces/backend/node-backend.ts'
 import { metricsText } from '../interfaces/http/metrics.ts'
+import type { NodeProcess } from '../interfaces/inspection/ports.ts'
 import { type LoadRedis, REDIS_DATABASE_METRICS } from '../interfaces/redis/feature.ts'
 import { awaitListening } from './await-listening.ts'
 import { linkSocketLimit } from './connection-limits.ts'
@@ -29,7 +30,8 @@ import {
   LISTENER_NAMES,
   type ListenerName,
   mapListeners,
-  type PerListener
+  type PerListener,
+  urlText
 } from './listener-urls.ts'
 import {
   LISTENERS,
@@ -123,7 +125,7 @@ export async function startNode(
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)
     })
     withDiskFault(`initialize ${checked.data}`, () => markDataDirectory(checked.data))
-    features = addFeatures(server, redisLoader(limits, lifecycle))
+    features = addFeatures(server, redisLoader(limits, lifecycle), processOf(resources))
     server.start()
   } catch (error) {
     await lifecycle.abort()
@@ -142,6 +144,14 @@ export async function startNode(
 function limitsOf({ data, redisScriptMs }: CheckedOptions): NodeLimits {
   const limits = limitsForDisk(spaceUnder(data).totalBytes, limitsForMemory(memoryLimit()))
   return { ...limits, redisScriptMsMax: redisScriptMs }
+}
+
+function processOf({ listeners, transport }: OpenedNode): NodeProcess {
+  const urls = Array.from(listeners, ([name, { url }]) => [
+    name,
+    announcedUrl(url, transport.addresses()) || urlText(url)
+  ])
+  return { urls: Object.fromEntries(urls), cpuMs, residentBytes }
 }
 
 interface MetricsSources {

@@ -1,11 +1,28 @@
+import { errorCode } from './errors.ts'
 import type { MeasureUsage } from './resource-usage.ts'
 
-export const measureProcess: MeasureUsage = () => {
+export function cpuMs(): number {
   const { user, system } = process.cpuUsage()
+  return (user + system) / 1_000
+}
+
+/** Only Linux has /proc, and reading it fails when the process has no file descriptor left. */
+export function ifAvailable<T>(read: () => T): T | undefined {
+  try {
+    return read()
+  } catch (error) {
+    if (errorCode(error) === undefined) throw error
+    return undefined
+  }
+}
+
+export const residentBytes = (): number | undefined => ifAvailable(process.memoryUsage.rss)
+
+export const measureProcess: MeasureUsage = () => {
   // Load `node:v8` lazily, so that it does not slow the start of nodes that run no Redis scripts.
   const heap = process.getBuiltinModule('node:v8').getHeapStatistics()
   return {
-    cpuMs: (user + system) / 1_000,
+    cpuMs: cpuMs(),
     heapBytes: heap.used_heap_size + heap.external_memory,
     heapBytesMax: heap.heap_size_limit
   }

@@ -1,5 +1,10 @@
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { type Descriptor, type Index, readCatalogue } from '../../layers/tables/catalogue.ts'
+import {
+  type Descriptor,
+  type Index,
+  readCatalogue,
+  summaryOf
+} from '../../layers/tables/catalogue.ts'
 import { dropIndex } from '../../layers/tables/migration.ts'
 import { StoredTable } from '../../layers/tables/stored-table.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
@@ -20,16 +25,7 @@ export async function list(invocation: Invocation): Promise<CommandResult> {
   return {
     exitCode: EXIT.done,
     plain: () => (tables.length === 0 ? none : formatTable(COLUMNS, tables)),
-    json: () => ({
-      tables: tables.map(([name, { key, shardBy, tags, columns, indexes }]) => ({
-        name,
-        key,
-        shardBy,
-        shards: tags.length,
-        columns,
-        indexes: indexes.map(({ id: _id, ...index }) => index)
-      }))
-    })
+    json: () => ({ tables: tables.map(([name, descriptor]) => summaryOf(name, descriptor)) })
   }
 }
 

@@ -1,8 +1,8 @@
+import { rowJson } from '../../interfaces/http/row-json.ts'
 import { ROW_CODEC } from '../../layers/tables/row.ts'
 import { StoredTable } from '../../layers/tables/stored-table.ts'
 import type { Invocation, StreamedResult } from '../result.ts'
 import { jsonList, lines, printItems } from '../streamed-output.ts'
-import { rowJson } from './row-json.ts'
 import { withStore } from './store.ts'
 
 /** Prints rows as they arrive. */

@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import process from 'node:process'
 import type { StatementSync } from 'node:sqlite'
 import type { CallOptions } from '../../client/api.ts'
+import { rowJson } from '../../interfaces/http/row-json.ts'
 import { readCatalogue, type Store } from '../../layers/tables/catalogue.ts'
 import { Layout } from '../../layers/tables/layout.ts'
 import { ROW_CODEC } from '../../layers/tables/row.ts'
@@ -9,7 +10,6 @@ import { printMessage, writeStdout } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { jsonList, printItems } from '../streamed-output.ts'
 import { escapeControls, formatTable } from '../table.ts'
-import { rowJson } from './row-json.ts'
 import {
   COPY_NOTICE,
   distinctName,

@@ -2,8 +2,8 @@ import process from 'node:process'
 import type { DatabaseSync, SQLInputValue, StatementSync } from 'node:sqlite'
 import { isError } from '../../base/platform/errors.ts'
 import { invalid } from '../../base/protocol/errors.ts'
+import { rowJson } from '../../interfaces/http/row-json.ts'
 import { cellsOf, type Row } from '../../layers/tables/row.ts'
-import { rowJson } from './row-json.ts'
 
 /** A table of the cluster. Its rows are read only if the query needs them. */
 export interface SourceTable {

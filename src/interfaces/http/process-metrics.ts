@@ -7,7 +7,6 @@ import {
 } from 'node:perf_hooks'
 import process from 'node:process'
 import { getHeapSpaceStatistics, type HeapSpaceInfo } from 'node:v8'
-import { errorCode } from '../../base/platform/errors.ts'
 import {
   counter,
   gauge,
@@ -16,6 +15,7 @@ import {
   type Metric,
   samplesOf
 } from '../../base/platform/metrics.ts'
+import { ifAvailable } from '../../base/platform/process-usage.ts'
 
 // The default metrics of the Prometheus client for Node.js, which dashboards expect by name.
 
@@ -201,16 +201,6 @@ function classNames(list: '_getActiveHandles' | '_getActiveRequests'): string[] 
 function procNumber(file: string, pattern: RegExp, unit: number): number | undefined {
   const digits = ifAvailable(() => pattern.exec(readFileSync(`/proc/self/${file}`, 'utf8'))?.[1])
   return digits === undefined ? undefined : Number(digits) * unit
-}
-
-/** Only Linux has /proc, and reading it fails when the process has no file descriptor left. */
-function ifAvailable<T>(read: () => T): T | undefined {
-  try {
-    return read()
-  } catch (error) {
-    if (errorCode(error) === undefined) throw error
-    return undefined
-  }
 }
 
 class Sampler {

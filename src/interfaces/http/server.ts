@@ -13,6 +13,7 @@ import { SOCKET_PATH } from '../../base/protocol/socket-login.ts'
 import type { Certificates } from '../../base/transport/tls/certificates.ts'
 import { type Backend, STARTING_BACKEND } from '../backend/backend.ts'
 import { type BackendOf, HttpAccess } from './access/http-access.ts'
+import type { BrowsingEndpoint } from './api/browsing.ts'
 import type { FILE_ENDPOINTS } from './api/files.ts'
 import type { InspectionEndpoint } from './api/inspection.ts'
 import { openApiDocument } from './api/openapi.ts'
@@ -350,6 +351,7 @@ function createHandlers(
     unlock: (request, reply) => locks.unlock(request, reply),
     lockState: (request, reply) => locks.state(request, reply),
     redisValue: (request, reply) => getRedisValue(backend(request), request, reply),
+    ...createBrowsingHandlers(backend),
     cluster: (request, reply) => cluster.state(request, reply),
     seeds: (request, reply) => cluster.seeds(request, reply),
     setCluster: (request, reply) => cluster.set(request, reply),
@@ -402,6 +404,20 @@ function createQueueHandlers(
     deadLetters: handler((routes, reply) => routes.listDead(reply)),
     retryJob: handler((routes, reply) => routes.removeDead('retry', reply)),
     discardJob: handler((routes, reply) => routes.removeDead('discard', reply))
+  }
+}
+
+/** Creates handlers that import the code of tables and Redis on their first request. */
+function createBrowsingHandlers(backend: BackendOf): Pick<Handlers, BrowsingEndpoint> {
+  const browse =
+    (name: BrowsingEndpoint): Handler =>
+    async (request, reply) =>
+      await (await import('./browsing/routes.ts')).browse(name, backend(request), reply)
+  return {
+    listRedisKeys: browse('listRedisKeys'),
+    listTables: browse('listTables'),
+    listRows: browse('listRows'),
+    findLayer: browse('findLayer')
   }
 }
 

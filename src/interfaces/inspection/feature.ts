@@ -5,7 +5,7 @@ import { EventLog } from '../../core/server/recording/events.ts'
 import { TrafficHistory } from '../../core/server/recording/traffic.ts'
 import type { ActiveRequest } from '../../core/server/requests/active-request.ts'
 import type { Reporter } from './node/reporter.ts'
-import type { ReporterDeps } from './ports.ts'
+import type { NodeProcess, ReporterDeps } from './ports.ts'
 
 const SAMPLE_MS = 1_000
 
@@ -15,11 +15,19 @@ export class InspectionFeature implements Feature {
   readonly #node: NodeServer
   #reporter: Reporter | undefined
   #sampleAt = 0
+  readonly #process: NodeProcess | undefined
+  #cpu: { readonly at: number; readonly ms: number; readonly cores: number }
 
-  constructor(node: NodeServer, databaseSizes: ReporterDeps['databaseSizes']) {
+  constructor(
+    node: NodeServer,
+    databaseSizes: ReporterDeps['databaseSizes'],
+    process?: NodeProcess
+  ) {
     const { peerLinks, requestLog, services } = node
     const { transport, clock, timers, store } = node.deps
     this.#node = node
+    this.#process = process
+    this.#cpu = { at: clock.monotonic(), ms: process?.cpuMs() ?? 0, cores: 0 }
     this.deps = {
       self: transport.self,
       clock,
@@ -38,6 +46,7 @@ export class InspectionFeature implements Feature {
       isLinked: (peer) => node.detector.isReachable(peer),
       mayLead: (peer, group) => peerLinks.mayLead(peer, group),
       diskSpace: () => store.space(),
+      processFigures: () => this.#processFigures(),
       databaseSizes
     }
   }
@@ -50,7 +59,22 @@ export class InspectionFeature implements Feature {
     const view = this.deps.view()
     traffic.sample(this.#node.requestLog.stats, now, time)
     if (view !== undefined) events.observe(view, isLinked, time)
+    this.#sampleCpu(now)
     this.#reporter?.tick(now)
+  }
+
+  #processFigures(): ReturnType<ReporterDeps['processFigures']> {
+    if (this.#process === undefined) return {}
+    const memoryBytes = this.#process.residentBytes()
+    const memory = memoryBytes === undefined ? {} : { memoryBytes }
+    return { cpu: this.#cpu.cores, ...memory, urls: this.#process.urls }
+  }
+
+  #sampleCpu(now: number): void {
+    if (this.#process === undefined || now <= this.#cpu.at) return
+    const ms = this.#process.cpuMs()
+    const cores = Math.round((1_000 * (ms - this.#cpu.ms)) / (now - this.#cpu.at)) / 1_000
+    this.#cpu = { at: now, ms, cores }
   }
 
   async load(): Promise<void> {

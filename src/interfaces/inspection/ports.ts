@@ -2,6 +2,7 @@ import type { Clock, Timers } from '../../base/platform/clock.ts'
 import type { DiskSpace } from '../../base/platform/disk.ts'
 import type { ClusterMap, ClusterView } from '../../base/protocol/cluster-map.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import type { NodeStats } from '../../base/protocol/inspection/api.ts'
 import type { DatabaseSize } from '../../client/redis/messages.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { ReplicaHost } from '../../core/replication/replica-host.ts'
@@ -29,6 +30,16 @@ export interface ClusterDeps {
   isLinked(node: NodeId): boolean
 }
 
+/** The process that runs a node. A simulated node has none. */
+export interface NodeProcess {
+  /** The URLs of the node's listeners, by their names. */
+  readonly urls: Readonly<Record<string, string>>
+  /** The CPU time of all threads since the start. */
+  cpuMs(): number
+  /** Undefined if the operating system does not tell. */
+  residentBytes(): number | undefined
+}
+
 /** What a node needs to answer queries about itself. */
 export interface ReporterDeps extends ClusterDeps {
   readonly host: ReplicaHost
@@ -37,6 +48,7 @@ export interface ReporterDeps extends ClusterDeps {
   /** When the node started, on the monotonic clock. */
   readonly startedAt: number
   diskSpace(): DiskSpace
+  processFigures(): Pick<NodeStats, 'cpu' | 'memoryBytes' | 'urls'>
   mayLead(node: NodeId, group: GroupId): boolean
   /** The sizes of the single-partition Redis databases whose partition this node leads. */
   databaseSizes(): Iterable<readonly [database: number, size: DatabaseSize]>

@@ -57,6 +57,12 @@ export async function readCatalogue(
   return tables
 }
 
+/** A table as the command line and the HTTP API list it. */
+export function summaryOf(name: string, { key, shardBy, tags, columns, indexes }: Descriptor) {
+  const listed = indexes.map(({ id: _id, ...index }) => index)
+  return { name, key, shardBy, shards: tags.length, columns, indexes: listed }
+}
+
 /**
  * Rejects if the store has a key that does not fit the key layout of tables. Reads only one page of
  * each table and index, so the time does not depend on their sizes.

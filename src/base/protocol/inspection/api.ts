@@ -11,6 +11,7 @@ import type {
   STATS,
   TRANSACTIONS
 } from './bodies.ts'
+import type { KEY_OWNER, REDIS_KEYS, ROWS, TABLES } from './browsing.ts'
 import type { ValueOf } from './schema.ts'
 import type { STATUS } from './status.ts'
 
@@ -40,6 +41,11 @@ export type TransactionList = ValueOf<typeof TRANSACTIONS>
 export type OpenTransaction = TransactionList['transactions'][number]
 export type KeyCount = ValueOf<typeof LISTING_FIELDS.total>
 export type KeyLocation = ValueOf<typeof LOCATION>
+export type TableList = ValueOf<typeof TABLES>
+export type RowPage = ValueOf<typeof ROWS>
+export type RedisKeyList = ValueOf<typeof REDIS_KEYS>
+export type KeyOwner = ValueOf<typeof KEY_OWNER>
+export type Layer = NonNullable<KeyOwner['layer']>
 
 export type EventDetails =
   | { readonly type: 'node-started'; readonly node: string; readonly release: string }

@@ -19,12 +19,16 @@ const numbersByName: Schema<Readonly<Record<string, number>>> = {
   type: 'object',
   additionalProperties: number
 }
+const textsByName: Schema<Readonly<Record<string, string>>> = {
+  type: 'object',
+  additionalProperties: text
+}
 const time = described(integer, 'In ms since the Unix epoch.')
 const node = described(text, 'A node id.')
-const key: Schema<string | { readonly base64: string }> = {
+export const KEY: Schema<string | { readonly base64: string }> = {
   oneOf: [text, object({ base64: text })]
 }
-const prefixes = described(list(key), 'Key prefixes; the empty prefix stands for all keys.')
+const prefixes = described(list(KEY), 'Key prefixes; the empty prefix stands for all keys.')
 const missingPartitions = described(count, 'The number of partitions that did not answer.')
 const merged = {
   time,
@@ -66,21 +70,28 @@ export const STATS = object({
   ...merged,
   rates: rates(number),
   nodes: list(
-    object({
-      id: node,
-      release: text,
-      startedAt: time,
-      diskUsed: described(
-        numberOrNull,
-        'The fraction of the file system that is in use, from 0 to 1.'
-      ),
-      requests: described(number, 'Requests per second.'),
-      roundTripMs: described(
-        numbersByName,
-        'The round-trip time to each node, keyed by node id. It is measured only after the ' +
-          'first call.'
-      )
-    })
+    object(
+      {
+        id: node,
+        release: text,
+        startedAt: time,
+        diskUsed: described(
+          numberOrNull,
+          'The fraction of the file system that is in use, from 0 to 1.'
+        ),
+        requests: described(number, 'Requests per second.'),
+        roundTripMs: described(
+          numbersByName,
+          'The round-trip time to each node, keyed by node id. It is measured only after the ' +
+            'first call.'
+        )
+      },
+      {
+        cpu: described(number, 'The CPU time of the process in the last second; 1 is one core.'),
+        memoryBytes: described(count, 'The resident memory of the process.'),
+        urls: described(textsByName, 'The URL of each open port, by the name of its option.')
+      }
+    )
   ),
   lag: described(
     numbersByName,
@@ -152,7 +163,7 @@ export const SLOW_REQUESTS = object({
       {
         partition: count,
         key: described(
-          key,
+          KEY,
           'The first 128 bytes of the key. Absent if the caller may not read the key.'
         ),
         trace: text,
@@ -210,7 +221,7 @@ export const LOCKS = object({
   time,
   locks: list(
     object({
-      key,
+      key: KEY,
       partition: count,
       holderCount: count,
       waiterCount: count,
@@ -236,7 +247,7 @@ export const TRANSACTIONS = object({
       since: time,
       partitions: list(count),
       keys: described(
-        list(object({ key, access: choice(['read', 'write', 'lock']) })),
+        list(object({ key: KEY, access: choice(['read', 'write', 'lock']) })),
         'Up to 16 keys that the transaction holds. Keys that the caller may not read are ' +
           'omitted.'
       ),
@@ -252,7 +263,7 @@ export const TRANSACTIONS = object({
 const keyCount = { keys: count, accuracy: choice(['exact', 'estimate', 'at-least']) }
 
 export const LISTING_FIELDS = {
-  folders: described(list(object({ prefix: key, ...keyCount })), 'Only with `delimiter`.'),
+  folders: described(list(object({ prefix: KEY, ...keyCount })), 'Only with `delimiter`.'),
   total: described(object(keyCount), 'Only with `delimiter`: all keys with the prefix.'),
   missingPartitions: described(count, 'Set if `partialAfter` has ended the listing early.')
 }

@@ -1,5 +1,6 @@
 import { CODES, type Code } from '../../../base/protocol/errors.ts'
 import { TRACE_HEADER } from '../tracing.ts'
+import { TABLE_PARAMETER } from './browsing.ts'
 import { FILE_SCHEMAS, PATH_PARAMETER } from './files.ts'
 import { PARTITION_PARAMETER } from './inspection.ts'
 import { QUEUE_PARAMETER } from './queues.ts'
@@ -130,6 +131,7 @@ function operation(operationId: string, endpoint: Endpoint, names: SchemaNames):
   const { summary, description, path, query, headers, body, responses, anonymous } = endpoint
   const parameters = [
     ...(path.includes('{database}') ? [DATABASE_PARAMETER] : []),
+    ...(path.includes('{table}') ? [TABLE_PARAMETER] : []),
     ...(path.includes('{key}') ? [KEY_PARAMETER] : []),
     ...(path.includes('{path}') ? [PATH_PARAMETER] : []),
     ...(path.includes('{queue}') ? [QUEUE_PARAMETER] : []),

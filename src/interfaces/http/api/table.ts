@@ -1,4 +1,5 @@
 import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { BROWSING_API } from './browsing.ts'
 import {
   CLUSTER_RESPONSE,
   NODE_RESPONSE,
@@ -328,6 +329,7 @@ export const API = {
   },
   ...QUEUE_ENDPOINTS,
   redisValue: GET_REDIS_VALUE,
+  ...BROWSING_API,
   ...FILE_ENDPOINTS,
   cluster: {
     method: 'GET',

@@ -38,7 +38,7 @@ export async function getRedisValue(
   const part = cursor === undefined ? { pagingCall: '?cursor=0' } : { cursor }
   // Import on first use, so that a node that serves no Redis keys never loads the Redis modules.
   const { readValue } = await import('../../../client/redis/value-reader.ts')
-  const remote = remotes.get(backend) ?? (await openRemote(backend))
+  const remote = await remoteOf(backend)
   const trace = traceOf(request)
   const missing = failure('not_found', `the key does not exist in database ${database}`)
   const start = (remainingMs: number, mayHold: MayHold, end: (response: ResponseParts) => void) => {
@@ -59,6 +59,10 @@ export async function getRedisValue(
   })
   send(reply, response)
   await reply
+}
+
+export async function remoteOf(backend: Backend): Promise<RemoteRedis> {
+  return remotes.get(backend) ?? (await openRemote(backend))
 }
 
 async function openRemote(backend: Backend): Promise<RemoteRedis> {

@@ -31,16 +31,10 @@ export function statsOf(
     time: deps.time(),
     unreachable,
     rates: ratesOf(all.map(({ counts }) => counts)),
-    nodes: Array.from(reports, ([id, { release, startedAt, diskUsed, roundTripMs, counts }]) => {
+    nodes: Array.from(reports, ([id, report]) => {
+      const { counts, lag: _lag, events: _events, slow: _slow, ...figures } = report
       const { reads, writes, transactions } = ratesOf([counts])
-      return {
-        id,
-        release,
-        startedAt,
-        diskUsed,
-        requests: rounded(reads + writes + transactions),
-        roundTripMs
-      }
+      return { id, ...figures, requests: rounded(reads + writes + transactions) }
     }),
     lag: sumByName(
       all.map(({ lag }) => lag),

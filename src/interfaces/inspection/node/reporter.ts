@@ -131,6 +131,7 @@ export class Reporter {
       release: RELEASE,
       startedAt: this.#startTime,
       diskUsed: Number.isFinite(diskUsed) ? diskUsed : null,
+      ...this.#deps.processFigures(),
       roundTripMs: this.#roundTrips.read(),
       counts: traffic.latest,
       lag: followerLag(host.logs()),

@@ -1,7 +1,12 @@
 import { errorCode } from '../../../base/platform/errors.ts'
 import { concatBytes, startsWith, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { CallOptions, KeyMesh } from '../../../client/api.ts'
-import { gapsOf, MARKER } from '../../../client/claim-prefix.ts'
+import {
+  gapsOf,
+  MARKER,
+  PREFIX_LENGTH_MAX,
+  possiblePrefixes
+} from '../../../client/claim-prefix.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import { quoteKey, type Selection } from '../selection.ts'
 import { type Layer, layerOf } from './layers.ts'
@@ -29,8 +34,6 @@ interface Exceptions {
   readonly mayHold?: true | ((key: Uint8Array) => Promise<boolean>)
 }
 
-/** Stores with a longer prefix are not looked for in the cluster. */
-const PREFIX_LENGTH_MAX = 256
 const CANDIDATES_MAX = 10_000
 /** Matches a key of a store other than the record of a file, and captures the store's prefix. */
 const STORE_KEY = new RegExp(
@@ -68,10 +71,7 @@ export async function storeAround(
   cluster: Cluster,
   key: Uint8Array
 ): Promise<FoundStore | undefined> {
-  const [text = ''] = new TextDecoder().decode(key).split(/[{\ufffd]/, 1)
-  const characters = [...text].slice(0, PREFIX_LENGTH_MAX)
-  for (let length = characters.length; length >= 0; length--) {
-    const prefix = characters.slice(0, length).join('')
+  for (const prefix of possiblePrefixes(key)) {
     const layer = await layerAt(cluster, prefix)
     if (layer !== undefined) return { prefix, layer }
   }

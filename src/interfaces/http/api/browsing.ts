@@ -1,0 +1,101 @@
+import { KEY_OWNER, REDIS_KEYS, ROWS, TABLES } from '../../../base/protocol/inspection/browsing.ts'
+import { DATABASE_PARAMETER } from './redis.ts'
+import { PAGE_ENTRIES_DEFAULT } from './scans.ts'
+import { json, KEY_QUERY, timeout } from './schemas.ts'
+import type { Endpoint } from './types.ts'
+
+export const TABLE_PARAMETER = {
+  name: 'table',
+  description: 'The name of the table.',
+  in: 'path',
+  required: true,
+  schema: { type: 'string', minLength: 1 }
+} as const
+
+const text = (title: string, description: string) =>
+  ({ type: 'string', title, description }) as const
+
+const limit = {
+  type: 'integer',
+  minimum: 1,
+  maximum: 1_000,
+  default: PAGE_ENTRIES_DEFAULT,
+  title: 'a whole number from 1 to 1000',
+  description: 'The maximum number of items.'
+} as const
+
+const prefix = {
+  type: 'string',
+  pattern: '^[^{]*$',
+  title: 'a key prefix without braces, such as tables/',
+  description: 'The key prefix of the store; `tables/` by default.'
+} as const
+
+const READ = { method: 'GET', head: true, headers: {}, errors: ['unavailable', 'timeout'] } as const
+
+/** Each of these reads keys with the permissions of its caller. */
+export const BROWSING_API = {
+  listRedisKeys: {
+    ...READ,
+    path: '/v1/redis',
+    summary: 'List Redis keys with their types and sizes',
+    description:
+      'Lists the keys that the caller may read, in byte order. A page may be shorter than ' +
+      '`limit`, or empty: the list ends only with a response that has no `next`.',
+    query: {
+      ...KEY_QUERY,
+      database: {
+        ...DATABASE_PARAMETER.schema,
+        default: 0,
+        title: `a whole number from 0 to ${DATABASE_PARAMETER.schema.maximum}`,
+        description: DATABASE_PARAMETER.description
+      },
+      match: text('a pattern', 'A glob pattern, as in `SCAN`. By default, all keys match.'),
+      start: text('a key', 'The inclusive lower bound.'),
+      limit
+    },
+    responses: { 200: { description: 'One page of keys.', content: json(REDIS_KEYS) } },
+    errors: [...READ.errors, 'too_few_nodes', 'contention']
+  },
+  listTables: {
+    ...READ,
+    path: '/v1/tables',
+    summary: 'List tables with their indexes',
+    query: { timeout, prefix },
+    responses: { 200: { description: 'The tables, sorted by name.', content: json(TABLES) } },
+    errors: [...READ.errors, 'undecodable']
+  },
+  listRows: {
+    ...READ,
+    path: '/v1/tables/{table}/rows',
+    summary: 'Read rows',
+    description: 'A page ends early once it has 1 MiB. It is not a snapshot.',
+    query: {
+      timeout,
+      prefix,
+      index: text('the name of an index', 'Sorts by this index instead of the primary key.'),
+      equals: text(
+        'a value',
+        'Only the rows with this value in the first column of the index or primary key. It ' +
+          'matches a string, and the number, boolean or ISO date that it spells.'
+      ),
+      reverse: { type: 'boolean', description: 'Sorts in descending order.' },
+      after: text('a cursor', 'The `next` field of the previous page.'),
+      limit
+    },
+    responses: { 200: { description: 'One page of rows.', content: json(ROWS) } },
+    errors: [...READ.errors, 'not_found', 'contention', 'undecodable']
+  },
+  findLayer: {
+    ...READ,
+    path: '/v1/layer',
+    summary: 'Find the layer that owns a key',
+    description:
+      'Writing such a key directly can damage the data of its layer. A store is found only if ' +
+      'the caller may read its key `.layer`.',
+    query: { ...KEY_QUERY, key: text('a key', 'A key or a prefix. It need not exist.') },
+    responses: { 200: { description: 'The layer, if there is one.', content: json(KEY_OWNER) } }
+  }
+} as const satisfies Readonly<Record<string, Endpoint>>
+
+export type BrowsingEndpoint = keyof typeof BROWSING_API

@@ -1,0 +1,47 @@
+import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
+import type { Layer } from '../../../base/protocol/inspection/api.ts'
+import { layerNameOf, MARKER, possiblePrefixes } from '../../../client/claim-prefix.ts'
+import { bytes } from '../../../client/codecs.ts'
+import { toByteString } from '../../../client/redis/byte-string.ts'
+import { CATALOG_DATABASE, homePrefix, redisKeyOf } from '../../../client/redis/key-layout.ts'
+import type { BROWSING_API } from '../api/browsing.ts'
+import type { ValuesOf } from '../api/types.ts'
+import { BadRequest } from '../bad-request.ts'
+import { decodeBound } from '../ranges.ts'
+import { type Reading, readRedisLayout } from './reading.ts'
+
+export async function findLayer(
+  reading: Reading,
+  { key, encoding }: ValuesOf<typeof BROWSING_API.findLayer.query>
+): Promise<Layer | undefined> {
+  if (key === undefined) throw new BadRequest('key is missing; add ?key= with a key or a prefix')
+  const decoded = decodeBound(key, 'key', encoding)
+  return (await findDatabase(reading, toByteString(decoded))) ?? (await findStore(reading, decoded))
+}
+
+async function findDatabase(reading: Reading, storedKey: string): Promise<Layer | undefined> {
+  const catalog = homePrefix(CATALOG_DATABASE)
+  if (storedKey.startsWith(catalog)) return { name: 'redis', prefix: catalog }
+  const found = redisKeyOf(storedKey)
+  if (found === undefined || (await readRedisLayout(reading)).isUnset(found.database))
+    return undefined
+  return { name: 'redis', prefix: storedKey.slice(0, storedKey.length - found.key.length) }
+}
+
+/** Reads from any replica, because the markers are in many partitions and hardly ever change. */
+async function findStore(
+  { backend, kv, options }: Reading,
+  key: Uint8Array
+): Promise<Layer | undefined> {
+  const root = kv.namespace('', { codec: bytes })
+  const call = { timeout: options.timeoutMs, consistency: 'eventual' } as const
+  const read = async (prefix: string): Promise<Layer | undefined> => {
+    const key = utf8(prefix + MARKER)
+    // Do not attempt a forbidden read, because it would be audited as a refusal.
+    if (backend.caller?.check([{ permission: 'read', key }]) !== undefined) return undefined
+    const marker = await root.get(key, call)
+    const name = marker && layerNameOf(utf8Text(marker) ?? '')
+    return name === undefined ? undefined : { name, prefix }
+  }
+  return (await Promise.all(possiblePrefixes(key).map(read))).find((layer) => layer !== undefined)
+}

@@ -1,0 +1,81 @@
+import { utf8Text } from '../../../base/protocol/bytes.ts'
+import { errorOf, failure } from '../../../base/protocol/errors.ts'
+import type { TableList } from '../../../base/protocol/inspection/api.ts'
+import { isClaimed, MARKER, markerOf } from '../../../client/claim-prefix.ts'
+import { bytes } from '../../../client/codecs.ts'
+import {
+  indexNamed,
+  LAYOUT,
+  PREFIX_DEFAULT,
+  readCatalogue,
+  type Store,
+  summaryOf
+} from '../../../layers/tables/catalogue.ts'
+import { readStoredRows } from '../../../layers/tables/stored-rows.ts'
+import { StoredTable } from '../../../layers/tables/stored-table.ts'
+import type { BROWSING_API } from '../api/browsing.ts'
+import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
+import type { ValuesOf } from '../api/types.ts'
+import { quoteValue } from '../bad-request.ts'
+import { rowJson } from '../row-json.ts'
+import type { Reading } from './reading.ts'
+
+const PAGE_BYTES_MAX = 1024 * 1024
+
+type RowQuery = ValuesOf<typeof BROWSING_API.listRows.query>
+
+export async function listTables(reading: Reading, prefix?: string): Promise<TableList> {
+  const store = await openStore(reading, prefix)
+  const tables = await readCatalogue(store, { timeout: reading.options.timeoutMs })
+  return { tables: Array.from(tables, ([name, descriptor]) => summaryOf(name, descriptor)) }
+}
+
+/** Resolves with the page as JSON text. */
+export async function listRows(reading: Reading, name: string, query: RowQuery): Promise<string> {
+  const { prefix, index, equals, reverse = false, after, limit = PAGE_ENTRIES_DEFAULT } = query
+  const call = { timeout: reading.options.timeoutMs }
+  const table = await StoredTable.open(await openStore(reading, prefix), name, call)
+  const orderBy = index ? indexNamed(table.descriptor, index)?.on : table.descriptor.key
+  if (orderBy?.[0] === undefined) {
+    const message = `the table ${name} has no index ${quoteValue(index ?? '')}`
+    throw errorOf(failure('not_found', message))
+  }
+  const where = equals === undefined ? {} : { [orderBy[0]]: { in: valuesSpelled(equals) } }
+  const selection = { where, orderBy, reverse, after: after || undefined }
+  const rows: string[] = []
+  const body = (next?: string): string =>
+    `{"rows":[${rows.join()}]${next === undefined ? '' : `,"next":"${next}"`}}`
+  let size = 0
+  let last: string | undefined
+  for await (const { row, cursor } of readStoredRows(table, selection, call)) {
+    if (rows.length === limit || size >= PAGE_BYTES_MAX) return body(last)
+    const json = rowJson(row)
+    rows.push(json)
+    size += Buffer.byteLength(json)
+    last = cursor
+  }
+  return body()
+}
+
+/** Rejects if the prefix holds other keys than tables. */
+async function openStore({ kv, options }: Reading, prefix = PREFIX_DEFAULT): Promise<Store> {
+  const call = { timeout: options.timeoutMs }
+  const store = kv.namespace(prefix, { codec: bytes })
+  const marker = await store.get(MARKER, call)
+  // The full check scans every partition several times, so it runs only to explain a problem.
+  if (marker === undefined || utf8Text(marker) !== markerOf(LAYOUT))
+    await isClaimed(kv, prefix, LAYOUT, call)
+  return store
+}
+
+/** The values that `text` can stand for. The catalogue does not know the types of columns. */
+function valuesSpelled(text: string): unknown[] {
+  const values: unknown[] = [text]
+  if (/^-?(\d+(\.\d+)?(e[-+]?\d+)?|Infinity)$/.test(text)) values.push(Number(text))
+  if (/^-?\d{1,20}$/.test(text) && BigInt(text) >= -(2n ** 63n) && BigInt(text) < 2n ** 64n)
+    values.push(BigInt(text))
+  if (text === 'true' || text === 'false') values.push(text === 'true')
+  if (/^\d{4}-\d\d-\d\d(T.*(Z|[-+]\d\d:\d\d))?$/.test(text) && !Number.isNaN(Date.parse(text)))
+    values.push(new Date(text))
+  return values
+}
