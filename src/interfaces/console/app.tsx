@@ -11,6 +11,7 @@ import {
   type Subscription
 } from './connection/connection.ts'
 import { SessionContext, useSession } from './connection/session.ts'
+import { FilesView } from './files/files-view.tsx'
 import { KeysView, keysSubscription } from './keys/keys-view.tsx'
 import { drafts } from './keys/records.ts'
 import { LocksView, locksSubscription } from './locks/locks-view.tsx'
@@ -18,8 +19,10 @@ import { Navigation, TITLES } from './navigation.tsx'
 import { Overview } from './overview/overview.tsx'
 import { savePreference } from './preferences.ts'
 import { QueryView } from './query/query-view.tsx'
+import { RedisView } from './redis/redis-view.tsx'
 import { type Parameters, useRoute, type ViewName } from './route.ts'
 import { SignIn } from './sign-in.tsx'
+import { TablesView } from './tables/tables-view.tsx'
 import { clock, sentence } from './text/format.ts'
 
 const CONSOLE_LINKS_MAX = 5
@@ -32,8 +35,11 @@ type View = readonly [
 const VIEWS: Readonly<Record<ViewName, View>> = {
   overview: [Overview, () => ({ topics: ['stats', 'load', 'history', 'events'] })],
   keys: [KeysView, keysSubscription],
+  tables: [TablesView, () => ({ topics: [] })],
+  files: [FilesView, () => ({ topics: [] })],
+  redis: [RedisView, () => ({ topics: [] })],
   locks: [LocksView, locksSubscription],
-  cluster: [ClusterView, () => ({ topics: ['stats', 'plan', 'slow', 'events'] })],
+  cluster: [ClusterView, () => ({ topics: ['stats', 'load', 'plan', 'slow', 'events'] })],
   query: [QueryView, () => ({ topics: [] })]
 }
 

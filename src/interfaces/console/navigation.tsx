@@ -8,6 +8,9 @@ import { linkTo, type ViewName, viewsFor } from './route.ts'
 export const TITLES: Readonly<Record<ViewName, string>> = {
   overview: 'Overview',
   keys: 'Keys',
+  tables: 'Tables',
+  files: 'Files',
+  redis: 'Redis',
   locks: 'Locks',
   cluster: 'Cluster',
   query: 'Query'

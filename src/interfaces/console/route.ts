@@ -1,11 +1,24 @@
 import { useLayoutEffect, useState } from 'preact/hooks'
 import type { Identity } from '../../base/protocol/inspection/api.ts'
 import { type Query, queryString } from './connection/api.ts'
+import { fromJson } from './text/bytes.ts'
 
 // The view and its parameters are in the fragment of the URL, as in `#keys?prefix=user:`. Links can
 // be shared, and the browser does not send a fragment to the server.
 
-const VIEW_NAMES = ['overview', 'keys', 'locks', 'cluster', 'query'] as const
+const VIEW_NAMES = [
+  'overview',
+  'keys',
+  'tables',
+  'files',
+  'redis',
+  'locks',
+  'cluster',
+  'query'
+] as const
+
+/** The default key prefixes of the layers. */
+export const STORES = { tables: 'tables/', files: 'files/' } as const
 
 export type ViewName = (typeof VIEW_NAMES)[number]
 export type Parameters = Readonly<Record<string, string | undefined>>
@@ -22,9 +35,16 @@ export function linkTo(view: ViewName, query: Query = {}): string {
 
 /** The views that have something to show to this user. The first is the start page. */
 export function viewsFor({ monitor, read, write, lock }: Identity): ViewName[] {
+  const readable = read.map(fromJson)
+  const mayRead = (prefix: string): boolean => readable.some((own) => prefix.startsWith(own))
+  const mayReadIn = (prefix: string): boolean =>
+    mayRead(prefix) || readable.some((own) => own.startsWith(prefix))
   const isOffered = {
     overview: monitor,
     keys: read.length + write.length > 0,
+    tables: mayRead(STORES.tables),
+    files: mayRead(STORES.files),
+    redis: mayReadIn('{redis:') || mayReadIn('redis:'),
     locks: monitor || lock.length > 0,
     cluster: monitor,
     query: true

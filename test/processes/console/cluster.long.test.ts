@@ -57,7 +57,7 @@ test('a node is added, drained and removed, each after its plan', {
   const name = new URL(await added.ready(READY_MS_MAX)).host
   await expectText(dialog, `${name} has joined`)
   await button(page, 'Close').click()
-  const row = region(page, 'Table of nodes').getByRole('row', { name })
+  const row = region(page, 'Table of nodes').getByRole('row', { name }).first()
   await expectText(row, /up – \d [1-9]/)
   // The row also counts replicas that are still arriving, and a drain would only cancel those.
   const readStatus = async () => (await fetch(`${cluster.urls[0]}/v1/cluster`)).json()

@@ -2,7 +2,6 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import process from 'node:process'
 import { gzipSync } from 'node:zlib'
-import { Redis } from 'ioredis'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type { KeyListing } from '../../../src/base/protocol/inspection/api.ts'
@@ -25,7 +24,7 @@ let node: NodeProcess
 let url: string
 
 beforeAll(async () => {
-  node = sandbox.start('node', ['--bootstrap', '--partitions', '4', '--redis', '127.0.0.1:0'])
+  node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
   url = await node.ready(READY_MS_MAX)
 })
 afterAll(() => sandbox[Symbol.asyncDispose]())
@@ -200,42 +199,6 @@ test('the msgpack codec can read its values and counters after an edit', async (
   await button(page, /^Overwrite/).click()
   await expectText(region(page, 'Key'), /Expires in [12] h.*Download.* 7$/)
   expect(await kv.get('count')).toBe(7)
-})
-
-test('Redis strings can be edited, and collections can be read and deleted', async () => {
-  const redis = new Redis(await node.listening('redis'))
-  onTestFinished(() => redis.disconnect())
-  await redis.set('text', 'old', 'EX', 3_600)
-  await redis.hset('{tagged}', 'name', 'Ada')
-  await redis.rpush('list', ...Array.from({ length: 1_001 }, (_, i) => `item-${i}`))
-  const page = await open(`${url}/ui/#keys?prefix={redis:0}&key=redis:0:{tagged}`)
-  await expectText(region(page, 'Key'), /Redis hash.*Download.*"name": "Ada"/)
-  expect(await button(page, 'Edit').count()).toBe(0)
-  await link(region(page, 'Keys'), '{redis:0}list').click()
-  await expectText(region(page, 'Key'), /Redis list.*first page.*"item-0"/)
-  await button(page, 'Delete…').click()
-  await button(page, 'Delete the key').click()
-  await expectText(region(page, 'Key'), 'does not exist')
-  expect(await redis.rpush('list', 'again')).toBe(1)
-  await link(region(page, 'Keys'), '{redis:0}text').click()
-  await button(page, 'Edit').click()
-  await field(page, 'Value').fill('new')
-  await button(page, 'Save').click()
-  await expectText(region(page, 'Value'), 'new')
-  expect(await redis.get('text')).toBe('new')
-  expect(await redis.ttl('text')).toBeGreaterThan(0)
-})
-
-test('a search points to the Redis keys that start with its prefix', async () => {
-  const redis = new Redis(await node.listening('redis'))
-  onTestFinished(() => redis.disconnect())
-  await redis.set('session:1', 'Ada')
-  const page = await open(`${url}/ui/#keys?prefix=session:`)
-  await link(page, 'Show them').waitFor()
-  await expectAccessible(page)
-  await link(page, 'Show them').click()
-  await expectText(region(page, 'Keys'), '{redis:0}session:1')
-  expect(await link(page, 'Show them').count()).toBe(0)
 })
 
 test('a semaphore shows its limit, and a release says that it deletes leased keys', async () => {

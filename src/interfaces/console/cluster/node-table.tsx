@@ -6,10 +6,11 @@ import { Meter, type Parent, Scroll, Section } from '../components/layout.tsx'
 import { Table } from '../components/table.tsx'
 import { UserText } from '../components/user-text.tsx'
 import { useSession } from '../connection/session.ts'
-import { count, duration, percent, plural } from '../text/format.ts'
+import { count, duration, percent, plural, size } from '../text/format.ts'
 import { AddNodeDialog } from './add-node.tsx'
 import { LeaderDialog } from './leader-dialog.tsx'
 import { type NodeAction, NodeDialog, RestartDialog } from './node-dialogs.tsx'
+import { Addresses, dataSizes } from './node-figures.tsx'
 import { shortId, sortedMembers, stateOf } from './nodes.ts'
 
 type OpenDialog =
@@ -22,6 +23,10 @@ const COLUMNS = {
   Zone: '',
   Leads: 'number',
   Replicas: 'number',
+  Weight: 'number',
+  CPU: 'number',
+  Memory: 'number',
+  Data: 'number',
   Disk: '',
   Version: '',
   Uptime: '',
@@ -31,7 +36,8 @@ const COLUMNS = {
 const isLeaving = ({ state }: NodeStatus): boolean => state === 'draining' || state === 'removing'
 
 export function NodeTable({ cluster }: { cluster: ClusterStatus }) {
-  const { identity, nameOf } = useSession()
+  const { identity, nameOf, live } = useSession()
+  const sizes = live.load && dataSizes(cluster, live.load)
   const [dialog, open] = useState<OpenDialog>()
   const onClose = (): void => open(undefined)
   const nodes = sortedMembers(cluster, nameOf)
@@ -63,7 +69,7 @@ export function NodeTable({ cluster }: { cluster: ClusterStatus }) {
       <Scroll label="Table of nodes">
         <Table class="list nodes" columns={COLUMNS}>
           {nodes.map((node) => (
-            <Row key={node.id} node={node}>
+            <Row key={node.id} node={node} dataBytes={sizes && (sizes.get(node.id) ?? 0)}>
               {identity.admin && actions(node)}
             </Row>
           ))}
@@ -100,40 +106,67 @@ function actionsFor(node: NodeStatus, hasSpare: boolean): (NodeAction | 'Restart
   return actions.flatMap(([action, isPossible]) => (isPossible ? action : []))
 }
 
-function Row({ node, children }: Parent & { node: NodeStatus }) {
+function Row({
+  node,
+  dataBytes,
+  children
+}: Parent & { node: NodeStatus; dataBytes: number | undefined }) {
   const { live, now, nameOf } = useSession()
   const { tone, label } = stateOf(node)
   const stats = live.stats?.nodes.find(({ id }) => id === node.id)
   const downSince = node.reachable ? undefined : live.stats?.downSince[node.id]
   return (
-    <tr>
-      <th scope="row" title={node.addresses.join('\n')}>
-        <Icon name={tone} /> {nameOf(node.id)} <small>{shortId(node.id)}</small>
-      </th>
-      <td class={`is-${tone}`}>
-        {label} {downSince && `for ${duration(now - downSince)}`}
-      </td>
-      <td data-name="Zone">
-        <UserText text={node.zone || '–'} />
-      </td>
-      <td class="number" data-name="Leads">
-        {count(node.leads)}
-      </td>
-      <td class="number" data-name="Replicas">
-        {count(node.replicas)}
-      </td>
-      <td data-name="Disk">
-        {typeof stats?.diskUsed === 'number' ? (
-          <>
-            <Meter share={stats.diskUsed} /> {percent(stats.diskUsed)}
-          </>
-        ) : (
-          '–'
-        )}
-      </td>
-      <td data-name="Version">{stats?.release ?? '–'}</td>
-      <td data-name="Uptime">{stats ? duration(now - stats.startedAt, 1) : '–'}</td>
-      <td class="number acts">{children}</td>
-    </tr>
+    <>
+      <tr>
+        <th scope="row">
+          <Icon name={tone} /> {nameOf(node.id)} <small>{shortId(node.id)}</small>
+        </th>
+        <td class={`is-${tone}`}>
+          {label} {downSince && `for ${duration(now - downSince)}`}
+        </td>
+        <td data-name="Zone">
+          <UserText text={node.zone || '–'} />
+        </td>
+        <Figure name="Leads" value={node.leads} format={count} />
+        <Figure name="Replicas" value={node.replicas} format={count} />
+        <Figure name="Weight" value={node.weight ?? 1} format={String} />
+        <Figure name="CPU" value={stats?.cpu} format={percent} />
+        <Figure name="Memory" value={stats?.memoryBytes} format={size} />
+        <Figure name="Data" value={dataBytes} format={size} />
+        <td data-name="Disk">
+          {typeof stats?.diskUsed === 'number' ? (
+            <>
+              <Meter share={stats.diskUsed} /> {percent(stats.diskUsed)}
+            </>
+          ) : (
+            '–'
+          )}
+        </td>
+        <td data-name="Version">{stats?.release ?? '–'}</td>
+        <td data-name="Uptime">{stats ? duration(now - stats.startedAt, 1) : '–'}</td>
+        <td class="number acts">{children}</td>
+      </tr>
+      <tr class="addresses">
+        <td colSpan={Object.keys(COLUMNS).length}>
+          <Addresses node={node} stats={stats} />
+        </td>
+      </tr>
+    </>
+  )
+}
+
+function Figure({
+  name,
+  value = Number.NaN,
+  format
+}: {
+  name: string
+  value: number | undefined
+  format: (value: number) => string
+}) {
+  return (
+    <td class="number" data-name={name}>
+      {Number.isNaN(value) ? '–' : format(value)}
+    </td>
   )
 }

@@ -4,6 +4,7 @@ import type { ClusterStatus } from '../../../base/protocol/inspection/api.ts'
 import { Button, Field } from '../components/controls.tsx'
 import { type Closable, Dialog } from '../components/dialog.tsx'
 import { Notice, Problem, Section } from '../components/layout.tsx'
+import { UserText } from '../components/user-text.tsx'
 import { useSession } from '../connection/session.ts'
 import { parseTime } from '../keys/records.ts'
 import { membersOf } from './nodes.ts'
@@ -70,12 +71,30 @@ export function Settings({ cluster }: { cluster: ClusterStatus }) {
               </td>
             </tr>
           ))}
+          <LeaderZones zones={cluster.settings.leaderZones ?? []} />
         </tbody>
       </table>
       {edited && (
         <SettingDialog setting={edited} cluster={cluster} onClose={() => edit(undefined)} />
       )}
     </Section>
+  )
+}
+
+function LeaderZones({ zones }: { zones: readonly string[] }) {
+  return (
+    <tr>
+      <th scope="row">
+        Leader zones
+        <small class="below">Their replicas lead if they can</small>
+      </th>
+      <td class="zones">
+        <b>
+          <UserText text={zones.join(', ') || 'all'} />
+        </b>
+      </td>
+      <td />
+    </tr>
   )
 }
 

@@ -50,11 +50,13 @@ export function Key({ bytes }: { bytes: ByteString }) {
 /** Fits a key into one line. It is cut in the middle, because long keys differ at their ends. */
 export function ShortKey({ bytes }: { bytes: ByteString }) {
   const characters = [...decodeText(bytes)]
-  if (characters.length <= SHORT_KEY_LENGTH_MAX) return <Key bytes={bytes} />
+  const end = characters.slice(-KEY_END_LENGTH).join('')
+  // The codes of a binary end would leave no room for the start.
+  if (characters.length <= SHORT_KEY_LENGTH_MAX || HIDDEN.test(end)) return <Key bytes={bytes} />
   return (
     <span class="key is-long" title={escapeBytes(bytes)}>
       <UserText text={characters.slice(0, -KEY_END_LENGTH).join('')} />
-      <UserText text={characters.slice(-KEY_END_LENGTH).join('')} />
+      <UserText text={end} />
     </span>
   )
 }

@@ -6,7 +6,7 @@ import { useAction, useSession } from '../connection/session.ts'
 import { type ByteString, unescapeBytes } from '../text/bytes.ts'
 import { count } from '../text/format.ts'
 import { isJson } from '../text/json.ts'
-import { type Draft, drafts, readValue, type StoredValue, saveDraft } from './records.ts'
+import { type Draft, drafts, findLayer, readValue, type StoredValue, saveDraft } from './records.ts'
 import { Value } from './value.tsx'
 
 interface EditorProps {
@@ -31,6 +31,9 @@ export function Editor({ id, initial, onDone }: EditorProps) {
     onDone(key)
   }
   const save = async (revision: number): Promise<void> => {
+    const layer = draft.revision === 0 && (await findLayer(api, unescapeBytes(draft.key)))
+    if (layer)
+      throw new Error(`the keys under ${layer.prefix} belong to a layer, and are read-only here`)
     try {
       await saveDraft(api, { ...draft, revision })
       finish(draft.key)
@@ -111,7 +114,11 @@ function Conflict({ draft, theirs }: { draft: Draft; theirs: StoredValue | null 
         {draft.revision === 0 ? 'already exists' : 'changed while you were editing'}. Your text is
         above, and the stored revision {count(theirs.revision)} is below.
       </Notice>
-      <Value label="Stored value" bytes={(theirs.redis ?? theirs).bytes} />
+      {theirs.type === 'redis' ? (
+        <p class="bar">It is now a Redis collection or a long string.</p>
+      ) : (
+        <Value label="Stored value" bytes={theirs.bytes} />
+      )}
     </div>
   )
 }

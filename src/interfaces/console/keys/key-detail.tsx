@@ -1,13 +1,23 @@
 import { useState } from 'preact/hooks'
 import { Button, CopyButton } from '../components/controls.tsx'
 import { Dialog } from '../components/dialog.tsx'
+import { saveAs } from '../components/download.ts'
 import { Detail, Facts, Notice, Problem } from '../components/layout.tsx'
 import { Key } from '../components/user-text.tsx'
 import { isAllowed, useLoad, useSession } from '../connection/session.ts'
 import { type ByteString, escapeBytes, fromBase64url, toArray } from '../text/bytes.ts'
 import { count, duration, size } from '../text/format.ts'
 import { Editor } from './editor.tsx'
-import { deleteKey, draftOf, drafts, locate, readValue, type StoredValue } from './records.ts'
+import { LayerNotice } from './layers.tsx'
+import {
+  deleteKey,
+  draftOf,
+  drafts,
+  findLayer,
+  locate,
+  readValue,
+  type StoredValue
+} from './records.ts'
 import { Value } from './value.tsx'
 
 interface KeyProps {
@@ -21,6 +31,8 @@ export function KeyDetail({ name, version, onChange }: KeyProps & { version: num
   const [isEditing, setEditing] = useState(drafts.has(name))
   const reported = changes.find(({ key }) => fromBase64url(key) === name)?.revision
   const { value: stored, error } = useLoad((api) => readValue(api, name), [version, reported])
+  const { value: layer, error: layerError } = useLoad((api) => findLayer(api, name), [version])
+  const isShown = layer !== undefined || layerError !== undefined
   const onDone = (): void => {
     setEditing(false)
     onChange()
@@ -33,61 +45,55 @@ export function KeyDetail({ name, version, onChange }: KeyProps & { version: num
         </h2>
         <CopyButton text={escapeBytes(name)} name="key" />
       </header>
-      <Problem message={error} />
+      <Problem message={error ?? layerError} />
+      {layer && <LayerNotice layer={layer} name={name} />}
       {stored === null && <Notice tone="unknown">This key does not exist.</Notice>}
       {stored && <KeyFacts name={name} stored={stored} />}
-      {isEditing && (
+      {isEditing && layer === null && (
         <Editor id={name} initial={() => draftOf(name, stored ?? undefined)} onDone={onDone} />
       )}
-      {stored && !isEditing && (
-        <Content name={name} stored={stored} onChange={onChange} onEdit={() => setEditing(true)} />
+      {stored && isShown && !(isEditing && layer === null) && (
+        <Content
+          name={name}
+          stored={stored}
+          isPlain={layer === null}
+          onChange={onChange}
+          onEdit={() => setEditing(true)}
+        />
       )}
     </Detail>
   )
 }
 
-function Content({
-  name,
-  stored,
-  onChange,
-  onEdit
-}: KeyProps & { stored: StoredValue; onEdit: () => void }) {
+interface ContentProps extends KeyProps {
+  readonly stored: StoredValue
+  /** False until it is known that the key belongs to no layer. */
+  readonly isPlain: boolean
+  readonly onEdit: () => void
+}
+
+function Content({ name, stored, isPlain, onChange, onEdit }: ContentProps) {
   const mayWrite = isAllowed(useSession().identity, 'write', name)
-  const { bytes } = stored.redis ?? stored
-  const isWhole = stored.redis?.isWhole ?? true
-  // A put would replace a Redis collection with a string.
-  const isRedis = stored.type === 'redis'
+  // A put would replace a Redis collection that was restored under another prefix with a string.
+  const isEditable = stored.type !== 'redis' && !stored.contentEncoding
   return (
-    <>
-      {!isWhole && (
-        <Notice tone="unknown">
-          This is the first page of the value. <code>keymesh redis get --pages</code> reads all of
-          it.
-        </Notice>
-      )}
-      <Value label="Value" bytes={bytes}>
-        {!mayWrite && <small>Your roles do not let you change this key.</small>}
-        {mayWrite && isRedis && <small>Edit it with a Redis client.</small>}
-        {mayWrite && !isRedis && !stored.contentEncoding && <Button onClick={onEdit}>Edit</Button>}
-        {isWhole && (
-          <button type="button" onClick={() => download(name, bytes)}>
-            Download
-          </button>
-        )}
-        {mayWrite && <DeleteButton name={name} stored={stored} onChange={onChange} />}
-      </Value>
-    </>
+    <Value label="Value" bytes={stored.bytes}>
+      {!mayWrite && <small>Your roles do not let you change this key.</small>}
+      {mayWrite && isPlain && isEditable && <Button onClick={onEdit}>Edit</Button>}
+      <DownloadButton name={name} bytes={stored.bytes} />
+      {mayWrite && isPlain && <DeleteButton name={name} stored={stored} onChange={onChange} />}
+    </Value>
   )
 }
 
 function KeyFacts({ name, stored }: { name: ByteString; stored: StoredValue }) {
   const { nameOf } = useSession()
   const { value: place, error } = useLoad((api, signal) => locate(api, name, signal), [])
-  const { revision, bytes, expiresAt, contentEncoding, type, redis } = stored
+  const { revision, bytes, expiresAt, contentEncoding, type } = stored
   const facts = {
     Revision: count(revision),
-    Type: redis ? `Redis ${redis.type}` : (type ?? undefined),
-    Size: redis ? undefined : size(bytes.length),
+    Type: type === 'redis' ? 'head of a Redis value' : (type ?? undefined),
+    Size: size(bytes.length),
     Expires: expiresAt === undefined ? 'never' : `in ${duration(expiresAt - Date.now())}`,
     Partition: place ? (
       <>
@@ -101,7 +107,13 @@ function KeyFacts({ name, stored }: { name: ByteString; stored: StoredValue }) {
   return <Facts facts={facts} />
 }
 
-function DeleteButton({ name, stored, onChange }: KeyProps & { stored: StoredValue }) {
+/** `label` is the key as the user knows it. */
+export function DeleteButton({
+  name,
+  label = name,
+  stored,
+  onChange
+}: KeyProps & { stored: StoredValue; label?: ByteString }) {
   const { api } = useSession()
   // The revision is fixed when the dialog opens, so that a later value is never deleted unseen.
   const [revision, setRevision] = useState<number>()
@@ -118,7 +130,7 @@ function DeleteButton({ name, stored, onChange }: KeyProps & { stored: StoredVal
         <Dialog
           title={
             <>
-              Delete <Key bytes={name} />?
+              Delete <Key bytes={label} />?
             </>
           }
           confirm="Delete the key"
@@ -136,12 +148,10 @@ function DeleteButton({ name, stored, onChange }: KeyProps & { stored: StoredVal
   )
 }
 
-function download(name: ByteString, bytes: ByteString): void {
-  const link = document.createElement('a')
-  link.href = URL.createObjectURL(new Blob([toArray(bytes)], { type: 'application/octet-stream' }))
-  link.download = escapeBytes(name)
-    .replace(/[^\p{L}\p{N}.-]+/gu, '_')
-    .slice(-100)
-  link.click()
-  URL.revokeObjectURL(link.href)
+export function DownloadButton({ name, bytes }: { name: ByteString; bytes: ByteString }) {
+  return (
+    <button type="button" onClick={() => saveAs(escapeBytes(name), new Blob([toArray(bytes)]))}>
+      Download
+    </button>
+  )
 }

@@ -1,9 +1,5 @@
 import { useRef, useState } from 'preact/hooks'
-import {
-  FIRST_ROWS_MS,
-  type KeyCount,
-  type KeyListing
-} from '../../../base/protocol/inspection/api.ts'
+import { FIRST_ROWS_MS, type KeyListing } from '../../../base/protocol/inspection/api.ts'
 import { Command, Field, Form, PageButtons } from '../components/controls.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Empty, type Parent, Problem } from '../components/layout.tsx'
@@ -19,14 +15,10 @@ import {
   toBase64url,
   unescapeBytes
 } from '../text/bytes.ts'
-import { count, duration, plural, size } from '../text/format.ts'
+import { count, describeCount, duration, plural, size } from '../text/format.ts'
 import { BASE64URL } from './records.ts'
 
 const COLUMNS = { Key: '', Size: 'number', Revision: 'number is-extra', TTL: 'number is-extra' }
-const QUALIFIERS = { exact: '', estimate: 'about ', 'at-least': 'at least ' } as const
-
-const describe = ({ keys, accuracy }: KeyCount): string =>
-  QUALIFIERS[accuracy] + plural(keys, 'key')
 
 async function readPage(
   api: Api,
@@ -77,7 +69,7 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
             prefix={fromBase64url(folder.prefix)}
             paused={parameters.paused}
           >
-            {!missing && describe(folder)}
+            {!missing && describeCount(folder, 'key')}
           </FolderRow>
         ))}
         {page.entries.map((entry) => (
@@ -209,7 +201,7 @@ function Pager({
       <span>
         {page.missingPartitions
           ? `Reading ${plural(page.missingPartitions, 'more partition')}…`
-          : describe(page.total)}
+          : describeCount(page.total, 'key')}
       </span>
       {(page.cursor ?? cursor ?? start) && (
         <Field label="Go to" placeholder={prefix} value={target} onValue={setTarget} />

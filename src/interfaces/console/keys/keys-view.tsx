@@ -5,14 +5,15 @@ import { Button, Search } from '../components/controls.tsx'
 import { Detail, Notice } from '../components/layout.tsx'
 import type { Subscription } from '../connection/connection.ts'
 import { isAllowed, prefixesOf, useLoad, useSession } from '../connection/session.ts'
+import { countKeys, storedPrefixes } from '../redis/reading.ts'
 import { linkTo, type Parameters } from '../route.ts'
-import { toBase64url, unescapeBytes } from '../text/bytes.ts'
+import { escapeBytes, toBase64url, unescapeBytes } from '../text/bytes.ts'
 import { Changes } from './changes.tsx'
 import { Editor } from './editor.tsx'
 import { KeyDetail } from './key-detail.tsx'
 import { KeyList, ReadablePrefixes } from './key-list.tsx'
-import { BASE64URL, draftOf } from './records.ts'
-import { HOME_PREFIX, hasKeys } from './redis.ts'
+import { LayerNotice, literalPattern } from './layers.tsx'
+import { BASE64URL, draftOf, findLayer } from './records.ts'
 
 /** Cuts off what exceeds a key, because the node would refuse the whole stream. */
 export const streamKey = (text: string): string =>
@@ -33,18 +34,20 @@ export function KeysView({ parameters }: { parameters: Parameters }) {
   const prefix = unescapeBytes(parameters.prefix ?? '')
   const { key, create } = parameters
   const mayList = isAllowed(identity, 'read', prefix)
+  const { value: layer } = useLoad((api) => findLayer(api, prefix), [prefix, version])
   const onCreated = (created?: string): void => {
     location.replace(linkTo('keys', { ...parameters, create: '', key: created }))
     refresh()
   }
   return (
     <>
-      <Header parameters={parameters} onRefresh={refresh} />
+      <Header parameters={parameters} isReadOnly={Boolean(layer)} onRefresh={refresh} />
       {!mayList && (
         <Notice tone="locks">
           Your roles let you read only the prefixes that are listed here.
         </Notice>
       )}
+      {layer && !key && <LayerNotice layer={layer} name={prefix} />}
       <RedisHint typed={parameters.prefix ?? ''} version={version} />
       <div class="split">
         {mayList ? <KeyList parameters={parameters} version={version} /> : <ReadablePrefixes />}
@@ -71,23 +74,31 @@ export function KeysView({ parameters }: { parameters: Parameters }) {
 /** Redis keys are stored under a prefix, so a search for their names alone does not find them. */
 function RedisHint({ typed, version }: { typed: string; version: number }) {
   const { identity } = useSession()
-  const stored = HOME_PREFIX + unescapeBytes(typed)
+  const stored = storedPrefixes('0')[0] + unescapeBytes(typed)
   const maySearch =
     typed !== '' && stored.length <= KEY_BYTES_MAX && isAllowed(identity, 'read', stored)
   const { value, isLoading } = useLoad(
-    async (api, signal) => maySearch && (await hasKeys(api, stored, signal)),
+    async (api, signal) => maySearch && (await countKeys(api, stored, signal)).keys > 0,
     [stored, maySearch, version]
   )
   if (isLoading || !value) return null
+  const match = `${escapeBytes(literalPattern(unescapeBytes(typed)))}*`
   return (
     <Notice tone="keys">
-      Redis database 0 has keys with this prefix.{' '}
-      <a href={linkTo('keys', { prefix: HOME_PREFIX + typed })}>Show them</a>
+      Redis database 0 has keys with this prefix. <a href={linkTo('redis', { match })}>Show them</a>
     </Notice>
   )
 }
 
-function Header({ parameters, onRefresh }: { parameters: Parameters; onRefresh: () => void }) {
+function Header({
+  parameters,
+  isReadOnly,
+  onRefresh
+}: {
+  parameters: Parameters
+  isReadOnly: boolean
+  onRefresh: () => void
+}) {
   const { identity } = useSession()
   const { prefix = '', paused } = parameters
   const parent = prefix.slice(0, -1).replace(/[^:/]*$/, '')
@@ -103,7 +114,7 @@ function Header({ parameters, onRefresh }: { parameters: Parameters; onRefresh: 
         {parent && <a href={linkTo('keys', { prefix: parent })}>Up</a>}
       </Search>
       <Button onClick={onRefresh}>Refresh</Button>
-      {prefixesOf(identity, 'write').length > 0 && (
+      {prefixesOf(identity, 'write').length > 0 && !isReadOnly && (
         <Button
           kind="main"
           onClick={() => location.assign(linkTo('keys', { ...parameters, key: '', create: 1 }))}

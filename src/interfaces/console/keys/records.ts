@@ -1,5 +1,10 @@
 import { parseDuration } from '../../../base/platform/units.ts'
-import type { JsonKey, KeyLocation } from '../../../base/protocol/inspection/api.ts'
+import type {
+  JsonKey,
+  KeyLocation,
+  KeyOwner,
+  Layer
+} from '../../../base/protocol/inspection/api.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { type Api, ApiError, hasCode } from '../connection/api.ts'
 import {
@@ -15,7 +20,6 @@ import {
   unescapeBytes
 } from '../text/bytes.ts'
 import { duration } from '../text/format.ts'
-import { type RedisValue, readRedisValue } from './redis.ts'
 
 export interface StoredValue {
   readonly bytes: ByteString
@@ -25,8 +29,6 @@ export interface StoredValue {
   readonly contentEncoding: string | undefined
   /** The header `keymesh-value-type`. */
   readonly type: string | null
-  /** Set if `bytes` are only the head of a Redis value. */
-  readonly redis: RedisValue | undefined
 }
 
 export interface Draft {
@@ -54,6 +56,12 @@ export function locate(api: Api, key: ByteString, signal: AbortSignal): Promise<
   return api.json('/v1/cluster/locate', { query: { ...BASE64URL, key: toBase64url(key) }, signal })
 }
 
+/** Resolves with null if the key, or prefix, belongs to no layer. */
+export async function findLayer(api: Api, key: ByteString): Promise<Layer | null> {
+  const query = { ...BASE64URL, key: toBase64url(key.slice(0, KEY_BYTES_MAX)) }
+  return (await api.json<KeyOwner>('/v1/layer', { query })).layer ?? null
+}
+
 /** Resolves with null if the key does not exist. */
 export async function readValue(api: Api, key: ByteString): Promise<StoredValue | null> {
   try {
@@ -72,8 +80,7 @@ export async function readValue(api: Api, key: ByteString): Promise<StoredValue 
       contentEncoding === undefined
         ? fromArray(new Uint8Array(await response.arrayBuffer()))
         : await readEncoded(api, key)
-    const redis = metadata.type === 'redis' ? await readRedisValue(api, key) : undefined
-    return bytes === undefined ? null : { ...metadata, bytes, redis }
+    return bytes === undefined ? null : { ...metadata, bytes }
   } catch (error) {
     if (!hasCode(error, 'not_found')) throw error
     return null

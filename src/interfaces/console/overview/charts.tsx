@@ -4,12 +4,15 @@ import { Segments } from '../components/controls.tsx'
 import { Section } from '../components/layout.tsx'
 import { type Session, useSession } from '../connection/session.ts'
 import { clock, latency, rate } from '../text/format.ts'
+import { axisTop, tickText } from './axis.ts'
 import { pointerShare } from './pointer.ts'
 
 interface ChartSpec {
   readonly title: string
   readonly lines: readonly (keyof Rates)[]
   readonly format: (value: number) => string
+  /** Follows the top value of the axis, unless the title has the unit. */
+  readonly unit?: string
 }
 
 interface Series {
@@ -21,7 +24,7 @@ const CHARTS: readonly ChartSpec[] = [
   { title: 'Reads/s', lines: ['reads'], format: rate },
   { title: 'Writes/s', lines: ['writes'], format: rate },
   { title: 'Transactions/s', lines: ['transactions'], format: rate },
-  { title: 'Latency p50, p99', lines: ['p50Ms', 'p99Ms'], format: latency },
+  { title: 'Latency p50, p99', lines: ['p50Ms', 'p99Ms'], format: latency, unit: ' ms' },
   { title: 'Errors/s', lines: ['errors'], format: rate }
 ]
 
@@ -85,9 +88,9 @@ interface ChartProps {
   readonly onPoint: (point: number) => void
 }
 
-function Chart({ spec: { title, lines, format }, series, point, onPoint }: ChartProps) {
+function Chart({ spec, series, point, onPoint }: ChartProps) {
+  const { title, lines, format } = spec
   const rates = useSession().live.stats?.rates
-  const width = Math.max(1, series.times.length - 1)
   const max = Math.max(0, ...lines.flatMap(series.valuesOf).map((value) => value ?? 0))
   const figures = lines.map((name) =>
     point === undefined ? rates?.[name] : series.valuesOf(name)[point]
@@ -103,6 +106,33 @@ function Chart({ spec: { title, lines, format }, series, point, onPoint }: Chart
           <span class={`value-${i}`}>{typeof value === 'number' ? format(value) : '–'} </span>
         ))}
       </p>
+      <Plot spec={spec} series={series} top={axisTop(max)} point={point} onPoint={onPoint} />
+    </div>
+  )
+}
+
+function Plot({
+  spec: { lines, unit },
+  series,
+  top,
+  point,
+  onPoint
+}: ChartProps & { top: number }) {
+  const { times } = series
+  const width = Math.max(1, times.length - 1)
+  const ends = times.length < 2 ? [] : [times[0] as number, times[width] as number]
+  // The points of the last hour are whole minutes.
+  const length = ends.every((time) => time % 60_000 === 0) ? 5 : 8
+  return (
+    <div class="plot" aria-hidden="true">
+      <p class="axis-y">
+        {[top, top / 2, 0].map((value) => (
+          <span>
+            {tickText(value)}
+            {value === top && unit}
+          </span>
+        ))}
+      </p>
       <svg
         viewBox={`0 0 ${width} 100`}
         preserveAspectRatio="none"
@@ -110,10 +140,17 @@ function Chart({ spec: { title, lines, format }, series, point, onPoint }: Chart
         onPointerMove={(event) => onPoint(Math.round(pointerShare(event) * width))}
       >
         {lines.map((name, i) => (
-          <Line values={series.valuesOf(name)} top={Math.max(1, max * 1.08)} index={i} />
+          <Line values={series.valuesOf(name)} top={top} index={i} />
         ))}
+        <path class="grid-lines" d={`M0 0H${width}M0 50H${width}`} />
+        <path class="axes" d={`M0 0V100H${width}`} />
         {point !== undefined && <line class="cursor" x1={point} x2={point} y2={100} />}
       </svg>
+      <p class="axis-x">
+        {ends.map((time) => (
+          <span>{clock(time).slice(0, length)}</span>
+        ))}
+      </p>
     </div>
   )
 }

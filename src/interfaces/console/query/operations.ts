@@ -51,7 +51,7 @@ export interface HttpRequest {
 }
 
 const GROUPS = [
-  ['Keys', /^\/v1\/(kv|watch|redis)/],
+  ['Keys', /^\/v1\/(kv|watch|redis|layer)/],
   ['Transactions', /^\/v1\/(txn|transactions)/],
   ['Locks', /^\/v1\/locks/],
   ['Files', /^\/v1\/files/],

@@ -1,4 +1,5 @@
 import { formatRoundedSize } from '../../../base/platform/units.ts'
+import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
 
 const WHOLE = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
 const LIST = new Intl.ListFormat('en-GB')
@@ -13,6 +14,11 @@ export const count = (value: number): string => WHOLE.format(value)
 
 export const plural = (value: number, noun: string): string =>
   `${count(value)} ${noun}${value === 1 ? '' : 's'}`
+
+const QUALIFIERS = { exact: '', estimate: 'about ', 'at-least': 'at least ' } as const
+
+export const describeCount = ({ keys, accuracy }: KeyCount, noun: string): string =>
+  QUALIFIERS[accuracy] + plural(keys, noun)
 
 export const list = (items: readonly string[]): string => LIST.format(items)
 
@@ -44,6 +50,12 @@ export function duration(ms: number, unitsMax = 2): string {
 
 /** The time of day in the viewer's time zone. */
 export const clock = (time: number): string => new Date(time).toTimeString().slice(0, 8)
+
+/** Returns for example `2030-01-31 14:05`, in the viewer's time zone. */
+export function dateTime(time: number): string {
+  const local = new Date(time - new Date(time).getTimezoneOffset() * 60_000)
+  return (local.toJSON() ?? '').slice(0, 16).replace('T', ' ')
+}
 
 /** Turns a message of the API into a sentence. */
 export const sentence = (message: string): string =>
