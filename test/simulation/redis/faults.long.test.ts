@@ -104,7 +104,7 @@ test('a late copy of a write that had no effect has none either', () => {
   const body = encodeCommand({ ...ID, operation: { type: 'evaluate', program } })
   const send = (): unknown => {
     const reply = awaitResult<ReplyContent>(cluster, (respond) => {
-      const request = { kind: 'mutate', body, principal: '' } as const
+      const request = { kind: 'mutate', body, principal: '', timeoutMs: 10_000 } as const
       local.service.leader.serve(replica, request, { respond, isExpired: () => false }, 'self')
     })
     return decodeOutcomes(reply.body)[0]?.[0]

@@ -136,3 +136,37 @@ longTest('transactions within its log do not starve a script that reads their ke
   }
   expect(pending.reply).toBe(0)
 })
+
+/** Each step needs a question to the node, because its key is the value of the previous one. */
+const WALK = `redis.call('set', KEYS[1], 'changed')
+  local key = 'k0'
+  while key do key = redis.call('get', key) end`
+
+function startWalk(name: string): [SimulatedCluster, Connection] {
+  const limits = { redisInlineUnitsMax: 100_000 }
+  const cluster = startCluster(name, 1, 0, { partitions: 4, replicas: 1, limits })
+  const redis = new Connection(cluster)
+  for (let first = 0; first < 2_000; first += 200) {
+    const numbers = Array.from({ length: 200 }, (_, i) => first + i)
+    redis.run(['mset', ...numbers.flatMap((i) => [`k${i}`, `k${i + 1}`])])
+  }
+  return [cluster, redis]
+}
+
+longTest('a write that is too slow gets a definite error, and frees its partition', () => {
+  const [cluster, redis] = startWalk('too slow')
+  const [second, third] = [new Connection(cluster), new Connection(cluster)]
+  const slow = redis.send(['eval', WALK, '1', 'a'])
+  cluster.run(1_000)
+  const [queuedSlow, queued] = [second.send(['eval', WALK, '1', 'b']), third.send('incr c')]
+  expect(slow.wait()).toMatch(/ERR the command did not finish within 80\d\d ms/)
+  expect(queuedSlow.wait()).toContain('TRYAGAIN timeout: the command had to wait')
+  expect([queued.wait(), redis.run('exists a b'), redis.run('incr c')]).toEqual([1, 0, 2])
+})
+
+longTest('a write across partitions that is too slow gets a definite error', () => {
+  const [, redis] = startWalk('too slow across partitions')
+  const keys = ['{a}', '{b}', '{c}', '{d}']
+  expect(redis.run(['eval', WALK, '4', ...keys])).toContain('did not finish within 8000 ms')
+  expect(redis.run(['exists', ...keys])).toBe(0)
+})

@@ -29,7 +29,7 @@ import {
 } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
-import { evaluateLong, type LongResult } from '../long-calls/long-call.ts'
+import { evaluateLong, type LongResult, type Timeout } from '../long-calls/long-call.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { failureReply } from './partition-client.ts'
 import { RemoteRows } from './remote-rows.ts'
@@ -62,6 +62,7 @@ export class DistributedCall {
   readonly #done: (outcome: Outcome) => void
   readonly #loop: RetryLoop
   readonly #seed: number
+  readonly #timeout: Timeout
   #rows: RemoteRows
   /** The first reading of `TIME` in this attempt. A key may be named after it. */
   #firstUs: number | undefined
@@ -75,6 +76,7 @@ export class DistributedCall {
     this.#done = done
     this.#loop = new RetryLoop(deps.context, { timeoutMs: deps.client.timeoutMs })
     this.#seed = newSeed(deps.random)
+    this.#timeout = { since: deps.clock.monotonic(), ms: deps.client.timeoutMs }
     this.#rows = new RemoteRows(deps, caller.mayHold)
   }
 
@@ -163,6 +165,7 @@ export class DistributedCall {
       call: this.#call,
       settings,
       rows,
+      timeout: this.#isReadOnly ? undefined : this.#timeout,
       partitions: layout.partitions,
       seed: this.#seed,
       lastUs: this.#lastUs,

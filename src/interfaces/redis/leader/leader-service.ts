@@ -27,7 +27,7 @@ import { changedKey, type KeyChange } from '../../../core/state/keys.ts'
 import { Evaluation } from '../evaluation/evaluation.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
 import { SLICE_MS } from '../evaluation/time-slices.ts'
-import { forAll } from '../executor/partition-client.ts'
+import { CALL_OPTIONS, forAll } from '../executor/partition-client.ts'
 import { ChangePolls } from './change-polls.ts'
 import type { DatabaseSizes } from './database-sizes.ts'
 import type { FieldExpiries } from './field-expiries.ts'
@@ -43,7 +43,7 @@ const BLOCKED_MAX = 50_000
 
 const NODES_ONLY = 'only nodes may send this Redis request'
 
-type RedisRequest = Pick<Request, 'kind' | 'body' | 'principal'>
+type RedisRequest = Pick<Request, 'kind' | 'body' | 'principal' | 'timeoutMs'>
 
 interface Write {
   readonly type: 'write'
@@ -106,7 +106,8 @@ export class LeaderService {
         responder,
         waits: false,
         since: 0,
-        isLocal
+        isLocal,
+        timeoutMs: request.timeoutMs
       })
     } else if (query !== undefined) this.#serveQuery(replica, query, responder, isLocal)
   }
@@ -166,7 +167,8 @@ export class LeaderService {
           ...query,
           responder: withoutRenumbering(responder),
           waits: true,
-          isLocal
+          isLocal,
+          timeoutMs: CALL_OPTIONS.timeoutMs
         })
       } else partition.polls.add(query.keys, responder, this.#deps.clock.monotonic())
     }

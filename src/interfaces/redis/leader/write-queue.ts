@@ -125,7 +125,7 @@ export class WriteQueue {
     return !this.#isBusy && this.#blocked.size === 0
   }
 
-  submit({ id, program, responder, waits, since, isLocal }: WriteRequest): void {
+  submit({ id, program, responder, waits, since, isLocal, timeoutMs }: WriteRequest): void {
     const request = {
       id,
       program,
@@ -133,6 +133,7 @@ export class WriteQueue {
       waits,
       since,
       isLocal,
+      timeoutMs,
       name: transactionName(id),
       number: ++this.#received,
       receivedAt: this.#deps.clock.monotonic(),
@@ -339,6 +340,7 @@ export class WriteQueue {
       call: runs[0]?.[0] as Call,
       settings,
       rows,
+      timeout: { since: request.receivedAt, ms: request.timeoutMs },
       partitions: this.#layout.partitions,
       seed: newSeed(this.#deps.random),
       lastUs: this.#times.next(rows.time),

@@ -11,6 +11,8 @@ export interface WriteRequest {
   readonly since: number
   /** Whether this node has sent it. */
   readonly isLocal: boolean
+  /** How long the sender waits for the outcome of a call that does not block. */
+  readonly timeoutMs: number
 }
 
 export interface Queued extends WriteRequest {

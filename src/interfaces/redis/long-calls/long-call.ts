@@ -1,9 +1,9 @@
 import { assert, unreachable } from '../../../base/platform/assert.ts'
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import { decodeCommand } from '../../../base/protocol/command.ts'
-import type { Call, Outcome } from '../../../client/redis/call.ts'
+import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import { encodeOutcomes, encodeProgram } from '../../../client/redis/messages.ts'
-import type { ByteString } from '../../../client/redis/reply.ts'
+import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
 import type { Settings } from '../../../client/redis/settings.ts'
 import type { EvaluationDeps } from '../evaluation/call-runner.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
@@ -43,18 +43,31 @@ export interface LongCall
   readonly call: Call
   readonly settings: Settings
   readonly rows: AsyncRows
+  /** Undefined for a read, which holds up nobody and has no outcome to become unknown. */
+  readonly timeout: Timeout | undefined
+}
+
+/** How long the sender of a write waits, from a time on the monotonic clock. */
+export interface Timeout {
+  readonly since: number
+  readonly ms: number
 }
 
 export interface LongResult extends Pick<JobResult, 'outcome' | 'isWaiting' | 'omitsReads'> {
   readonly changes: Omit<Changes, 'readBytes'>
 }
 
-const FAILED: LongResult = {
-  outcome: encodeOutcomes([[INTERNAL_ERROR]]),
+/** The rest of a write's timeout is for committing its changes, or the error that stops it. */
+const EVALUATION_SHARE = 0.8
+/** A write that is stopped sooner has lost its time waiting, and may succeed if it is repeated. */
+const TOO_LONG_MS_MIN = 5_000
+
+const withoutChanges = (outcome: Outcome): LongResult => ({
+  outcome: encodeOutcomes([[outcome]]),
   isWaiting: false,
   omitsReads: false,
   changes: NO_CHANGES
-}
+})
 
 /**
  * Evaluates a call in a worker, and supplies its rows in between the node's other work. `done` gets
@@ -65,42 +78,72 @@ export function evaluateLong(
   long: LongCall,
   done: (result: LongResult | undefined) => void
 ): Cancel {
-  const { call, settings, rows, ...fields } = long
-  const { replyBytesMax, scriptMsMax, timers, slices } = deps
-  const program = encodeProgram({ settings, runs: [[call]] })
-  const job = { ...fields, program, time: rows.time, applied: rows.applied }
-  let isCancelled = false
-  const later = (run: () => void): void => timers.soon(() => slices.run(() => isCancelled || run()))
-  const log = (reason: string): void => {
-    const command = deps.commands.find(call.commands[0]?.[0])?.spec.name
-    deps.logger.log('error', 'redis command failed', { command, reason })
-  }
-  const stopJob = deps.workers.run(
-    { ...job, replyBytesMax, scriptMsMax, clusterVersion: deps.clusterVersion() },
-    {
-      onQuestion: (question, reply) => {
-        const onAnswer = (answer: Answer | undefined): void => {
-          if (isCancelled) return
-          if (answer !== undefined) return reply(answer)
-          stopJob()
-          done(undefined)
-        }
-        later(() => answer(deps, long, question, onAnswer))
-      },
-      onResult: (result) => {
-        if (result.problem !== undefined) log(result.problem)
-        later(() => done({ ...result, changes: changesOf(result) }))
-      },
-      onError: (reason) => {
-        log(reason)
-        later(() => done(FAILED))
-      }
-    }
-  )
-  return () => {
-    isCancelled = true
+  const { timers, slices } = deps
+  let hasEnded = false
+  const later = (run: () => void): void => timers.soon(() => slices.run(() => hasEnded || run()))
+  const end = (): void => {
+    hasEnded = true
+    stopTimer()
     stopJob()
   }
+  const finish = (result: LongResult | undefined): void => {
+    if (hasEnded) return
+    end()
+    done(result)
+  }
+  const log = (reason: string): void => {
+    const command = deps.commands.find(long.call.commands[0]?.[0])?.spec.name
+    deps.logger.log('error', 'redis command failed', { command, reason })
+  }
+  const stopTimer = whenLate(deps, long, (error) => later(() => finish(withoutChanges(error))))
+  const stopJob = deps.workers.run(jobOf(deps, long), {
+    onQuestion: (question, reply) => {
+      const onAnswer = (answer: Answer | undefined): void => {
+        if (answer === undefined) finish(undefined)
+        else if (!hasEnded) reply(answer)
+      }
+      later(() => answer(deps, long, question, onAnswer))
+    },
+    onResult: (result) => {
+      if (result.problem !== undefined) log(result.problem)
+      later(() => finish({ ...result, changes: changesOf(result) }))
+    },
+    onError: (reason) => {
+      log(reason)
+      later(() => finish(withoutChanges(INTERNAL_ERROR)))
+    }
+  })
+  return end
+}
+
+function jobOf(deps: LongCallDeps, { call, settings, rows, timeout, ...fields }: LongCall): Job {
+  return {
+    ...fields,
+    program: encodeProgram({ settings, runs: [[call]] }),
+    time: rows.time,
+    applied: rows.applied,
+    replyBytesMax: deps.replyBytesMax,
+    scriptMsMax: deps.scriptMsMax,
+    clusterVersion: deps.clusterVersion()
+  }
+}
+
+/** Calls `stop` while an error can still reach the sender, who otherwise learns no outcome. */
+function whenLate(
+  { clock, timers }: LongCallDeps,
+  { timeout }: LongCall,
+  stop: (error: Outcome) => void
+): Cancel {
+  if (timeout === undefined) return () => {}
+  const limitMs = Math.round(EVALUATION_SHARE * timeout.ms)
+  const leftMs = Math.max(0, timeout.since + limitMs - clock.monotonic())
+  const text =
+    leftMs >= TOO_LONG_MS_MIN
+      ? `ERR the command did not finish within ${limitMs} ms, the maximum for a write. Split it ` +
+        'into smaller commands. Nothing was changed'
+      : `TRYAGAIN timeout: the command had to wait, and only ${Math.round(leftMs)} ms of its time ` +
+        'limit were left. Nothing was changed'
+  return timers.after(leftMs, () => stop(completed(errorReply(text))))
 }
 
 function answer(

@@ -55,8 +55,17 @@ export class Threads implements Workers {
     return () => {
       this.#waiting.delete(task)
       task.owner = undefined
-      task.reply?.(undefined)
+      if (task.reply === undefined) this.#interrupt(task)
+      else task.reply(undefined)
     }
+  }
+
+  /** A job that only computes asks no question, whose answer could cancel it. */
+  #interrupt(task: Task): void {
+    const thread = [...this.#threads].find((one) => one.task === task)
+    if (thread === undefined) return
+    this.#end(thread)
+    this.#dispatch()
   }
 
   /** Ends all jobs without a callback. */
