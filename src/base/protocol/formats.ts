@@ -155,6 +155,9 @@ export const FIELD_EXPIRY_SINCE = 3
 /** The first version in which the index of a sorted set may keep removed members. */
 export const STALE_INDEXES_SINCE = 3
 
+/** The first version in which a Redis value may list pages that later writes will delete. */
+export const UNUSED_PAGES_SINCE = 3
+
 /** The first version in which an increment may have a TTL and bounds. */
 const BOUNDS_SINCE = 3
 

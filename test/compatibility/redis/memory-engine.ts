@@ -59,6 +59,7 @@ export class MemoryEngine implements Rows {
     return new Keyspace(this, {
       onRead: () => {},
       onChange: () => {},
+      onExpectedWrite: () => {},
       onFieldsExpired: () => {},
       onWork: () => {},
       onEvent: (database, eventClass, event, key) => {

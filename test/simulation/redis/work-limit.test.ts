@@ -81,3 +81,32 @@ longTest('a few keys with tags do not make a large command fail', () => {
   expect(redis.run(['del', ...twoLarge, ...keys])).toBe(0)
   expect(redis.run(['mset', ...twoLarge.flatMap((key) => [key, ''])])).toContain('in a second one')
 })
+
+longTest('a write that changes too many rows is refused, in one partition or in several', () => {
+  const cluster = startCluster('changed rows', 1, 0, { partitions: 4, replicas: 1 })
+  const redis = new Connection(cluster)
+  const mset = (keys: readonly string[]) => redis.run(['mset', ...keys.flatMap((key) => [key, ''])])
+  const keys = numbered('k', 40_001)
+  for (const tagged of [[], ['{a}', '{b}', '{c}', '{d}']]) {
+    const some = [...tagged, ...keys].slice(0, 20_001)
+    expect(mset(some)).toMatch(/changes 20001 keys and pages.*the maximum is 20000/)
+  }
+  expect(redis.run('dbsize')).toBe(0)
+  for (const first of [0, 20_000, 40_000])
+    expect(mset(keys.slice(first, first + 20_000))).toBe('OK')
+  expect(redis.run(['del', ...keys])).toContain('changes at least 20001 keys')
+  expect(redis.exec('flushdb')).toContain('changes at least 20001 keys')
+  expect(redis.run(['del', ...keys.slice(1)])).toBe(40_000)
+})
+
+test('a value that is too large to write is refused before it is built', () => {
+  const cluster = startCluster('large copies', 1, 0, { partitions: 4, replicas: 1 })
+  const redis = new Connection(cluster)
+  for (let i = 0; i < 9; i++) redis.run(['rpush', 'list', `${i}`.padEnd(1_000_000)])
+  const refusal = /have at least \d+ bytes; the maximum is 8388608/
+  expect(redis.run('copy list copy')).toMatch(refusal)
+  expect(redis.exec('copy list copy')).toMatch(refusal)
+  expect(redis.run('sort list alpha store copy')).toMatch(refusal)
+  expect(redis.exec('sort list alpha store copy', 'del copy')).toEqual([9, 1])
+  expect(redis.run('keys *')).toEqual(['list'])
+})

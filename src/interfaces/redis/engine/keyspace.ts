@@ -1,10 +1,10 @@
 import { hasExpiryHeader } from '../../../base/protocol/evaluation/databases.ts'
-import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
+import { UNUSED_PAGES_SINCE, upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
 import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import { fail } from './arguments.ts'
-import type { DatabaseRows, Head, Rows } from './rows.ts'
+import type { DatabaseRows, Head, Rows, WriteSize } from './rows.ts'
 import {
   EXPIRY_HEADER_BYTES_MAX,
   keyExpiry,
@@ -14,12 +14,19 @@ import {
 } from './values/expiry-header.ts'
 import { Hash } from './values/hash.ts'
 import { PagedString } from './values/paged-string.ts'
-import { PagedValue, type PageRows, type ValueType } from './values/paged-value.ts'
+import {
+  type DeleteAllowance,
+  PagedValue,
+  type PageRows,
+  type ValueType
+} from './values/paged-value.ts'
 
 export const WRONG_TYPE = 'WRONGTYPE Operation against a key holding the wrong kind of value'
 
-const WORK_UNITS_PER_REPORT = 256 * 1024
+/** About 200 key lookups, which take milliseconds if they go to the disk. */
+const WORK_UNITS_PER_REPORT = 32 * 1024
 const KEY_LOOKUP_UNITS = 128
+const DELETED_PAGES_MAX = 2_048
 
 /** The letters by which the setting `notify-keyspace-events` selects events. */
 const EVENT_CLASSES = {
@@ -41,11 +48,16 @@ export interface KeyspaceHooks {
   /** Runs before every access to a key. */
   onRead(database: number, key: ByteString): void
   onChange(database: number, key: ByteString): void
+  /**
+   * Runs before a change of at least this size is made. Unless it is a copy, it may be an
+   * intermediate result that a later command of the call deletes.
+   */
+  onExpectedWrite(size: WriteSize, isCopy: boolean): void
   /** Opening a hash has changed it, whatever the command. */
   onFieldsExpired(database: number, key: ByteString): void
   onEvent(database: number, classLetter: string, event: string, key: ByteString): void
   /**
-   * Called about once per millisecond during a long command. `units` is the work done since the
+   * Called often during a long command. `units` is the work done since the
    * previous call.
    */
   onWork(units: number): void
@@ -77,6 +89,7 @@ export class Keyspace {
   readonly #hooks: KeyspaceHooks
   readonly #openByDatabase: Map<ByteString, OpenValue>[] = []
   readonly #dirty = new Set<OpenValue>()
+  readonly #deletes: DeleteAllowance
   #database = 0
   #unreportedWork = 0
   /**
@@ -87,6 +100,8 @@ export class Keyspace {
   constructor(rows: Rows, hooks: KeyspaceHooks) {
     this.#rows = rows
     this.#hooks = hooks
+    const mayDefer = rows.clusterVersion >= UNUSED_PAGES_SINCE
+    this.#deletes = { pages: mayDefer ? DELETED_PAGES_MAX : Number.POSITIVE_INFINITY }
   }
 
   get nowMs(): number {
@@ -178,6 +193,18 @@ export class Keyspace {
     return typeof value === 'object' && value.type === type ? value : fail(WRONG_TYPE)
   }
 
+  /** Call before a large change, so that one which cannot be stored is not computed first. */
+  expectWrite(atLeast: WriteSize): void {
+    this.#hooks.onExpectedWrite(atLeast, false)
+  }
+
+  /** Like `expectWrite`, for a new value that stores each element `copies` times. */
+  expectElements(elements: readonly ByteString[], copies = 1): void {
+    let bytes = 0
+    for (const { length } of elements) bytes += copies * (length + 2)
+    this.expectWrite({ rows: 1, bytes })
+  }
+
   /** Replaces the key with an empty value. */
   create(key: ByteString, type: ValueType, expiresAtMs?: number): PagedValue {
     return this.#replace(key, expiresAtMs, (rows) => new PagedValue(type, rows))
@@ -199,7 +226,10 @@ export class Keyspace {
   setCopy(key: ByteString, value: ByteString | PagedValue, expiresAtMs: number | undefined): void {
     this.#drop(key)
     if (typeof value === 'string') this.setString(key, value, expiresAtMs)
-    else this.#replace(key, expiresAtMs, (rows) => value.copyTo(rows))
+    else {
+      const onGrowth = (size: WriteSize): void => this.#hooks.onExpectedWrite(size, true)
+      this.#replace(key, expiresAtMs, (rows) => value.copyTo(rows, onGrowth))
+    }
   }
 
   expiresAtMs(key: ByteString): number | undefined {
@@ -270,7 +300,7 @@ export class Keyspace {
   flush(): void {
     if (this.#dirty.size === 0) return
     for (const { rows, key, value, expiresAtMs } of this.#dirty) {
-      rows.setHead(key, flushValue(value, expiresAtMs))
+      rows.setHead(key, flushValue(value, expiresAtMs, this.#deletes))
     }
     this.#dirty.clear()
   }
@@ -363,10 +393,14 @@ export class Keyspace {
   }
 }
 
-function flushValue(value: PagedValue, expiresAtMs: number | undefined): Head {
+function flushValue(
+  value: PagedValue,
+  expiresAtMs: number | undefined,
+  deletes: DeleteAllowance
+): Head {
   const header = value.type === 'hash' ? new Hash(value).header(expiresAtMs) : undefined
-  if (header === undefined) return { bytes: value.flush(), expiresAtMs, isEncoded: true }
-  const bytes = withExpiryHeader(header, value.flush(EXPIRY_HEADER_BYTES_MAX))
+  if (header === undefined) return { bytes: value.flush(deletes), expiresAtMs, isEncoded: true }
+  const bytes = withExpiryHeader(header, value.flush(deletes, EXPIRY_HEADER_BYTES_MAX))
   return { bytes, expiresAtMs: storedExpiry(header), isEncoded: true }
 }
 

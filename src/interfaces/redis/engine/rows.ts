@@ -11,6 +11,15 @@ export interface Head {
   readonly isEncoded: boolean
 }
 
+/** Deleting a key takes a replica about half as long as writing one. */
+export const DELETED_KEY_ROWS = 0.5
+
+export interface WriteSize {
+  /** The keys and pages that change. See `DELETED_KEY_ROWS`. */
+  readonly rows: number
+  readonly bytes: number
+}
+
 /**
  * The stored keys of one database. Reads see earlier writes, and an expired key is absent. Arrays
  * must not be modified once they were passed in or returned.

@@ -29,13 +29,24 @@ export function parseSample(argv: Argv, option?: string): [count: number, hasOpt
 export function sample<T>(db: Keyspace, from: Indexed<T> | undefined, count: number): T[] {
   if (from === undefined) return []
   const { size } = from
-  db.charge(PICK_UNITS * (count < 0 ? -count : Math.min(count, size)))
-  if (count < 0) return Array.from({ length: -count }, () => from.at(db.randomBelow(size)))
-  // Robert Floyd's sampling algorithm, which needs one random number per picked element.
+  const positions =
+    count < 0
+      ? Array.from({ length: -count }, () => pick(db, size))
+      : distinctPositions(db, size, count)
+  return positions.map((position) => from.at(position))
+}
+
+/** Robert Floyd's sampling algorithm, which needs one random number per picked position. */
+export function distinctPositions(db: Keyspace, size: number, count: number): number[] {
   const positions = new Set<number>()
   for (let last = Math.max(size - count, 0); last < size; last++) {
-    const position = db.randomBelow(last + 1)
+    const position = pick(db, last + 1)
     positions.add(positions.has(position) ? last : position)
   }
-  return Array.from(positions, (position) => from.at(position))
+  return [...positions]
+}
+
+function pick(db: Keyspace, bound: number): number {
+  db.charge(PICK_UNITS)
+  return db.randomBelow(bound)
 }

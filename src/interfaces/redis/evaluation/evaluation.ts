@@ -3,16 +3,13 @@ import { errorMessage } from '../../../base/platform/errors.ts'
 import { type Random, seededRandom } from '../../../base/platform/random.ts'
 import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import type { KeyLayout, RedisKey } from '../../../client/redis/key-layout.ts'
-import { type ByteString, errorReply, type Reply } from '../../../client/redis/reply.ts'
+import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
 import { Keyspace } from '../engine/keyspace.ts'
 import { CallRunner, type RunnerDeps, type SharedState } from './call-runner.ts'
 import { Interruption } from './context.ts'
 import { type Changes, Draft, type RowSource } from './draft.ts'
 import { InlineLimit } from './inline-limit.ts'
 import type { TimeSequence } from './time-sequence.ts'
-
-/** The most that one evaluation may write, including the replies that are stored with it. */
-export const CHANGE_BYTES_MAX = 8 * 1024 * 1024
 
 /** The result of one call. Its outcome is final only when the evaluation has finished. */
 export interface Step {
@@ -195,6 +192,7 @@ export class Evaluation implements SharedState {
     return new Keyspace(rows, {
       onRead: (database, key) => this.#running?.runner.onRead(database, key),
       onChange: (database, key) => this.#running?.runner.onChange(database, key),
+      onExpectedWrite: (size, isCopy) => this.#running?.runner.onExpectedWrite(size, isCopy),
       onFieldsExpired: (database, key) => this.expiredHashes.push({ database, key }),
       onWork: (units) => this.#running?.runner.onWork(units),
       onEvent: (database, eventClass, event, key) => {
@@ -207,12 +205,3 @@ export class Evaluation implements SharedState {
 /** With only 32 bits, two of 80,000 calls would probably get the same random numbers. */
 export const newSeed = (random: Random): number =>
   random.below(2 ** 21) * 2 ** 32 + random.below(2 ** 32)
-
-/** The reply to a call that cannot be committed even on its own. `bytes` is its size, if known. */
-export function uncommittableReply(bytes: number | undefined): Reply {
-  if (bytes === undefined) return INTERNAL_ERROR.reply
-  return errorReply(
-    `ERR the command's changes and reply together have ${bytes} bytes; the maximum is ` +
-      `${CHANGE_BYTES_MAX}. Nothing was changed`
-  )
-}

@@ -6,7 +6,7 @@ import type { Message } from '../../../client/redis/call.ts'
 import { Decoder, Encoder, readReply, replyBytes, writeReply } from '../../../client/redis/codec.ts'
 import { readMessage, writeMessage } from '../../../client/redis/messages.ts'
 import type { Argv, Reply } from '../../../client/redis/reply.ts'
-import { CHANGE_BYTES_MAX } from '../evaluation/evaluation.ts'
+import { CHANGE_BYTES_MAX } from '../evaluation/write-limits.ts'
 
 export type Announcement =
   /** Each node answers with the number of receivers of each message. */

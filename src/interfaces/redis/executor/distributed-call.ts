@@ -21,14 +21,11 @@ import {
 import { planOf } from '../../../client/routing/transaction-plan.ts'
 import type { AbortCause, MayHold } from '../../../client/routing/types.ts'
 import { commandKeys } from '../engine/command.ts'
-import {
-  CHANGE_BYTES_MAX,
-  Evaluation,
-  newSeed,
-  uncommittableReply
-} from '../evaluation/evaluation.ts'
+import type { WriteSize } from '../engine/rows.ts'
+import { Evaluation, INTERNAL_ERROR, newSeed } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
+import { CHANGE_BYTES_MAX, excessText } from '../evaluation/write-limits.ts'
 import { evaluateLong, type LongResult, type Timeout } from '../long-calls/long-call.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { failureReply } from './partition-client.ts'
@@ -182,18 +179,18 @@ export class DistributedCall {
 
   #onEvaluated(outcome: Outcome, changes: LongResult['changes'] | undefined): void {
     if (outcome.type !== 'completed' && outcome.type !== 'waiting') this.#finish(outcome)
-    else if (changes === undefined) this.#finish(completed(uncommittableReply(undefined)))
+    else if (changes === undefined) this.#finish(INTERNAL_ERROR)
     else if (this.#rows.mayHold(outcomeBytes(outcome))) this.#commit(changes, outcome)
     else this.#fail(this.#rows.tooLarge)
   }
 
-  #commit({ reads, writes, written, bytes }: LongResult['changes'], outcome: Outcome): void {
+  #commit({ reads, writes, written, bytes, rows }: LongResult['changes'], outcome: Outcome): void {
     const checks = [...reads, ...written].map(
       ({ key, revision }): Check => ({ type: 'revision', key, revision })
     )
     const messageBytes =
       outcome.type === 'completed' ? outcomeBytes({ ...outcome, reply: null }) : 0
-    const refusal = this.#refusal({ checks, writes }, bytes + messageBytes)
+    const refusal = this.#refusal({ checks, writes }, { rows, bytes: bytes + messageBytes })
     const needsLocks =
       this.#attempts > UNLOGGED_ATTEMPTS_MAX && checks.length > 0 && refusal === undefined
     if (writes.length === 0 && !needsLocks && messageBytes <= CHANGE_BYTES_MAX)
@@ -216,8 +213,9 @@ export class DistributedCall {
   }
 
   /** The error reply if the work exceeds the limits of a transaction. */
-  #refusal(work: Work, bytes: number): Reply | undefined {
-    if (bytes > CHANGE_BYTES_MAX) return uncommittableReply(bytes)
+  #refusal(work: Work, size: WriteSize): Reply | undefined {
+    const tooLarge = excessText(size, this.#deps.clusterVersion())
+    if (tooLarge !== undefined) return errorReply(tooLarge)
     if (work.checks.length <= TRANSACTION_OPERATIONS_MAX) return undefined
     const parts = planOf(work, this.#deps.settings.layout.partitions)
     const [main = 0, next = 0] = parts.map(({ checks }) => checks.length).sort((a, b) => b - a)

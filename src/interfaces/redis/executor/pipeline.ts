@@ -18,7 +18,7 @@ import {
   ReplyError
 } from '../../../client/redis/reply.ts'
 import { hasValidArity } from '../engine/command.ts'
-import { CHANGE_BYTES_MAX } from '../evaluation/evaluation.ts'
+import { CHANGE_BYTES_MAX } from '../evaluation/write-limits.ts'
 import type { OnReply, RedisSession, ReplyFlow } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
 import type { ExecutorDeps } from './deps.ts'

@@ -15,6 +15,8 @@ type Fetch = Extract<Query, { readonly type: 'fetch' }>
 
 const REPLY_BYTES_MAX = 8 * 1024 * 1024
 const FETCH_BYTES_TARGET = 2 * 1024 * 1024
+/** Reading this many small pages from the disk takes about 20 ms. */
+const FETCH_PAGES_MAX = 1_024
 
 /** Runs commands that only read. The leader must have confirmed that its state is current. */
 export function evaluateReads(evaluation: Evaluation, program: Program): ReplyContent {
@@ -52,7 +54,7 @@ export function fetchRows(replica: Replica, query: Fetch, responder: Responder):
   }
   const pages: (Uint8Array | undefined)[] = []
   const pageSet = keys[0]?.pageSet
-  for (const page of query.pages) {
+  for (const page of query.pages.slice(0, FETCH_PAGES_MAX)) {
     if (!pageSet || bytes >= FETCH_BYTES_TARGET) break
     const row = state.pages.read(pageSet, page)
     pages.push(row)

@@ -2,10 +2,10 @@ import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { type Answer, ONLY_IF_UNCHANGED } from '../../../base/protocol/evaluation/operations.ts'
 import { type Result, readResult } from '../../../base/protocol/result.ts'
-import { type Call, completed } from '../../../client/redis/call.ts'
+import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { callBytes, encodeOutcomes } from '../../../client/redis/messages.ts'
-import type { ByteString } from '../../../client/redis/reply.ts'
+import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
 import {
   commandReply,
   leaderCommand,
@@ -18,15 +18,10 @@ import type { Replica } from '../../../core/replication/replica.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
 import { commandKeys } from '../engine/command.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
-import {
-  CHANGE_BYTES_MAX,
-  Evaluation,
-  newSeed,
-  type Step,
-  uncommittableReply
-} from '../evaluation/evaluation.ts'
+import { Evaluation, INTERNAL_ERROR, newSeed, type Step } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 import type { TimeSequence } from '../evaluation/time-sequence.ts'
+import { excessText } from '../evaluation/write-limits.ts'
 import { evaluateLong, type LongCallDeps, type LongResult } from '../long-calls/long-call.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf, roomOf, wantsLookups } from './batch.ts'
 import { BlockedWrites } from './blocked-writes.ts'
@@ -363,16 +358,19 @@ export class WriteQueue {
       this.#block(request, request.program.runs[0]?.[0] as Call)
       this.#endBatch()
     } else {
-      const bytes = result.changes.bytes + result.outcome.length
-      const fits = bytes <= CHANGE_BYTES_MAX
-      const replies = fits
-        ? result.outcome
-        : encodeOutcomes([[completed(uncommittableReply(bytes))]])
+      const refusal = this.#refusal(result.changes, result.outcome.length)
+      const fits = refusal === undefined
+      const replies = fits ? result.outcome : encodeOutcomes([[refusal]])
       const changes = fits ? result.changes : NO_CHANGES
       const effect = { changes, answers: [answerOf(request, replies)], requests: [request] }
       if (fits && result.omitsReads) this.#storeUnlisted(long, effect)
       else this.#deps.timers.nextTurn(() => this.#store(effect))
     }
+  }
+
+  #refusal({ rows, bytes }: LongResult['changes'], replyBytes: number): Outcome | undefined {
+    const excess = excessText({ rows, bytes: bytes + replyBytes }, this.#deps.clusterVersion())
+    return excess === undefined ? undefined : completed(errorReply(excess))
   }
 
   #repeatLong(request: Queued): void {
@@ -437,15 +435,15 @@ export class WriteQueue {
     const requests = Array.from(members.values(), ({ request }) => request)
     if (requests.length === 0) return false
     let changes = batch.evaluation.finish()
-    const bytes = changes && changes.bytes + batch.replyBytes
-    if (changes === undefined || (bytes ?? 0) > CHANGE_BYTES_MAX) {
+    const refusal = changes && this.#refusal(changes, batch.replyBytes)
+    if (changes === undefined || refusal !== undefined) {
       if (batch.calls > 1) {
         this.#callsMax = Math.floor(batch.calls / 2)
         this.#requeue(requests)
         return false
       }
       const steps = [...members.values()].flatMap((member) => member.steps.flat())
-      for (const step of steps) step.outcome = completed(uncommittableReply(bytes))
+      for (const step of steps) step.outcome = refusal ?? INTERNAL_ERROR
       changes = NO_CHANGES
     }
     this.#callsMax = Math.min(BATCH_CALLS_MAX, 2 * this.#callsMax)

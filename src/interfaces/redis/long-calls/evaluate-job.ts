@@ -5,13 +5,14 @@ import { type Call, completed, type Outcome } from '../../../client/redis/call.t
 import { replyBytes } from '../../../client/redis/codec.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { decodeProgram, encodeOutcomes } from '../../../client/redis/messages.ts'
-import { isArrayReply, isTagged, type Reply } from '../../../client/redis/reply.ts'
+import { errorReply, isArrayReply, isTagged, type Reply } from '../../../client/redis/reply.ts'
 import { leaderCommand } from '../../../core/replication/commands.ts'
 import type { RunnerDeps } from '../evaluation/call-runner.ts'
 import type { CommandTable } from '../evaluation/commands.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
-import { CHANGE_BYTES_MAX, Evaluation, uncommittableReply } from '../evaluation/evaluation.ts'
+import { Evaluation, INTERNAL_ERROR } from '../evaluation/evaluation.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
+import { excessText } from '../evaluation/write-limits.ts'
 import { encodeReply } from '../server/reply-encoder.ts'
 import type { Job, JobResult } from './job.ts'
 import { type Ask, JobRows } from './job-rows.ts'
@@ -77,11 +78,12 @@ function resultOf(
   outcome: Outcome,
   all: Changes | undefined
 ): Omit<JobResult, 'problem'> {
-  if (all === undefined) return resultOf(job, completed(uncommittableReply(undefined)), NO_CHANGES)
+  if (all === undefined) return resultOf(job, INTERNAL_ERROR, NO_CHANGES)
   const omitsReads = all.reads.length > job.readsMax
   const changeBytes = all.bytes - (omitsReads ? all.readBytes : 0)
-  if (changeBytes > CHANGE_BYTES_MAX && all.writes.length > 0)
-    return resultOf(job, completed(uncommittableReply(changeBytes)), NO_CHANGES)
+  const excess = excessText({ rows: all.rows, bytes: changeBytes }, job.clusterVersion)
+  if (excess !== undefined && all.writes.length > 0)
+    return resultOf(job, completed(errorReply(excess)), NO_CHANGES)
   const batch = {
     index: 0,
     counter: 0,
@@ -95,6 +97,7 @@ function resultOf(
     isWaiting: outcome.type === 'waiting',
     changes: leaderCommand({ type: 'store-batch', ...batch }).slice(),
     changeBytes,
+    changedRows: all.rows,
     omitsReads
   }
 }

@@ -141,8 +141,8 @@ function whenLate(
     leftMs >= TOO_LONG_MS_MIN
       ? `ERR the command did not finish within ${limitMs} ms, the maximum for a write. Split it ` +
         'into smaller commands. Nothing was changed'
-      : `TRYAGAIN timeout: the command had to wait, and only ${Math.round(leftMs)} ms of its time ` +
-        'limit were left. Nothing was changed'
+      : `TRYAGAIN timeout: the command had to wait, and only ${Math.round(leftMs)} ms of its ` +
+        'time limit were left. Nothing was changed'
   return timers.after(leftMs, () => stop(completed(errorReply(text))))
 }
 
@@ -178,10 +178,10 @@ function answer(
   }
 }
 
-function changesOf({ changes, changeBytes }: JobResult): LongResult['changes'] {
+function changesOf({ changes, changeBytes, changedRows }: JobResult): LongResult['changes'] {
   const { operation } = decodeCommand(changes)
   assert(operation.type === 'store-batch', 'a worker returns its changes as a batch')
   const { reads, writes, revisions } = operation
   const written = writes.map(({ key }, at) => ({ key, revision: revisions[at] as number }))
-  return { reads, writes, written, bytes: changeBytes }
+  return { reads, writes, written, bytes: changeBytes, rows: changedRows }
 }

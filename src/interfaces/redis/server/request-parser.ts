@@ -1,6 +1,6 @@
 import { sliceToByteString } from '../../../client/redis/byte-string.ts'
 import { type Argv, ReplyError } from '../../../client/redis/reply.ts'
-import { CHANGE_BYTES_MAX } from '../evaluation/evaluation.ts'
+import { CHANGE_BYTES_MAX } from '../evaluation/write-limits.ts'
 import { splitInline } from './inline.ts'
 
 /** After this error, the start of the next command is unknown, so the connection must end. */

@@ -70,6 +70,7 @@ export function openList(db: Keyspace, key: ByteString): List | undefined {
 }
 
 export function createList(db: Keyspace, key: ByteString, elements: readonly ByteString[]): List {
+  db.expectElements(elements)
   const list: List = new Tree(db.create(key, 'list'), 0, 0)
   for (const [position, element] of elements.entries()) list.insertAt(position, [element])
   return list

@@ -20,11 +20,13 @@ import {
 } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { parseInteger } from '../numbers.ts'
-import { parseSample, sample } from '../sampling.ts'
+import { distinctPositions, parseSample, sample } from '../sampling.ts'
 import { Dictionary } from '../values/dictionary.ts'
 
 /** Redis returns a set of up to this many integers in ascending order. */
 const INTEGER_SET_SIZE_MAX = 512
+/** More random members may be spread over more pages than one write can change. */
+const LARGE_POP_MEMBERS = 1_024
 
 /** Undefined stands for a missing key, which counts as an empty set. */
 type Operands = readonly (Dictionary | undefined)[]
@@ -133,9 +135,26 @@ function srandmember(db: Keyspace, args: Args): Reply {
 function spop(db: Keyspace, args: Args): Reply {
   if (args.length > 3) fail(SYNTAX_ERROR)
   const [, key, count = '1'] = args
-  const members = randomMembers(db, key, integerAtLeast(count, 0, NOT_POSITIVE))
-  remove(db, key, members, 'spop')
+  const wanted = integerAtLeast(count, 0, NOT_POSITIVE)
+  const set = openSet(db, key)
+  const members = set === undefined ? [] : popMembers(db, key, set, wanted)
   return args.length === 2 ? (members[0] ?? null) : setReply(members)
+}
+
+function popMembers(db: Keyspace, key: ByteString, set: Dictionary, count: number): ByteString[] {
+  if (count >= set.size) {
+    const all = membersOf(set)
+    db.shrank(key, 'set', 'spop', 0)
+    return all
+  }
+  const positions = distinctPositions(db, set.size, count)
+  if (count > LARGE_POP_MEMBERS) {
+    positions.sort((a, b) => a - b)
+    db.expectWrite({ rows: set.countPages(positions), bytes: 0 })
+  }
+  const members = positions.map((position) => set.at(position)[1])
+  remove(db, key, members, 'spop')
+  return members
 }
 
 function smove(db: Keyspace, [, source, target, member]: Args): Reply {
@@ -181,6 +200,7 @@ function combineAndStore(db: Keyspace, args: Args, operation: Operation): Reply 
   const members = operation(keys.map((key) => openSet(db, key)))
   if (members.length === 0) db.remove(target)
   else {
+    db.expectElements(members)
     const set = new Dictionary(db.create(target, 'set'))
     for (const member of members) set.set(member, '')
     db.changed(target, 'set', commandName(args))

@@ -17,6 +17,8 @@ export const SORT_COMMANDS: readonly Definition[] = [
  * The work charged for resolving a BY or GET pattern for one element, and for sorting that element.
  */
 const LOOKUP_UNITS = 256
+/** Charged in advance for each key that a pattern names, so that too many are refused at once. */
+const KEY_UNITS = 640
 
 interface Options {
   isDescending: boolean
@@ -66,6 +68,7 @@ function parseOptions(args: Args, mayStore: boolean): Options {
 function sort(db: Keyspace, key: ByteString, options: Options): Reply {
   const { gets, target } = options
   const elements = selectElements(db, key, options)
+  chargeForKeys(db, elements.length, gets)
   const results =
     gets.length === 0
       ? elements
@@ -103,8 +106,17 @@ function selectElements(db: Keyspace, key: ByteString, options: Options): ByteSt
   return isDescending ? slice(Math.max(size - end, 0), size - start).reverse() : slice(start, end)
 }
 
-function sorted(db: Keyspace, elements: readonly ByteString[], options: Options): ByteString[] {
+function sorted(db: Keyspace, elements: ByteString[], options: Options): ByteString[] {
   const { by = '#', isAlphabetic } = options
+  const storesAll = options.start === 0 && options.end >= elements.length && !options.gets.length
+  if (options.target !== undefined && storesAll) db.expectElements(elements)
+  if (by === '#' && isAlphabetic) {
+    // Without a comparison function, this is several times faster.
+    db.charge(elements.length * LOOKUP_UNITS)
+    elements.sort()
+    return (options.isDescending ? elements.reverse() : elements).slice(options.start, options.end)
+  }
+  chargeForKeys(db, elements.length, [by])
   const weighted = elements.map((element) => {
     const text = lookUp(db, by, element)
     // Prefix `+`, so that even an empty string sorts after a missing weight.
@@ -118,6 +130,10 @@ function sorted(db: Keyspace, elements: readonly ByteString[], options: Options)
       sign * (compare(a.weight, b.weight) || (isAlphabetic ? 0 : compare(a.element, b.element)))
   )
   return weighted.slice(options.start, options.end).map(({ element }) => element)
+}
+
+function chargeForKeys(db: Keyspace, count: number, patterns: readonly ByteString[]): void {
+  db.charge(count * KEY_UNITS * patterns.filter((pattern) => pattern.includes('*')).length)
 }
 
 function compare(a: ByteString | number, b: ByteString | number): number {

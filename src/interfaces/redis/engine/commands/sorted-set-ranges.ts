@@ -1,5 +1,4 @@
 import { firstIndex } from '../../../../base/platform/binary-search.ts'
-import { STALE_INDEXES_SINCE } from '../../../../base/protocol/formats.ts'
 import type { ByteString, Reply } from '../../../../client/redis/reply.ts'
 import {
   ArgumentReader,
@@ -21,7 +20,7 @@ import {
 } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
 import type { ScoredMember, SortedSet } from '../values/sorted-set.ts'
-import { membersReply, openSortedSet, storeSortedSet } from './sorted-sets.ts'
+import { membersReply, openSortedSet, removeRanks, storeSortedSet } from './sorted-sets.ts'
 
 type RangeKind = 'rank' | 'score' | 'lex'
 
@@ -171,10 +170,6 @@ function removeRange(db: Keyspace, args: Args, kind: RangeKind): Reply {
   const set = openSortedSet(db, key)
   if (set === undefined) return 0
   const [start, end] = range(set)
-  if (start === end) return 0
-  const sizeLeft = set.size - (end - start)
-  // Skip the removal if nothing remains: `shrank` then deletes the key without reading its pages.
-  if (sizeLeft > 0) set.discard(start, end, db.clusterVersion >= STALE_INDEXES_SINCE)
-  db.shrank(key, 'zset', commandName(args), sizeLeft)
+  if (start < end) removeRanks(db, key, [start, end], commandName(args))
   return end - start
 }

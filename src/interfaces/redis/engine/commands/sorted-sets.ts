@@ -1,3 +1,4 @@
+import { STALE_INDEXES_SINCE } from '../../../../base/protocol/formats.ts'
 import {
   type Blocked,
   type ByteString,
@@ -6,6 +7,7 @@ import {
   pairsReply,
   type Reply
 } from '../../../../client/redis/reply.ts'
+import type { Span } from '../arguments.ts'
 import {
   ArgumentReader,
   commandName,
@@ -79,6 +81,10 @@ export function storeSortedSet(
 ): number {
   if (members.length === 0) db.remove(key)
   else {
+    db.expectElements(
+      members.map(([, member]) => member),
+      Math.min(2, members.length)
+    )
     const set = new SortedSet(db.create(key, 'zset'))
     for (const [score, member] of members) set.set(member, score, undefined)
     db.changed(key, 'zset', event)
@@ -186,9 +192,23 @@ function zincrby(db: Keyspace, [, key, amount, member]: Args): Reply {
 function zrem(db: Keyspace, [, key, ...members]: Args): Reply {
   const set = openSortedSet(db, key)
   if (set === undefined) return 0
-  const removed = members.filter((member) => set.delete(member)).length
+  const removed = set.deleteAll(members, db.clusterVersion >= STALE_INDEXES_SINCE)
   if (removed > 0) db.shrank(key, 'zset', 'zrem', set.size)
   return removed
+}
+
+/** Requires: the key has members with these ranks. */
+export function removeRanks(
+  db: Keyspace,
+  key: ByteString,
+  [start, end]: Span,
+  event: string
+): void {
+  const set = openSortedSet(db, key) as SortedSet
+  const sizeLeft = set.size - (end - start)
+  // Skip the removal if nothing remains: `shrank` then deletes the key without reading its pages.
+  if (sizeLeft > 0) set.discard(start, end, db.clusterVersion >= STALE_INDEXES_SINCE)
+  db.shrank(key, 'zset', event, sizeLeft)
 }
 
 /** Pops from the first key that exists. */
@@ -197,8 +217,8 @@ function pop(db: Keyspace, { keys, end, count }: MultiPop<End>): Popped | undefi
     const set = openSortedSet(db, key)
     if (set === undefined) continue
     const start = end === 'min' ? 0 : Math.max(set.size - count, 0)
-    const members = set.remove(start, start + count)
-    if (count > 0) db.shrank(key, 'zset', `zpop${end}`, set.size)
+    const members = set.ordered.slice(start, start + count)
+    if (count > 0) removeRanks(db, key, [start, start + members.length], `zpop${end}`)
     return [key, end === 'min' ? members : members.reverse()]
   }
   return undefined

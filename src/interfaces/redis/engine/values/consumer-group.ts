@@ -1,3 +1,4 @@
+import { firstIndex } from '../../../../base/platform/binary-search.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
 import type { Tuple } from './page.ts'
 import type { PagedValue } from './paged-value.ts'
@@ -96,10 +97,28 @@ export class ConsumerGroup {
 
   /** Returns the number of pending entries that are dropped with the consumer. */
   deleteConsumer(name: Name): number {
-    const owned = this.#owners.remove(...spanOf(this.#owners, [this.name, name]))
-    for (const [, , id] of owned) this.#pending.delete([this.name, id])
+    const [start, end] = spanOf(this.#owners, [this.name, name])
+    for (let at = start; at < end; ) at += this.#discardPending(at, end)
+    this.#owners.discard(start, end)
     this.#consumers.delete([this.name, name])
-    return owned.length
+    return end - start
+  }
+
+  /**
+   * Removes the pending entries for `#owners` from `start` on, as far as no entry of another
+   * consumer lies in between, and returns their number. Such a range costs by pages.
+   */
+  #discardPending(start: number, end: number): number {
+    const positionOf = (at: number): number =>
+      this.#pending.lowerBound([this.name, (this.#owners.at(at) as OwnerRow)[2]])
+    const first = positionOf(start)
+    const isApart = (offset: number): boolean =>
+      start + offset >= end || positionOf(start + offset) !== first + offset
+    let bound = 1
+    while (!isApart(bound)) bound *= 2
+    const count = bound === 1 ? 1 : firstIndex(bound, isApart)
+    this.#pending.discard(first, first + count)
+    return count
   }
 
   pendingCount(consumer?: Name): number {

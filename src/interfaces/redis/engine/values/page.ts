@@ -64,6 +64,18 @@ export function tupleBytes(tuple: Tuple): number {
   return bytes
 }
 
+/** A lower bound of the encoded size. */
+export function leafBytesMin({ items }: Leaf): number {
+  let bytes = items.length
+  for (const item of items) {
+    for (let i = 0; i < item.length; i++) {
+      const field = item[i]
+      bytes += typeof field === 'string' ? field.length + 1 : typeof field === 'number' ? 2 : 17
+    }
+  }
+  return bytes
+}
+
 export function itemCount(page: Page): number {
   if (page.kind === 'leaf') return page.items.length
   let count = 0

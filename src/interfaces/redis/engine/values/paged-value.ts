@@ -2,7 +2,16 @@ import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { hasExpiryHeader } from '../../../../base/protocol/evaluation/databases.ts'
 import { VALUE_BYTES_MAX } from '../../../../base/protocol/limits.ts'
 import { toByteString } from '../../../../client/redis/byte-string.ts'
-import { type Field, leafOf, type Page, PageReader, PageWriter } from './page.ts'
+import type { WriteSize } from '../rows.ts'
+import {
+  type Branch,
+  type Field,
+  leafBytesMin,
+  leafOf,
+  type Page,
+  PageReader,
+  PageWriter
+} from './page.ts'
 
 /** A value's type is stored as its index in this list, so never reorder it. */
 export const VALUE_TYPES = ['string', 'list', 'set', 'zset', 'hash', 'stream'] as const
@@ -15,11 +24,23 @@ export const HEAD = 0
 const PAGE_ACCESS_UNITS = 32
 const ROW_READ_UNITS = 4096
 /**
- * A value that has lost this many pages, and keeps at most REWRITTEN_BYTES_MAX, is written anew.
+ * A value that has lost this many pages, and keeps little, is written anew.
  * Its old pages are then deleted in the background, and not by the same log entry.
  */
 const FREED_PAGES_MIN = 512
 const REWRITTEN_BYTES_MAX = 2 * 1024 * 1024
+const REWRITTEN_PAGES_MAX = 2_048
+/** No type has more trees. A further root in the head names the first list of unused pages. */
+const TREES_MAX = 5
+const UNUSED_PAGES_PER_LIST = 128
+
+/** How many more pages the values of one write may delete. They list the others as unused. */
+export interface DeleteAllowance {
+  pages: number
+}
+
+/** The only item of a page that lists unused pages. `next` is 0 in the last such page. */
+type UnusedList = readonly [next: number, ...pages: number[]]
 
 /** The stored pages of one key. */
 export interface PageRows {
@@ -56,6 +77,8 @@ export class PagedValue {
   #firstUnstoredPage = 1
   /** The stored pages that have been freed since the last flush. */
   #freedCount = 0
+  /** The first page that lists unused pages, or 0. Each flush deletes those of one list. */
+  #unusedList = 0
 
   constructor(type: ValueType, rows: PageRows) {
     this.type = type
@@ -77,6 +100,8 @@ export class PagedValue {
     const body = value.#readBody(HEAD, reader)
     value.#attributes = body.tuple()
     while (!body.isAtEnd) value.#roots.push(body.page())
+    const [unused] = value.#roots.splice(TREES_MAX)
+    if (unused !== undefined) value.#unusedList = unusedListIn(unused)[0]
     return value
   }
 
@@ -92,6 +117,10 @@ export class PagedValue {
 
   get treeCount(): number {
     return this.#roots.length
+  }
+
+  get hasUnusedPages(): boolean {
+    return this.#unusedList !== 0
   }
 
   charge(units: number): void {
@@ -115,7 +144,7 @@ export class PagedValue {
     this.#pages ??= new Map()
     let page = this.#pages.get(number)
     if (page === undefined) {
-      page = this.#readBody(number, new PageReader(this.#readRow(number))).page()
+      page = this.#readPage(number)
       this.#pages.set(number, page)
     }
     return page
@@ -145,12 +174,26 @@ export class PagedValue {
     this.#rows.markDirty()
   }
 
-  /** Returns a copy whose pages will be stored in `rows`. */
-  copyTo(rows: PageRows): PagedValue {
+  /**
+   * Returns a copy whose pages will be stored in `rows`. `onGrowth` gets lower bounds of its size,
+   * beginning with those that need no leaves, and may throw.
+   */
+  copyTo(rows: PageRows, onGrowth: (size: WriteSize) => void): PagedValue {
+    const size = { rows: 1, bytes: 0 }
+    for (const root of this.#roots) {
+      for (const { children } of this.#branches(root, this.#heightOf(root))) {
+        size.rows += children.length
+        onGrowth(size)
+      }
+    }
     const copy = new PagedValue(this.type, rows)
     const copyPage = (page: Page): Page => {
       this.charge(ROW_READ_UNITS + (page.kind === 'leaf' ? page.bytes : 0))
-      if (page.kind === 'leaf') return { ...page, items: [...page.items] }
+      if (page.kind === 'leaf') {
+        size.bytes += leafBytesMin(page)
+        onGrowth(size)
+        return { ...page, items: [...page.items] }
+      }
       const children = page.children.map((child) => ({
         ...child,
         page: copy.add(copyPage(this.page(child.page)))
@@ -162,40 +205,76 @@ export class PagedValue {
     return copy
   }
 
+  /** 0 for a leaf. */
+  #heightOf(page: Page): number {
+    const first = page.kind === 'leaf' ? undefined : page.children[0]
+    return first === undefined ? 0 : 1 + this.#heightOf(this.page(first.page))
+  }
+
+  *#branches(page: Page, height: number): Generator<Branch> {
+    if (page.kind === 'leaf') return
+    yield page
+    if (height === 1) return
+    for (const child of page.children) yield* this.#branches(this.page(child.page), height - 1)
+  }
+
   /**
    * Writes the changed pages to their rows, and returns the encoded head. `spareBytes` more must
    * fit into its row.
    */
-  flush(spareBytes = 0): Uint8Array {
-    if (this.#freedCount >= FREED_PAGES_MIN && this.#loadAll(this.#freedCount)) {
+  flush(allowance: DeleteAllowance, spareBytes = 0): Uint8Array {
+    const rewrittenMax = Math.min(this.#freedCount, REWRITTEN_PAGES_MAX)
+    if (this.#freedCount >= FREED_PAGES_MIN && this.#loadAll(rewrittenMax)) {
       this.#rows.dropPages()
       this.#dirty = new Set(this.#pages?.keys())
       this.#overflows = undefined
+      this.#unusedList = 0
     }
     this.#freedCount = 0
+    const freed: number[] = []
     for (const number of this.#dirty ?? []) {
       this.#deleteOverflow(number)
       const page = this.#pages?.get(number)
-      if (page === undefined) this.#rows.deletePage(number)
-      else
-        this.#rows.writePage(
-          number,
-          this.#encode(number, (body) => body.page(page))
-        )
+      if (page === undefined) freed.push(number)
+      else this.#writePage(number, page)
     }
     this.#dirty = undefined
+    this.#deletePages(freed, allowance)
     this.#deleteOverflow(HEAD)
     const head = this.#encode(
       HEAD,
       (body) => {
         body.tuple(this.#attributes)
         for (const root of this.#roots) body.page(root)
-        return body
+        if (this.#unusedList === 0) return body
+        for (let tree = this.#roots.length; tree < TREES_MAX; tree++) body.page(leafOf([]))
+        return body.page(leafOf([[this.#unusedList]]))
       },
       spareBytes
     )
     this.#firstUnstoredPage = this.#nextPage
     return head
+  }
+
+  #writePage(number: number, page: Page): void {
+    const row = this.#encode(number, (body) => body.page(page))
+    this.#rows.writePage(number, row)
+  }
+
+  /** Every replica reads a page to delete it, so a large range would stop all of them for long. */
+  #deletePages(freed: number[], allowance: DeleteAllowance): void {
+    if (this.#unusedList !== 0 && freed.length + UNUSED_PAGES_PER_LIST < allowance.pages) {
+      const [next, ...unused] = unusedListIn(this.#readPage(this.#unusedList))
+      freed.push(this.#unusedList, ...unused)
+      this.#unusedList = next
+    }
+    while (freed.length > allowance.pages) {
+      const list: UnusedList = [this.#unusedList, ...freed.splice(-UNUSED_PAGES_PER_LIST)]
+      this.#unusedList = this.#nextPage++
+      this.#writePage(this.#unusedList, leafOf([list]))
+    }
+    allowance.pages -= freed.length
+    for (const number of freed) this.#rows.deletePage(number)
   }
 
   /**
@@ -238,6 +317,10 @@ export class PagedValue {
     return writer.varint(VALUE_TYPES.indexOf(this.type)).varint(this.#nextPage)
   }
 
+  #readPage(number: number): Page {
+    return this.#readBody(number, new PageReader(this.#readRow(number))).page()
+  }
+
   #readBody(number: number, row: PageReader): PageReader {
     const count = row.varint()
     if (count === 0) return row
@@ -261,4 +344,11 @@ export class PagedValue {
     for (let i = 0; i < count; i++) this.#rows.deletePage(first + i)
     this.#overflows.delete(number)
   }
+}
+
+function unusedListIn(page: Page): UnusedList {
+  const list = page.kind === 'leaf' ? page.items[0] : undefined
+  if (!list?.length || !list.every(Number.isSafeInteger))
+    throw new Malformed('a list of unused pages is invalid')
+  return list as UnusedList
 }

@@ -15,6 +15,8 @@ type OrderedMembers = Pick<
 
 /** Up to this many members of a range are removed from the index at once. */
 const UNINDEXED_MEMBERS_MAX = 128
+/** The same for members that a command names. */
+const UNINDEXED_NAMES_MAX = 2_048
 /** The index of a set with at most this size is built anew if most of it is stale. */
 const REINDEXED_BYTES_MAX = 512 * 1024
 const EXAMINED_PER_INSERT = 8
@@ -75,21 +77,24 @@ export class SortedSet {
     if (2 * this.#staleCount > this.size) this.#removeSomeStale()
   }
 
-  delete(member: ByteString): boolean {
-    const score = this.score(member)
-    if (score === undefined) return false
-    this.#ordered.delete([score, member])
-    this.#index.delete([hashOf(member), member])
-    return true
+  /** Returns how many of the members existed. */
+  deleteAll(members: readonly ByteString[], mayLeaveStale: boolean): number {
+    const { size } = this
+    // Leaving the index alone halves the changed pages. It must not become mostly stale.
+    const leavesStale =
+      mayLeaveStale &&
+      members.length > UNINDEXED_NAMES_MAX &&
+      2 * members.length + this.#staleCount < size
+    for (const member of members) {
+      const score = this.score(member)
+      if (score === undefined) continue
+      this.#ordered.delete([score, member])
+      if (!leavesStale) this.#index.delete([hashOf(member), member])
+    }
+    return size - this.size
   }
 
-  remove(start: number, end: number): ScoredMember[] {
-    const removed = this.#ordered.remove(start, end)
-    for (const [, member] of removed) this.#index.delete([hashOf(member), member])
-    return removed
-  }
-
-  /** Like `remove`, but with `mayLeaveStale` its cost depends on the pages and not the members. */
+  /** Removes a range. With `mayLeaveStale`, its cost depends on the pages and not the members. */
   discard(start: number, end: number, mayLeaveStale: boolean): void {
     const sizeLeft = this.size - (end - start)
     const isLarge = end - start > UNINDEXED_MEMBERS_MAX
@@ -98,7 +103,10 @@ export class SortedSet {
       this.#index.discard(0, Infinity)
       this.#buildIndex()
     } else if (isLarge && mayLeaveStale) this.#ordered.discard(start, end)
-    else this.remove(start, end)
+    else {
+      for (const [, member] of this.#ordered.remove(start, end))
+        this.#index.delete([hashOf(member), member])
+    }
   }
 
   scan(cursor: number, count: number): ScanPage<ScoredMember> {

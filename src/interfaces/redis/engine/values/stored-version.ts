@@ -3,7 +3,8 @@ import { hasExpiryHeader } from '../../../../base/protocol/evaluation/databases.
 import {
   FIELD_EXPIRY_SINCE,
   PAGES_SINCE,
-  STALE_INDEXES_SINCE
+  STALE_INDEXES_SINCE,
+  UNUSED_PAGES_SINCE
 } from '../../../../base/protocol/formats.ts'
 import { PagedValue, type PageRows } from './paged-value.ts'
 import { SortedSet } from './sorted-set.ts'
@@ -21,8 +22,9 @@ const NO_PAGES: PageRows = {
 export function valueSince(head: Uint8Array): number {
   if (hasExpiryHeader(head)) return FIELD_EXPIRY_SINCE
   try {
-    if (PagedValue.typeOf(head) !== 'zset') return PAGES_SINCE
-    const { hasStaleEntries } = new SortedSet(PagedValue.decode(head, NO_PAGES))
+    const value = PagedValue.decode(head, NO_PAGES)
+    if (value.hasUnusedPages) return UNUSED_PAGES_SINCE
+    const hasStaleEntries = value.type === 'zset' && new SortedSet(value).hasStaleEntries
     return hasStaleEntries ? STALE_INDEXES_SINCE : PAGES_SINCE
   } catch (error) {
     // The head is damaged, or continues in pages. Neither shows a newer format.

@@ -115,6 +115,30 @@ export class Tree<T extends Tuple> {
     return -1
   }
 
+  /** Counts the leaves that hold these ascending positions, without reading them. */
+  countLeaves(positions: readonly number[]): number {
+    const height = this.#seekPosition(0).path.length
+    let count = 0
+    let leafEnd = 0
+    for (const position of positions) {
+      if (position < leafEnd) continue
+      count++
+      leafEnd = this.#leafEnd(this.#root, height, position)
+    }
+    return count
+  }
+
+  /** The position after the leaf that holds `position`. Both count from the start of `page`. */
+  #leafEnd(page: Page, height: number, position: number): number {
+    if (page.kind === 'leaf') return page.items.length
+    let index = 0
+    let start = 0
+    while (position >= start + childAt(page, index).count) start += childAt(page, index++).count
+    const child = childAt(page, index)
+    if (height === 1) return start + child.count
+    return start + this.#leafEnd(this.#value.page(child.page), height - 1, position - start)
+  }
+
   /** Stores an item under its key, and returns the item that it replaces. */
   put(item: T): T | undefined {
     const cursor = this.#seekKey(item, true)
@@ -154,18 +178,40 @@ export class Tree<T extends Tuple> {
   discard(start: number, end: number): void {
     for (let left = Math.min(end, this.size) - start; left > 0; ) {
       const cursor = this.#seekPosition(start)
-      const depth = coveredDepth(cursor, left)
+      const path = this.#pathToCovered(start, left)
       left -=
-        depth === undefined ? this.#splice(cursor, left).length : this.#cut(cursor.path, depth)
+        path === undefined
+          ? this.#splice(cursor, left).length
+          : this.#cut(path, cursor.path.length - path.length)
     }
   }
 
-  /** Removes the subtree that the step at `depth` leads to, and returns its number of items. */
-  #cut(path: readonly Step[], depth: number): number {
-    const { branch, index } = path[depth] as Step
+  /**
+   * Finds a subtree within the range, a large one first. Going by position instead would read all
+   * leaves, because the branch at `start` keeps being merged with the next one.
+   */
+  #pathToCovered(start: number, count: number): Step[] | undefined {
+    const path: Step[] = []
+    let rest = start
+    for (let page = this.#root; page.kind === 'branch'; ) {
+      let index = 0
+      while (rest >= childAt(page, index).count) rest -= childAt(page, index++).count
+      const covered = rest === 0 ? index : index + 1
+      const skipped = rest === 0 ? 0 : childAt(page, index).count - rest
+      if (skipped + (page.children[covered]?.count ?? Infinity) <= count)
+        return [...path, { branch: page, index: covered }]
+      path.push({ branch: page, index })
+      page = this.#value.page(childAt(page, index).page)
+    }
+    return undefined
+  }
+
+  /** Removes the subtree that the path leads to, and returns its number of items. */
+  #cut(path: readonly Step[], height: number): number {
+    const { branch, index } = path.at(-1) as Step
     const [removed] = branch.children.splice(index, 1) as [Child]
-    this.#freeSubtree(removed, path.length - 1 - depth)
-    for (const step of path.slice(0, depth).reverse()) {
+    this.#freeSubtree(removed, height)
+    for (const step of path.slice(0, -1).reverse()) {
       const child = childAt(step.branch, step.index)
       child.count -= removed.count
       this.#value.markDirty(child.page)
@@ -356,18 +402,6 @@ function compare(entry: Tuple, key: Tuple, length: number): -1 | 0 | 1 {
     if (entry[i] !== key[i]) return (entry[i] as Field) < (key[i] as Field) ? -1 : 1
   }
   return 0
-}
-
-/** The depth of the largest subtree that begins at the cursor and has at most `count` items. */
-function coveredDepth({ path, index }: Cursor, count: number): number | undefined {
-  let covered: number | undefined
-  for (let depth = path.length - 1, isAtStart = index === 0; depth >= 0 && isAtStart; depth--) {
-    const step = path[depth] as Step
-    if (childAt(step.branch, step.index).count > count) break
-    covered = depth
-    isAtStart = step.index === 0
-  }
-  return covered
 }
 
 function positionOf(cursor: Cursor): number {

@@ -1,5 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
+import type { PagedValue } from '../../../../../src/interfaces/redis/engine/values/paged-value.ts'
+import { valueSince } from '../../../../../src/interfaces/redis/engine/values/stored-version.ts'
 import { Tree } from '../../../../../src/interfaces/redis/engine/values/tree.ts'
 import { MemoryEngine } from '../../../../compatibility/redis/memory-engine.ts'
 import { scaled } from '../../../../scale.ts'
@@ -30,7 +32,12 @@ test.each(numbers(scaled(1, 5)))(
       if (random.below(4) === 0)
         expect(open().delete(item)).toEqual(model.splice(position, count)[0])
       else if (step < 2000) expect(open().put(item)).toEqual(model.splice(position, count, item)[0])
-      else {
+      else if (random.below(40) === 0) {
+        const [start, length] = [random.below(model.length), random.below(300)]
+        open().discard(start, start + length)
+        model.splice(start, length)
+        expect(open().slice()).toEqual(model)
+      } else {
         const [start, length] = [random.below(model.length), random.below(9)]
         expect(open().remove(start, start + length)).toEqual(model.splice(start, length))
       }
@@ -210,4 +217,90 @@ test('consumers get as many entries as fit into the reply to a write', () => {
   expect([read('>'), read('>'), read('0'), read('7')]).toEqual([7, 3, 7, 3])
   const [next, claimed] = engine.call('xautoclaim', 's', 'g', 'd', 0, 0) as [string, unknown[]]
   expect([next, claimed.length]).toEqual(['8-0', 7])
+})
+
+test.each([
+  [2, 2],
+  [3, 3]
+])('in cluster version %i, the pages of a huge range are all freed', (version, since) => {
+  const engine = new MemoryEngine()
+  engine.clusterVersion = version
+  // Each element fills a page.
+  const element = (i: number): string => `${i}`.padEnd(2_100)
+  engine.run(['rpush', 'k', ...Array.from({ length: 4_200 }, (_, i) => element(i))])
+  engine.endBatch()
+  engine.pagesWritten = 0
+  engine.call('ltrim', 'k', 3_000, -1)
+  const storedSince = () => valueSince(engine.database(0).head('k')?.bytes ?? Uint8Array.of())
+  expect([engine.pagesWritten < 2_100, storedSince()]).toEqual([version === 3, since])
+  engine.call('copy', 'k', 'copy')
+  for (let i = 0; i < 10; i++) for (const key of ['k', 'copy']) engine.call('lset', key, 0, 'new')
+  expect(storedSince()).toBe(2)
+  expect(engine.pageCount).toBeLessThan(2 * 1_250)
+  for (const key of ['k', 'copy']) {
+    const [, ...rest] = engine.call('lrange', key, 0, -1) as string[]
+    expect(rest.filter((one, i) => one === element(3_001 + i))).toHaveLength(1_199)
+  }
+})
+
+test('removing many members of a sorted set leaves its index alone', () => {
+  const engine = new MemoryEngine()
+  const members = numbers(8_000).map((i) => i.padEnd(200))
+  engine.run(['zadd', 'z', ...members.flatMap((member, i) => [`${i}`, member])])
+  engine.endBatch()
+  const removed = members.slice(0, 2_100)
+  engine.pagesWritten = 0
+  expect(engine.call('zrem', 'z', ...removed, ...removed.slice(0, 9))).toBe(2_100)
+  expect(engine.pagesWritten).toBeLessThan(300)
+  engine.pagesWritten = 0
+  expect(engine.call('zpopmax', 'z', 2_000)).toHaveProperty('items.length', 4_000)
+  expect(engine.pagesWritten).toBeLessThan(300)
+  expect(engine.call('zrange', 'z', 0, -1)).toEqual(members.slice(2_100, 6_000))
+  expect(engine.call('zrem', 'z', ...members)).toBe(3_900)
+  expect(engine.pageCount).toBe(0)
+})
+
+test('deleting a consumer removes only its pending entries, and reads few of their pages', () => {
+  const engine = new MemoryEngine()
+  for (let i = 1; i <= 6_010; i++) engine.run(['xadd', 's', `${i}`, 'a', 'b'])
+  for (const group of ['f', 'g', 'h']) engine.call('xgroup', 'create', 's', group, 0)
+  const read = (group: string, consumer: string, count: number) =>
+    engine.call('xreadgroup', 'group', group, consumer, 'count', count, 'streams', 's', '>')
+  for (const group of ['f', 'h']) read(group, 'c', 3)
+  for (const count of [1, 2, 70, 1, 5_926]) {
+    read('g', 'c', count)
+    read('g', 'd', 2)
+  }
+  const pendingIds = (group: string, ...consumer: string[]) =>
+    (engine.call('xpending', 's', group, '-', '+', 9_000, ...consumer) as string[][]).map(
+      ([id]) => id
+    )
+  const kept = pendingIds('g', 'd')
+  engine.pagesRead = 0
+  expect(engine.call('xgroup', 'delconsumer', 's', 'g', 'c')).toBe(6_000)
+  expect(engine.pagesRead).toBeLessThan(150)
+  expect([pendingIds('g'), pendingIds('g', 'd'), kept.length]).toEqual([kept, kept, 10])
+  expect([pendingIds('f').length, pendingIds('h', 'c').length]).toEqual([3, 3])
+})
+
+test('counting leaves, and removing a range from the middle, read few of them', () => {
+  const engine = new MemoryEngine()
+  const list = new Tree<[number]>(engine.keyspace.create('k', 'list'), 0, 0)
+  for (let i = 0; i < 30_000; i++) list.insertAt(i, [i])
+  engine.endBatch()
+  engine.pagesRead = 0
+  const reopened = new Tree<[number]>(engine.keyspace.open('k', 'list') as PagedValue, 0, 0)
+  expect(reopened.countLeaves([0, 1, 9_000, 9_001, 29_999])).toBe(3)
+  expect(reopened.countLeaves(numbers(30_000).map(Number))).toBeCloseTo(engine.pageCount - 30, -1)
+  reopened.discard(1_100, 29_900)
+  expect(engine.pagesRead).toBeLessThan(90)
+  expect([reopened.size, reopened.slice(1_099, 1_101)]).toEqual([1_200, [[1_099], [29_900]]])
+})
+
+test('large pops return each member of a set once', () => {
+  const engine = new MemoryEngine()
+  engine.call('sadd', 's', ...numbers(3_000))
+  const pop = () => (engine.call('spop', 's', 1_200) as unknown as { items: string[] }).items
+  expect([pop(), pop(), pop()].flat().sort()).toEqual(numbers(3_000).sort())
+  expect([engine.events.slice(-2), engine.pageCount]).toEqual([['0 spop s', '0 del s'], 0])
 })
