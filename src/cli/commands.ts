@@ -512,7 +512,7 @@ export const GROUPS: Readonly<Record<string, string>> = {
   cluster: 'inspect and change the cluster',
   ...FILE_GROUPS,
   queue: 'add jobs and handle dead letters',
-  table: 'inspect tables and drop their indexes',
+  table: 'inspect and drop tables',
   ...ACCESS_GROUPS,
   redis: 'inspect Redis databases'
 }

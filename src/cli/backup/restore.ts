@@ -1,5 +1,4 @@
 import process from 'node:process'
-import { createInterface } from 'node:readline'
 import { policyOf } from '../../base/protocol/access/policy.ts'
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
@@ -13,12 +12,11 @@ import { quoteKey } from '../../layers/backup/selection.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { awaitEnforcement } from '../access/changes.ts'
 import type { ConnectionSettings } from '../client-settings.ts'
+import { confirm } from '../confirm.ts'
 import { clientOn, withRouter } from '../connection.ts'
-import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
-import { escapeControls } from '../table.ts'
 import { incomplete } from './incomplete.ts'
 import { type Chain, InputFiles, requireComplete } from './input-files.ts'
 import { type Choice, NAME_ADVICE, readChoice, requireSaved } from './names.ts'
@@ -185,12 +183,7 @@ async function confirmDeletion(job: Job, count: number): Promise<boolean> {
       `--delete-others would delete ${keys}. Nothing was changed; add --yes to confirm`
     )
   }
-  sinkFor(2).write(`Delete ${escapeControls(keys)}? [y/N] `)
-  const lines = createInterface({ input: process.stdin, signal })
-  const { value: answer = '' } = await lines[Symbol.asyncIterator]().next()
-  lines.close()
-  signal.throwIfAborted()
-  return /^y(es)?$/i.test(answer.trim())
+  return await confirm(`Delete ${keys}?`, signal)
 }
 
 async function restoreUsers(

@@ -1,3 +1,4 @@
+import process from 'node:process'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import {
   type Descriptor,
@@ -5,8 +6,11 @@ import {
   readCatalogue,
   summaryOf
 } from '../../layers/tables/catalogue.ts'
+import { dropStoredTable } from '../../layers/tables/drop-table.ts'
 import { dropIndex } from '../../layers/tables/migration.ts'
-import { StoredTable } from '../../layers/tables/stored-table.ts'
+import { noSuchTable, StoredTable } from '../../layers/tables/stored-table.ts'
+import { InvalidOptions } from '../../node/options.ts'
+import { confirm } from '../confirm.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { type Column, escapeControls, formatTable } from '../table.ts'
 import { prefixOf, withStore } from './store.ts'
@@ -26,6 +30,26 @@ export async function list(invocation: Invocation): Promise<CommandResult> {
     exitCode: EXIT.done,
     plain: () => (tables.length === 0 ? none : formatTable(COLUMNS, tables)),
     json: () => ({ tables: tables.map(([name, descriptor]) => summaryOf(name, descriptor)) })
+  }
+}
+
+export async function dropTable(invocation: Invocation): Promise<CommandResult> {
+  const { args, values, signal } = invocation
+  const [name = ''] = args
+  const asks = values.get('yes') !== true
+  if (asks && !process.stdin.isTTY) {
+    throw new InvalidOptions(`this would delete all rows of ${name}; add --yes to confirm`)
+  }
+  const dropped = !asks || (await confirm(`Drop the table ${name} with all its rows?`, signal))
+  if (dropped) {
+    await withStore(invocation, async (store, options) => {
+      if (!(await dropStoredTable(store, name, options))) throw noSuchTable(name)
+    })
+  }
+  return {
+    exitCode: dropped ? EXIT.done : EXIT.no,
+    plain: () => (dropped ? `dropped the table ${name}` : 'nothing was changed'),
+    json: () => ({ table: name, dropped })
   }
 }
 

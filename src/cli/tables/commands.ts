@@ -32,6 +32,17 @@ export const TABLE_COMMANDS: readonly CliCommand[] = [
   },
   {
     kind: 'client',
+    name: 'table drop',
+    args: [TABLE],
+    summary: 'remove a table with its rows',
+    description: `Removes a table with its rows. Run the command again if it was interrupted.
+Exits with 1 if there is no such table.`,
+    options: options(CLIENT_SETTINGS, [PREFIX, flag('yes', 'do not ask first')]),
+    examples: ['keymesh table drop orders'],
+    run: async (invocation) => (await import('./catalogue.ts')).dropTable(invocation)
+  },
+  {
+    kind: 'client',
     name: 'table drop-index',
     args: [TABLE, ['INDEX', 'the name of the index']],
     summary: 'remove an index',

@@ -4,8 +4,9 @@ import type { StatementSync } from 'node:sqlite'
 import type { CallOptions } from '../../client/api.ts'
 import { rowJson } from '../../interfaces/http/row-json.ts'
 import { readCatalogue, type Store } from '../../layers/tables/catalogue.ts'
-import { Layout } from '../../layers/tables/layout.ts'
+import { readerOf } from '../../layers/tables/reader.ts'
 import { ROW_CODEC } from '../../layers/tables/row.ts'
+import { StoredTable } from '../../layers/tables/stored-table.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { jsonList, printItems } from '../streamed-output.ts'
@@ -59,9 +60,11 @@ async function listTables(store: Store, options: CallOptions): Promise<SourceTab
       name,
       columns: [...new Set([...columns, ...key, ...indexes.flatMap(({ on }) => on)])],
       async *rows() {
-        const prefixes = new Layout(name, descriptor).rowPrefixes
+        const table = await StoredTable.open(store, name, options)
+        const prefixes = table.layout.rowPrefixes
         for await (const { value } of store.scan({ prefixes, ...options }))
           yield ROW_CODEC.decode(value)
+        await table.confirmExists(readerOf(store, options))
       }
     }
   })

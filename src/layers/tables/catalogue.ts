@@ -158,9 +158,9 @@ const describeIndex = ({ on, unique }: IndexDefinition): string =>
  * Finds one hash tag in each of `shards` equal parts of the hash range. The shards then spread
  * evenly over any number of partitions.
  */
-function chooseTags(table: string, shards: number): string[] {
+export function chooseTags(table: string, shards: number, first = 0): string[] {
   const tags = new Map<number, string>()
-  for (let n = 0; tags.size < shards; n++) {
+  for (let n = first; tags.size < shards; n++) {
     const tag = `${table}.${n}`
     const part = partitionOf(utf8(tag), shards)
     if (!tags.has(part)) tags.set(part, tag)

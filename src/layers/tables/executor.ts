@@ -192,6 +192,7 @@ export class Executor {
     for await (const batch of inBatches(entries, READS_MAX)) {
       remaining -= batch.length
       last = batch.at(-1) ?? last
+      if (index === undefined) await table.confirmExists(reader, shard)
       const matches = index
         ? await this.#follow(index, shard, batch)
         : batch.map((row) => this.match(row))
@@ -226,7 +227,10 @@ export class Executor {
 
   async #read(id: Uint8Array): Promise<Match | undefined> {
     const { table, reader } = this.#source
-    return this.match(await reader.getEntry(table.layout.addressOfId(id).key))
+    const { key, shard } = table.layout.addressOfId(id)
+    const entry = await reader.getEntry(key)
+    if (entry === undefined) await table.confirmExists(reader, shard)
+    return this.match(entry)
   }
 
   /**

@@ -21,5 +21,6 @@ export type {
   Where
 } from './api.ts'
 export { defineTable } from './definition.ts'
+export { dropTable } from './drop-table.ts'
 export { ColumnMismatchError, DuplicateError, InvalidRowError } from './errors.ts'
 export { openTables } from './open-tables.ts'

@@ -43,6 +43,7 @@ const INDEXED_BYTES_MAX = 2_048
  *   .layer                        the name and format of the layer
  *   c/TABLE                       the catalogue entry, as JSON
  *   v/TABLE/{SHARD}               the catalogue version that writers of the shard must have
+ *   v/TABLE/{TABLE.0}dropped      the tombstone, if a table of this name was ever dropped
  *   r/TABLE/{SHARD}KEY            a row
  *   i/TABLE/ID/{SHARD}VALUES KEY  an index entry, without a value
  *   i/TABLE/ID/u{SHARD}VALUES     the key of the row with this unique value

@@ -42,6 +42,7 @@ export class LiveResult {
       for (const [name] of batch) this.#matches.delete(name)
       for (const match of matches.filter(isInside)) this.#matches.set(match.name, match)
     }
+    await this.#source.table.confirmExists(this.#source.reader)
     const { limit } = this.#query
     if (this.#boundary !== undefined && this.#matches.size < limit) return await this.#load()
     return this.#keep([...this.#matches.values()].sort(executor.compare).slice(0, limit))

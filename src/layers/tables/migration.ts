@@ -15,13 +15,18 @@ const SHARDS_AT_ONCE = 4
 const DELETES_AT_ONCE = 256
 const DUPLICATES_SHOWN_MAX = 10
 
+export const withMigrationTimeout = (call: CallOptions): CallOptions => ({
+  ...call,
+  timeout: call.timeout ?? TIMEOUT_MS
+})
+
 /** Adds the definition's columns and indexes to the catalogue, and builds the indexes. */
 export async function migrate(
   table: StoredTable,
   definition: Definition,
   call: CallOptions
 ): Promise<void> {
-  const options = { ...call, timeout: call.timeout ?? TIMEOUT_MS }
+  const options = withMigrationTimeout(call)
   await table.change((stored) => {
     checkCompatible(table.name, stored, definition)
     return extendDescriptor(stored, definition)
@@ -39,7 +44,7 @@ export async function dropIndex(
   name: string,
   call: CallOptions
 ): Promise<boolean> {
-  const options = { ...call, timeout: call.timeout ?? TIMEOUT_MS }
+  const options = withMigrationTimeout(call)
   await table.reload(readerOf(table.store, options))
   const named = table.descriptor.indexes.filter((index) => index.name === name)
   for (const index of named)

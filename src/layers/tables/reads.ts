@@ -62,7 +62,9 @@ export async function getRow(
   if (isObject(key) && !hasValues(key, table.descriptor.key))
     return await getUnique(source, { ...key })
   const given = shallowCopy(key) as Row
-  const entry = await rows.getEntry(table.layout.addressOf(given).key)
+  const address = table.layout.addressOf(given)
+  const entry = await rows.getEntry(address.key)
+  if (entry === undefined) await table.confirmExists(rows, address.shard)
   return ifMatching(entry && schema.decode(entry.value), given, table.descriptor.key)
 }
 

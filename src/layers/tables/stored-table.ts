@@ -12,6 +12,7 @@ import {
 import { IndexDroppedError } from './errors.ts'
 import { Layout } from './layout.ts'
 import { type Reader, readerOf } from './reader.ts'
+import { avoidDropped, isFence, purgeDropped, tombstoneIn, tombstoneKey } from './tombstones.ts'
 
 /**
  * A table in the store, with the latest descriptor (its columns and indexes) that this process has
@@ -45,28 +46,31 @@ export class StoredTable {
     options: CallOptions,
     initial?: () => Descriptor
   ): Promise<StoredTable> {
-    const key = descriptorKey(name)
-    const entry = await readerOf(store, options).getEntry(key)
-    if (entry !== undefined) return new StoredTable(store, name, entry)
-    if (initial === undefined) throw noSuchTable(name)
-    await compareAndSwap(store, key, DESCRIPTOR_CODEC.encode(initial()), {
-      ...options,
-      ifRevision: 0
-    })
-    const table = await StoredTable.open(store, name, options)
-    await table.raiseShards(table.layout.shards, options)
-    return table
+    const reader = readerOf(store, options)
+    for (let wasMissing = false; ; wasMissing = true) {
+      const entry = await reader.getEntry(descriptorKey(name))
+      if (entry !== undefined) {
+        const table = new StoredTable(store, name, entry)
+        if (wasMissing) await table.raiseShards(table.layout.shards, options)
+        return table
+      }
+      if (initial === undefined) throw noSuchTable(name)
+      await create(store, name, initial(), options)
+    }
   }
 
   get descriptor(): Descriptor {
     return this.#descriptor
   }
 
+  /** Rejects with `not_found` if the table was dropped. */
   async reload(reader: Reader): Promise<void> {
     const entry = await reader.getEntry(descriptorKey(this.name))
     if (entry === undefined) throw noSuchTable(this.name)
     if (entry.revision <= this.#revision) return
-    this.#descriptor = DESCRIPTOR_CODEC.decode(entry.value)
+    const descriptor = DESCRIPTOR_CODEC.decode(entry.value)
+    if (!hasSameTags(descriptor, this.#descriptor)) throw tableDropped(this.name)
+    this.#descriptor = descriptor
     this.#revision = entry.revision
   }
 
@@ -120,6 +124,15 @@ export class StoredTable {
   }
 
   /**
+   * Rejects with `not_found` if the table was dropped. Call it after a read that lacks a row or may
+   * lack one, since the drop could be the reason.
+   */
+  async confirmExists(reader: Pick<Reader, 'getEntry'>, shard = 0): Promise<void> {
+    const entry = await reader.getEntry(this.layout.versionKey(shard))
+    if (isFence(entry?.value)) throw tableDropped(this.name)
+  }
+
+  /**
    * Rejects with IndexDroppedError if the index was dropped, since entries read earlier may then be
    * incomplete. With `shard`, reloads the descriptor only if that shard has a newer version.
    */
@@ -137,6 +150,34 @@ const versionIn = (entry: Entry<Uint8Array> | undefined): number =>
 
 export const noSuchTable = (name: string): KeyMeshError =>
   errorOf(failure('not_found', `the table ${name} does not exist; see "keymesh table list"`))
+
+const tableDropped = (name: string): KeyMeshError =>
+  errorOf(failure('not_found', `the table ${name} was dropped after it had been opened`))
+
+export const hasSameTags = (a: Descriptor, b: Descriptor): boolean =>
+  a.tags.join('/') === b.tags.join('/')
+
+/** Does nothing if another process creates or drops the table meanwhile. */
+async function create(
+  store: Store,
+  name: string,
+  initial: Descriptor,
+  options: CallOptions
+): Promise<void> {
+  const key = descriptorKey(name)
+  const dropped = await readerOf(store, options).getEntry(tombstoneKey(name))
+  const tombstone = tombstoneIn(dropped?.value)
+  if (tombstone?.isPurged === false) {
+    await purgeDropped(store, name, options)
+    return
+  }
+  const checks = [
+    { key, exists: false },
+    { key: tombstoneKey(name), revision: dropped?.revision ?? 0 }
+  ]
+  const value = DESCRIPTOR_CODEC.encode(avoidDropped(name, initial, tombstone))
+  await store.txn({ if: checks, ops: [{ put: key, value }] }, options)
+}
 
 function compareAndSwap(
   store: Store,

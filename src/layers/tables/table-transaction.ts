@@ -107,6 +107,7 @@ export class TableTransaction implements TableTx<TableTypes> {
     const [ownKey, ownChange] = [key, change].map(shallowCopy)
     return this.#write(ownKey, async (address, stored) => {
       if (stored === undefined) {
+        await this.table.confirmExists(this.#tx, address.shard)
         throw new MissingRowError(this.table.name, this.#describeKey(ownKey as Row))
       }
       this.#checkOtherColumns(ownKey as Row, stored)
@@ -118,7 +119,10 @@ export class TableTransaction implements TableTx<TableTypes> {
   delete(key: unknown): Promise<boolean> {
     const ownKey = shallowCopy(key)
     return this.#write(ownKey, async (address, stored) => {
-      if (stored === undefined) return false
+      if (stored === undefined) {
+        await this.table.confirmExists(this.#tx, address.shard)
+        return false
+      }
       this.#checkOtherColumns(ownKey as Row, stored)
       await this.#replace(address, stored, undefined)
       return true

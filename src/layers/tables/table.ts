@@ -103,7 +103,10 @@ export class TableClient implements Table<TableTypes> {
         throw options?.signal?.aborted ? error : blameRow(error, `rewrite() stopped at ${key}`)
       }
     }
-    return await countChanges(reader.scan({ prefixes: table.layout.rowPrefixes }), rewriteRow)
+    const rows = reader.scan({ prefixes: table.layout.rowPrefixes })
+    const count = await countChanges(rows, rewriteRow)
+    await table.confirmExists(reader)
+    return count
   }
 
   async #put(

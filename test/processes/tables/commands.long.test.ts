@@ -60,6 +60,21 @@ test('indexes are listed and dropped', async () => {
   expect(tables[1].indexes).toEqual([{ name: 'byDue', on: ['due'], unique: true, state: 'ready' }])
 })
 
+test('a table is dropped only after a confirmation', async () => {
+  await using kv = await connect({ seeds: seed, timeout: 30_000 })
+  await (await openTables(kv, { loose }, { prefix: 'dropped/' })).loose.insert({ id: 1 })
+  const table = (...args: string[]) => keymesh('table', ...args, 'loose', '--prefix', 'dropped/')
+  expect(await table('drop')).toMatchObject({ code: 2, error: expect.stringContaining('--yes') })
+  expect(await table('rows')).toMatchObject({ code: 0, out: '{"id":1}\n' })
+  expect(await table('drop', '--yes')).toMatchObject({ code: 0, out: 'dropped the table loose\n' })
+  for (const args of [['drop', '--yes'], ['rows'], ['check']]) {
+    expect(await table(...args)).toMatchObject({
+      code: 1,
+      error: expect.stringMatching(/not exist/)
+    })
+  }
+})
+
 test('a check exits with 1 until the table is repaired', async () => {
   await using kv = await connect({ seeds: seed, timeout: 30_000 })
   const db = await openTables(kv, { orders }, { prefix: 'other tables/' })

@@ -22,7 +22,8 @@ import { type Address, Layout } from '../../tables/layout.ts'
 import { migrate } from '../../tables/migration.ts'
 import { readerOf } from '../../tables/reader.ts'
 import { describeColumns, type Row } from '../../tables/row.ts'
-import { StoredTable } from '../../tables/stored-table.ts'
+import { hasSameTags, StoredTable } from '../../tables/stored-table.ts'
+import { avoidDropped, type Tombstone } from '../../tables/tombstones.ts'
 import { batched, itemsOf, mergeByKey } from '../merge.ts'
 import { findDuplicate } from './duplicates.ts'
 import { keysIn, RowWriter, type WantedRow } from './row-writer.ts'
@@ -37,6 +38,8 @@ export interface TablePlan {
   readonly saved: Descriptor | undefined
   /** Undefined if the table is to be created. */
   readonly current: Descriptor | undefined
+  /** Present if the cluster has dropped a table of this name. */
+  readonly tombstone: Tombstone | undefined
 }
 
 /** A row in the backup, in the cluster, or in both. */
@@ -76,11 +79,12 @@ export class TableRestore implements StoreRestore {
   #descriptor: Descriptor
 
   constructor(job: StoreJob, plan: TablePlan) {
-    const { source, name, saved, current } = plan
+    const { source, name, saved, current, tombstone } = plan
     this.#job = job
     this.#plan = plan
     this.#store = job.kv.namespace(job.target)
-    this.#descriptor = current ?? newDescriptor(plan, saved as Descriptor)
+    this.#descriptor =
+      current ?? avoidDropped(name, newDescriptor(plan, saved as Descriptor), tombstone)
     this.#layout = new Layout(name, this.#descriptor)
     this.#savedLayout = new Layout(source, saved ?? this.#descriptor)
   }
@@ -192,13 +196,14 @@ export class TableRestore implements StoreRestore {
   async #open(): Promise<StoredTable> {
     const { call } = this.#job
     const table = await StoredTable.open(this.#store, this.#plan.name, call, () => this.#descriptor)
-    if (!hasSameShape(table.descriptor, this.#descriptor)) {
-      const message = `the table ${table.name} was created with another key during the restore`
+    const [actual, planned] = [table.descriptor, this.#descriptor]
+    if (!hasSameShape(actual, planned) || !hasSameTags(actual, planned)) {
+      const message = `the table ${table.name} was dropped or replaced during the restore`
       throw errorOf(failure('conflict', message))
     }
     const keys = table.layout.shards.map((shard) => table.layout.versionKey(shard))
     const versions = (await this.#store.getMany(keys, call)).map((one) => one && utf8Text(one))
-    const newest = Math.max(...versions.map((version) => Number(version) || 0))
+    const newest = Math.max(0, ...versions.map(Number).filter(Number.isFinite))
     await table.reload(readerOf(this.#store, call))
     while (table.descriptor.version < newest) await table.change((stored) => stored, call)
     await table.raiseShards(table.layout.shards, call)

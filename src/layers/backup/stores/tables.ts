@@ -7,6 +7,7 @@ import {
   isDescriptor,
   type Store
 } from '../../tables/catalogue.ts'
+import { outlivesDrop, tombstoneIn, tombstoneKey } from '../../tables/tombstones.ts'
 import { batched, itemsOf } from '../merge.ts'
 import { type Counts, refusal, type StoreJob, type StoreRestore } from './store-restore.ts'
 import { hasSameShape, TableRestore } from './table.ts'
@@ -54,13 +55,14 @@ export class TablesRestore implements StoreRestore {
   async #stepsOf(source: string, name: string): Promise<StoreRestore[]> {
     const job = this.#job
     const current = await this.#storedDescriptor(name)
-    const hasRows = (await this.#firstSaved(`r/${source}/`, utf8(`r/${source}/`))) !== undefined
+    const tombstone = tombstoneIn(await this.#store.get(tombstoneKey(name), job.call))
+    const hasRows = await this.#hasSavedRows(source)
     const entry = await job.backup.get(utf8(job.source + descriptorKey(source)))
     const own = descriptorOf(entry?.value)
     // A backup of a key prefix may have rows without their descriptor.
     const saved = own ?? (hasRows ? await this.#descriptorForRows(source, name) : undefined)
     const restore = (plan: { saved?: Descriptor | undefined; current?: Descriptor | undefined }) =>
-      new TableRestore(job, { source, name, saved: plan.saved, current: plan.current })
+      new TableRestore(job, { source, name, saved: plan.saved, current: plan.current, tombstone })
     if (saved === undefined && (hasRows || entry !== undefined)) {
       const reason = entry
         ? 'its catalogue entry is invalid'
@@ -81,6 +83,14 @@ export class TablesRestore implements StoreRestore {
     )
   }
 
+  /** Rows that a drop had not yet deleted at the time of the backup do not count. */
+  async #hasSavedRows(table: string): Promise<boolean> {
+    const { backup, source } = this.#job
+    const tombstone = tombstoneIn((await backup.get(utf8(source + tombstoneKey(table))))?.value)
+    if (tombstone?.isPurged === false) return false
+    return (await this.#firstSaved(`r/${table}/`, utf8(`r/${table}/`))) !== undefined
+  }
+
   /** Returns the table's descriptor in the cluster without its indexes, which are not saved. */
   async #descriptorForRows(source: string, name: string): Promise<Descriptor | undefined> {
     const { kv, call } = this.#job
@@ -93,7 +103,10 @@ export class TablesRestore implements StoreRestore {
     return descriptorOf(await this.#store.get(descriptorKey(name), this.#job.call))
   }
 
-  /** Deletes all keys of a table. Without its descriptor and versions, nobody can write to it. */
+  /**
+   * Deletes all keys of a table, also of one without a descriptor. Without its descriptor and
+   * versions, nobody can write to it. What guards against the users of a dropped table stays.
+   */
   #drop(name: string): StoreRestore {
     const { call } = this.#job
     const count = async (counts: Counts): Promise<void> => {
@@ -102,7 +115,10 @@ export class TablesRestore implements StoreRestore {
     const run = async (counts: Counts): Promise<void> => {
       await count(counts)
       await this.#store.delete(descriptorKey(name), call)
-      for (const section of ['v', 'r', 'i']) {
+      for await (const entry of this.#store.scan({ prefix: `v/${name}/`, ...call })) {
+        if (!outlivesDrop(name, entry)) await this.#store.delete(entry.keyBytes, call)
+      }
+      for (const section of ['r', 'i']) {
         const keys = this.#store.scan({ prefix: `${section}/${name}/`, keysOnly: true, ...call })
         for await (const batch of batched(keys, () => 1 / DELETES_AT_ONCE)) {
           await Promise.all(batch.map(({ keyBytes }) => this.#store.delete(keyBytes, call)))

@@ -5,6 +5,7 @@ import { bytes } from '../../../client/codecs.ts'
 import { descriptorKey, isDescriptor, LAYOUT, SHARED_PREFIX, type Store } from '../catalogue.ts'
 import { type Reader, readerOf } from '../reader.ts'
 import { noSuchTable } from '../stored-table.ts'
+import { outlivesDrop } from '../tombstones.ts'
 import type { Unclaimed } from './index-check.ts'
 import { checkKey, type Listing, readListing } from './key-check.ts'
 import type { Finding, Problem } from './problem.ts'
@@ -44,8 +45,9 @@ export async function* checkTables<V>(
   let hasKeys = false
   for (const range of rangesOf(table)) {
     for await (const batch of batchesOf(store.scan({ ...range, ...call, consistency: 'strong' }))) {
-      hasKeys = true
-      yield* await checker.check(batch.filter(({ key }) => key !== MARKER))
+      const problems = await checker.check(batch.filter(({ key }) => key !== MARKER))
+      hasKeys ||= problems.length > 0 || batch.some((entry) => !outlivesDrop(table ?? '', entry))
+      yield* problems
       for (const { key } of batch) onKey?.(key)
     }
   }

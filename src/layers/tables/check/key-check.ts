@@ -3,11 +3,12 @@ import type { Entry } from '../../../client/api.ts'
 import { DESCRIPTOR_CODEC, descriptorKey, isDescriptor, SHARED_PREFIX } from '../catalogue.ts'
 import { Layout } from '../layout.ts'
 import type { Reader } from '../reader.ts'
+import { outlivesDrop, readTombstone, tombstoneKey } from '../tombstones.ts'
 import { IndexCheck, type KnownTable, type Unclaimed } from './index-check.ts'
 import type { Finding } from './problem.ts'
 
 /** What the catalogue says about a table. */
-export type Listing = KnownTable | 'absent' | 'unreadable'
+export type Listing = KnownTable | 'absent' | 'dropping' | 'unreadable'
 
 export interface KeyContext {
   readonly reader: Pick<Reader, 'getEntry'>
@@ -17,7 +18,9 @@ export interface KeyContext {
 
 export async function readListing(reader: KeyContext['reader'], name: string): Promise<Listing> {
   const entry = await reader.getEntry(descriptorKey(name))
-  if (entry === undefined) return 'absent'
+  if (entry === undefined) {
+    return (await readTombstone(reader, name))?.isPurged === false ? 'dropping' : 'absent'
+  }
   if (!isDescriptor(entry.value)) return 'unreadable'
   const descriptor = DESCRIPTOR_CODEC.decode(entry.value)
   return { name, descriptor, layout: new Layout(name, descriptor) }
@@ -33,6 +36,13 @@ export async function checkKey(entry: Entry<Uint8Array>, context: KeyContext): P
     return [{ kind: 'unreadable', key, message }]
   }
   const listing = await context.listingOf(table)
+  if (listing === 'dropping') {
+    const message = `the drop of the table ${table} is running or was interrupted; repeat it`
+    return entry.key === tombstoneKey(table)
+      ? [{ kind: 'unfinished_drop', table, key, message }]
+      : []
+  }
+  if (outlivesDrop(table, entry)) return []
   if (listing === 'absent') return checkUnlisted(section, table, key)
   if (listing === 'unreadable') {
     const message = `the catalogue entry of the table ${table} is not valid; restore or delete it`
@@ -75,9 +85,11 @@ async function checkVersions(
 ): Promise<Finding[]> {
   const keys = layout.shards.map((shard) => layout.versionKey(shard))
   const entries = await Promise.all(keys.map((key) => reader.getEntry(key)))
-  const highest = Math.max(...entries.map((entry) => Number(entry && utf8Text(entry.value)) || 0))
+  const versions = entries.map((entry) => Number(entry && utf8Text(entry.value)) || 0)
+  const highest = Math.max(...versions)
   if (highest <= descriptor.version) return []
-  const version = highest + 1
+  // A shard has a fence if a program that knows of no drops has created a dropped table again.
+  const version = Math.max(descriptor.version, ...versions.filter(Number.isFinite)) + 1
   const key = utf8(descriptorKey(table))
   const message =
     `the table ${table} refuses writes, because a shard has version ${highest} and its ` +

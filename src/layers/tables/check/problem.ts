@@ -15,6 +15,7 @@ export type ProblemKind =
   | 'unindexable_row'
   | 'misplaced_row'
   | 'missing_table'
+  | 'unfinished_drop'
   | 'unreadable'
 
 export interface Problem {
