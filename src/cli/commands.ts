@@ -119,11 +119,10 @@ const probe: LocalCommand = {
   name: 'probe',
   args: [],
   summary: 'check that the node on this machine is live',
-  description: `Takes the settings of the node, and asks its monitor address, or else its HTTP
-API. Exits with 1 if the check fails.`,
+  description: 'Exits with 1 unless the node with these settings is live.',
   options: options(
     [...START_SETTINGS.filter(({ name }) => PROBED_SETTINGS.includes(name)), JSON_OUTPUT],
-    [flag('ready', 'check that the node is ready')]
+    [flag('ready', 'check readiness instead')]
   ),
   examples: ['keymesh probe --ready'],
   run: async (values) => (await import('./node/probe.ts')).probe(values)

@@ -35,8 +35,7 @@ export const TABLE_COMMANDS: readonly CliCommand[] = [
     name: 'table drop',
     args: [TABLE],
     summary: 'remove a table with its rows',
-    description: `Removes a table with its rows. Run the command again if it was interrupted.
-Exits with 1 if there is no such table.`,
+    description: 'Removes a table with its rows. Run it again if it was interrupted.',
     options: options(CLIENT_SETTINGS, [PREFIX, flag('yes', 'do not ask first')]),
     examples: ['keymesh table drop orders'],
     run: async (invocation) => (await import('./catalogue.ts')).dropTable(invocation)
