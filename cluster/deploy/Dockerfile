@@ -17,7 +17,7 @@ COPY --from=build /keymesh/dist dist
 COPY bin bin
 COPY package.json LICENSE ./
 RUN ln -s /keymesh/bin/keymesh.js /usr/local/bin/keymesh \
-  && install --directory --owner=node --group=node --mode=0700 /var/lib/keymesh
+  && install --directory --owner=node --group=node --mode=0700 /var/lib/keymesh /var/backups/keymesh
 
 USER node
 WORKDIR /var/lib/keymesh
@@ -25,13 +25,13 @@ VOLUME /var/lib/keymesh
 ENV NODE_ENV=production \
     KEYMESH_DATA=/var/lib/keymesh \
     KEYMESH_LISTEN=/ip4/0.0.0.0/tcp/7101 \
-    KEYMESH_HTTP=0.0.0.0:8101
+    KEYMESH_HTTP=0.0.0.0:8101 \
+    KEYMESH_MONITOR=127.0.0.1:9101
 EXPOSE 7101 7201 8101
 
 # Checks liveness, not readiness: Swarm would kill nodes that are drained or waiting for peers.
 # A node with a lot of data takes a while to start.
-HEALTHCHECK --interval=10s --timeout=5s --retries=6 --start-period=10m CMD \
-  ["node", "-e", "fetch('http://127.0.0.1:8101/livez').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))"]
+HEALTHCHECK --interval=10s --timeout=10s --retries=6 --start-period=10m CMD ["keymesh", "probe"]
 
 # Exec form, so that the node receives SIGTERM. It transfers leadership and exits within 10 s.
 ENTRYPOINT ["keymesh"]

@@ -1,14 +1,14 @@
 # A three-node cluster on one Docker host. See docs/deployment.md.
 #   docker compose -f cluster/deploy/compose.yaml up --build --wait
 #   docker compose -f cluster/deploy/compose.yaml --profile more up --wait       # a fourth joins
+# The folder `options` has files to add with another -f.
 
 name: keymesh
 
 x-node: &node
   image: keymesh
-  build:
-    context: ../..
-    dockerfile: cluster/deploy/Dockerfile
+  # The image is built by node-1. Never take one of this name from a registry.
+  pull_policy: never
   init: true
   restart: unless-stopped
   read_only: true
@@ -25,14 +25,19 @@ x-environment: &environment
   KEYMESH_BOOTSTRAP: auto
   KEYMESH_SEED: /dns4/node-1/tcp/7101,/dns4/node-2/tcp/7101,/dns4/node-3/tcp/7101
 
+# /tmp is a volume, not a tmpfs, because `keymesh restore -` copies a whole backup there.
 services:
   node-1:
     <<: *node
+    # Only one service may build, because concurrent builds of one tag collide.
+    build:
+      context: ../..
+      dockerfile: cluster/deploy/Dockerfile
     environment:
       <<: *environment
       KEYMESH_ANNOUNCE: /dns4/node-1/tcp/7101
     ports: ["127.0.0.1:8101:8101"]
-    volumes: ["node-1:/var/lib/keymesh"]
+    volumes: ["node-1:/var/lib/keymesh", /tmp]
 
   node-2:
     <<: *node
@@ -40,7 +45,7 @@ services:
       <<: *environment
       KEYMESH_ANNOUNCE: /dns4/node-2/tcp/7101
     ports: ["127.0.0.1:8102:8101"]
-    volumes: ["node-2:/var/lib/keymesh"]
+    volumes: ["node-2:/var/lib/keymesh", /tmp]
 
   node-3:
     <<: *node
@@ -48,7 +53,7 @@ services:
       <<: *environment
       KEYMESH_ANNOUNCE: /dns4/node-3/tcp/7101
     ports: ["127.0.0.1:8103:8101"]
-    volumes: ["node-3:/var/lib/keymesh"]
+    volumes: ["node-3:/var/lib/keymesh", /tmp]
 
   node-4:
     <<: *node
@@ -57,7 +62,7 @@ services:
       <<: *environment
       KEYMESH_ANNOUNCE: /dns4/node-4/tcp/7101
     ports: ["127.0.0.1:8104:8101"]
-    volumes: ["node-4:/var/lib/keymesh"]
+    volumes: ["node-4:/var/lib/keymesh", /tmp]
 
 volumes:
   node-1:

@@ -15,6 +15,7 @@ spec:
     - { name: p2p, port: 7101, targetPort: p2p }
     - { name: client, port: 7201, targetPort: client }
     - { name: http, port: 8101, targetPort: http }
+    - { name: monitor, port: 9101, targetPort: monitor }
 ---
 # The service for clients. Any ready node can serve any request.
 apiVersion: v1
@@ -67,16 +68,19 @@ spec:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # Pods share a machine only if there are fewer machines than pods.
+      # Pods share a machine only if there are fewer machines than pods. Without nodeTaintsPolicy,
+      # a tainted machine, such as the control plane, would count as empty and block a fourth pod.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: { app: keymesh }
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: { app: keymesh }
       containers:
@@ -106,22 +110,27 @@ spec:
               value: /run/secrets/keymesh/cluster-key
             - name: KEYMESH_HTTP_TOKEN_FILE
               value: /run/secrets/keymesh/http-token
+            # For the probes and Prometheus. It has neither TLS nor a token, and reaches no keys.
+            - name: KEYMESH_MONITOR
+              value: 0.0.0.0:9101
           ports:
             - { name: p2p, containerPort: 7101 }
             - { name: client, containerPort: 7201 }
             - { name: http, containerPort: 8101 }
+            - { name: monitor, containerPort: 9101 }
           # A node with a lot of data takes a while to start.
           startupProbe:
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: /livez, port: monitor }
             periodSeconds: 5
+            timeoutSeconds: 5
             failureThreshold: 120
           livenessProbe:
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: /livez, port: monitor }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
+            httpGet: { path: /readyz, port: monitor }
             periodSeconds: 5
             timeoutSeconds: 5
             # Gives the node 10 s to catch up before an update stops the next pod. Kubernetes
@@ -130,7 +139,8 @@ spec:
           lifecycle:
             # Wait until the removal of this endpoint has reached all proxies, and then until every
             # partition keeps a majority without this node. --no-wait ends the wait if the node
-            # does not run.
+            # does not run. Without seeds, the command connects to this pod: to port 7101, or to
+            # port 7201 if options/users gives it a token.
             preStop:
               exec:
                 command:
@@ -138,8 +148,8 @@ spec:
                   - -c
                   - >-
                     sleep 5;
-                    keymesh cluster can-stop "$POD_NAME" --wait --timeout 2m
-                    --seed 127.0.0.1:7101 --no-wait
+                    KEYMESH_SEED= KEYMESH_TOKEN_FILE="$HOOK_TOKEN_FILE"
+                    keymesh cluster can-stop "$POD_NAME" --wait --timeout 2m --no-wait
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 2Gi }
@@ -150,9 +160,13 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/keymesh }
             - { name: secrets, mountPath: /run/secrets/keymesh, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
       volumes:
         - name: secrets
           secret: { secretName: keymesh, defaultMode: 0440 }
+        # `keymesh restore -` copies a whole backup here.
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

@@ -2,6 +2,15 @@
 
 resources: [kubernetes.yaml]
 
+# Each folder in `options` says which secrets it needs. Keep this order.
+components:
+#- options/redis
+#- options/s3
+#- options/tls
+#- options/client-certificates
+#- options/backup
+#- options/users
+
 # The registry location of the image built from cluster/deploy/Dockerfile.
 images:
   - name: keymesh

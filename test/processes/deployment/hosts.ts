@@ -21,6 +21,7 @@ export class Hosts implements AsyncDisposable {
   readonly #hostsFile: string
   readonly #network: string
   readonly #addresses = new Map<string, string>()
+  readonly #aliases = new Map<string, readonly string[]>()
   #addressCount = 0
 
   private constructor(holder: ChildProcess, hostsFile: string, network: string) {
@@ -46,7 +47,8 @@ export class Hosts implements AsyncDisposable {
   }
 
   /** Adds a host whose name does not resolve until `move` is called. */
-  add(name: string): void {
+  add(name: string, aliases: readonly string[] = []): void {
+    this.#aliases.set(name, aliases)
     const port = `to-${name}`
     this.#run('ip', 'netns', 'add', name)
     this.#run('ip', 'link', 'add', port, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', name)
@@ -61,7 +63,9 @@ export class Hosts implements AsyncDisposable {
     this.#run('ip', '-n', name, 'address', 'flush', 'dev', 'eth0')
     this.#run('ip', '-n', name, 'address', 'add', `${address}/24`, 'dev', 'eth0')
     this.#addresses.set(name, address)
-    const lines = [...this.#addresses].map(([known, at]) => `${at} ${known}\n`)
+    const lines = [...this.#addresses].map(
+      ([known, at]) => `${[at, known, ...(this.#aliases.get(known) ?? [])].join(' ')}\n`
+    )
     writeFileSync(this.#hostsFile, `127.0.0.1 localhost\n${lines.join('')}`)
   }
 
