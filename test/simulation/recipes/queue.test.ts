@@ -4,6 +4,7 @@ import type { KeyMesh } from '../../../src/client/index.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import { type Queue, queue } from '../../../src/layers/queue/index.ts'
 import { type Simulation, simulate } from '../../../src/testing/index.ts'
+import { longTest } from '../../long-test.ts'
 
 const SMALL = { seed: 1, nodes: 1, partitions: 2 } as const
 
@@ -211,3 +212,22 @@ function releaseByForce(kv: KeyMesh, key: string, token: number): Promise<unknow
     context.call({ kind: 'mutate-lock', operation }, { timeoutMs: 1_000 }, resolve)
   })
 }
+
+longTest('32 workers do at least 80 % of the jobs that they could', async () => {
+  const [workers, jobMs, count] = [32, 20, 960]
+  await simulate({ seed: 1, nodes: 3, partitions: 2 }, async (sim) => {
+    const [kv, other] = sim.clients
+    await addAll(kv, queue<number>(kv, 'q'), ...Array.from({ length: count }, (_, i) => i))
+    const stop = new AbortController()
+    const startedAt = sim.monotonic()
+    let done = 0
+    const work = (client: KeyMesh) =>
+      queue(client, 'q').work({ signal: stop.signal }, async () => {
+        await sim.sleep(jobMs)
+        if (++done === count) stop.abort()
+      })
+    await Promise.all(Array.from({ length: workers }, (_, i) => work(i % 2 === 0 ? kv : other)))
+    expect((count * jobMs) / workers / (sim.monotonic() - startedAt)).toBeGreaterThan(0.8)
+    expect(await kv.count()).toBe(0)
+  })
+})
