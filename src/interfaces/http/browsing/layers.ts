@@ -30,16 +30,15 @@ async function findDatabase(reading: Reading, storedKey: string): Promise<Layer 
 
 /** Reads from any replica, because the markers are in many partitions and hardly ever change. */
 async function findStore(
-  { backend, kv, options }: Reading,
+  { backend, kv, call }: Reading,
   key: Uint8Array
 ): Promise<Layer | undefined> {
   const root = kv.namespace('', { codec: bytes })
-  const call = { timeout: options.timeoutMs, consistency: 'eventual' } as const
   const read = async (prefix: string): Promise<Layer | undefined> => {
     const key = utf8(prefix + MARKER)
     // Do not attempt a forbidden read, because it would be audited as a refusal.
     if (backend.caller?.check([{ permission: 'read', key }]) !== undefined) return undefined
-    const marker = await root.get(key, call)
+    const marker = await root.get(key, { ...call, consistency: 'eventual' })
     const name = marker && layerNameOf(utf8Text(marker) ?? '')
     return name === undefined ? undefined : { name, prefix }
   }

@@ -9,6 +9,8 @@ export interface Reading {
   readonly backend: Backend
   readonly kv: KeyMesh
   readonly options: { readonly timeoutMs: number; readonly trace: string }
+  /** For the calls of `kv`. Its signal ends them at the request's timeout, or with its response. */
+  readonly call: { readonly timeout: number; readonly signal: AbortSignal }
 }
 
 export async function readRedisLayout({ backend, options }: Reading): Promise<KeyLayout> {

@@ -94,7 +94,7 @@ interface FoundKey {
 
 /** Scans only what the caller may read, because `next` would otherwise reveal other keys. */
 async function* scanSection(
-  { backend, kv, options }: Reading,
+  { backend, kv, call }: Reading,
   section: string,
   { pattern, start }: Selection
 ): AsyncGenerator<FoundKey, void> {
@@ -106,7 +106,7 @@ async function* scanSection(
   for (const { start: from, end } of parts) {
     // The prefix lets the client see the hash tag, and read only that partition.
     const range = { prefix: bound(prefix), start: from, ...(end && { end }) }
-    const entries = kv.scan({ ...range, keysOnly: true, timeout: options.timeoutMs })
+    const entries = kv.scan({ ...range, keysOnly: true, ...call })
     for await (const { keyBytes } of entries) {
       const storedKey = toByteString(keyBytes)
       yield { name: storedKey.slice(section.length), storedKey }

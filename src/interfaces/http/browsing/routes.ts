@@ -1,8 +1,15 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import { type Code, errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
+import {
+  type Code,
+  errorOf,
+  type Failure,
+  failure,
+  KeyMeshError
+} from '../../../base/protocol/errors.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import { clientOf } from '../../backend/client.ts'
 import { BROWSING_API, type BrowsingEndpoint } from '../api/browsing.ts'
+import { DISCONNECTED } from '../files/stores.ts'
 import { withListingBudget } from '../files/transfers.ts'
 import { targetOf } from '../output/response-output.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
@@ -52,9 +59,16 @@ export async function browse(
 ): Promise<void> {
   const { request, raw } = reply
   const trace = traceOf(request)
+  const ended = new AbortController()
+  const end = (failed: Failure): void => ended.abort(errorOf(failed))
+  let timer: NodeJS.Timeout | undefined
+  raw.once('close', () => end(DISCONNECTED))
   const open = (timeoutMs: number): Reading => {
     if (backend.map() === undefined) throw errorOf(NO_MAP)
-    return { backend, kv: clientOf(backend, trace), options: { timeoutMs, trace } }
+    // A scan's own timeout is per page, and it may pass many pages of flushed or expired keys.
+    timer = setTimeout(end, timeoutMs, failure('timeout', `no result within ${timeoutMs} ms`))
+    const call = { timeout: timeoutMs, signal: ended.signal }
+    return { backend, kv: clientOf(backend, trace), options: { timeoutMs, trace }, call }
   }
   try {
     const read = () => READS[name](request, open)
@@ -63,6 +77,8 @@ export async function browse(
   } catch (error) {
     if (!(error instanceof KeyMeshError)) throw error
     sendError(reply, failure(error.code as Code, error.message, error.outcome))
+  } finally {
+    clearTimeout(timer)
   }
   if (!reply.sent) await reply
 }

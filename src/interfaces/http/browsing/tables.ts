@@ -26,14 +26,14 @@ type RowQuery = ValuesOf<typeof BROWSING_API.listRows.query>
 
 export async function listTables(reading: Reading, prefix?: string): Promise<TableList> {
   const store = await openStore(reading, prefix)
-  const tables = await readCatalogue(store, { timeout: reading.options.timeoutMs })
+  const tables = await readCatalogue(store, reading.call)
   return { tables: Array.from(tables, ([name, descriptor]) => summaryOf(name, descriptor)) }
 }
 
 /** Resolves with the page as JSON text. */
 export async function listRows(reading: Reading, name: string, query: RowQuery): Promise<string> {
   const { prefix, index, equals, reverse = false, after, limit = PAGE_ENTRIES_DEFAULT } = query
-  const call = { timeout: reading.options.timeoutMs }
+  const { call } = reading
   const table = await StoredTable.open(await openStore(reading, prefix), name, call)
   const orderBy = index ? indexNamed(table.descriptor, index)?.on : table.descriptor.key
   if (orderBy?.[0] === undefined) {
@@ -58,8 +58,7 @@ export async function listRows(reading: Reading, name: string, query: RowQuery):
 }
 
 /** Rejects if the prefix holds other keys than tables. */
-async function openStore({ kv, options }: Reading, prefix = PREFIX_DEFAULT): Promise<Store> {
-  const call = { timeout: options.timeoutMs }
+async function openStore({ kv, call }: Reading, prefix = PREFIX_DEFAULT): Promise<Store> {
   const store = kv.namespace(prefix, { codec: bytes })
   const marker = await store.get(MARKER, call)
   // The full check scans every partition several times, so it runs only to explain a problem.
