@@ -7,8 +7,15 @@ import { type Backend, NO_MAP } from '../backend/backend.ts'
 import { clientOf } from '../backend/client.ts'
 import { AccessKeys, decryptSecret, type MasterKeys, type StoredKey } from './access-keys.ts'
 import { S3Error } from './errors.ts'
+import type { Form } from './form.ts'
 import type { S3Request } from './request.ts'
-import { isSigned, parseAuthorization, SignatureChain } from './signature.ts'
+import {
+  policySignature,
+  requestSignature,
+  type Signature,
+  type SignatureChain
+} from './signature.ts'
+import { policySignatureV2, urlSignatureV2 } from './signature-v2.ts'
 
 type LoginOrigin = Parameters<AccessControl['loginAs']>[1]
 
@@ -17,7 +24,7 @@ const NOT_SIGNED = failure('unauthenticated', 'the request is not signed; see "k
 export interface Identity {
   readonly caller: Caller
   readonly prefix: string
-  readonly signatures: SignatureChain
+  readonly signatures: SignatureChain | undefined
 }
 
 /**
@@ -39,19 +46,23 @@ export class Authenticator {
     this.#masterKeys = masterKeys
   }
 
-  async authenticate(request: S3Request, requestId: string): Promise<Identity> {
+  async authenticate(
+    request: S3Request,
+    form: Form | undefined,
+    requestId: string
+  ): Promise<Identity> {
     const access = this.#access
     if (access === undefined || access.epoch === 0) throw errorOf(NO_MAP)
     const { socket } = request.raw
     const origin = { address: socket.remoteAddress ?? '', via: 's3', requestId } as const
     // Refuse an unsigned request, but do not count it as a failed login: it may be a load
     // balancer's health check.
-    if (!isSigned(request)) {
+    if (!isSigned(request, form)) {
       const action = { call: 'unknown', category: 'other', needs: [] } as const
       access.anonymous(origin).recordRefusal(action, NOT_SIGNED, requestId)
       throw errorOf(NOT_SIGNED)
     }
-    const { key, signatures } = await this.#verify(request).catch(async (error: unknown) => {
+    const { key, signatures } = await this.#verify(request, form).catch(async (error: unknown) => {
       if (error instanceof S3Error) await delay(access.onFailedLogin(origin))
       throw error
     })
@@ -63,9 +74,9 @@ export class Authenticator {
     return { caller, prefix: key.prefix, signatures }
   }
 
-  async #verify(request: S3Request) {
-    const authorization = parseAuthorization(request, Date.now())
-    const key = await this.#keys.find(authorization.keyId)
+  async #verify(request: S3Request, form: Form | undefined) {
+    const signature = signatureOf(request, form)
+    const key = await this.#keys.find(signature.keyId)
     if (key === undefined) {
       throw new S3Error(
         'InvalidAccessKeyId',
@@ -77,8 +88,22 @@ export class Authenticator {
       const advice = 'the nodes and "keymesh s3 add-key" need the same --s3-master-key-file'
       throw new S3Error('InvalidAccessKeyId', `this node cannot decrypt the access key; ${advice}`)
     }
-    return { key, signatures: new SignatureChain(request, authorization, secret) }
+    return { key, signatures: signature.verify(secret) }
   }
+}
+
+function isSigned({ headers, query }: S3Request, form: Form | undefined): boolean {
+  if (form !== undefined) return form.fields.has('policy')
+  return Boolean(headers.authorization) || query.has('X-Amz-Algorithm') || query.has('Signature')
+}
+
+function signatureOf(request: S3Request, form: Form | undefined): Signature {
+  if (form !== undefined) {
+    const parse = form.fields.has('awsaccesskeyid') ? policySignatureV2 : policySignature
+    return parse((name) => form.required(name))
+  }
+  const isV2 = request.headers.authorization === undefined && !request.query.has('X-Amz-Algorithm')
+  return (isV2 ? urlSignatureV2 : requestSignature)(request, Date.now())
 }
 
 function login(access: AccessControl, { user }: StoredKey, origin: LoginOrigin): Caller {

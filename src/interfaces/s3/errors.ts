@@ -5,24 +5,37 @@ import { UnknownUploadError } from '../../layers/files/multipart.ts'
 const STATUSES = {
   AuthorizationHeaderMalformed: 400,
   BadDigest: 400,
+  EntityTooLarge: 400,
+  EntityTooSmall: 400,
   IncompleteBody: 400,
   InvalidArgument: 400,
   InvalidBucketName: 400,
+  InvalidDigest: 400,
   InvalidPart: 400,
   InvalidPartOrder: 400,
+  InvalidPolicyDocument: 400,
   InvalidRequest: 400,
   InvalidURI: 400,
   KeyTooLongError: 400,
+  MalformedPOSTRequest: 400,
   MalformedXML: 400,
   MaxMessageLengthExceeded: 400,
+  MaxPostPreDataLengthExceededError: 400,
   XAmzContentSHA256Mismatch: 400,
   AccessDenied: 403,
   InvalidAccessKeyId: 403,
   RequestTimeTooSkewed: 403,
   SignatureDoesNotMatch: 403,
   NoSuchBucket: 404,
+  NoSuchBucketPolicy: 404,
   NoSuchKey: 404,
+  NoSuchLifecycleConfiguration: 404,
+  NoSuchTagSet: 404,
   NoSuchUpload: 404,
+  NoSuchWebsiteConfiguration: 404,
+  ObjectLockConfigurationNotFoundError: 404,
+  ReplicationConfigurationNotFoundError: 404,
+  ServerSideEncryptionConfigurationNotFoundError: 404,
   BucketNotEmpty: 409,
   PreconditionFailed: 412,
   InvalidPartNumber: 416,
@@ -33,7 +46,7 @@ const STATUSES = {
   SlowDown: 503
 } as const
 
-type S3Code = keyof typeof STATUSES
+export type S3Code = keyof typeof STATUSES
 
 /** All other codes become ServiceUnavailable, which clients retry. */
 const S3_CODES: Readonly<Partial<Record<Code, S3Code>>> = {

@@ -12,12 +12,16 @@ import { newTraceId, parseTraceId } from '../http/tracing.ts'
 import type { MasterKeys } from './access-keys.ts'
 import { Authenticator } from './authenticator.ts'
 import { S3Error, toS3Error } from './errors.ts'
+import { boundaryOf, FIELDS_BYTES_MAX, Form } from './form.ts'
 import { HostGuard } from './host-guard.ts'
 import type { Result } from './operations/context.ts'
+import { CORS_METHODS, CORS_SECONDS } from './operations/fixed-settings.ts'
 import { Payload } from './payload.ts'
-import { parseRequest } from './request.ts'
+import { parseRequest, type S3Request } from './request.ts'
 import { operationOf } from './routes.ts'
 import { formatXml, XML_DECLARATION } from './xml.ts'
+
+const FIELDS_MS_MAX = 60_000
 
 export interface HandlerOptions {
   readonly masterKeys: MasterKeys
@@ -63,7 +67,12 @@ export class S3Handler {
     if (misframed !== undefined) throw errorOf(misframed)
     if (raw.method === 'OPTIONS') return PREFLIGHT
     const request = parseRequest(raw, this.#domains)
-    const { caller, prefix, signatures } = await this.#authenticator.authenticate(request, trace)
+    const form = await this.#readForm(request, response)
+    const { caller, prefix, signatures } = await this.#authenticator.authenticate(
+      request,
+      form,
+      trace
+    )
     const kv = clientOf(guardBackend(this.#backend, caller), trace)
     const store = await this.#stores.open(kv, { prefix, response })
     await this.#hosts.check(store, request)
@@ -71,16 +80,46 @@ export class S3Handler {
     const transfers = this.#transfers
     const payload = new Payload(request, signatures, this.#receive(raw, response))
     const budget = this.#backend.output
-    return await operation({ ...request, store, payload, response, transfers, budget })
+    const clusterVersion = this.#backend.map()?.clusterVersion ?? 0
+    return await operation({
+      ...request,
+      store,
+      payload,
+      form,
+      response,
+      transfers,
+      budget,
+      clusterVersion
+    })
+  }
+
+  /**
+   * Reads the fields of a form upload. Its sender is not yet authenticated, so it gets no transfer
+   * slot and only a limited time.
+   */
+  async #readForm({ raw, key, query }: S3Request, response: ServerResponse) {
+    if (raw.method !== 'POST' || key !== '' || query.has('delete')) return undefined
+    const boundary = boundaryOf(raw.headers['content-type'])
+    if (boundary === undefined) return undefined
+    const form = new Form(boundary)
+    const timer = setTimeout(() => raw.socket.destroy(), FIELDS_MS_MAX)
+    await form
+      .readFields(this.#receive(raw, response, FIELDS_BYTES_MAX))
+      .finally(() => clearTimeout(timer))
+    return form
   }
 
   /**
    * Yields the request body. Sends 100 Continue only when the operation starts reading; otherwise
    * clients such as boto3 would upload a whole large body before noticing a refusal.
    */
-  async *#receive(raw: IncomingMessage, response: ServerResponse): AsyncGenerator<Uint8Array> {
+  async *#receive(
+    raw: IncomingMessage,
+    response: ServerResponse,
+    size?: number
+  ): AsyncGenerator<Uint8Array> {
     if (raw.headers.expect !== undefined && raw.httpVersion === '1.1') response.writeContinue()
-    yield* this.#transfers.receive(raw)
+    yield* this.#transfers.receive(raw, size)
   }
 
   #fail(response: ServerResponse, error: unknown, trace: string): void {
@@ -101,9 +140,9 @@ export class S3Handler {
 const PREFLIGHT: Result = {
   status: 204,
   headers: {
-    'access-control-allow-methods': 'GET, HEAD, PUT, POST, DELETE',
+    'access-control-allow-methods': CORS_METHODS.join(', '),
     'access-control-allow-headers': '*, authorization',
-    'access-control-max-age': '86400'
+    'access-control-max-age': String(CORS_SECONDS)
   }
 }
 

@@ -35,6 +35,11 @@ export async function startS3Server(options: S3Options): Promise<S3Server> {
   })
   // Keep Node.js from sending 100 Continue before the request has been checked.
   server.on('checkContinue', (request, response) => server.emit('request', request, response))
+  // Any other expectation is optional (RFC 9110, 10.1.1), and S3 clients count on that.
+  server.on('checkExpectation', (request, response) => {
+    request.headers.expect = undefined
+    server.emit('request', request, response)
+  })
   // No limit on the total time of an upload. `Transfers` ends one that stalls.
   server.requestTimeout = 0
   server.maxHeadersCount = 0

@@ -9,6 +9,7 @@ import { type SignatureChain, UNSIGNED_PAYLOAD } from './signature.ts'
 const SIGNED_CHUNKS = /^STREAMING-AWS4-HMAC-SHA256-PAYLOAD(-TRAILER)?$/
 const UNSIGNED_CHUNKS = 'STREAMING-UNSIGNED-PAYLOAD-TRAILER'
 const CHECKSUM_HEADER = /^(content-md5|x-amz-checksum-(?!(type|mode|algorithm)$).*)$/
+const MD5 = /^[A-Za-z0-9+/]{22}==$/
 /**
  * The CRC32 of an empty body. It is ignored in a URL, because the JavaScript SDK adds it to every
  * presigned PUT.
@@ -20,11 +21,16 @@ export class Payload {
   /** The `x-amz-checksum-` headers, once the body has been read. */
   readonly checksums: Record<string, string> = {}
   readonly #request: S3Request
-  readonly #signatures: SignatureChain
+  readonly #signatures: SignatureChain | undefined
   readonly #body: AsyncIterable<Uint8Array>
   readonly #trailers = new Map<string, string>()
 
-  constructor(request: S3Request, signatures: SignatureChain, body: AsyncIterable<Uint8Array>) {
+  /** Only a request with a version 4 signature has `signatures`. */
+  constructor(
+    request: S3Request,
+    signatures: SignatureChain | undefined,
+    body: AsyncIterable<Uint8Array>
+  ) {
     this.#request = request
     this.#signatures = signatures
     this.#body = body
@@ -60,10 +66,14 @@ export class Payload {
    * other than the request body.
    */
   readSigned(): AsyncIterable<Uint8Array> {
-    const { payloadHash } = this.#signatures
+    const payloadHash =
+      this.#signatures?.payloadHash ??
+      headerOf(this.#request, 'x-amz-content-sha256') ??
+      UNSIGNED_PAYLOAD
     if (payloadHash === UNSIGNED_PAYLOAD) return this.#body
     if (payloadHash === UNSIGNED_CHUNKS) return this.#readChunks(undefined)
-    if (SIGNED_CHUNKS.test(payloadHash)) return this.#readChunks(this.#signatures)
+    if (this.#signatures && SIGNED_CHUNKS.test(payloadHash))
+      return this.#readChunks(this.#signatures)
     return this.#readHashed(payloadHash.toLowerCase())
   }
 
@@ -96,9 +106,16 @@ export class Payload {
     const { headers, query } = this.#request
     const trailers = headerOf(this.#request, 'x-amz-trailer')?.toLowerCase().split(',') ?? []
     const checksums = new Map<string, Checksum>()
-    for (const name of [...Object.keys(headers), ...trailers.map((text) => text.trim())]) {
-      if (!CHECKSUM_HEADER.test(name) || query.get(name) === EMPTY_CRC32) continue
-      checksums.set(name, createChecksum(name))
+    const md5 = headerOf(this.#request, 'content-md5')
+    if (md5 !== undefined && !MD5.test(md5)) {
+      throw new S3Error(
+        'InvalidDigest',
+        `Content-MD5 must be 16 bytes in base64, not ${quote(md5)}`
+      )
+    }
+    const names = Object.keys(headers).filter((name) => CHECKSUM_HEADER.test(name))
+    for (const name of [...names, ...trailers.map((text) => text.trim()).filter(Boolean)]) {
+      if (query.get(name) !== EMPTY_CRC32) checksums.set(name, createChecksum(name))
     }
     return checksums
   }

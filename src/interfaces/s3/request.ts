@@ -18,7 +18,7 @@ export interface S3Request extends ObjectName {
   /** The path of the URL, still percent-encoded. */
   readonly urlPath: string
   readonly query: URLSearchParams
-  /** Includes the `x-amz-` headers that a presigned URL has in its query. */
+  /** Includes the headers that a presigned URL has in its query. */
   readonly headers: IncomingHttpHeaders
 }
 
@@ -29,7 +29,8 @@ export function parseRequest(raw: IncomingMessage, domains: readonly string[]): 
   const query = new URLSearchParams(search)
   const headers = { ...raw.headers }
   for (const [name, value] of query) {
-    if (/^x-amz-/i.test(name)) headers[name.toLowerCase()] ??= toHeaderValue(value)
+    if (/^(x-amz-|content-(type|md5)$)/i.test(name))
+      headers[name.toLowerCase()] ??= toHeaderValue(value)
   }
   const host = parseHost(headers.host, domains)
   const path = host.style === 'virtual-hosted' ? uriEncode(host.bucket) + urlPath : urlPath
@@ -40,13 +41,21 @@ export function parseRequest(raw: IncomingMessage, domains: readonly string[]): 
 export function parseObjectName(encoded: string): ObjectName {
   const [, bucket = '', key = ''] = /^\/?([^/]*)\/?(.*)$/s.exec(uriDecode(encoded)) ?? []
   if (bucket === '' && key !== '') throw new S3Error('InvalidURI', 'the bucket name is empty')
+  return { bucket, key: checkKey(key) }
+}
+
+export function checkKey(key: string): string {
   const size = Buffer.byteLength(key)
-  if (size <= KEY_BYTES_MAX) return { bucket, key }
+  if (size <= KEY_BYTES_MAX) return key
   throw new S3Error('KeyTooLongError', `the key has ${size} bytes; the maximum is ${KEY_BYTES_MAX}`)
 }
 
 /** A bucket is a top-level folder of the file store. */
 export const pathOf = ({ bucket, key }: ObjectName): string => `${bucket}/${key}`
+
+/** The URL of the request without its query. */
+export const urlOf = ({ raw, urlPath }: S3Request): string =>
+  `${'encrypted' in raw.socket ? 'https' : 'http'}://${raw.headers.host}${urlPath}`
 
 export const headerOf = ({ headers }: S3Request, name: string): string | undefined =>
   headers[name]?.toString()
@@ -57,10 +66,12 @@ export const hasBody = ({ headers }: Pick<S3Request, 'headers'>): boolean =>
 /** Encodes text as UTF-8 with one character per byte, which is how Node.js represents headers. */
 export const toHeaderValue = (text: string): string => Buffer.from(text).toString('latin1')
 
-export function integerOf({ query }: S3Request, name: string, absent: number): number {
-  const text = query.get(name)
-  if (!text) return absent
-  if (/^\d{1,10}$/.test(text)) return Number(text)
+export const integerOf = ({ query }: S3Request, name: string, absent: number): number =>
+  parseInteger(name, query.get(name)) ?? absent
+
+export function parseInteger(name: string, text: string | null | undefined): number | undefined {
+  if (!text) return undefined
+  if (/^\d{1,15}$/.test(text)) return Number(text)
   throw new S3Error('InvalidArgument', `${name} must be a whole number, not ${quote(text)}`)
 }
 

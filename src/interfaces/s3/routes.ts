@@ -1,11 +1,15 @@
 import { quote } from '../http/bad-request.ts'
 import { withListingBudget } from '../http/files/transfers.ts'
 import { targetOf } from '../http/output/response-output.ts'
+import { OBJECT_CHECKSUMS } from './checksums.ts'
 import { notImplemented } from './errors.ts'
-import { createBucket, deleteBucket, describeBucket, listBuckets } from './operations/buckets.ts'
+import { BODY_CHECKSUMS, CONDITIONS, checkHeaders, WRITE_CONDITIONS } from './headers.ts'
+import { createBucket, deleteBucket, headBucket, listBuckets } from './operations/buckets.ts'
+import { DELETE_CONDITIONS } from './operations/conditions.ts'
 import { type Operation, PAGE_ENTRIES_MAX } from './operations/context.ts'
 import { COPY_SOURCE, copyObject, uploadPartCopy } from './operations/copy.ts'
-import { listObjects, listObjectsV2 } from './operations/list-objects.ts'
+import { BUCKET_SETTINGS, OBJECT_SETTINGS } from './operations/fixed-settings.ts'
+import { listObjects, listObjectsV2, listObjectVersions } from './operations/list-objects.ts'
 import {
   abortUpload,
   completeUpload,
@@ -14,43 +18,51 @@ import {
   listUploads,
   uploadPart
 } from './operations/multipart.ts'
-import {
-  checkVersion,
-  deleteObject,
-  deleteObjects,
-  getObject,
-  getObjectTagging,
-  putObject
-} from './operations/objects.ts'
+import { checkVersion, deleteObject, deleteObjects, putObject } from './operations/objects.ts'
+import { postObject } from './operations/post-object.ts'
+import { ATTRIBUTE_HEADERS, getObject, getObjectAttributes } from './operations/read-object.ts'
 import type { S3Request } from './request.ts'
 
+/** An operation, and the conditions and `x-amz-` headers that it understands. */
+type Route = readonly [Operation, ...headers: string[]]
+
+const READ: Route = [getObject, ...CONDITIONS, 'if-range']
+const SOURCE = [COPY_SOURCE, ...CONDITIONS.map((name) => `${COPY_SOURCE}-${name}`)]
+
 /** COPY stands for a PUT with an `x-amz-copy-source` header. */
-const ROUTES: Readonly<Record<string, Operation>> = {
-  'GET /': listBuckets,
-  'GET /?bucket-region': listBuckets,
-  'PUT /bucket': createBucket,
-  'DELETE /bucket': deleteBucket,
-  'HEAD /bucket': describeBucket(),
-  'GET /bucket?location': describeBucket({ LocationConstraint: '' }),
-  'GET /bucket?versioning': describeBucket({ VersioningConfiguration: '' }),
-  'GET /bucket': listing(listObjects),
-  'GET /bucket?list-type': listing(listObjectsV2),
-  'GET /bucket?uploads': listing(listUploads),
-  'POST /bucket?delete': deleteObjects,
-  'GET /bucket/key': getObject,
-  'HEAD /bucket/key': getObject,
-  'GET /bucket/key?partNumber': getObject,
-  'HEAD /bucket/key?partNumber': getObject,
-  'GET /bucket/key?tagging': getObjectTagging,
-  'PUT /bucket/key': putObject,
-  'COPY /bucket/key': copyObject,
-  'DELETE /bucket/key': deleteObject,
-  'POST /bucket/key?uploads': createUpload,
-  'PUT /bucket/key?partNumber&uploadId': uploadPart,
-  'COPY /bucket/key?partNumber&uploadId': uploadPartCopy,
-  'GET /bucket/key?uploadId': listParts,
-  'POST /bucket/key?uploadId': completeUpload,
-  'DELETE /bucket/key?uploadId': abortUpload
+const ROUTES: Readonly<Record<string, Route>> = {
+  'GET /': [listBuckets],
+  'GET /?bucket-region': [listBuckets],
+  'PUT /bucket': [createBucket, ...BODY_CHECKSUMS],
+  'DELETE /bucket': [deleteBucket],
+  'HEAD /bucket': [headBucket],
+  ...settingRoutes('/bucket', BUCKET_SETTINGS),
+  'GET /bucket': [listing(listObjects)],
+  'GET /bucket?list-type': [listing(listObjectsV2)],
+  'GET /bucket?versions': [listing(listObjectVersions)],
+  'GET /bucket?uploads': [listing(listUploads)],
+  'POST /bucket': [postObject],
+  'POST /bucket?delete': [deleteObjects, ...BODY_CHECKSUMS],
+  'GET /bucket/key': READ,
+  'HEAD /bucket/key': READ,
+  'GET /bucket/key?partNumber': READ,
+  'HEAD /bucket/key?partNumber': READ,
+  'GET /bucket/key?attributes': [getObjectAttributes, ...ATTRIBUTE_HEADERS],
+  ...settingRoutes('/bucket/key', OBJECT_SETTINGS),
+  'PUT /bucket/key': [putObject, ...WRITE_CONDITIONS, ...BODY_CHECKSUMS],
+  'COPY /bucket/key': [copyObject, ...WRITE_CONDITIONS, ...SOURCE],
+  'DELETE /bucket/key': [deleteObject, ...DELETE_CONDITIONS],
+  'POST /bucket/key?uploads': [createUpload],
+  'PUT /bucket/key?partNumber&uploadId': [uploadPart, ...BODY_CHECKSUMS],
+  'COPY /bucket/key?partNumber&uploadId': [uploadPartCopy, ...SOURCE, `${COPY_SOURCE}-range`],
+  'GET /bucket/key?uploadId': [listParts],
+  'POST /bucket/key?uploadId': [
+    completeUpload,
+    ...WRITE_CONDITIONS,
+    ...OBJECT_CHECKSUMS,
+    'x-amz-mp-object-size'
+  ],
+  'DELETE /bucket/key?uploadId': [abortUpload]
 }
 
 /**
@@ -59,15 +71,18 @@ const ROUTES: Readonly<Record<string, Operation>> = {
  */
 const ARGUMENTS = [
   /^(x-|response-|max-)|marker$/i,
+  /^(AWSAccessKeyId|Expires|Signature|content-type|content-md5)$/,
   /^(prefix|delimiter|encoding-type|continuation-token|start-after|fetch-owner|versionId)$/
 ]
 
-/**
- * Headers that are refused, because ignoring them would store something other than what the client
- * asked for.
- */
-const UNSUPPORTED_HEADER =
-  /^x-amz-(server-side-enc|(bucket-)?object-lock|grant-|tagging$|write-offset|if-)|^content-range$/
+function settingRoutes(resource: string, settings: Readonly<Record<string, Operation>>) {
+  return Object.fromEntries(
+    Object.entries(settings).map(([name, read]): [string, Route] => [
+      `GET ${resource}?${name}`,
+      [read]
+    ])
+  )
+}
 
 function listing(operation: Operation): Operation {
   return (context) => {
@@ -78,17 +93,13 @@ function listing(operation: Operation): Operation {
 
 /** Finds the handler for the request. Throws S3Error if the request is not supported. */
 export function operationOf({ raw, bucket, key, query, headers }: S3Request): Operation {
-  for (const [name, value] of Object.entries(headers)) {
-    const isPublic = name === 'x-amz-acl' && !/^(private|bucket-owner-|$)/.test(String(value))
-    const isRequested = UNSUPPORTED_HEADER.test(name) && value !== '' && value !== 'false'
-    if (isPublic || isRequested) throw notImplemented(`the header ${quote(name)}`)
-  }
   checkVersion(query.get('versionId'))
   const method = raw.method === 'PUT' && COPY_SOURCE in headers ? 'COPY' : raw.method
   const resource = `/${bucket && 'bucket'}${key && '/key'}`
   const selectors = [...query.keys()].filter((name) => !ARGUMENTS.some((a) => a.test(name))).sort()
   const route = `${method} ${resource}${selectors.length > 0 ? '?' : ''}${selectors.join('&')}`
-  const operation = ROUTES[route]
+  const [operation, ...understood] = ROUTES[route] ?? []
   if (operation === undefined) throw notImplemented(quote(route))
+  checkHeaders(headers, understood)
   return operation
 }

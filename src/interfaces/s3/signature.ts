@@ -3,7 +3,7 @@ import { isSameHeader } from '../http/access/credentials.ts'
 import { S3Error } from './errors.ts'
 import { hasBody, headerOf, type S3Request, uriDecode, uriEncode } from './request.ts'
 
-// AWS Signature Version 4, in the Authorization header or in the query of a presigned URL.
+// AWS Signature Version 4, in the Authorization header, the query of a presigned URL or a form.
 
 const ALGORITHM = 'AWS4-HMAC-SHA256'
 export const UNSIGNED_PAYLOAD = 'UNSIGNED-PAYLOAD'
@@ -13,7 +13,7 @@ const EXPIRES_SECONDS_MAX = 7 * 86_400
 const TIME = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/
 
 /** What a request says about its signature. */
-export interface Authorization {
+interface Authorization {
   readonly keyId: string
   /** `DATE/REGION/s3/aws4_request`. Any region is accepted. */
   readonly scope: string
@@ -24,22 +24,49 @@ export interface Authorization {
   readonly payloadHash: string
 }
 
-/**
- * Whether the request carries a signature. The unsupported Version 2 counts, so that it gets a
- * specific error later.
- */
-export const isSigned = ({ headers, query }: S3Request): boolean =>
-  headers.authorization !== undefined || query.has('X-Amz-Algorithm') || query.has('Signature')
+/** A signature whose fields have passed the checks that need no secret key. */
+export interface Signature {
+  readonly keyId: string
+  /** Returns what verifies the chunks of the body, if they can be signed. Throws S3Error. */
+  verify(secret: string): SignatureChain | undefined
+}
 
-/** Parses the signature fields and makes the checks that need no secret key. Throws S3Error. */
-export function parseAuthorization(request: S3Request, now: number): Authorization {
+/** Throws S3Error. */
+export function requestSignature(request: S3Request, now: number): Signature {
+  const authorization = parseAuthorization(request, now)
+  const { keyId } = authorization
+  return { keyId, verify: (secret) => new SignatureChain(request, authorization, secret) }
+}
+
+/** The signature of a form's policy. Throws S3Error. */
+export function policySignature(field: (name: string) => string): Signature {
+  if (field('x-amz-algorithm') !== ALGORITHM) malformed(`x-amz-algorithm must be ${ALGORITHM}`)
+  const { keyId, scope } = parseCredential(field('x-amz-credential'), field('x-amz-date'))
+  const [policy, signature] = [field('policy'), field('x-amz-signature')]
+  const verify = (secret: string): undefined => {
+    const expected = hmac(signingKey(secret, scope), policy).toString('hex')
+    checkSignature(signature, expected, 'that the policy is unchanged')
+  }
+  return { keyId, verify }
+}
+
+export function checkSignature(
+  given: string,
+  expected: string | readonly string[],
+  advice: string
+): void {
+  if ([expected].flat().some((one) => isSameHeader(given, one))) return
+  const message = `the signature is wrong; check the secret key, and make sure ${advice}`
+  throw new S3Error('SignatureDoesNotMatch', message)
+}
+
+function parseAuthorization(request: S3Request, now: number): Authorization {
   const { authorization } = request.headers
   const { query } = request
   const isPresigned = authorization === undefined
   const algorithm = isPresigned ? query.get('X-Amz-Algorithm') : authorization.split(' ')[0]
   if (algorithm !== ALGORITHM) {
-    const advice = "in boto3, set signature_version='s3v4'"
-    throw new S3Error('InvalidRequest', `sign with Signature Version 4 (${ALGORITHM}); ${advice}`)
+    throw new S3Error('InvalidRequest', `sign with Signature Version 4 (${ALGORITHM})`)
   }
   const field = (name: string): string =>
     (isPresigned
@@ -48,15 +75,20 @@ export function parseAuthorization(request: S3Request, now: number): Authorizati
     malformed(`${name} is missing`)
   const time = headerOf(request, 'x-amz-date') ?? ''
   checkTime(time, isPresigned ? field('Expires') : undefined, now)
-  const [, keyId = '', scope = '', date] =
-    /^([^/]*)\/((\d{8})\/[^/]*\/s3\/aws4_request)$/.exec(field('Credential')) ?? []
-  if (date !== time.slice(0, 8)) malformed('Credential must be KEY/DATE/REGION/s3/aws4_request')
+  const { keyId, scope } = parseCredential(field('Credential'), time)
   const signedHeaders = field('SignedHeaders').split(';')
   checkSignedHeaders(request, signedHeaders)
   const payloadHash =
     headerOf(request, 'x-amz-content-sha256') ??
     (isPresigned ? UNSIGNED_PAYLOAD : hashOfNoBody(request))
   return { keyId, scope, time, signedHeaders, signature: field('Signature'), payloadHash }
+}
+
+function parseCredential(credential: string, time: string) {
+  const [, keyId = '', scope = '', date] =
+    /^([^/]*)\/((\d{8})\/[^/]*\/s3\/aws4_request)$/.exec(credential) ?? []
+  if (date !== time.slice(0, 8)) malformed('Credential must be KEY/DATE/REGION/s3/aws4_request')
+  return { keyId, scope }
 }
 
 /**
@@ -79,7 +111,7 @@ function checkTime(time: string, expires: string | undefined, now: number): void
     throw new S3Error('RequestTimeTooSkewed', message)
   }
   if (expires === undefined) return
-  if (!/^\d+$/.test(expires) || Number(expires) > EXPIRES_SECONDS_MAX) {
+  if (!/^-?\d+$/.test(expires) || Number(expires) > EXPIRES_SECONDS_MAX) {
     malformed(`X-Amz-Expires must be at most ${EXPIRES_SECONDS_MAX} seconds`)
   }
   if (ageMs > Number(expires) * 1_000) throw new S3Error('AccessDenied', 'the URL has expired')
@@ -114,7 +146,7 @@ export class SignatureChain {
   constructor(request: S3Request, authorization: Authorization, secret: string) {
     const { time, scope, signature, payloadHash } = authorization
     this.payloadHash = payloadHash
-    this.#key = scope.split('/').reduce<Uint8Array>(hmac, Buffer.from(`AWS4${secret}`))
+    this.#key = signingKey(secret, scope)
     this.#context = `${time}\n${scope}`
     const canonical = Buffer.from(canonicalRequest(request, authorization), 'latin1')
     this.#verify(ALGORITHM, [hash('sha256', canonical)], signature)
@@ -130,16 +162,16 @@ export class SignatureChain {
 
   #verify(algorithm: string, lines: readonly string[], signature: string): void {
     const expected = hmac(this.#key, [algorithm, this.#context, ...lines].join('\n'))
-    if (!isSameHeader(signature, expected.toString('hex'))) {
-      const advice = 'check the secret key, and make sure that no proxy changes the Host header'
-      throw new S3Error('SignatureDoesNotMatch', `the signature is wrong; ${advice}`)
-    }
+    checkSignature(signature, expected.toString('hex'), 'that no proxy changes the Host header')
     this.#previous = signature
   }
 }
 
 const hmac = (key: Uint8Array, text: string): Buffer =>
   createHmac('sha256', key).update(text).digest()
+
+const signingKey = (secret: string, scope: string): Uint8Array =>
+  scope.split('/').reduce<Uint8Array>(hmac, Buffer.from(`AWS4${secret}`))
 
 function canonicalRequest(
   { raw, urlPath, query }: S3Request,

@@ -1,10 +1,14 @@
 import { parseXml, XmlElement } from '@rgrove/parse-xml'
 import { errorMessage } from '../../base/platform/errors.ts'
-import { S3Error } from './errors.ts'
+import { quote } from '../http/bad-request.ts'
+import { notImplemented, S3Error } from './errors.ts'
 
-/** Maps the names of elements to their content. An array repeats an element. */
+/**
+ * Maps the names of elements to their content. An array repeats an element. A name may be followed
+ * by attributes.
+ */
 export interface Xml {
-  readonly [name: string]: string | number | boolean | undefined | Xml | readonly Xml[]
+  readonly [name: string]: string | number | boolean | undefined | Xml | readonly (Xml | string)[]
 }
 
 export const XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>\n'
@@ -19,14 +23,15 @@ const ENTITIES: Readonly<Record<string, string>> = {
 }
 
 export const formatXml = (root: Xml): string =>
-  formatElements(root, 'Error' in root ? '' : NAMESPACE)
+  formatElements(root, 'Error' in root || 'PostResponse' in root ? '' : NAMESPACE)
 
 function formatElements(elements: Xml, attributes = ''): string {
   let text = ''
   for (const [name, value] of Object.entries(elements)) {
+    const [tag] = name.split(' ')
     for (const item of [value ?? []].flat()) {
       const content = typeof item === 'object' ? formatElements(item) : escapeText(String(item))
-      text += `<${name}${attributes}>${content}</${name}>`
+      text += `<${name}${attributes}>${content}</${tag}>`
     }
   }
   return text
@@ -60,6 +65,15 @@ export function childrenOf(parent: XmlElement, name: string): XmlElement[] {
   return parent.children.filter(
     (child): child is XmlElement => child instanceof XmlElement && child.name === name
   )
+}
+
+/** Throws S3Error if `parent` has an element that is not `understood`. */
+export function checkChildren(parent: XmlElement, understood: readonly string[]): void {
+  for (const child of parent.children) {
+    if (child instanceof XmlElement && !understood.includes(child.name)) {
+      throw notImplemented(`the element ${quote(child.name)} in ${parent.name}`)
+    }
+  }
 }
 
 export const textOf = (parent: XmlElement, name: string): string | undefined =>

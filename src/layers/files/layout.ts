@@ -62,7 +62,12 @@ export interface FileRecord extends Attributes, Content {
   readonly modified: number
   /** The id of the multipart upload that created the file. */
   readonly uploadId?: string
+  /** The checksum of each extent's part, with the algorithm of the first of `checksums`. */
+  readonly partChecksums?: readonly string[] | undefined
 }
+
+/** The cluster version from which records have `partChecksums`. */
+export const PART_CHECKSUMS_SINCE = 3
 
 export interface PartRecord extends Content {
   readonly number: number

@@ -5,7 +5,6 @@ import { createMd5 } from './chunks.ts'
 import { collectIfDue } from './collector.ts'
 import {
   type Attributes,
-  type Checksums,
   type FileRecord,
   fileKey,
   leaseKey,
@@ -36,12 +35,24 @@ const LEASE_MS = IDLE_MS_MAX + RENEWAL_MS
 export type PartSelector = (
   stored: ReadonlyMap<number, PartRecord>,
   multipart: Multipart
-) => { readonly parts: readonly PartRecord[]; readonly checksums?: Checksums }
+) => { readonly parts: readonly PartRecord[] } & Pick<FileRecord, 'checksums' | 'partChecksums'>
+
+/**
+ * Throws unless a repeated call asks for the file that the first one made. The numbers of its parts
+ * are known until the upload is collected.
+ */
+export type RepeatCheck = (file: FileRecord, numbers: readonly number[] | undefined) => void
 
 export class UnknownUploadError extends KeyMeshError {
   constructor() {
     super(failure('not_found', 'the upload does not exist; it may have been completed or aborted'))
   }
+}
+
+export function etagOfParts(parts: readonly Pick<PartRecord, 'etag'>[]): string {
+  const md5 = createMd5()
+  for (const { etag } of parts) md5.update(etag, 'hex')
+  return `${md5.digest('hex')}-${parts.length}`
 }
 
 /** A file that is uploaded in parts, in any order and through any process. */
@@ -103,11 +114,18 @@ export class MultipartUpload {
   }
 
   /** Makes a file of the parts that `select` returns. A repeated call returns the same file. */
-  complete(select: PartSelector, condition?: Target['condition']): Promise<FileRecord> {
+  complete(
+    select: PartSelector,
+    condition?: Target['condition'],
+    checkRepeat?: RepeatCheck
+  ): Promise<FileRecord> {
     const { records, call } = this.#store
     return records.transaction(async (tx) => {
       const current = await tx.get<FileRecord>(fileKey(this.#path))
-      if (current?.uploadId === this.id) return current
+      if (current?.uploadId === this.id) {
+        checkRepeat?.(current, (await tx.get<Mark>(markKey(this.id)))?.multipart?.usedParts)
+        return current
+      }
       const multipart = await this.#read(tx)
       const stored = new Map<number, PartRecord>()
       // Scan within the transaction, so that it retries if a part is replaced meanwhile. Otherwise
@@ -115,16 +133,15 @@ export class MultipartUpload {
       for await (const { value } of tx.scan<PartRecord>({ prefix: partPrefix(this.id) })) {
         stored.set(value.number, value)
       }
-      const { parts, checksums } = select(stored, multipart)
-      const md5 = createMd5()
-      for (const { etag } of parts) md5.update(etag, 'hex')
+      const { parts, checksums, partChecksums } = select(stored, multipart)
       const record = {
         ...multipart.attributes,
         size: parts.reduce((sum, { size }) => sum + size, 0),
-        etag: `${md5.digest('hex')}-${parts.length}`,
+        etag: etagOfParts(parts),
         extents: parts.flatMap(({ extents }) => extents),
         modified: records.runtime.now(),
         checksums,
+        partChecksums,
         uploadId: this.id
       }
       await replaceFile(this.#store, tx, { path: this.#path, condition }, record)

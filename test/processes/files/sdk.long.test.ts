@@ -165,7 +165,9 @@ test.each([
   expect(await complete({ ...expected, MpuObjectSize: Body.length })).toMatchObject(expected)
   expect(await s3.headObject({ ...at, ChecksumMode: 'ENABLED' })).toMatchObject(expected)
   await expectObject(at.Key, Body)
-  expect((await s3.copyObject({ ...at, CopySource })).CopyObjectResult?.[field]).toBe(whole)
+  await fails(s3.copyObject({ ...at, CopySource }), 'InvalidRequest')
+  const copy = await s3.copyObject({ Bucket, Key: `copy of ${at.Key}`, CopySource })
+  expect(copy.CopyObjectResult?.[field]).toBe(whole)
 })
 
 test('a refused upload is not asked for its body', async () => {

@@ -149,3 +149,8 @@ test.each([
 test('an audit setting without an audit log is refused', () => {
   expect(() => checkOptions({ data: 'd', auditRequired: true })).toThrow('needs --audit')
 })
+
+test.each(['https://s3.example.com', 's3.example.com:9000', '*.example.com', '10.0.0.1', ''])(
+  'the S3 domain %j is refused',
+  (s3Domains) => expect(() => check({ s3Domains })).toThrow(/must be a host name/)
+)

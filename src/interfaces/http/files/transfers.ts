@@ -51,10 +51,16 @@ export class Transfers {
     this.#kind = kind
   }
 
-  /** Yields the request body. If the consumer stops early, a response can still be sent. */
-  async *receive(request: IncomingMessage): AsyncGenerator<Uint8Array> {
+  /**
+   * Yields the request body, of which the consumer reads up to `size` bytes. If it stops early, a
+   * response can still be sent, or another call can yield the rest.
+   */
+  async *receive(
+    request: IncomingMessage,
+    size = Number(request.headers['content-length'])
+  ): AsyncGenerator<Uint8Array> {
     const { socket } = request
-    const release = this.#admit(Number(request.headers['content-length']))
+    const release = this.#admit(size)
     const disconnect = (): void => void socket.destroy()
     let timer = setTimeout(disconnect, PAUSE_MS_MAX)
     uploading.add(socket)

@@ -2,10 +2,8 @@ import { utf8Text } from '../../../base/protocol/bytes.ts'
 import { checkAttributes } from '../../../layers/files/arguments.ts'
 import type { Attributes, FileRecord } from '../../../layers/files/layout.ts'
 import { pickHeaders, STORED_HEADERS } from '../../http/files/transfers.ts'
-import { OBJECT_CHECKSUMS } from '../checksums.ts'
 import { S3Error } from '../errors.ts'
 import { type S3Request, toHeaderValue } from '../request.ts'
-import { checksumTypeOf, TYPE_HEADER } from './object-checksums.ts'
 
 const METADATA = 'x-amz-meta-'
 
@@ -25,16 +23,9 @@ export function attributesOf({ key, headers }: S3Request): Attributes {
   }
 }
 
-/**
- * Returns an object's response headers: its metadata, its checksums if requested, and any overrides
- * from `response-*` query parameters.
- */
-export function objectHeadersOf({ query, headers }: S3Request, record: FileRecord) {
-  const wantsChecksums =
-    headers['x-amz-checksum-mode'] === 'ENABLED' && !headers.range && !query.has('partNumber')
-  const result = pickHeaders(record.checksums ?? {}, wantsChecksums ? OBJECT_CHECKSUMS : [])
-  const checksumType = checksumTypeOf(result)
-  if (checksumType !== undefined) result[TYPE_HEADER] = checksumType
+/** Returns an object's metadata as headers, with the overrides of `response-*` parameters. */
+export function objectHeadersOf({ query }: S3Request, record: FileRecord) {
+  const result: Record<string, string> = {}
   for (const [name, value] of Object.entries(record.metadata ?? {})) {
     // As in S3, text that is not printable ASCII is sent as an encoded word (RFC 2047).
     const encoded = `=?UTF-8?B?${Buffer.from(value).toString('base64')}?=`

@@ -3,14 +3,13 @@ import { listFolder, takePage } from '../../../layers/files/listing.ts'
 import type { Store } from '../../../layers/files/store.ts'
 import { quote } from '../../http/bad-request.ts'
 import { S3Error } from '../errors.ts'
+import { isBucketName } from '../host.ts'
 import { hasBody, integerOf } from '../request.ts'
-import { isoTime, readXml, type Xml } from '../xml.ts'
-import { type Context, type Operation, OWNER, type Result } from './context.ts'
+import { checkChildren, isoTime, readXml } from '../xml.ts'
+import { type Context, OWNER, type Result } from './context.ts'
 
 // A bucket exists if it was created or if its folder has files. So files written without S3 are
 // visible, and an upload that races with the deletion of its bucket is not lost.
-
-const NAME = /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/
 
 export async function checkBucket(store: Store, bucket: string): Promise<void> {
   if (await store.records.has(BUCKETS + bucket, store.strong)) return
@@ -26,17 +25,21 @@ export async function hasFiles({ records, strong }: Store, bucket: string): Prom
 
 /** Succeeds if the bucket already exists, as AWS does in us-east-1. */
 export async function createBucket({ store, bucket, headers, payload }: Context): Promise<Result> {
-  if (!NAME.test(bucket)) {
-    const rule = '3 to 63 lower-case letters, digits, dots and hyphens'
-    throw new S3Error('InvalidBucketName', `a bucket name must have ${rule}, not ${quote(bucket)}`)
+  // Earlier versions allowed a few more names.
+  if (!isBucketName(bucket) && !(await store.records.has(BUCKETS + bucket, store.strong))) {
+    const rule = 'a host name of 3 to 63 lower-case letters, digits, dots and hyphens'
+    throw new S3Error('InvalidBucketName', `a bucket name must be ${rule}, not ${quote(bucket)}`)
   }
   // Reject a body that is not a bucket configuration. An upload with the bucket in the host name
   // looks like CreateBucket, and must not be reported as successful.
   if (hasBody({ headers })) {
-    await readXml(payload.read(), 'CreateBucketConfiguration').catch((error: unknown) => {
-      if (!(error instanceof S3Error)) throw error
-      throw new S3Error(error.code, `${error.message}; to upload an object, use path-style URLs`)
-    })
+    const root = await readXml(payload.read(), 'CreateBucketConfiguration').catch(
+      (error: unknown) => {
+        if (!(error instanceof S3Error)) throw error
+        throw new S3Error(error.code, `${error.message}; to upload an object, use path-style URLs`)
+      }
+    )
+    checkChildren(root, ['LocationConstraint'])
   }
   await store.claim()
   const key = BUCKETS + bucket
@@ -72,10 +75,7 @@ export async function listBuckets(context: Context): Promise<Result> {
   }
 }
 
-/** Returns an operation that gives the same answer for every bucket that exists. */
-export function describeBucket(xml?: Xml): Operation {
-  return async ({ store, bucket }) => {
-    await checkBucket(store, bucket)
-    return xml === undefined ? {} : { xml }
-  }
+export async function headBucket({ store, bucket }: Context): Promise<Result> {
+  await checkBucket(store, bucket)
+  return {}
 }

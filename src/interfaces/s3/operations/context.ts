@@ -2,6 +2,7 @@ import type { ServerResponse } from 'node:http'
 import type { OutputBudget } from '../../../base/platform/output-budget.ts'
 import type { Store } from '../../../layers/files/store.ts'
 import type { Transfers } from '../../http/files/transfers.ts'
+import type { Form } from '../form.ts'
 import type { Payload } from '../payload.ts'
 import type { S3Request } from '../request.ts'
 import type { Xml } from '../xml.ts'
@@ -10,6 +11,9 @@ import type { Xml } from '../xml.ts'
 export interface Context extends S3Request {
   readonly store: Store
   readonly payload: Payload
+  /** The body of a form upload, which has been read up to its file. */
+  readonly form: Form | undefined
+  readonly clusterVersion: number
   readonly response: ServerResponse
   readonly transfers: Transfers
   readonly budget: OutputBudget
@@ -27,4 +31,5 @@ export type Operation = (context: Context) => Promise<Result | undefined>
 
 /** The largest page of every listing. */
 export const PAGE_ENTRIES_MAX = 1_000
-export const OWNER: Xml = { ID: 'keymesh', DisplayName: 'keymesh' }
+export const OWNER_ID = 'keymesh'
+export const OWNER: Xml = { ID: OWNER_ID, DisplayName: OWNER_ID }

@@ -3,13 +3,15 @@ import { writeFile } from '../../../layers/files/changes.ts'
 import { type ByteRange, download, openVersion } from '../../../layers/files/download.ts'
 import type { FileRecord } from '../../../layers/files/layout.ts'
 import { quote } from '../../http/bad-request.ts'
-import { evaluateConditions, writeConditionOf } from '../../http/files/conditions.ts'
+import { evaluateConditions } from '../../http/files/conditions.ts'
 import { withChecksum } from '../checksums.ts'
 import { S3Error } from '../errors.ts'
+import { CONDITIONS } from '../headers.ts'
 import { headerOf, parseObjectName, pathOf } from '../request.ts'
 import { isoTime, XML_DECLARATION, type Xml } from '../xml.ts'
 import { attributesOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
+import { conditionOf, secondsOf } from './conditions.ts'
 import type { Context, Result } from './context.ts'
 import { partNumberOf, uploadOf } from './multipart.ts'
 import { checksumElements, requestedChecksum } from './object-checksums.ts'
@@ -18,13 +20,16 @@ import { checkVersion, findObject } from './objects.ts'
 // A copy writes new chunks, because two files cannot share chunks.
 
 export const COPY_SOURCE = 'x-amz-copy-source'
-const CONDITIONS = ['if-match', 'if-none-match', 'if-modified-since', 'if-unmodified-since']
 const KEEP_ALIVE_MS = 10_000
 
 export async function copyObject(context: Context): Promise<Result> {
   const { store, response, transfers } = context
   await checkBucket(store, context.bucket)
   const { path, record } = await findSource(context)
+  if (path === pathOf(context) && !asksForChange(context)) {
+    const advice = 'set x-amz-metadata-directive to REPLACE'
+    throw new S3Error('InvalidRequest', `this copy onto its source changes nothing; ${advice}`)
+  }
   const { type, metadata, headers, size } = record
   const source = download(store, openVersion(store, path, record), { start: 0, end: size })
   // The copy's checksum is recomputed, because a multipart source's checksum may depend on how it
@@ -32,13 +37,18 @@ export async function copyObject(context: Context): Promise<Result> {
   const checksum = requestedChecksum(context) ?? Object.keys(record.checksums ?? {})[0]
   const file = {
     path: pathOf(context),
-    condition: writeConditionOf(context.headers),
+    condition: conditionOf(context.headers),
     attributes: replacesMetadata(context) ? attributesOf(context) : { type, metadata, headers },
     ...withChecksum(source, checksum)
   }
   const copying = transfers.run(size, () => writeFile(store, file))
   return { xml: { CopyObjectResult: await awaitCopy(response, copying) } }
 }
+
+const asksForChange = (context: Context): boolean =>
+  replacesMetadata(context) ||
+  requestedChecksum(context) !== undefined ||
+  Boolean(headerOf(context, 'x-amz-storage-class'))
 
 function replacesMetadata(context: Context): boolean {
   const name = 'x-amz-metadata-directive'
@@ -67,6 +77,8 @@ async function findSource(context: Context) {
   const name = parseObjectName(encoded)
   if (name.key === '') throw new S3Error('InvalidArgument', `${COPY_SOURCE} must be BUCKET/KEY`)
   const record = await findObject(context.store, name)
+  for (const state of ['modified', 'unmodified'])
+    secondsOf(context.headers, `${COPY_SOURCE}-if-${state}-since`)
   const conditions = CONDITIONS.map((key) => [key, headerOf(context, `${COPY_SOURCE}-${key}`)])
   if (evaluateConditions(Object.fromEntries(conditions), record) !== 'passed') {
     const message = `the condition failed: the source has the ETag ${record.etag}`
@@ -82,7 +94,7 @@ function sourceRange(context: Context, size: number): ByteRange {
   const range = { start: Number(first), end: Number(last) + 1 }
   if (range.start < range.end && range.end <= size) return range
   const message = `${COPY_SOURCE}-range must be bytes=FIRST-LAST within the source's ${size} bytes`
-  throw new S3Error('InvalidArgument', message)
+  throw new S3Error(range.start < range.end ? 'InvalidRange' : 'InvalidArgument', message)
 }
 
 /**

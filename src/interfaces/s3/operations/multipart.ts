@@ -1,20 +1,22 @@
 import { compareBytes, utf8 } from '../../../base/protocol/bytes.ts'
-import type { PartRecord } from '../../../layers/files/layout.ts'
+import { PART_CHECKSUMS_SINCE, type PartRecord } from '../../../layers/files/layout.ts'
 import { takePage } from '../../../layers/files/listing.ts'
 import { scanMarks } from '../../../layers/files/marks.ts'
 import {
+  etagOfParts,
   MultipartUpload,
   PARTS_MAX,
   type PartSelector,
+  type RepeatCheck,
   UnknownUploadError
 } from '../../../layers/files/multipart.ts'
-import { writeConditionOf } from '../../http/files/conditions.ts'
 import { OBJECT_CHECKSUMS } from '../checksums.ts'
 import { notImplemented, S3Error } from '../errors.ts'
-import { integerOf, pathOf } from '../request.ts'
-import { childrenOf, isoTime, readXml, textOf } from '../xml.ts'
+import { integerOf, pathOf, urlOf } from '../request.ts'
+import { checkChildren, childrenOf, isoTime, readXml, textOf } from '../xml.ts'
 import { attributesOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
+import { conditionOf } from './conditions.ts'
 import { type Context, OWNER, PAGE_ENTRIES_MAX, type Result } from './context.ts'
 import { keyEncoder } from './list-objects.ts'
 import {
@@ -23,17 +25,27 @@ import {
   checksumElements,
   checksumTypeOf,
   elementOf,
+  partChecksumsOf,
   TYPE_HEADER,
   uploadChecksumOf,
+  verifyCompleted,
   verifyObject
 } from './object-checksums.ts'
 
 const OWNERSHIP = { Initiator: OWNER, Owner: OWNER, StorageClass: 'STANDARD' }
+/** Some clients send back all that ListParts told them, including the size and the time. */
+const PART_ELEMENTS = [
+  'PartNumber',
+  'ETag',
+  'Size',
+  'LastModified',
+  ...OBJECT_CHECKSUMS.map(elementOf)
+]
 
 /** A part as a CompleteMultipartUpload request describes it. */
 interface ListedPart {
   readonly number: number
-  readonly etag: string | undefined
+  readonly etag: string
   readonly checksumOf: (header: string) => string | undefined
 }
 
@@ -77,26 +89,29 @@ export async function uploadPart(context: Context): Promise<Result> {
 }
 
 export async function completeUpload(context: Context): Promise<Result> {
-  const { bucket, key, headers, payload, raw, urlPath } = context
-  const root = await readXml(payload.readSigned(), 'CompleteMultipartUpload')
-  const listed = childrenOf(root, 'Part').map((part) => ({
-    number: Number(textOf(part, 'PartNumber')),
-    etag: textOf(part, 'ETag')?.trim().replaceAll('"', ''),
-    checksumOf: (header: string) => textOf(part, elementOf(header))?.trim()
-  }))
-  if (listed.length === 0)
-    throw new S3Error('MalformedXML', 'the request must list at least one Part')
-  if (listed.some(({ number }, i) => number <= (listed[i - 1]?.number ?? -1))) {
-    throw new S3Error('InvalidPartOrder', 'the part numbers must be in ascending order')
-  }
+  const { bucket, key, headers, clusterVersion } = context
+  const listed = await readListedParts(context)
   const select: PartSelector = (stored, { checksum }) => {
     const parts = listed.map((part) => checkPart(part, stored.get(part.number)))
-    return { parts, checksums: verifyObject(context, parts, checksum) }
+    const checksums = verifyObject(context, parts, checksum)
+    if (clusterVersion < PART_CHECKSUMS_SINCE) return { parts, checksums }
+    return { parts, checksums, partChecksums: partChecksumsOf(parts, checksums) }
   }
-  const { etag, checksums } = await uploadOf(context).complete(select, writeConditionOf(headers))
-  const Location = `${'encrypted' in raw.socket ? 'https' : 'http'}://${headers.host}${urlPath}`
+  const checkRepeat: RepeatCheck = (file, numbers) => {
+    const isSame = (part: ListedPart, i: number) =>
+      numbers === undefined || numbers[i] === part.number
+    if (file.etag !== etagOfParts(listed) || !listed.every(isSame)) {
+      throw new S3Error('NoSuchUpload', 'the upload has already been completed with other parts')
+    }
+    verifyCompleted(context, file, listed.length)
+  }
+  const { etag, checksums } = await uploadOf(context).complete(
+    select,
+    conditionOf(headers),
+    checkRepeat
+  )
   const result = {
-    Location,
+    Location: urlOf(context),
     Bucket: bucket,
     Key: key,
     ETag: `"${etag}"`,
@@ -104,6 +119,25 @@ export async function completeUpload(context: Context): Promise<Result> {
     ChecksumType: checksumTypeOf(checksums)
   }
   return { xml: { CompleteMultipartUploadResult: result } }
+}
+
+async function readListedParts({ payload }: Context): Promise<ListedPart[]> {
+  const root = await readXml(payload.readSigned(), 'CompleteMultipartUpload')
+  checkChildren(root, ['Part'])
+  const listed = childrenOf(root, 'Part').map((part) => {
+    checkChildren(part, PART_ELEMENTS)
+    return {
+      number: Number(textOf(part, 'PartNumber')),
+      etag: textOf(part, 'ETag')?.trim().replaceAll('"', '') ?? '',
+      checksumOf: (header: string) => textOf(part, elementOf(header))?.trim()
+    }
+  })
+  if (listed.length === 0)
+    throw new S3Error('MalformedXML', 'the request must list at least one Part')
+  if (listed.some(({ number }, i) => number <= (listed[i - 1]?.number ?? -1))) {
+    throw new S3Error('InvalidPartOrder', 'the part numbers must be in ascending order')
+  }
+  return listed
 }
 
 function checkPart({ number, etag, checksumOf }: ListedPart, stored: PartRecord | undefined) {

@@ -1,4 +1,9 @@
-import type { Checksums, PartRecord, UploadChecksum } from '../../../layers/files/layout.ts'
+import type {
+  Checksums,
+  FileRecord,
+  PartRecord,
+  UploadChecksum
+} from '../../../layers/files/layout.ts'
 import { quote } from '../../http/bad-request.ts'
 import { CHECKSUM_PREFIX, CRC_COMBINERS, createChecksum, OBJECT_CHECKSUMS } from '../checksums.ts'
 import { notImplemented, S3Error } from '../errors.ts'
@@ -10,6 +15,11 @@ import type { Xml } from '../xml.ts'
 
 export const ALGORITHM_HEADER = 'x-amz-checksum-algorithm'
 export const TYPE_HEADER = 'x-amz-checksum-type'
+/**
+ * Fits a CRC for each of 10,000 parts, or 3,400 of SHA-256. A listing transfers whole records, and
+ * the extents of a record may take 500 KB.
+ */
+const PART_CHECKSUMS_BYTES_MAX = 160 * 1024
 
 export const algorithmOf = (header: string): string =>
   header.slice(CHECKSUM_PREFIX.length).toUpperCase()
@@ -58,27 +68,49 @@ export function verifyObject(
   parts: readonly PartRecord[],
   declared: UploadChecksum | undefined
 ): Checksums {
-  const size = parts.reduce((sum, part) => sum + part.size, 0)
-  const expectedSize = headerOf(request, 'x-amz-mp-object-size')
-  if (expectedSize !== undefined && Number(expectedSize) !== size) {
-    throw new S3Error('InvalidRequest', `the parts have ${size} bytes, not ${quote(expectedSize)}`)
-  }
+  checkSize(
+    request,
+    parts.reduce((sum, part) => sum + part.size, 0)
+  )
   const checksums = declared ? { [declared.header]: combine(parts, declared) } : {}
   for (const header of OBJECT_CHECKSUMS) {
     const expected = headerOf(request, header)
     if (expected === undefined) continue
     const isFull = CRC_COMBINERS.has(header) && !expected.includes('-')
     const actual = checksums[header] ?? combine(parts, withType(request, header, isFull))
-    // Clients may omit the `-N` suffix that gives the number of parts.
-    if (actual !== expected && actual !== `${expected}-${parts.length}`) {
-      throw new S3Error(
-        'BadDigest',
-        `${header} does not match the object, whose checksum is ${actual}`
-      )
-    }
+    checkChecksum(request, header, actual, parts.length)
     checksums[header] = actual
   }
   return checksums
+}
+
+/** Like `verifyObject`, for a request that is repeated after the object has been made. */
+export function verifyCompleted(request: S3Request, file: FileRecord, partCount: number): void {
+  checkSize(request, file.size)
+  for (const header of OBJECT_CHECKSUMS) {
+    checkChecksum(request, header, file.checksums?.[header] ?? 'unknown', partCount)
+  }
+}
+
+function checkSize(request: S3Request, size: number): void {
+  const expected = headerOf(request, 'x-amz-mp-object-size')
+  if (expected === undefined || Number(expected) === size) return
+  throw new S3Error('InvalidRequest', `the parts have ${size} bytes, not ${quote(expected)}`)
+}
+
+function checkChecksum(request: S3Request, header: string, actual: string, partCount: number) {
+  const expected = headerOf(request, header)
+  // Clients may omit the `-N` suffix that gives the number of parts.
+  if (expected === undefined || actual === expected || actual === `${expected}-${partCount}`) return
+  throw new S3Error('BadDigest', `${header} does not match the object, whose checksum is ${actual}`)
+}
+
+/** The checksums of the parts that are not empty, if the object's record has room for them. */
+export function partChecksumsOf(parts: readonly PartRecord[], checksums: Checksums) {
+  const [header] = Object.keys(checksums)
+  if (header === undefined) return undefined
+  const sums = parts.flatMap((part) => (part.size > 0 && part.checksums?.[header]) || [])
+  return JSON.stringify(sums).length <= PART_CHECKSUMS_BYTES_MAX ? sums : undefined
 }
 
 function combine(parts: readonly PartRecord[], { header, type }: UploadChecksum): string {
