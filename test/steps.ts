@@ -49,6 +49,7 @@ export const SUITES: Readonly<Record<string, Suite>> = {
   'real-size': { command: REAL_SIZE, needsBuild: true },
   redis: { command: program('compatibility/redis/suite/run.ts'), needsBuild: true },
   'redis:replies': { command: program('compatibility/redis/comparison/run.ts') },
+  s3: { command: program('compatibility/s3/run.ts'), needsBuild: true },
   bullmq: { command: program('compatibility/redis/bullmq/run.ts'), needsBuild: true }
 }
 
