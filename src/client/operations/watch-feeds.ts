@@ -1,5 +1,5 @@
 import type { Random } from '../../base/platform/random.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-map.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { WatchVerdict } from '../../base/protocol/watch.ts'
 import { formatPosition, type WatchPosition } from './watch-cursor.ts'
@@ -45,9 +45,12 @@ interface Miss {
   readonly since: number
 }
 
-export function membersOf(map: ClusterMap | undefined, group: GroupId): readonly NodeId[] {
-  const placement = map?.placements.find((one) => one.group === group)
-  return placement?.members.map(({ node }) => node) ?? []
+/** Includes the leader, because the placement of an unfinished move may name only dead nodes. */
+export function membersOf(view: ClusterView | undefined, group: GroupId): readonly NodeId[] {
+  const placement = view?.map.placements.find((one) => one.group === group)
+  const placed = placement?.members.map(({ node }) => node) ?? []
+  const leader = view?.leaders[group] ?? ''
+  return leader === '' || placed.includes(leader) ? placed : [...placed, leader]
 }
 
 export function newFeed(group: GroupId, start: WatchPosition): GroupFeed {

@@ -1,6 +1,6 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-map.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { BACKUPS_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
@@ -297,15 +297,15 @@ export class Watcher {
     const serving = new Set<NodeId>()
     for (const { node } of this.#feeds) if (node !== undefined) serving.add(node)
     let isIdle = false
-    // Fetch the map at most once: inside a node, `context.view` is rebuilt on every access.
-    let map: ClusterMap | undefined
+    // Fetch the view at most once: inside a node, `context.view` is rebuilt on every access.
+    let view: ClusterView | undefined
     for (const feed of this.#feeds) {
       // Before the watch starts, skip feeds whose starting position is already confirmed. Another
       // poll for them would return immediately and cause a busy loop.
       if (feed.isInFlight || (feed.isConfirmed && !this.#isStarted)) continue
       if (feed.node === undefined) {
-        map ??= this.#context.view?.map
-        feed.node = this.#choose(feed, membersOf(map, feed.group), serving, now)
+        view ??= this.#context.view
+        feed.node = this.#choose(feed, membersOf(view, feed.group), serving, now)
       }
       const { node } = feed
       if (node === undefined) {
@@ -323,10 +323,10 @@ export class Watcher {
 
   #startFailure(now: number): Failure {
     const unavailableMs = this.#spec.timeoutMs * START_SHARE
-    const { map } = this.#context.view ?? {}
+    const { view } = this.#context
     const isAnyCompacted = this.#feeds.some((feed) => {
       return (
-        !feed.isConfirmed && isCompacted(feed, membersOf(map, feed.group), { now, unavailableMs })
+        !feed.isConfirmed && isCompacted(feed, membersOf(view, feed.group), { now, unavailableMs })
       )
     })
     if (isAnyCompacted) return COMPACTED

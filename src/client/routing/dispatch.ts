@@ -267,6 +267,7 @@ export class Dispatcher {
       // Do not fail the call yet if a node has rejected the cluster key or id. The router will
       // report that more specific error.
       if (this.#deps.connections.isRejected) return
+      this.#fetcher.refreshMap(now)
       this.fail(call, failure('unavailable', 'the requested node is not reachable'), now)
       return
     }

@@ -134,7 +134,10 @@ export class ReplicaSelector {
   }
 
   #candidates(call: Call, route: GroupRoute, now: number): readonly NodeId[] {
-    const members = this.#deps.leaders.members(route)
+    const placed = this.#deps.leaders.members(route)
+    // The placement of an unfinished move may name only dead nodes.
+    const { leader } = route
+    const members = leader === undefined || placed.includes(leader) ? placed : [...placed, leader]
     const { rejectedBy } = call
     const untried =
       rejectedBy.length === 0 ? members : members.filter((it) => !rejectedBy.includes(it))

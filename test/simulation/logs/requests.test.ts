@@ -3,8 +3,13 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
 import { type Result, readResult } from '../../../src/base/protocol/result.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { Watcher } from '../../../src/client/operations/watcher.ts'
 import { readWhole } from '../../../src/core/replication/commands.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { awaitResult } from '../harness/cluster.ts'
 import { keyIn, LogsFixture, releasedOn, serverOf } from './fixture.ts'
 
 // Goal: transactions, backups and strong reads keep their guarantees in a shared log.
@@ -126,4 +131,28 @@ test('large writes that wait for their turn are rejected when the leader steps d
   fixture.isolate(leader)
   fixture.cluster.run(5_000)
   expect(replies).toEqual(['600001 unknown', '600002 unknown', '600003 rejected'])
+})
+
+test('watches and eventual reads find the leader while a move waits for a dead node', () => {
+  const fixture = new LogsFixture('stalled move', 4)
+  const { cluster } = fixture
+  const [client] = cluster.clients as [SimulatedClient]
+  const dead = cluster.nodes.find((node) => node !== fixture.leaderOf(1)) as SimulatedNode
+  dead.kill(false)
+  cluster.run(3_000)
+  fixture.decide({ type: 'place', targets: [{ group: 1, nodes: [dead.name] }] })
+  const get = (consistency: 'strong' | 'eventual') =>
+    awaitResult(cluster, (done) =>
+      client.call({ kind: 'get', key: keyIn(1), consistency }, 2_000, done)
+    )
+  expect(get('strong')).toMatchObject({ ok: true })
+  cluster.run(500)
+  expect(get('eventual')).toMatchObject({ ok: true })
+  const spec = { span: spanOfPrefix(utf8('')), groupsOf: () => [1], timeoutMs: 2_000 }
+  const watcher = new Watcher(client.router, spec, () => {})
+  watcher.start()
+  cluster.run(500)
+  send(fixture, 1, 1, { type: 'put', key: keyIn(1), value: utf8('new') })
+  cluster.run(2_000)
+  expect([watcher.take()?.type, watcher.take()?.type]).toEqual(['progress', 'change'])
 })
