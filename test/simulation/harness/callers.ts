@@ -20,10 +20,8 @@ import type {
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { KeyRead } from '../../../src/testing/simulation/invariants/key-histories.ts'
-import {
-  keyNameOf,
-  type TransactionInvariants
-} from '../../../src/testing/simulation/invariants/transactions.ts'
+import { keyNameOf } from '../../../src/testing/simulation/invariants/transaction-parts.ts'
+import type { TransactionInvariants } from '../../../src/testing/simulation/invariants/transactions.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 

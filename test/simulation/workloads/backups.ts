@@ -4,7 +4,7 @@ import type { CallOperation, OnOutcome } from '../../../src/client/routing/types
 import { type BackupContext, ClusterCut, type Moment } from '../../../src/layers/backup/cut.ts'
 import { type MomentEntry, MomentReader } from '../../../src/layers/backup/moment-reader.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { keyNameOf } from '../../../src/testing/simulation/invariants/transactions.ts'
+import { keyNameOf } from '../../../src/testing/simulation/invariants/transaction-parts.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 

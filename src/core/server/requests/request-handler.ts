@@ -4,13 +4,8 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { TransientMap } from '../../../base/platform/transient-map.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { decodeCommand, operationTypeOf, sessionOf } from '../../../base/protocol/command.ts'
-import {
-  isOlderVersion,
-  requestSince,
-  upgradeRequiredMessage
-} from '../../../base/protocol/formats.ts'
 import { type GroupId, groupName, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { KEY_BYTES_MAX, TIMEOUT_MS_MAX } from '../../../base/protocol/limits.ts'
+import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { isNodeOnly, OPERATIONS } from '../../../base/protocol/operations.ts'
 import type { Request, RequestKind } from '../../../base/protocol/request.ts'
 import { REQUESTS, type RequestKindWith } from '../../../base/protocol/request.ts'
@@ -53,6 +48,7 @@ import {
 import type { MapQueries } from './map-queries.ts'
 import { ReadPacer } from './read-pacer.ts'
 import type { RequestLog } from './request-log.ts'
+import { validate } from './validation.ts'
 
 /**
  * If requests are waiting, a new request is rejected when the expected latency exceeds this
@@ -578,41 +574,4 @@ function tooManySessions({ state }: Replica): ReplyContent {
 /** Returns how many units of its admission limit a request uses. */
 function costOf({ kind, body }: Request): number {
   return isScanOfMany(kind) ? pageCountOf(body) : 1
-}
-
-function validate(request: Request, deps: RequestHandlerDeps): ReplyContent | undefined {
-  const map = deps.map()
-  if (map === undefined) return rejected('not_leader', 'this node belongs to no cluster yet')
-  if (request.clusterId !== map.clusterId) {
-    const message = `the request is for another cluster; this node is in cluster ${map.clusterId}`
-    return rejected('wrong_cluster', message)
-  }
-  // Reject an old epoch only if this node has no replica of the group: moves can change the map
-  // faster than a distant sender fetches it. The reply's epoch makes the sender fetch the new map.
-  if (
-    request.epoch < map.epoch &&
-    request.kind !== 'inspect' &&
-    deps.host.get(request.group) === undefined
-  ) {
-    probe('server: receives a request with an old epoch')
-    const message = `the request has map epoch ${request.epoch}; the current epoch is ${map.epoch}`
-    return rejected('wrong_epoch', message)
-  }
-  // The sender's newer map may contain a cluster upgrade that this node has not seen yet.
-  const isAhead = request.epoch > map.epoch && isOlderVersion(map.clusterVersion)
-  // Using version 1 skips the check for a write, because the replica checks the version when it
-  // decodes the command.
-  const since = request.kind === 'mutate' && !isAhead ? 1 : requestSince(request)
-  if (since > map.clusterVersion) {
-    if (isAhead) {
-      const message = `this node has not received the cluster map of epoch ${request.epoch} yet`
-      return rejected('wrong_epoch', message)
-    }
-    return rejected('too_few_nodes', upgradeRequiredMessage(since, map.clusterVersion))
-  }
-  if (request.timeoutMs > TIMEOUT_MS_MAX) {
-    const message = `the timeout is ${request.timeoutMs} ms; the maximum is ${TIMEOUT_MS_MAX}`
-    return rejected('invalid_argument', message)
-  }
-  return undefined
 }

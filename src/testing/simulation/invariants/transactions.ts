@@ -1,10 +1,6 @@
 import type { BackupOperation } from '../../../base/protocol/backup/operation.ts'
 import { type Command, decodeCommand, sessionOf } from '../../../base/protocol/command.ts'
-import {
-  type FlushSections,
-  type Section,
-  sectionOfKey
-} from '../../../base/protocol/evaluation/databases.ts'
+import type { FlushSections } from '../../../base/protocol/evaluation/databases.ts'
 import { ONLY_IF_UNCHANGED, type StoreBatch } from '../../../base/protocol/evaluation/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
@@ -17,13 +13,14 @@ import type {
   TransactionOperation,
   Work
 } from '../../../base/protocol/transaction.ts'
-import type { Entry, Index } from '../../../core/raft/types.ts'
+import type { Entry } from '../../../core/raft/types.ts'
 import type { IntentResolver, TransactionStatus } from '../../../core/replication/intent-waits.ts'
 import { decodeBody } from '../../../core/state/log-entry.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
-import { type Grant, type KeyChange, KeyHistories } from './key-histories.ts'
+import { KeyHistories } from './key-histories.ts'
+import { changeOf, type Part, Parts, partOf } from './transaction-parts.ts'
 
 /** The operations that this invariant ignores. */
 type Unchecked =
@@ -84,21 +81,6 @@ interface ExecutedCommand {
 }
 
 type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperation, { type: Type }>
-
-/** The part of a condition that can be evaluated from revisions alone. */
-interface KeyCheck {
-  readonly key: string
-  /** Whether the condition holds if the key has `revision`, where 0 means absent. */
-  holds(revision: number): boolean
-}
-
-/** The conditions and writes of one transaction in one group. */
-interface Part {
-  readonly checks: readonly KeyCheck[]
-  readonly changes: readonly KeyChange[]
-  /** All keys that the part writes, even if the write changes nothing. */
-  readonly written: ReadonlySet<string>
-}
 
 /**
  * Checks two-phase commit (docs/internals.md) on the first replica that executes each command:
@@ -490,133 +472,4 @@ const statusOf = ({ decision, isGone }: TransactionState): string =>
 
 function fail({ name }: TransactionState, what: string): never {
   throw new Violation(`transaction ${name} ${what}`)
-}
-
-class Parts {
-  checkedIndex: Index = 0
-  /** The revision counter at `checkedIndex`. */
-  counter = 0
-  readonly group: GroupId
-  readonly redisKeys = new Map<string, Section>()
-  readonly #open = new Map<string, Part>()
-  /** Transactions that this group has rejected or resolved. */
-  readonly #finished = new Set<string>()
-
-  constructor(group: GroupId) {
-    this.group = group
-  }
-
-  isFinished(name: string): boolean {
-    return this.#finished.has(name)
-  }
-
-  get(name: string): Part | undefined {
-    return this.#open.get(name)
-  }
-
-  noteRedisKeys({ written }: Part): void {
-    for (const key of written) {
-      const section = sectionOfKey(Buffer.from(key, 'latin1'))
-      if (section !== undefined) this.redisKeys.set(key, section)
-    }
-  }
-
-  isHeld(key: string): boolean {
-    return [...this.#open.values()].some((part) => isHeld(part, key))
-  }
-
-  /** A flush settles the conditions of the prepared parts on `key`, and discards their writes. */
-  onFlushed(key: string, revision: number | undefined): void {
-    for (const [name, part] of this.#open) {
-      const settle =
-        ({ holds }: KeyCheck) =>
-        () =>
-          revision === undefined || holds(revision)
-      const checks = part.checks.map((one) => (one.key === key ? { key, holds: settle(one) } : one))
-      const changes = part.changes.filter((change) => change.key !== key)
-      this.#open.set(name, { ...part, checks, changes })
-    }
-  }
-
-  open(name: string, part: Part): void {
-    this.#open.set(name, part)
-  }
-
-  end(name: string): void {
-    this.#open.delete(name)
-    this.#finished.add(name)
-  }
-
-  /**
-   * Returns the name of another prepared transaction that has a read-write or write-write conflict
-   * with this part.
-   */
-  conflictOf(name: string, { checks, written }: Part): string | undefined {
-    for (const [other, held] of this.#open) {
-      if (other === name) continue
-      for (const { key } of checks) if (held.written.has(key)) return other
-      for (const key of written) if (isHeld(held, key)) return other
-    }
-    return undefined
-  }
-}
-
-const isHeld = ({ checks, written }: Part, key: string): boolean =>
-  written.has(key) || checks.some((check) => check.key === key)
-
-export const keyNameOf = (key: Uint8Array): string =>
-  Buffer.prototype.latin1Slice.call(key, 0, key.length)
-
-function partOf(group: GroupId, { checks, writes }: Work, results: readonly KeyResult[]): Part {
-  const changes = new Map<string, KeyChange>()
-  const grants = new Map<string, Grant>()
-  for (const check of checks) {
-    if (check.type === 'lock' && check.leasedKey)
-      grants.set(keyNameOf(check.leasedKey), { group, token: check.token })
-  }
-  writes.forEach((operation, i) => {
-    const result = results[i]
-    const change = result === undefined ? undefined : changeOf(operation, result)
-    if (change === undefined) return
-    const earlier = changes.get(change.key)
-    const own = change.lease === 'kept' && earlier !== undefined ? earlier.lease : change.lease
-    const lease = change.exists ? (grants.get(change.key) ?? own) : undefined
-    changes.set(change.key, { ...change, lease })
-  })
-  return {
-    // Omit lock conditions, which are verified in locks.ts, and ranges, which have no key.
-    checks: checks.filter((check) => check.type !== 'lock' && check.type !== 'range').map(checkOf),
-    changes: [...changes.values()],
-    written: new Set(writes.map(({ key }) => keyNameOf(key)))
-  }
-}
-
-function changeOf(operation: DataOperation, result: KeyResult): KeyChange | undefined {
-  const key = keyNameOf(operation.key)
-  switch (result.type) {
-    case 'written':
-    case 'counted': {
-      const { revision } = result
-      const expires = operation.type === 'put' && operation.paged?.expiresAt !== undefined
-      const hasTtl = expires || ('ttlMs' in operation && operation.ttlMs !== undefined)
-      const lease = operation.type === 'put' ? undefined : 'kept'
-      return { key, revision, exists: true, hasTtl, lease }
-    }
-    case 'deleted':
-      return { key, revision: result.revision, exists: false, hasTtl: false }
-    default:
-      return undefined
-  }
-}
-
-function checkOf(check: Check): KeyCheck {
-  const key = keyNameOf(check.key)
-  switch (check.type) {
-    case 'revision':
-      return { key, holds: (revision) => revision === check.revision }
-    case 'exists':
-      return { key, holds: (revision) => revision > 0 === check.exists }
-    default:
-      return { key, holds: (revision) => revision > 0 }
-  }
 }
