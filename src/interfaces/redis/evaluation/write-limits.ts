@@ -4,7 +4,7 @@ import type { WriteSize } from '../engine/rows.ts'
 /** The most that one evaluation may write, including the replies that are stored with it. */
 export const CHANGE_BYTES_MAX = 8 * 1024 * 1024
 /**
- * Every replica applies a write in one turn of its event loop, and needs 5 to 15 µs for each row.
+ * Every replica applies a write in one turn of its event loop, and needs 5 to 20 µs for each row.
  * Many more would delay the other partitions of its node, and its heartbeats.
  */
 export const CHANGED_ROWS_MAX = 20_000

@@ -141,6 +141,7 @@ export class SortedSet {
   }
 
   #isSmallOutside(start: number, end: number): boolean {
+    if ((this.size - (end - start)) * tupleBytes([0, '']) > REINDEXED_BYTES_MAX) return false
     let bytes = 0
     for (const members of [this.#ordered.from(start - 1, -1), this.#ordered.from(end)]) {
       for (const member of members) {

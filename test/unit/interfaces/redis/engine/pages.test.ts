@@ -4,6 +4,7 @@ import type { PagedValue } from '../../../../../src/interfaces/redis/engine/valu
 import { valueSince } from '../../../../../src/interfaces/redis/engine/values/stored-version.ts'
 import { Tree } from '../../../../../src/interfaces/redis/engine/values/tree.ts'
 import { MemoryEngine } from '../../../../compatibility/redis/memory-engine.ts'
+import { longTest } from '../../../../long-test.ts'
 import { scaled } from '../../../../scale.ts'
 
 const MIB = 1024 * 1024
@@ -303,4 +304,13 @@ test('large pops return each member of a set once', () => {
   const pop = () => (engine.call('spop', 's', 1_200) as unknown as { items: string[] }).items
   expect([pop(), pop(), pop()].flat().sort()).toEqual(numbers(3_000).sort())
   expect([engine.events.slice(-2), engine.pageCount]).toEqual([['0 spop s', '0 del s'], 0])
+})
+
+longTest('a pop from a large sorted set with a mostly stale index reads few pages', () => {
+  const engine = new MemoryEngine()
+  engine.run(['zadd', 'z', ...numbers(130_000).flatMap((i) => [i, i])])
+  engine.call('zpopmin', 'z', 70_000)
+  engine.pagesRead = 0
+  engine.call('zpopmin', 'z', 200)
+  expect(engine.pagesRead).toBeLessThan(30)
 })
