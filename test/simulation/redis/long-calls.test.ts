@@ -105,6 +105,25 @@ test('a slow read of a collection returns it whole, encoded for its connection',
   expect(redis.run('lrange list 0 -1')).toBe(`*12000\r\n${text}`)
 })
 
+longTest('a large reply to a write is encoded for its connection, and keeps its place', () => {
+  const redis = new Connection(startCluster('large pops', 1, 0, { partitions: 1, replicas: 1 }))
+  const members = Array.from({ length: 9_000 }, (_, i) => `${i}`.padEnd(120, 'x'))
+  for (const isResp3 of [false, true]) {
+    redis.session.protocol = { isResp3 }
+    redis.run(['zadd', 'z', ...members.flatMap((member, i) => [`${i}`, member])])
+    const pairs = members.map((member, i) =>
+      isResp3
+        ? `*2\r\n$120\r\n${member}\r\n,${i}\r\n`
+        : `$120\r\n${member}\r\n$${`${i}`.length}\r\n${i}\r\n`
+    )
+    const [popped, left] = redis.pipeline(['zpopmin z 9000', 'zcard z'])
+    expect([popped === `*${isResp3 ? 9_000 : 18_000}\r\n${pairs.join('')}`, left]).toEqual([
+      true,
+      0
+    ])
+  }
+})
+
 longTest('transactions within its log do not starve a script that reads their key', () => {
   const limits = { redisInlineUnitsMax: LARGE_BYTES - 100_000 }
   const cluster = startCluster('one entry', 1, 0, { partitions: 2, logs: 1, replicas: 1, limits })

@@ -11,11 +11,13 @@ import {
   type Outcome,
   type Waiting
 } from '../../../client/redis/call.ts'
+import { replyBytes } from '../../../client/redis/codec.ts'
 import { callBytes } from '../../../client/redis/messages.ts'
 import { type ByteString, isArrayReply, type Reply } from '../../../client/redis/reply.ts'
 import { withPlacement } from '../../../client/redis/settings.ts'
 import { type BackOffPolicy, backOff } from '../../../client/routing/retry.ts'
 import { commandKeys } from '../engine/command.ts'
+import { encodeInParts, isAggregate } from '../server/reply-encoder.ts'
 import type { OnReply, RedisSession } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
 import type { ExecutorDeps } from './deps.ts'
@@ -36,6 +38,9 @@ const HELD_BACK_OFF: BackOffPolicy = { firstMs: 1, maxMs: 64, jitter: 'full' }
  * that it can queue for the keys.
  */
 const HELD_RETRIES_MAX = 16
+/** A write's reply of this size is encoded over several turns. Workers encode those of reads. */
+const LARGE_REPLY_BYTES = 1024 * 1024
+const REPLY_PARTS_PER_TURN = 16_384
 
 export interface TaskOwner {
   readonly deps: ExecutorDeps
@@ -43,6 +48,7 @@ export interface TaskOwner {
   readonly isQuiet: boolean
   readonly onBlocked: (() => void) | undefined
   readonly runLocally: RedisSession['runLocally']
+  readonly protocol: RedisSession['protocol']
   /** Called when an attempt has ended. The task then has its reply, or needs another attempt. */
   onAttemptEnded(task: Task): void
 }
@@ -199,7 +205,7 @@ export class Task {
       deps.lookups.hits += lookups.hits
       deps.lookups.misses += lookups.misses
     }
-    if (isQuiet || (messages.length === 0 && !hasChangedCatalog)) this.settle(reply)
+    if (isQuiet || (messages.length === 0 && !hasChangedCatalog)) this.#answer(reply)
     else if (hasChangedCatalog) {
       const rest = { ...outcome, hasChangedCatalog: false, lookups: undefined }
       deps.broadcast.announce({ type: 'catalog-changed' }, () => this.#complete(rest))
@@ -210,8 +216,29 @@ export class Task {
       })
     } else {
       deps.broadcast.announce({ type: 'publish', messages })
-      this.settle(reply)
+      this.#answer(reply)
     }
+  }
+
+  /** The reply to a transaction remains an array, because the connection looks at its items. */
+  #answer(reply: Reply): void {
+    const { protocol, deps } = this.#owner
+    const mayBeLarge = !this.isReadOnly && this.call.watched === undefined && isAggregate(reply)
+    if (protocol === undefined || !mayBeLarge || replyBytes(reply) < LARGE_REPLY_BYTES) {
+      this.settle(reply)
+      return
+    }
+    const parts = encodeInParts(reply, protocol.isResp3)
+    const texts: ByteString[] = []
+    const encodeSome = (): void => {
+      const some: ByteString[] = []
+      for (let part = parts.next(); !part.done; part = parts.next())
+        if (some.push(part.value) === REPLY_PARTS_PER_TURN) break
+      texts.push(some.join(''))
+      if (some.length === REPLY_PARTS_PER_TURN) deps.context.timers.nextTurn(encodeSome)
+      else this.settle({ kind: 'encoded', text: texts.join('') })
+    }
+    encodeSome()
   }
 
   #wait(waiting: Waiting): void {

@@ -8,11 +8,31 @@ import {
 } from '../../../client/redis/reply.ts'
 import { formatDouble } from '../engine/numbers.ts'
 
+type TaggedAggregate = Extract<TaggedReply, { readonly items: unknown }>
+
 export function encodeReply(reply: Reply, isResp3: boolean): ByteString {
   if (typeof reply === 'string') return bulk(reply)
   if (typeof reply !== 'object') return `:${reply}\r\n`
   if (reply === null) return isResp3 ? '_\r\n' : '$-1\r\n'
   return isArrayReply(reply) ? aggregate('*', reply, isResp3) : encodeTagged(reply, isResp3)
+}
+
+/** Like `encodeReply`, one element at a time, so that the caller can pause in between. */
+export function* encodeInParts(reply: Reply, isResp3: boolean): Generator<ByteString> {
+  if (!isAggregate(reply)) {
+    yield encodeReply(reply, isResp3)
+    return
+  }
+  const [type, items] = isArrayReply(reply) ? ['*', reply] : layoutOf(reply, isResp3)
+  yield header(type, items)
+  for (const item of items) {
+    if (isAggregate(item)) yield* encodeInParts(item, isResp3)
+    else yield encodeReply(item, isResp3)
+  }
+}
+
+export function isAggregate(reply: Reply): reply is readonly Reply[] | TaggedAggregate {
+  return typeof reply === 'object' && reply !== null && (isArrayReply(reply) || 'items' in reply)
 }
 
 /** Encodes a part of an array of strings, which is the same in RESP2 and RESP3. */
@@ -43,19 +63,33 @@ function encodeTagged(reply: TaggedReply, isResp3: boolean): ByteString {
     case 'verbatim':
       return isResp3 ? bulk(`${reply.format}:${reply.text}`, '=') : bulk(reply.text)
     case 'set':
-      return aggregate(isResp3 ? '~' : '*', reply.items, isResp3)
     case 'push':
-      return aggregate(isResp3 ? '>' : '*', reply.items, isResp3)
     case 'map':
-      return aggregate(isResp3 ? '%' : '*', reply.items, isResp3)
     case 'pairs':
-      return aggregate('*', isResp3 ? pairsOf(reply.items) : reply.items, isResp3)
     case 'paired-map':
-      return isResp3
-        ? aggregate('%', reply.items, true)
-        : aggregate('*', pairsOf(reply.items), false)
+      return aggregate(...layoutOf(reply, isResp3), isResp3)
     default:
       return unreachable(reply)
+  }
+}
+
+function layoutOf(
+  { kind, items }: TaggedAggregate,
+  isResp3: boolean
+): [type: string, items: readonly Reply[]] {
+  switch (kind) {
+    case 'set':
+      return [isResp3 ? '~' : '*', items]
+    case 'push':
+      return [isResp3 ? '>' : '*', items]
+    case 'map':
+      return [isResp3 ? '%' : '*', items]
+    case 'pairs':
+      return ['*', isResp3 ? pairsOf(items) : items]
+    case 'paired-map':
+      return isResp3 ? ['%', items] : ['*', pairsOf(items)]
+    default:
+      return unreachable(kind)
   }
 }
 
@@ -63,8 +97,12 @@ function bulk(text: ByteString, type = '$'): ByteString {
   return `${type}${text.length}\r\n${text}\r\n`
 }
 
+function header(type: string, { length }: readonly Reply[]): ByteString {
+  return `${type}${type === '%' ? length / 2 : length}\r\n`
+}
+
 function aggregate(type: string, items: readonly Reply[], isResp3: boolean): ByteString {
-  let text = `${type}${type === '%' ? items.length / 2 : items.length}\r\n`
+  let text = header(type, items)
   for (const item of items) text += encodeReply(item, isResp3)
   return text
 }
