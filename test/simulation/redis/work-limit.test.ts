@@ -82,21 +82,12 @@ longTest('a few keys with tags do not make a large command fail', () => {
   expect(redis.run(['mset', ...twoLarge.flatMap((key) => [key, ''])])).toContain('in a second one')
 })
 
-longTest('a write that changes too many rows is refused, in one partition or in several', () => {
+longTest('only their size limits the keys that a write changes', () => {
   const cluster = startCluster('changed rows', 1, 0, { partitions: 4, replicas: 1 })
   const redis = new Connection(cluster)
-  const mset = (keys: readonly string[]) => redis.run(['mset', ...keys.flatMap((key) => [key, ''])])
-  const keys = numbered('k', 40_001)
-  for (const tagged of [[], ['{a}', '{b}', '{c}', '{d}']]) {
-    const some = [...tagged, ...keys].slice(0, 20_001)
-    expect(mset(some)).toMatch(/changes 20001 keys and pages.*the maximum is 20000/)
-  }
-  expect(redis.run('dbsize')).toBe(0)
-  for (const first of [0, 20_000, 40_000])
-    expect(mset(keys.slice(first, first + 20_000))).toBe('OK')
-  expect(redis.run(['del', ...keys])).toContain('changes at least 20001 keys')
-  expect(redis.exec('flushdb')).toContain('changes at least 20001 keys')
-  expect(redis.run(['del', ...keys.slice(1)])).toBe(40_000)
+  const keys = numbered('k', 45_000)
+  expect(redis.run(['mset', ...keys.flatMap((key) => [key, ''])])).toBe('OK')
+  expect(redis.run(['del', ...keys])).toBe(45_000)
 })
 
 test('a value that is too large to write is refused before it is built', () => {

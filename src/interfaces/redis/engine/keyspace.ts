@@ -202,7 +202,7 @@ export class Keyspace {
   expectElements(elements: readonly ByteString[], copies = 1): void {
     let bytes = 0
     for (const { length } of elements) bytes += copies * (length + 2)
-    this.expectWrite({ rows: 1, bytes })
+    this.expectWrite({ pages: 0, bytes })
   }
 
   /** Replaces the key with an empty value. */

@@ -11,12 +11,9 @@ export interface Head {
   readonly isEncoded: boolean
 }
 
-/** Deleting a key takes a replica about half as long as writing one. */
-export const DELETED_KEY_ROWS = 0.5
-
 export interface WriteSize {
-  /** The keys and pages that change. See `DELETED_KEY_ROWS`. */
-  readonly rows: number
+  /** The pages of collections that change. */
+  readonly pages: number
   readonly bytes: number
 }
 

@@ -42,7 +42,7 @@ import { type CommandSpec, commandKeys, hasValidArity, isBlocked } from '../engi
 import { resumeBlocked, runCommand } from '../engine/command-table.ts'
 import { matchesGlob } from '../engine/glob.ts'
 import type { Keyspace } from '../engine/keyspace.ts'
-import { DELETED_KEY_ROWS, type WriteSize } from '../engine/rows.ts'
+import type { WriteSize } from '../engine/rows.ts'
 import { type Budget, execution } from '../lua/execution.ts'
 import { CallScans, type ScanReply, type ScanRequest } from './call-scans.ts'
 import { CallSubscriptions } from './call-subscriptions.ts'
@@ -54,7 +54,7 @@ import { type InlineLimit, TOO_SLOW } from './inline-limit.ts'
 import { eventMessages, keyOfEvent } from './keyspace-events.ts'
 import type { TimeSequence } from './time-sequence.ts'
 import type { TimeSlices } from './time-slices.ts'
-import { CHANGED_ROWS_MAX, excessText } from './write-limits.ts'
+import { excessText } from './write-limits.ts'
 
 /**
  * Limits the work of a call, and thereby its memory, relative to `replyBytesMax`. By default that
@@ -121,8 +121,8 @@ export class CallRunner implements DatabaseContext, Catalog {
   /** See `CallContext.run`. */
   #isUnread = false
   #workUnits = 0
-  /** When `changed` has grown beyond this, its distinct keys are counted. */
-  #uncountedChangesMax = CHANGED_ROWS_MAX / DELETED_KEY_ROWS
+  /** When `changed` has grown beyond this, the size of its distinct keys is checked. */
+  #uncountedChangesMax = 100_000
   #hasChangedCatalog = false
   /** The position of the running command in a transaction, if that command is a `PUBLISH`. */
   #publishIndex: number | undefined
@@ -254,7 +254,9 @@ export class CallRunner implements DatabaseContext, Catalog {
     if (this.changed.push({ database, key }) <= this.#uncountedChangesMax) return
     this.#uncountedChangesMax *= 2
     const keys = new Set(this.changed.map((one) => `${one.database} ${one.key}`))
-    this.#requireRoom({ rows: keys.size * DELETED_KEY_ROWS, bytes: 0 })
+    let bytes = 0
+    for (const { length } of keys) bytes += length
+    this.#requireRoom({ pages: 0, bytes })
   }
 
   onExpectedWrite(size: WriteSize, isCopy: boolean): void {
@@ -430,9 +432,7 @@ export class CallRunner implements DatabaseContext, Catalog {
     const denial = flushDenial(this.#shared.deps, this.#call.principal, database)
     if (denial !== undefined) this.abort(denial)
     const messages = this.#messages.length
-    const keys = this.listKeys(database, '*')
-    this.#requireRoom({ rows: keys.length * DELETED_KEY_ROWS, bytes: 0 })
-    for (const key of keys) this.#runIn(database, ['del', key])
+    for (const key of this.listKeys(database, '*')) this.#runIn(database, ['del', key])
     // Drop the events of these deletes, because Redis sends none for FLUSHDB or FLUSHALL.
     this.#messages.length = messages
   }

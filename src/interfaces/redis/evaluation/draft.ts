@@ -12,7 +12,7 @@ import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { completed, type WatchedKey } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
-import { type DatabaseRows, DELETED_KEY_ROWS, type Head } from '../engine/rows.ts'
+import type { DatabaseRows, Head } from '../engine/rows.ts'
 import { Interruption } from './context.ts'
 
 /** `undefined` stands for a page that does not exist. */
@@ -70,7 +70,7 @@ export interface Changes {
   /** The part of `bytes` that `reads` take. */
   readonly readBytes: number
   /** See `WriteSize`. */
-  readonly rows: number
+  readonly pages: number
 }
 
 export const NO_CHANGES: Changes = {
@@ -79,7 +79,7 @@ export const NO_CHANGES: Changes = {
   written: [],
   bytes: 0,
   readBytes: 0,
-  rows: 0
+  pages: 0
 }
 
 /** Uncommitted changes to keys and pages, with a record of all keys that were read. */
@@ -135,7 +135,7 @@ export class Draft {
     const written: KeyRevision[] = []
     let bytes = 0
     let readBytes = 0
-    let rows = 0
+    let pages = 0
     for (const { committed, edit } of this.#used) {
       bytes += committed.key.length + 10
       if (edit === undefined) {
@@ -144,12 +144,12 @@ export class Draft {
       } else {
         const write = writeOf(committed.key, edit)
         bytes += DATA_CODEC.size(write)
-        rows += write.type === 'delete' ? DELETED_KEY_ROWS : 1 + (edit.pages?.size ?? 0)
+        if (write.type !== 'delete') pages += edit.pages?.size ?? 0
         writes.push(write)
         written.push(committed)
       }
     }
-    return { reads, writes, written, bytes, readBytes, rows }
+    return { reads, writes, written, bytes, readBytes, pages }
   }
 
   #openDatabase(database: number): DatabaseRows {

@@ -184,13 +184,13 @@ export class DistributedCall {
     else this.#fail(this.#rows.tooLarge)
   }
 
-  #commit({ reads, writes, written, bytes, rows }: LongResult['changes'], outcome: Outcome): void {
+  #commit({ reads, writes, written, bytes, pages }: LongResult['changes'], outcome: Outcome): void {
     const checks = [...reads, ...written].map(
       ({ key, revision }): Check => ({ type: 'revision', key, revision })
     )
     const messageBytes =
       outcome.type === 'completed' ? outcomeBytes({ ...outcome, reply: null }) : 0
-    const refusal = this.#refusal({ checks, writes }, { rows, bytes: bytes + messageBytes })
+    const refusal = this.#refusal({ checks, writes }, { pages, bytes: bytes + messageBytes })
     const needsLocks =
       this.#attempts > UNLOGGED_ATTEMPTS_MAX && checks.length > 0 && refusal === undefined
     if (writes.length === 0 && !needsLocks && messageBytes <= CHANGE_BYTES_MAX)

@@ -368,8 +368,8 @@ export class WriteQueue {
     }
   }
 
-  #refusal({ rows, bytes }: LongResult['changes'], replyBytes: number): Outcome | undefined {
-    const excess = excessText({ rows, bytes: bytes + replyBytes }, this.#deps.clusterVersion())
+  #refusal({ pages, bytes }: LongResult['changes'], replyBytes: number): Outcome | undefined {
+    const excess = excessText({ pages, bytes: bytes + replyBytes }, this.#deps.clusterVersion())
     return excess === undefined ? undefined : completed(errorReply(excess))
   }
 

@@ -81,7 +81,7 @@ function resultOf(
   if (all === undefined) return resultOf(job, INTERNAL_ERROR, NO_CHANGES)
   const omitsReads = all.reads.length > job.readsMax
   const changeBytes = all.bytes - (omitsReads ? all.readBytes : 0)
-  const excess = excessText({ rows: all.rows, bytes: changeBytes }, job.clusterVersion)
+  const excess = excessText({ pages: all.pages, bytes: changeBytes }, job.clusterVersion)
   if (excess !== undefined && all.writes.length > 0)
     return resultOf(job, completed(errorReply(excess)), NO_CHANGES)
   const batch = {
@@ -97,7 +97,7 @@ function resultOf(
     isWaiting: outcome.type === 'waiting',
     changes: leaderCommand({ type: 'store-batch', ...batch }).slice(),
     changeBytes,
-    changedRows: all.rows,
+    changedPages: all.pages,
     omitsReads
   }
 }

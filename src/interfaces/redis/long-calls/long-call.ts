@@ -178,10 +178,10 @@ function answer(
   }
 }
 
-function changesOf({ changes, changeBytes, changedRows }: JobResult): LongResult['changes'] {
+function changesOf({ changes, changeBytes, changedPages }: JobResult): LongResult['changes'] {
   const { operation } = decodeCommand(changes)
   assert(operation.type === 'store-batch', 'a worker returns its changes as a batch')
   const { reads, writes, revisions } = operation
   const written = writes.map(({ key }, at) => ({ key, revision: revisions[at] as number }))
-  return { reads, writes, written, bytes: changeBytes, rows: changedRows }
+  return { reads, writes, written, bytes: changeBytes, pages: changedPages }
 }

@@ -150,7 +150,7 @@ function popMembers(db: Keyspace, key: ByteString, set: Dictionary, count: numbe
   const positions = distinctPositions(db, set.size, count)
   if (count > LARGE_POP_MEMBERS) {
     positions.sort((a, b) => a - b)
-    db.expectWrite({ rows: set.countPages(positions), bytes: 0 })
+    db.expectWrite({ pages: set.countPages(positions), bytes: 0 })
   }
   const members = positions.map((position) => set.at(position)[1])
   remove(db, key, members, 'spop')

@@ -179,10 +179,10 @@ export class PagedValue {
    * beginning with those that need no leaves, and may throw.
    */
   copyTo(rows: PageRows, onGrowth: (size: WriteSize) => void): PagedValue {
-    const size = { rows: 1, bytes: 0 }
+    const size = { pages: 0, bytes: 0 }
     for (const root of this.#roots) {
       for (const { children } of this.#branches(root, this.#heightOf(root))) {
-        size.rows += children.length
+        size.pages += children.length
         onGrowth(size)
       }
     }
