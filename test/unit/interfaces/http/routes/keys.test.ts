@@ -350,8 +350,8 @@ test('every endpoint in /openapi.json is routed', async () => {
     Object.keys(operations).map((method) => `${method.toUpperCase()} ${path}`)
   )
   expect(lines.length).toBeGreaterThan(10)
-  for (const line of lines) {
-    const response = await send(line.replace(/\{[a-z]+\}/, 'some%20key'))
+  for (const line of lines.map((one) => one.replace(/\{[a-z]+\}/, 'some%20key'))) {
+    const response = await send(line)
     expect(response.text, line).not.toContain('"code":"unknown_route"')
     if (line.startsWith('HEAD'))
       expect((await send(line.replace('HEAD', 'GET'))).status).toBe(response.status)

@@ -1,10 +1,9 @@
-import { expect, onTestFinished } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { newCall } from '../../../../src/client/redis/call.ts'
 import { decodeOutcomes, encodeProgram } from '../../../../src/client/redis/messages.ts'
 import { DEFAULT_SETTINGS } from '../../../../src/client/redis/settings.ts'
 import type { Job, JobResult } from '../../../../src/interfaces/redis/long-calls/job.ts'
 import { Threads } from '../../../../src/interfaces/redis/long-calls/threads.ts'
-import { longTest } from '../../../long-test.ts'
 
 const scriptJob = (source: string): Job => ({
   program: encodeProgram({
@@ -25,7 +24,7 @@ const scriptJob = (source: string): Job => ({
   isResp3: undefined
 })
 
-longTest('cancelling a job that only computes frees its thread', async () => {
+test('cancelling a job that only computes frees its thread', async () => {
   const threads = new Threads(1)
   onTestFinished(() => threads.close())
   const { promise, resolve, reject } = Promise.withResolvers<JobResult>()
