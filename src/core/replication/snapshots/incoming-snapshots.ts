@@ -38,7 +38,8 @@ interface IncomingDeps {
   readonly flusher: Flusher
   readonly owners: () => PartitionOwners
   readonly sendReply: (node: NodeId, parts: readonly Uint8Array[]) => void
-  readonly openStates: (group: GroupId, done: (states: LogState) => void) => void
+  /** If a state is damaged, marks the replica and calls `done` without states. */
+  readonly openStates: (group: GroupId, done: (states?: LogState) => void) => void
   readonly fatal: (fault: Error) => void
 }
 
@@ -250,12 +251,13 @@ export class IncomingSnapshots {
       this.counts.received++
       this.#reply(node, first, 'done')
     }
-    if (log.damage !== undefined) {
+    const reopen = (): void => {
       this.#repaired.push(log)
       onDone()
-      return
     }
+    if (log.damage !== undefined) return reopen()
     this.#deps.openStates(log.group, (states) => {
+      if (states === undefined || log.damage !== undefined) return reopen()
       this.#end(log.group)
       this.#deps.flusher.setDurable(log, states.applied)
       this.#deps.owners().settle()

@@ -26,6 +26,7 @@ import { ENDED_BACKUPS } from '../../replication/sweeping/ended-backups.ts'
 import { EXPIRED_KEYS } from '../../replication/sweeping/expired-keys.ts'
 import { Sweeper } from '../../replication/sweeping/sweeper.ts'
 import { UNREFERENCED_PAGES } from '../../replication/sweeping/unreferenced-pages.ts'
+import { StateDamaged } from '../../state/damage.ts'
 import { isIntactRow } from '../../state/keys.ts'
 import { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { logTruncated } from '../../storage/errors.ts'
@@ -238,8 +239,18 @@ function createSnapshots(
     flusher,
     owners: localReplicas,
     sendReply: (node, parts) => relays.send(node, parts),
-    openStates: (group, opened) =>
-      openStates({ cache, stateLimits, fatal, isClosed }, group, opened),
+    openStates: (group, done) => {
+      let hasFailed = false
+      const onFault = (fault: Error): void => {
+        if (hasFailed) return
+        hasFailed = true
+        if (!(fault instanceof StateDamaged)) return fatal(fault)
+        damaged.mark(group, fault.message, [fault.group])
+        if (!isClosed()) done()
+      }
+      const isOver = (): boolean => hasFailed || isClosed()
+      openStates({ cache, stateLimits, fatal: onFault, isClosed: isOver }, group, done)
+    },
     fatal
   })
   const snapshots = new Snapshots(host, cache, flusher, {
