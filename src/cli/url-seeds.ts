@@ -1,14 +1,12 @@
-import { once } from 'node:events'
-import { get as getHttp, type IncomingMessage } from 'node:http'
-import { get as getHttps, type RequestOptions } from 'node:https'
+import type { RequestOptions } from 'node:https'
 import { setTimeout as pause } from 'node:timers/promises'
 import { errorMessage } from '../base/platform/errors.ts'
 import { errorOf, failure, invalid, KeyMeshError } from '../base/protocol/errors.ts'
 import { type ConnectionSettings, isUrl } from './client-settings.ts'
 import { CLIENT_CERTIFICATE_ADVICE, codeOf, readTlsOptions, tlsAdvice } from './client-tls.ts'
+import { getText } from './http-get.ts'
 
 const RETRY_MS = 200
-const RESPONSE_BYTES_MAX = 65_536
 
 /**
  * Asks all URL seeds for their libp2p addresses, and replaces the URLs with the first answer. The
@@ -76,14 +74,7 @@ async function lookUp(
 }
 
 async function fetchJson(url: URL, options: RequestOptions): Promise<unknown> {
-  const request = (url.protocol === 'https:' ? getHttps : getHttp)(url, options)
-  const [response] = (await once(request, 'response')) as [IncomingMessage]
-  request.on('error', (error) => response.destroy(error))
-  let text = ''
-  for await (const chunk of response.setEncoding('utf8')) {
-    text += chunk
-    if (text.length > RESPONSE_BYTES_MAX) break
-  }
+  const { response, text } = await getText(url, options)
   const { statusCode = 0 } = response
   if (statusCode >= 500) throw new Error(`the node is not ready (status ${statusCode})`)
   if (text.includes('requires TLS')) throw invalid(`${url.origin} requires TLS; use https://`)

@@ -1,16 +1,13 @@
-import { once } from 'node:events'
-import { get as getHttp, type IncomingMessage } from 'node:http'
-import { get as getHttps } from 'node:https'
 import { errorMessage } from '../../base/platform/errors.ts'
 import { NODE_DEFAULTS } from '../../core/server/limits.ts'
 import { checkHostPort, type HttpAddress, InvalidOptions } from '../../node/options.ts'
+import { getText } from '../http-get.ts'
 import { type CommandResult, EXIT } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { escapeControls } from '../table.ts'
 
 /** Longer than a supervisor waits for its processes, so that its answer can name a silent one. */
 const TIMEOUT_MS = 5_000
-const RESPONSE_BYTES_MAX = 65_536
 
 /** `keymesh probe`: asks the node that runs with the same settings whether it is live or ready. */
 export async function probe(values: SettingValues): Promise<CommandResult> {
@@ -48,15 +45,8 @@ async function reasonsAt(url: URL): Promise<readonly string[]> {
   // Like the kubelet, do not verify the certificate. It need not name the local address, the
   // request carries no secret, and a restart would not renew an expired one.
   const options = { agent: false, rejectUnauthorized: false }
-  const get = url.protocol === 'https:' ? getHttps : getHttp
-  const request = get(url, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS) })
-  const [response] = (await once(request, 'response')) as [IncomingMessage]
-  request.on('error', (error) => response.destroy(error))
-  let text = ''
-  for await (const chunk of response.setEncoding('utf8')) {
-    text += chunk
-    if (text.length > RESPONSE_BYTES_MAX) break
-  }
+  const signal = AbortSignal.timeout(TIMEOUT_MS)
+  const { response, text } = await getText(url, { ...options, signal })
   if (response.statusCode === 200) return []
   const isJson = response.headers['content-type']?.startsWith('application/json')
   const { reasons, error } = Object(isJson ? JSON.parse(text) : undefined)

@@ -51,7 +51,7 @@ export function duration(ms: number, unitsMax = 2): string {
 /** The time of day in the viewer's time zone. */
 export const clock = (time: number): string => new Date(time).toTimeString().slice(0, 8)
 
-/** Returns for example `2030-01-31 14:05`, in the viewer's time zone. */
+/** The date and time as `YYYY-MM-DD hh:mm`, in the viewer's time zone. */
 export function dateTime(time: number): string {
   const local = new Date(time - new Date(time).getTimezoneOffset() * 60_000)
   return (local.toJSON() ?? '').slice(0, 16).replace('T', ' ')
