@@ -25,7 +25,7 @@ export async function hasFiles({ records, strong }: Store, bucket: string): Prom
 
 /** Succeeds if the bucket already exists, as AWS does in us-east-1. */
 export async function createBucket({ store, bucket, headers, payload }: Context): Promise<Result> {
-  // Earlier versions allowed a few more names.
+  // An existing bucket stays valid, even if its name is no host name.
   if (!isBucketName(bucket) && !(await store.records.has(BUCKETS + bucket, store.strong))) {
     const rule = 'a host name of 3 to 63 lower-case letters, digits, dots and hyphens'
     throw new S3Error('InvalidBucketName', `a bucket name must be ${rule}, not ${quote(bucket)}`)
