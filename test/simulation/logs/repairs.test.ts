@@ -1,4 +1,4 @@
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { equalBytes, utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
@@ -6,9 +6,9 @@ import { decodeRead } from '../../../src/base/protocol/read.ts'
 import type { ReplyContent } from '../../../src/core/replication/commands.ts'
 import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
-import { StateDamaged } from '../../../src/core/state/damage.ts'
 import { dataKey } from '../../../src/core/state/row-keys.ts'
 import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
+import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { missingKeys } from '../harness/cluster.ts'
 import {
@@ -94,16 +94,16 @@ test('a damaged row of a guest has the whole log rebuilt, and no read fails', ()
 })
 
 test('damage that is found while a snapshot is opened does not stop the node', () => {
-  const fixture = new LogsFixture('damaged snapshot', 1, SHORT_LOG)
+  const fixture = new LogsFixture('damaged snapshot', 1, { ...SHORT_LOG, largeValueBytes: 12 })
   const { follower } = fixture
   const heal = fixture.isolate(follower)
   fixture.outrun()
   heal()
   fixture.stopWhen(() => logsOn(follower).some(({ installing }) => installing))
   const server = serverOf(follower)
-  vi.spyOn(server.services.cache, 'scan').mockImplementationOnce((group, _, done) =>
-    done(new StateDamaged(group, 'a row is damaged'), [])
-  )
+  const { disk } = follower
+  follower.markDiskLost('rot')
+  for (const name of disk.list().filter(isValueFile)) disk.corrupt(name, 0, disk.size(name))
   fixture.cluster.run(2_000)
   expect(fixture.probes).toContain(DAMAGE)
   expect(follower.server).toBe(server)
