@@ -29,7 +29,8 @@ export type KeyResult =
   | { readonly type: 'conflict'; readonly revision: number }
   | { readonly type: 'not-a-number' }
   | OutOfBounds
-  | { readonly type: 'done' }
+  /** `expiredTokens` names the grants that an `expire` has ended. It is not encoded. */
+  | { readonly type: 'done'; readonly expiredTokens?: readonly number[] }
   /**
    * The command is invalid for this group. `reason` is stored in the session and is part of the
    * state digest, so all versions must produce exactly the same text.

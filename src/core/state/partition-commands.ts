@@ -125,10 +125,13 @@ function expireLocks(
   context: CommandPosition
 ): Result {
   const expiredBefore = leases.expiredCount
+  const expiredTokens: number[] = []
   for (const entry of operation.entries) {
     if (leases.expiredCount - expiredBefore >= SWEEP_BATCH_MAX) break
+    const wasHeld = locks.isHeld(entry, entry.number)
     if (transactions.blockerOfLock(entry) === undefined) locks.expire(entry, context)
     else probe('state: a lock cannot expire while a transaction relies on it')
+    if (wasHeld && !locks.isHeld(entry, entry.number)) expiredTokens.push(entry.number)
   }
-  return DONE
+  return expiredTokens.length === 0 ? DONE : { type: 'done', expiredTokens }
 }

@@ -25,8 +25,7 @@ export interface Grant {
 }
 
 interface Lease extends Grant {
-  /** Whether the last write kept the lease. After the end of the grant, it created a plain key. */
-  readonly wasKept: boolean
+  hasEnded: boolean
 }
 
 /** A key and the revision that a read returned. Revision 0 means that the key was absent. */
@@ -74,19 +73,25 @@ export class KeyHistories {
     if (last.exists) versions.push({ at: this.now(), revision: last.revision, exists: false })
   }
 
-  /** The keys of `group` that are leased to a grant for which `isHeld` returns false. */
-  withEndedLease(group: GroupId, isHeld: (token: number) => boolean): (readonly [string, Lease])[] {
-    return [...this.#leases].filter(([, lease]) => lease.group === group && !isHeld(lease.token))
-  }
-
-  dropLease(key: string): void {
-    this.#leases.delete(key)
+  /**
+   * Ends the grants of `group` that `hasEnded` selects, and deletes their keys. A key that `isHeld`
+   * stays until a later call.
+   */
+  endLeases(
+    group: GroupId,
+    hasEnded: (token: number) => boolean,
+    isHeld: (key: string) => boolean
+  ): void {
+    for (const [key, lease] of this.#leases) {
+      if (lease.group !== group) continue
+      lease.hasEnded ||= hasEnded(lease.token)
+      if (lease.hasEnded && !isHeld(key)) this.remove(key)
+    }
   }
 
   #setLease(key: string, lease: KeyChange['lease']): void {
-    const grant = lease === 'kept' ? this.#leases.get(key) : lease
-    if (grant === undefined) this.#leases.delete(key)
-    else this.#leases.set(key, { ...grant, wasKept: lease === 'kept' })
+    if (lease === undefined) this.#leases.delete(key)
+    else if (lease !== 'kept') this.#leases.set(key, { ...lease, hasEnded: false })
   }
 
   isKnown({ key, revision }: KeyChange): boolean {

@@ -10,6 +10,7 @@ import { decodeBody } from '../../../core/state/log-entry.ts'
 import { lockText, transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
+import { endedTokens } from './grant-ends.ts'
 
 interface EntryState {
   readonly ticket: number
@@ -196,15 +197,20 @@ function staleFence(
   }: Pick<Entry, 'index' | 'data'> & { readonly answers: readonly ApplyResult[] }
 ): string | undefined {
   const { commands } = decodeBody(data)
+  const ended = new Set<number>()
+  const checked = new Set<string>()
   for (const [i, answer] of answers.entries()) {
-    // Check only transactions that ran at this index; a duplicate returns an earlier result.
     if (before === undefined || answer.type !== 'result') continue
-    if (happenedAt(answer.result) !== index) continue
-    const { operation } = decodeCommand(commands[i] as Uint8Array)
+    const command = decodeCommand(commands[i] as Uint8Array)
+    const { operation } = command
+    for (const token of endedTokens(operation, answer.result)) ended.add(token)
+    // Check only transactions that ran here; a duplicate returns an earlier result.
+    if (happenedAt(answer.result) !== index || checked.has(transactionName(command))) continue
+    checked.add(transactionName(command))
     for (const { token, ...lock } of fencesOf(operation)) {
       const name = lockText(lock)
       const holders = [before, after].flatMap((at) => at.get(name)?.holders ?? [])
-      if (holders.some((entry) => entry.token === token)) continue
+      if (!ended.has(token) && holders.some((entry) => entry.token === token)) continue
       return `a fence accepted the stale token ${token}`
     }
   }

@@ -19,6 +19,7 @@ import { decodeBody } from '../../../core/state/log-entry.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
+import { endedTokens } from './grant-ends.ts'
 import { KeyHistories } from './key-histories.ts'
 import { changeOf, type Part, Parts, partOf } from './transaction-parts.ts'
 
@@ -50,7 +51,7 @@ interface TransactionState {
   others: readonly GroupId[]
 }
 
-type State = Pick<StateMachine, 'group' | 'applied' | 'counter' | 'lookup' | 'locks' | 'read'>
+type State = Pick<StateMachine, 'group' | 'applied' | 'counter' | 'lookup' | 'locks'>
 
 interface ReplicaState {
   readonly group: GroupId
@@ -98,8 +99,6 @@ export class TransactionInvariants {
    * replica's results may be wrong.
    */
   #isDisabled = false
-  /** The state after the current entry, of each partition that it concerns. */
-  #states: readonly State[] = []
 
   /** Checks an entry's commands. `isIntact` is false if the replica was corrupted on purpose. */
   onExecuted(log: GroupId, { kind, data }: Entry, { touched, results, isIntact }: Execution): void {
@@ -115,7 +114,6 @@ export class TransactionInvariants {
     }
     if (fresh.size === 0 || this.#isDisabled || kind !== 'command') return
     const { commands, groups } = decodeBody(data)
-    this.#states = Array.from(fresh.values(), ({ replica }) => replica.state)
     results.forEach((answer, i) => {
       const at = fresh.get(groups?.[i] ?? log)
       if (answer.type !== 'result' || at === undefined || commands[i]?.length === 0) return
@@ -123,27 +121,21 @@ export class TransactionInvariants {
       const isFollowed = commands.slice(i + 1).some((next) => sessionOf(next) !== command.session)
       const replicaOf = (group: GroupId) => fresh.get(group)?.replica
       this.#checkStep({ ...at, command, result: answer.result, isFollowed, replicaOf })
+      const ended = endedTokens(command.operation, answer.result)
+      this.#endLeases(at.parts, (token) => ended.includes(token))
     })
-    for (const state of this.#states) this.#endLeases(state)
-  }
-
-  /** Deletes the keys whose grants have ended, except those that a prepared transaction holds. */
-  #endLeases(state: State): void {
-    for (const [key, { wasKept }] of this.#withEndedLease(state)) {
-      const record = wasKept ? state.read(Buffer.from(key, 'latin1')) : undefined
-      if (record !== undefined && record.lease === undefined) this.keys.dropLease(key)
-      else if (!this.#partsOf(state.group).isHeld(key)) this.keys.remove(key)
+    // A restore ends grants too, and no grant may keep its keys by ending unreported.
+    for (const { parts, replica } of fresh.values()) {
+      const { locks } = replica.state
+      this.#endLeases(parts, (token) =>
+        [...locks.entries()].every(([, one]) => one.token !== token)
+      )
     }
   }
 
-  #withEndedLease({ group, locks }: State): ReturnType<KeyHistories['withEndedLease']> {
-    const isHeld = (token: number) => [...locks.entries()].some(([, one]) => one.token === token)
-    return this.keys.withEndedLease(group, isHeld)
-  }
-
-  /** Whether the key's grant ends in the current entry. Which command ends it is not known. */
-  #isEnding(key: string): boolean {
-    return this.#states.some((state) => this.#withEndedLease(state).some(([one]) => one === key))
+  /** Deletes the keys whose grants have ended, except those that a prepared transaction holds. */
+  #endLeases(parts: Parts, hasEnded: (token: number) => boolean): void {
+    this.keys.endLeases(parts.group, hasEnded, (key) => parts.isHeld(key))
   }
 
   /** Returns the logical time to pass to `checkRead`. */
@@ -390,7 +382,7 @@ export class TransactionInvariants {
   #applyParts(txn: TransactionState, parts: readonly Part[]): void {
     for (const { key, holds } of parts.flatMap(({ checks }) => checks)) {
       const revision = this.keys.revisionOf(key)
-      if (revision === undefined || holds(revision) || (holds(0) && this.#isEnding(key))) continue
+      if (revision === undefined || holds(revision)) continue
       fail(txn, `was committed although a condition fails: ${key} has revision ${revision}`)
     }
     this.keys.record(parts.flatMap(({ changes }) => changes))

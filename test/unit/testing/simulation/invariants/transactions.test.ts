@@ -29,10 +29,7 @@ let draws: number
 /** The fencing tokens of the grants that are held. */
 let tokens: number[]
 
-const LOCKS_AND_KEYS = {
-  locks: { entries: () => tokens.map((token) => ['', { token }]) } as never,
-  read: () => undefined
-}
+const locks = { entries: () => tokens.map((token) => ['', { token }]) } as never
 
 beforeEach(() => {
   invariants = new TransactionInvariants()
@@ -58,7 +55,7 @@ function run(
   const kept: ApplyResult = { type: 'result', result: actual }
   const lookup = (): ApplyResult | undefined => (isKept ? kept : undefined)
   const state = {
-    ...LOCKS_AND_KEYS,
+    locks,
     group,
     applied: entry,
     counter: number + draws,
@@ -248,7 +245,7 @@ test('accepts commands that consume several revisions, and their duplicates', ()
 
 test('ignores the results of a corrupted replica', () => {
   const state = {
-    ...LOCKS_AND_KEYS,
+    locks,
     group: ANCHOR,
     applied: { index: 1, term: 1 },
     counter: 1,
