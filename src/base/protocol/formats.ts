@@ -9,7 +9,7 @@ import { OPERATIONS, partsOf } from './operations.ts'
 import { decodeRead, encodeRead } from './read.ts'
 import type { Request, RequestKind } from './request.ts'
 import { REQUESTS } from './request.ts'
-import { decodeScanPage, encodeScanPage } from './scan.ts'
+import { decodeScanPage, encodeScanPage, marksLeases } from './scan.ts'
 import { ORDINARY_CHECKS_MAX, type Work } from './transaction.ts'
 import { decodeWatchResponse, encodeWatchResponse } from './watch.ts'
 
@@ -162,7 +162,7 @@ export const UNUSED_PAGES_SINCE = 3
 const BOUNDS_SINCE = 3
 
 /** The first version with leased keys and semaphores. */
-const LEASES_SINCE = 3
+export const LEASES_SINCE = 3
 
 export const CLOSE_SESSION_SINCE = OPERATIONS['close-session'].since
 
@@ -179,6 +179,8 @@ export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?
 export function commandSince(operation: Operation): number {
   if ('why' in operation && typeof operation.why !== 'string') return BOUNDS_SINCE
   if (operation.type === 'acquire' && operation.limit !== undefined) return LEASES_SINCE
+  if (operation.type === 'renew' && operation.entries.some(({ checksKey }) => checksKey))
+    return LEASES_SINCE
   const change = operation.type === 'change-cluster' ? changeSince(operation.change) : 1
   return Math.max(OPERATIONS[operation.type].since, change, ...partsOf(operation).map(workSince))
 }
@@ -211,6 +213,7 @@ function dataSince(operation: DataOperation): number {
 /** The version that a request requires. Throws Malformed if its command cannot be decoded. */
 export function requestSince({ kind, body }: Pick<Request, 'kind' | 'body'>): number {
   const since = REQUESTS[kind].since
+  if (kind === 'scan' && marksLeases(body)) return LEASES_SINCE
   if (kind !== 'mutate' || operationTypeOf(body) === undefined) return since
   return Math.max(since, commandSince(decodeCommand(body).operation))
 }

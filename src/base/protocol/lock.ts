@@ -30,6 +30,8 @@ export interface LockEntryId extends LockName {
 export interface Renewal extends LockEntryId {
   /** If absent, the entry keeps its TTL. */
   readonly ttlMs?: number
+  /** Asks whether the key with the lock's name is leased to the holder. */
+  readonly checksKey?: true
 }
 
 export interface LockExpiry extends LockEntryId {
@@ -74,6 +76,7 @@ const SHARED = 2
 const WAIT = 4
 const HAS_LIMIT = 8
 const HAS_TTL = 2
+const CHECKS_KEY = 4
 
 /** The holder of a lock. If the lock is shared, this is the one that has held it longest. */
 export interface LockHolder {
@@ -104,7 +107,8 @@ export type LockResult =
   | Lost
 
 export type RenewalStatus =
-  | { readonly type: 'held' }
+  /** `isKeyUnleased` is set only for a renewal with `checksKey`. */
+  | { readonly type: 'held'; readonly isKeyUnleased?: true }
   | { readonly type: 'queued'; readonly ahead: number }
   /** The waiter now holds the lock, and uses the token instead of its ticket. */
   | Granted
@@ -149,7 +153,7 @@ export const LOCK_RESULT = {
   left: 23,
   lost: 24
 } as const
-const RENEWAL_STATUS = { held: 1, queued: 2, granted: 3, lost: 4 } as const
+const RENEWAL_STATUS = { held: 1, queued: 2, granted: 3, lost: 4, unleased: 5 } as const
 
 const entriesSize = ({ entries }: { readonly entries: readonly LockName[] }): number =>
   entries.reduce((sum, { key }) => sum + key.length + 24, 8)
@@ -182,8 +186,9 @@ export const LOCK_CODECS: Codecs<LockOperation> = {
     size: entriesSize,
     write(writer, { entries }) {
       writer.varint(entries.length)
-      for (const { guard, key, number, ttlMs } of entries) {
-        writer.u8((guard ? GUARD : 0) | (ttlMs === undefined ? 0 : HAS_TTL))
+      for (const { guard, key, number, ttlMs, checksKey } of entries) {
+        const flags = (guard ? GUARD : 0) | (checksKey ? CHECKS_KEY : 0)
+        writer.u8(ttlMs === undefined ? flags : flags | HAS_TTL)
         writer.bytes(key).varint(number)
         if (ttlMs !== undefined) writer.varint(ttlMs)
       }
@@ -256,9 +261,10 @@ function readExpiry(reader: ByteReader): LockExpiry {
 }
 
 function readRenewal(reader: ByteReader): Renewal {
-  const flags = reader.flags(GUARD | HAS_TTL)
+  const flags = reader.flags(GUARD | HAS_TTL | CHECKS_KEY)
   const key = readKey(reader)
-  const entry = { guard: (flags & GUARD) !== 0, key, number: reader.varint() }
+  const id = { guard: (flags & GUARD) !== 0, key, number: reader.varint() }
+  const entry: Renewal = flags & CHECKS_KEY ? { ...id, checksKey: true } : id
   return flags & HAS_TTL ? { ...entry, ttlMs: readTtl(reader) } : entry
 }
 
@@ -377,7 +383,8 @@ export function decodeLockView(bytes: Uint8Array): LockView {
 }
 
 function writeRenewalStatus(writer: ByteWriter, status: RenewalStatus): void {
-  writer.u8(RENEWAL_STATUS[status.type])
+  const isUnleased = status.type === 'held' && status.isKeyUnleased
+  writer.u8(RENEWAL_STATUS[isUnleased ? 'unleased' : status.type])
   if (status.type === 'queued') writer.varint(status.ahead)
   if (status.type === 'granted') writer.varint(status.token).varint(status.ttlMs)
 }
@@ -387,6 +394,8 @@ function readRenewalStatus(reader: ByteReader): RenewalStatus {
   switch (kind) {
     case RENEWAL_STATUS.held:
       return { type: 'held' }
+    case RENEWAL_STATUS.unleased:
+      return { type: 'held', isKeyUnleased: true }
     case RENEWAL_STATUS.queued:
       return { type: 'queued', ahead: reader.varint() }
     case RENEWAL_STATUS.granted:

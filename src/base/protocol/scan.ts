@@ -14,6 +14,8 @@ export interface KeySpan {
 export interface ScanRequest extends KeySpan {
   readonly reverse: boolean
   readonly keysOnly: boolean
+  /** Asks for `isLeased` in the entries. Readers before version 3 know neither. */
+  readonly marksLeases?: boolean | undefined
   /** A page ends at whichever limit it reaches first. A single entry may exceed `bytesMax`. */
   readonly entriesMax: number
   readonly bytesMax: number
@@ -22,6 +24,7 @@ export interface ScanRequest extends KeySpan {
 /** With `keysOnly`, the value is empty. */
 export interface ScanEntry extends ReadRecord {
   readonly key: Uint8Array
+  readonly isLeased?: true
 }
 
 /** A consistent read of the first part of the span, in key order. */
@@ -38,17 +41,20 @@ export const BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
 const HAS_END = 1
 const REVERSE = 2
 const KEYS_ONLY = 4
+const MARKS_LEASES = 8
 const HAS_NEXT = 1
 const HAS_OBSERVED_EXPIRY = 2
 const EXPIRES = 1
 /** Sent only to receivers with protocol version 2 or later. */
 const HAS_ATTRIBUTES = 2
+const LEASED = 4
 
 /** Layout: flags u8 · entriesMax, bytesMax varints · start, optional end (length-prefixed). */
 export function encodeScan(scan: ScanRequest): Uint8Array {
   const { start, end, reverse, keysOnly, entriesMax, bytesMax } = scan
   const writer = new ByteWriter(start.length + (end?.length ?? 0) + 32)
-  writer.u8((end ? HAS_END : 0) | (reverse ? REVERSE : 0) | (keysOnly ? KEYS_ONLY : 0))
+  const flags = (end ? HAS_END : 0) | (reverse ? REVERSE : 0) | (keysOnly ? KEYS_ONLY : 0)
+  writer.u8(scan.marksLeases ? flags | MARKS_LEASES : flags)
   writer.varint(entriesMax).varint(bytesMax).bytes(start)
   if (end !== undefined) writer.bytes(end)
   return writer.finish()
@@ -58,7 +64,8 @@ export function encodeScan(scan: ScanRequest): Uint8Array {
 export function decodeScan(bytes: Uint8Array): ScanRequest {
   const reader = new ByteReader(bytes)
   const flags = reader.u8()
-  if (flags > (HAS_END | REVERSE | KEYS_ONLY)) throw new Malformed(`unknown scan flags ${flags}`)
+  if (flags > (HAS_END | REVERSE | KEYS_ONLY | MARKS_LEASES))
+    throw new Malformed(`unknown scan flags ${flags}`)
   const entriesMax = reader.varint()
   const bytesMax = reader.varint()
   if (entriesMax < 1 || entriesMax > SCAN_ENTRIES_MAX)
@@ -69,8 +76,12 @@ export function decodeScan(bytes: Uint8Array): ScanRequest {
   const end = flags & HAS_END ? reader.bytes(BOUND_BYTES_MAX) : undefined
   reader.end()
   const reverse = (flags & REVERSE) !== 0
-  return { start, end, reverse, keysOnly: (flags & KEYS_ONLY) !== 0, entriesMax, bytesMax }
+  const scan = { start, end, reverse, keysOnly: (flags & KEYS_ONLY) !== 0, entriesMax, bytesMax }
+  return flags & MARKS_LEASES ? { ...scan, marksLeases: true } : scan
 }
+
+/** Reads one flag of an encoded ScanRequest without validating it. */
+export const marksLeases = (scan: Uint8Array): boolean => ((scan[0] ?? 0) & MARKS_LEASES) !== 0
 
 /**
  * Layout: flags u8 · [next] · [observed expiry: revision, expiresAt] · count varint · entries.
@@ -86,11 +97,11 @@ export function encodeScanPage({ entries, next, observedExpiry }: ScanPage): Uin
   if (observedExpiry !== undefined)
     writer.varint(observedExpiry.revision).varint(observedExpiry.expiresAt)
   writer.varint(entries.length)
-  for (const { key, value, revision, expiresInMs, expiresAt, attributes } of entries) {
+  for (const { key, value, revision, expiresInMs, expiresAt, attributes, isLeased } of entries) {
     const expires = expiresInMs !== undefined && expiresAt !== undefined
     writer
       .bytes(key)
-      .u8((expires ? EXPIRES : 0) | (attributes ? HAS_ATTRIBUTES : 0))
+      .u8((expires ? EXPIRES : 0) | (attributes ? HAS_ATTRIBUTES : 0) | (isLeased ? LEASED : 0))
       .varint(revision)
     if (expires) writer.varint(expiresInMs).varint(expiresAt)
     if (attributes !== undefined) writer.raw(encodeAttributes(attributes))
@@ -118,12 +129,14 @@ function readEntry(reader: ByteReader): ScanEntry {
   const key = reader.bytes(KEY_BYTES_MAX)
   if (key.length === 0) throw new Malformed('empty key')
   const flags = reader.u8()
-  if (flags > (EXPIRES | HAS_ATTRIBUTES)) throw new Malformed(`unknown entry flags ${flags}`)
+  if (flags > (EXPIRES | HAS_ATTRIBUTES | LEASED))
+    throw new Malformed(`unknown entry flags ${flags}`)
   const revision = reader.varint()
   if (flags === 0) return { key, revision, value: reader.bytes(VALUE_BYTES_MAX) }
   const expiry = flags & EXPIRES ? { expiresInMs: reader.varint(), expiresAt: reader.varint() } : {}
   const more = flags & HAS_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}
-  return { key, revision, ...expiry, ...more, value: reader.bytes(VALUE_BYTES_MAX) }
+  const entry = { key, revision, ...expiry, ...more, value: reader.bytes(VALUE_BYTES_MAX) }
+  return flags & LEASED ? { ...entry, isLeased: true } : entry
 }
 
 /** The smallest key that is greater than `key`. */
