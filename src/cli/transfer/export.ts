@@ -1,5 +1,6 @@
 import { assert } from '../../base/platform/assert.ts'
 import { hasExpiryHeader } from '../../base/protocol/evaluation/databases.ts'
+import { LEASES_SINCE } from '../../base/protocol/formats.ts'
 import type { ScanEntry } from '../../base/protocol/scan.ts'
 import { groupsOf, keyPart, resolveRange } from '../../client/arguments.ts'
 import { backendOf } from '../../client/keymesh.ts'
@@ -33,9 +34,10 @@ export async function exportKeys(invocation: Invocation): Promise<CommandResult 
   } = invocation
   const isStream = file === STANDARD_STREAM
   const isQuiet = connection.isQuiet || (isStream && process.stdout.isTTY === true)
+  const omitted = { leased: 0 }
   const keys = await withRouter(connection, signal, (router) =>
     withProgress({ label: 'exporting', isQuiet }, async (progress) => {
-      const chunks = exportChunks(router, invocation, progress)
+      const chunks = exportChunks(router, invocation, progress, omitted)
       if (isStream) {
         for await (const chunk of chunks) if (!(await writeStdout(chunk))) break
       } else {
@@ -46,32 +48,46 @@ export async function exportKeys(invocation: Invocation): Promise<CommandResult 
       return progress.keys
     })
   )
-  if (isStream) return { type: 'streamed', exitCode: EXIT.done }
-  const plain = (): string => `exported ${formatCount(keys, 'key')}`
-  return { json: () => ({ keys }), plain, exitCode: EXIT.done }
+  const { leased } = omitted
+  const notes = leased > 0 ? [`omitted ${formatCount(leased, 'leased key')}`] : []
+  if (isStream) {
+    if (!connection.isQuiet) for (const note of notes) printMessage(note)
+    return { type: 'streamed', exitCode: EXIT.done }
+  }
+  const plain = (): string => [`exported ${formatCount(keys, 'key')}`, ...notes].join('; ')
+  return {
+    json: () => ({ keys, ...(leased > 0 && { omitted: leased }) }),
+    plain,
+    exitCode: EXIT.done
+  }
 }
 
+/** Omits leased keys, because nothing would ever delete their imported copies. */
 async function* exportChunks(
   router: RequestRouter,
   { args: [file = ''], values, connection, signal }: Invocation,
-  progress: Progress
+  progress: Progress,
+  omitted: { leased: number }
 ): AsyncIterable<Uint8Array> {
   const byExtension = /\.csv$/i.test(file) ? 'csv' : 'jsonl'
   const format = (values.get('format') ?? byExtension) === 'csv' ? CSV : JSON_LINES
   const prefix = parseKeyPart('--prefix', String(values.get('prefix') ?? ''), false)
   const range = resolveRange(NO_PREFIX, { prefix })
   assert(router.view !== undefined, 'the connected client has no cluster view')
-  const groups = groupsOf(range, router.view.map.settings.partitions)
+  const { settings, clusterVersion } = router.view.map
+  const groups = groupsOf(range, settings.partitions)
   const all = { reverse: false, keysOnly: false, limit: undefined, consistency: 'strong' } as const
   const { context } = backendOf(router)
   const stream = new ScanStream(
     context,
-    { ...all, span: range.span, groups },
+    { ...all, span: range.span, groups, marksLeases: clusterVersion >= LEASES_SINCE },
     { timeoutMs: connection.timeoutMs }
   )
   yield Buffer.from(format.header)
   const readRedis = (entry: ScanEntry) => redisRows(entry, context, { connection, signal })
-  for await (const entries of batchesOf(stream, signal)) {
+  for await (const batch of batchesOf(stream, signal)) {
+    const entries = batch.filter(({ isLeased }) => !isLeased)
+    omitted.leased += batch.length - entries.length
     for await (const rows of rowsOf(entries, readRedis)) {
       const chunk = Buffer.from(rows.map(format.write).join(''))
       progress.keys += rows.filter(({ append }) => append === undefined).length

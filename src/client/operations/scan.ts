@@ -68,6 +68,8 @@ export interface StreamQuery extends ScanQuery {
    * prefix. Equal keys are returned in the order of this list.
    */
   readonly prefixes?: readonly ScanPrefix[] | undefined
+  /** As in ScanRequest. */
+  readonly marksLeases?: boolean
 }
 
 export interface StreamEntry extends ScanEntry {
@@ -159,7 +161,7 @@ function entriesOfPart(limit: number, fraction: number): number {
 /** Merges the keys of all groups in order, prefetching at most one page per group. */
 export class ScanStream {
   readonly #context: ScanContext
-  readonly #query: ScanQuery
+  readonly #query: StreamQuery
   readonly #options: StreamOptions
   readonly #sources: readonly StreamSource[]
   readonly #pageBytes: number
@@ -283,10 +285,11 @@ export class ScanStream {
   }
 
   #fetchPage(source: StreamSource, rest: KeySpan, deadline: number): void {
-    const { reverse, keysOnly, consistency, minApplied } = this.#query
+    const { reverse, keysOnly, marksLeases, consistency, minApplied } = this.#query
     const { prefix, group, entriesMax } = source
     const { start, end } = prefix === undefined ? rest : prefixedSpan(prefix.bytes, rest)
-    const scan = { start, end, reverse, keysOnly, entriesMax, bytesMax: this.#pageBytes }
+    const bytesMax = this.#pageBytes
+    const scan = { start, end, reverse, keysOnly, marksLeases, entriesMax, bytesMax }
     const session = minApplied === undefined ? {} : { minApplied }
     // Batch only the requests for first pages. Later pages are large, so each should be delivered
     // as soon as it is ready.
@@ -307,13 +310,13 @@ export class ScanStream {
 
   /** Fetches the first pages of `groups`. A group that the node does not serve is fetched alone. */
   #fetchMerged(context: PageContext<'merged-scan'>, groups: readonly MergedGroup[]): void {
-    const { span, reverse, keysOnly, consistency } = this.#query
+    const { span, reverse, keysOnly, marksLeases, consistency } = this.#query
     const byGroup = new Map(this.#sources.map((source) => [source.group, source]))
     const sources = groups.map(({ group }) => byGroup.get(group) as StreamSource)
     const { length } = this.#sources
     const entriesMax = entriesOfPart(this.#remaining, groups.length / length)
     const share = Math.min(entriesMax, entriesFor(this.#remaining, length, STREAM_SPARE_ENTRIES))
-    const scan = { ...span, reverse, keysOnly, entriesMax, bytesMax: this.#pageBytes }
+    const scan = { ...span, reverse, keysOnly, marksLeases, entriesMax, bytesMax: this.#pageBytes }
     const operation = { kind: 'merged-scan', groups, scan, share, consistency } as const
     const options = { deadline: this.#deadline(), trace: this.#options.trace }
     let cancel: Cancel | undefined

@@ -23,6 +23,11 @@ interface ReadSource {
   readonly absentSince: Index
 }
 
+interface KeyResponder extends Responder {
+  /** Gets the record just before the reply, which does not have all of its fields. */
+  onRecord?(record: KeyRecord | undefined): void
+}
+
 export class LeaderReads {
   readonly #replica: LeaderReplica
   readonly #readIndex: ReadIndex
@@ -32,7 +37,7 @@ export class LeaderReads {
     this.#readIndex = readIndex
   }
 
-  get(key: Uint8Array, responder: Responder): void {
+  get(key: Uint8Array, responder: KeyResponder): void {
     this.confirm(responder, () => this.serve(key, responder))
   }
 
@@ -60,7 +65,7 @@ export class LeaderReads {
   }
 
   /** Reads `key` from the local state without confirming leadership. */
-  serve(key: Uint8Array, responder: Responder): void {
+  serve(key: Uint8Array, responder: KeyResponder): void {
     const { state, intentWaits } = this.#replica
     const old = state.read(key)
     const intent = state.transactions.intentOn(key)
@@ -77,10 +82,11 @@ export class LeaderReads {
     })
   }
 
-  #respond(record: KeyRecord | undefined, source: ReadSource, responder: Responder): void {
+  #respond(record: KeyRecord | undefined, source: ReadSource, responder: KeyResponder): void {
     const { state, clock } = this.#replica
     const now = record?.expiresAt === undefined ? state.time : clock.now()
     if (record?.expiresAt === undefined || now < record.expiresAt) {
+      responder.onRecord?.(record)
       responder.respond(ok(source.applied, encodeRead(record, now, source.absentSince)))
       return
     }
@@ -92,7 +98,7 @@ export class LeaderReads {
    * with a slower clock could return a key that was already reported as expired. If a transaction
    * holds the key, the key cannot expire yet, so the read waits for the transaction instead.
    */
-  #expire(key: Uint8Array, responder: Responder): void {
+  #expire(key: Uint8Array, responder: KeyResponder): void {
     // This replica may have lost leadership while it queried a transaction's status. Reply now,
     // because a read queued on a follower would never finish.
     if (!this.#replica.isLeader) {
@@ -112,13 +118,15 @@ export class LeaderReads {
     this.#replica.intentWaits.wait(holder, responder, () => this.get(key, responder))
   }
 
-  #serveExpired(key: Uint8Array, responder: Responder): void {
+  #serveExpired(key: Uint8Array, responder: KeyResponder): void {
     const { state } = this.#replica
     if (state.transactions.holderOf(key) !== undefined) {
       this.#expire(key, responder)
       return
     }
-    const body = encodeRead(state.read(key), state.time, state.absentSince(key))
+    const record = state.read(key)
+    responder.onRecord?.(record)
+    const body = encodeRead(record, state.time, state.absentSince(key))
     responder.respond(ok(state.applied.index, body))
   }
 }

@@ -47,6 +47,9 @@ const STATUS_QUERIES_MAX = 64
 /** The approximate size of an entry without its key and value. */
 const ENTRY_BYTES = 16
 const NO_VALUE = new Uint8Array(0)
+const UNMARKED: LeaseMark = {}
+
+type LeaseMark = Pick<ScanEntry, 'isLeased'>
 
 /** A page without its expired keys, not yet checked against the pending writes of transactions. */
 interface VisiblePage {
@@ -291,8 +294,12 @@ export class Scans {
     const { reverse, start, end } = request
     // In a reverse scan, `end` is the key to read plus a trailing zero byte, so drop that byte.
     const key = reverse ? (end?.subarray(0, -1) ?? start) : start
+    let mark = UNMARKED
     replica.leaderReads.get(key, {
-      respond: (answer) => responder.respond(singleKeyPage(answer, key, request)),
+      onRecord: (record) => {
+        mark = markOf(record?.lease, request)
+      },
+      respond: (answer) => responder.respond(singleKeyPage(answer, { key, ...mark }, request)),
       isExpired: (now) => responder.isExpired(now)
     })
   }
@@ -338,12 +345,20 @@ function sendPage({ responder, onPage }: Scan, served: ServedPage): void {
   else responder.respond({ ...ok(applied, encodeScanPage(page)), waitMs })
 }
 
-function singleKeyPage(answer: ReplyContent, key: Uint8Array, request: ScanRequest): ReplyContent {
+function markOf(lease: number | undefined, { marksLeases }: ScanRequest): LeaseMark {
+  return marksLeases && lease !== undefined ? { isLeased: true } : UNMARKED
+}
+
+function singleKeyPage(
+  answer: ReplyContent,
+  entry: Pick<ScanEntry, 'key' | 'isLeased'>,
+  request: ScanRequest
+): ReplyContent {
   if (answer.outcome !== 'ok') return answer
   const { record, observedExpiry } = decodeRead(answer.body)
   const value = request.keysOnly ? new Uint8Array(0) : (record?.value ?? new Uint8Array(0))
-  const entries: readonly ScanEntry[] = record === undefined ? [] : [{ ...record, key, value }]
-  const page = { entries, next: boundAfter(key, request), observedExpiry }
+  const entries: readonly ScanEntry[] = record === undefined ? [] : [{ ...record, ...entry, value }]
+  const page = { entries, next: boundAfter(entry.key, request), observedExpiry }
   return { ...answer, body: encodeScanPage(page) }
 }
 
@@ -364,7 +379,7 @@ function visiblePage(
   let bytes = 0
   for (const [at, stored] of rows.entries) {
     const key = userKeyOf(at)
-    const { value, revision, expiresAt, attributes } = decodeRecord(stored)
+    const { value, revision, expiresAt, attributes, lease } = decodeRecord(stored)
     if (point.flushed.has(key, revision)) continue
     if (expiresAt !== undefined) {
       const since = heldKeys.size === 0 ? undefined : heldKeys.get(keyText(key))?.since
@@ -381,12 +396,13 @@ function visiblePage(
     const isFull = entries.length >= entriesMax || (entries.length > 0 && bytes > bytesMax)
     if (isFull) return { entries, next: boundAt(key, request), observedExpiry }
     const entry = { key, value: returnedValue, revision }
-    if (expiresAt === undefined && attributes === undefined) entries.push(entry)
+    if (expiresAt === undefined && attributes === undefined && lease === undefined)
+      entries.push(entry)
     else {
       const expiry =
         expiresAt === undefined ? {} : { expiresInMs: expiresAt - point.now, expiresAt }
       const more = attributes === undefined ? {} : { attributes }
-      entries.push({ ...entry, ...expiry, ...more })
+      entries.push({ ...entry, ...expiry, ...more, ...markOf(lease, request) })
     }
   }
   const next = rows.next === undefined ? undefined : userKeyOf(rows.next)

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { runCommand } from '../command.ts'
+import { BIN, runCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
 test('import writes all lines or none, and export returns them', async () => {
@@ -23,9 +23,11 @@ test('import writes all lines or none, and export returns them', async () => {
   const input = [...lines, ...repeated].map((line) => JSON.stringify(line)).join('\n')
 
   expect(await keymesh(['import'], `${input}\n{}`, 2)).toContain('Line 3005: the key is missing')
-  expect(await keymesh(['import', '--dry-run'], input)).toContain('would import 3,003 keys')
+  expect(await keymesh(['import', '--dry-run'], input)).toContain('would import 703 keys')
   expect(await keymesh(['export'])).toBe('')
-  expect(await keymesh(['import'], input)).toBe('imported 3,003 keys; skipped 1 expired key\n')
+  expect(await keymesh(['import'], input)).toBe(
+    'imported 703 keys; dropped 2,300 duplicates; skipped 1 expired key\n'
+  )
   expect(await keymesh(['get', 'r/0'])).toBe('2800')
 
   const file = join(sandbox.directory, 'all.csv')
@@ -37,4 +39,11 @@ test('import writes all lines or none, and export returns them', async () => {
     { ...lines[1], key: 'b/2', expiresAt: expect.stringMatching(/^2100-01-01T/) },
     { ...lines[2], key: 'b/3' }
   ])
+
+  const whileLeased = ['lock', 'b/0', '--value', 'here', '--', process.execPath, BIN, 'export']
+  const report = await keymesh([...whileLeased, '--prefix', 'b/', file])
+  expect(report).toBe('exported 3 keys; omitted 1 leased key\n')
+  const piped = await runCommand([...whileLeased, '--prefix', 'b/0'], { environment })
+  expect(piped.stdout.toString()).toBe('')
+  expect(piped.stderr).toContain('keymesh: omitted 1 leased key\n')
 })
