@@ -3,16 +3,18 @@ import type { Key, KeyMesh, Lock, LockOptions } from './api.ts'
 import { checkNames, checkValue } from './arguments.ts'
 import { bytes } from './codecs.ts'
 import { type ClientInternals, internalsOf } from './internals.ts'
+import { keepLeased } from './keep-leased.ts'
 import { checkLockOptions, LockHandle } from './locks.ts'
 import { isHeld, releaseGrant } from './operations/lock-acquire.ts'
 import type { HeldLock } from './operations/lock-manager.ts'
 import type { Grant, LockOutcome, LockSpec } from './operations/lock-renewal.ts'
 import { followsAbort, hasCode, isTemporary, toPromise } from './promises.ts'
 import type { OnOutcome } from './routing/types.ts'
+import { tracePromise } from './tracing.ts'
 
 /** Options of `hold`. */
 export interface HoldOptions<V = unknown> extends Pick<LockOptions, 'ttl' | 'owner' | 'limit'> {
-  /** Stored under the lock's key for as long as the lock is held. */
+  /** Stored under the lock's key while the lock is held, and again if it is deleted or replaced. */
   value?: V
   /** Ends `hold`, which aborts the callback's `lock.signal`, releases the lock and resolves. */
   signal?: AbortSignal
@@ -51,13 +53,14 @@ export async function hold<V>(
   const { signal, request } = checkLockOptions({ ...lockOptions, wait: Number.POSITIVE_INFINITY })
   if ('value' in options && request.shared)
     throw invalid('value and limit cannot be combined, because all holders would write one key')
-  await new Holder(kv.namespace('', { codec: bytes }), client, {
+  const holder = new Holder(kv.namespace('', { codec: bytes }), client, {
     spec: { ...request, key: client.namespace.fullKey(key) },
     key: typeof key === 'string' ? key : new Uint8Array(key),
     value: 'value' in options ? checkValue(client.namespace.codec, value as V) : undefined,
     signal,
     run
-  }).run()
+  })
+  await tracePromise('hold', [key, options], () => holder.run())
 }
 
 class Holder {
@@ -113,6 +116,8 @@ class Holder {
       if (!held.isLost) return true
     } catch (error) {
       if (held.isLost && followsAbort(error, held.signal)) return false
+      const isUnwritten = this.#candidacy.value !== undefined && this.#writtenToken !== grant.token
+      if (isUnwritten && hasCode(error, 'contention')) return false
       // While this grant is held, the failed fence was that of another lock.
       if (!hasCode(error, 'fenced') || (await this.#renew())) throw error
     } finally {
@@ -125,18 +130,27 @@ class Holder {
     const { key, value, signal, run } = this.#candidacy
     const lock = new LockHandle(key, held)
     const interrupt = (): void => held.interrupt(signal?.reason)
+    const unwritable = new AbortController()
     signal?.throwIfAborted()
     signal?.addEventListener('abort', interrupt, { once: true })
     try {
-      if (value !== undefined && this.#writtenToken !== lock.token) {
-        await this.#kv.put(key, value, { lease: lock, signal: lock.signal })
+      if (value !== undefined) {
+        if (this.#writtenToken !== lock.token)
+          await this.#kv.put(key, value, { lease: lock, signal: lock.signal })
         this.#writtenToken = lock.token
+        keepLeased(this.#kv, lock, value, (error) => {
+          unwritable.abort(error)
+          held.interrupt(error)
+        })
       }
       lock.signal.throwIfAborted()
       await run(lock)
+    } catch (error) {
+      if (!unwritable.signal.aborted || !followsAbort(error, lock.signal)) throw error
     } finally {
       signal?.removeEventListener('abort', interrupt)
     }
+    unwritable.signal.throwIfAborted()
   }
 
   async #acquire(): Promise<Grant> {

@@ -66,6 +66,10 @@ export class LockHandle implements Lock {
     return this.#lease.signal
   }
 
+  onceKeyUnleased(listener: () => void): void {
+    this.#lease.onceKeyUnleased(listener)
+  }
+
   /** Returns another handle of the same lock. Throws lock_lost if it is no longer held. */
   share(): LockHandle {
     if (!this.#isDetached && this.#lease.isHeld) return new LockHandle(this.key, this.#lease)

@@ -4,6 +4,7 @@ const LEASES = 'src/core/state/leases.ts'
 const LOCKS = 'src/core/state/locks.ts'
 const STATE_TEST = 'test/unit/core/state/leases.test.ts'
 const HOLD_TEST = 'test/simulation/recipes/hold.test.ts'
+const SCAN_TEST = 'test/simulation/requests/leased-scans.test.ts'
 const CLAIM = 'src/layers/queue/claim.ts'
 const DISPATCH_TEST = 'test/simulation/recipes/dispatch.test.ts'
 const QUEUE_TEST = 'test/simulation/recipes/queue.test.ts'
@@ -47,6 +48,16 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     file: 'src/client/hold.ts',
     from: 'if (!(await this.#renew())) this.#grant = await this.#acquire()',
     to: 'this.#grant = await this.#acquire()'
+  }),
+  mutant('M1807', 'hold does not notice that its key is gone', HOLD_TEST, {
+    file: LOCKS,
+    from: 'checksKey && !this.#leases.has(number, lock.key)',
+    to: 'undefined'
+  }),
+  mutant('M1808', 'a scan does not mark a leased key that it reads alone', SCAN_TEST, {
+    file: 'src/core/replication/scans.ts',
+    from: 'mark = markOf(record?.lease, request)',
+    to: ''
   }),
   mutant('M1810', 'a job is completed without its lock', QUEUE_TEST, {
     file: CLAIM,

@@ -2,9 +2,11 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { constants, hostname } from 'node:os'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
+import { errorMessage } from '../../base/platform/errors.ts'
 import { LOCK_WAIT_MS_MAX } from '../../base/protocol/limits.ts'
 import type { Lock, LockOptions, LockStatus } from '../../client/api.ts'
-import { LOCK_TTL_MS_DEFAULT } from '../../client/locks.ts'
+import { keepLeased } from '../../client/keep-leased.ts'
+import { LOCK_TTL_MS_DEFAULT, type LockHandle } from '../../client/locks.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
 import { ignoresHangUp } from '../hang-up.ts'
@@ -50,7 +52,12 @@ export async function lock({
   const value = parseValue(values, options)
   return await withClient(connection, signal, async (kv, call) => {
     await using heldLock = await kv.lock(key, { ...call, ...options })
-    if (value !== undefined) await kv.put(key, value, { ...call, lease: heldLock })
+    if (value !== undefined) {
+      await kv.put(key, value, { ...call, lease: heldLock })
+      keepLeased(kv, heldLock as LockHandle, value, (error) =>
+        printMessage(`cannot store --value again after the key changed: ${errorMessage(error)}`)
+      )
+    }
     const ttlMs = options.ttl ?? LOCK_TTL_MS_DEFAULT
     return { type: 'streamed', exitCode: await runUnderLock({ heldLock, name, ttlMs }, command) }
   })

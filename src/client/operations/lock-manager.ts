@@ -106,6 +106,7 @@ export class HeldLock implements RenewalListener {
   #state: LockState = 'held'
   #abortReason: Failure | undefined
   #onReleased: OnReleased[] = []
+  #onKeyUnleased: (() => void) | undefined
 
   constructor(context: BaseContext, grant: Grant, deps: HeldLockDeps) {
     this.grant = grant
@@ -182,8 +183,21 @@ export class HeldLock implements RenewalListener {
     }
   }
 
+  /** Calls `listener` once a renewal finds that the lock's own key is not leased to this grant. */
+  onceKeyUnleased(listener: () => void): void {
+    this.#onKeyUnleased = listener
+  }
+
+  get checksKey(): boolean {
+    return this.#onKeyUnleased !== undefined
+  }
+
   onStatus(status: RenewalStatus): void {
     if (status.type === 'lost' && this.#state === 'held') this.#lose(LOCK_LOST)
+    if (status.type !== 'held' || !status.isKeyUnleased) return
+    const listener = this.#onKeyUnleased
+    this.#onKeyUnleased = undefined
+    listener?.()
   }
 
   onExpired(): void {

@@ -3,7 +3,12 @@ import { probe } from '../../base/platform/code-probe.ts'
 import { CODES, type Failure, failure, isDenial } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { LOCK_BATCH_MAX } from '../../base/protocol/limits.ts'
-import type { LockEntryId, LockName, RenewalStatus } from '../../base/protocol/lock.ts'
+import type {
+  LockEntryId,
+  LockName,
+  Renewal as RenewalRequest,
+  RenewalStatus
+} from '../../base/protocol/lock.ts'
 import { type TimerEntry, TimerQueue } from '../routing/timer-queue.ts'
 import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
 import type { BaseContext } from './queued-call.ts'
@@ -48,6 +53,8 @@ export const NOT_RENEWED = failure(
 )
 
 export interface RenewalListener {
+  /** Whether the next renewal asks if the key with the lock's name is leased to the holder. */
+  readonly checksKey?: boolean
   onStatus(status: RenewalStatus, info: ReplyInfo): void
   /** A held lock was not renewed in time and must be treated as lost. */
   onExpired(): void
@@ -246,7 +253,7 @@ export class Renewals {
 
   #send(group: GroupId, entries: readonly RenewedEntry[], now: number): void {
     this.#renewing.add(group)
-    const operation = { type: 'renew', entries: entries.map(nameAndNumber) } as const
+    const operation = { type: 'renew', entries: entries.map(requestOf) } as const
     const timeoutMs = Math.max(1, shortestTtl(entries) * TIMEOUT_SHARE)
     // Renewals bypass the throttle: otherwise overload would make holders lose their locks.
     const call = { timeoutMs, admitted: true }
@@ -313,8 +320,8 @@ export class Renewals {
   }
 }
 
-function nameAndNumber({ key, guard, number }: RenewedEntry): LockEntryId {
-  return { key, guard, number }
+function requestOf({ key, guard, number, listener }: RenewedEntry): RenewalRequest {
+  return listener.checksKey ? { key, guard, number, checksKey: true } : { key, guard, number }
 }
 
 function shortestTtl(all: readonly RenewedEntry[]): number {

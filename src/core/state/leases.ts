@@ -32,6 +32,10 @@ export class Leases {
     return this.#deps.keys.leases.keysOf(token)
   }
 
+  has(token: number, key: Uint8Array): boolean {
+    return this.keysOf(token).some((one) => equalBytes(one, key))
+  }
+
   hasEnded(record: KeyRecord | undefined): boolean {
     return record?.lease !== undefined && this.keysOf(record.lease).length === 0
   }

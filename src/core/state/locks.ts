@@ -345,7 +345,7 @@ export class Locks {
     return lock !== undefined && lock.holders.length + lock.queue.length >= entriesPerLockMax
   }
 
-  #renew({ number, ttlMs, ...name }: Renewal): RenewalStatus {
+  #renew({ number, ttlMs, checksKey, ...name }: Renewal): RenewalStatus {
     const lock = this.#find(name)
     if (lock === undefined) return LOST
     const holder = holderOf(lock, number)
@@ -357,7 +357,9 @@ export class Locks {
     if (ttlMs !== undefined) entry.ttlMs = ttlMs
     this.#restartTtl(lock, entry)
     if (holder === undefined) return { type: 'queued', ahead }
-    return holder.token === number ? { type: 'held' } : grantOf(holder)
+    if (holder.token !== number) return grantOf(holder)
+    const isKeyUnleased = checksKey && !this.#leases.has(number, lock.key)
+    return isKeyUnleased ? { type: 'held', isKeyUnleased } : { type: 'held' }
   }
 
   #grant(lock: LockRecord, entry: LockEntry, time: number): Granted {

@@ -219,6 +219,10 @@ test('--value lasts as long as the command, and --status shows a semaphore', asy
   const inside = ['--', process.execPath, BIN]
   expect(await run('lock', 'v', '--value', 'here', ...inside, 'get', 'v')).toEqual([0, 'here'])
   expect(await run('get', 'v')).toEqual([1, ''])
+  const script =
+    '"$@" delete v >/dev/null; for i in 1 2 3 4 5; do "$@" get v && exit; sleep 1; done'
+  const deleting = ['--', 'sh', '-c', script, 'sh', process.execPath, BIN]
+  expect(await run('lock', 'v', '--value', 'back', '--ttl', '3s', ...deleting)).toEqual([0, 'back'])
   const status = ['lock', 's', '--status']
   const held = expect.stringMatching(/^held by "Ada" with token .* holders: 1 of 3, waiting: 0$/)
   expect(await run('lock', 's', '--limit', '3', '--owner', 'Ada', ...inside, ...status)).toEqual([

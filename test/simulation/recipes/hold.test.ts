@@ -111,3 +111,35 @@ test('errors of the callback and of the arguments reach the caller', async () =>
     expect(await kv.scan({ prefix: '{s}' }).next()).toMatchObject({ done: true })
   })
 })
+
+test('a key that was deleted or overwritten returns, and its holder keeps the lock', async () => {
+  await simulate({ ...SMALL, nodes: 1 }, async (sim) => {
+    const [other, instance] = sim.clients
+    const events = await follow(other, 'api/')
+    const locks: Lock[] = []
+    const holding = hold(instance, 'api/1', { value: 'a', ttl: 3_000 }, async (lock) => {
+      locks.push(lock)
+      await instance.runtime.sleep(1e6, { signal: lock.signal })
+    })
+    await until(sim, () => locks.length > 0)
+    const eventsAfter = async (change: Promise<unknown>): Promise<string[]> => {
+      events.length = 0
+      await change
+      await sim.sleep(1_200)
+      return events
+    }
+    await sim.sleep(100)
+    expect(await eventsAfter(other.delete('api/1'))).toEqual(['delete api/1', 'put api/1 a'])
+    expect(await eventsAfter(other.put('api/1', 'b'))).toEqual(['put api/1 b', 'put api/1 a'])
+    const lease = locks[0] as Lock
+    expect(await eventsAfter(instance.put('api/1', 'c', { lease }))).toEqual(['put api/1 c'])
+
+    // Without room for the key, `hold` must not go on as if it were registered.
+    await other.delete('api/1')
+    await Promise.all([
+      expect(holding).rejects.toMatchObject({ code: 'too_large' }),
+      ...Array.from({ length: 128 }, (_, i) => other.put(`{api/1}${i}`, i, { lease }))
+    ])
+    expect([locks.length, await other.lockStatus('api/1')]).toMatchObject([1, { held: false }])
+  })
+})

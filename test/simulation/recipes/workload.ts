@@ -97,7 +97,10 @@ export class RecipeWorkload {
     }
   }
 
-  /** The transactions also hold leased keys, which then have to wait for their decision. */
+  /**
+   * The transactions also hold leased keys, which then have to wait for their decision. Now and
+   * then the registration is deleted, which `hold` has to undo.
+   */
   async #order(kv: KeyMesh, name: string): Promise<void> {
     const charges = queue<string>(kv, 'charges')
     const { random, sleep } = kv.runtime
@@ -109,6 +112,7 @@ export class RecipeWorkload {
         charges.add(tx, order, { delay: random() < 0.3 ? Math.ceil(random() * 1_000) : 0 })
       })
       await placed.then(() => void this.#orders.push(order), unlessTemporary)
+      if (random() < 0.05) await kv.delete(`api/${name}`).catch(unlessTemporary)
       await sleep(400 * random())
     }
   }

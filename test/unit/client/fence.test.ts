@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { ConflictError } from '../../../src/base/protocol/errors.ts'
 import type { Lock } from '../../../src/client/api.ts'
+import { hold } from '../../../src/client/hold.ts'
 import { type Fixture, open } from './open-model.ts'
 
 /** Returns a client with a held lock, and an earlier, released grant of the same lock. */
@@ -72,7 +73,8 @@ test('fenced takes precedence over other failures, in any order of checks', asyn
 test('a stale token is reported even if the key cannot be read', async () => {
   const { store, kv, settle, old } = await withLocks()
   store.isLost = (operation) => operation.kind === 'get'
-  await expect(settle(kv.put('a', 1, { fence: old, timeout: 500 }))).rejects.toMatchObject(FENCED)
+  const put = kv.put('a', 1, { fence: old, ifRevision: 0, timeout: 500 })
+  await expect(settle(put)).rejects.toMatchObject(FENCED)
 })
 
 test('a failed condition is reported even if the key keeps changing', async () => {
@@ -179,4 +181,14 @@ test('the outcome is not_applied if no write was sent', async () => {
   await expect(settle(kv.txn(request, { timeout: 500 }))).rejects.toMatchObject(notApplied)
   const moved = kv.put('a', 2, { fence: lock, ifRevision: 99, timeout: 500 })
   await expect(settle(moved)).rejects.toMatchObject(notApplied)
+})
+
+test('hold outlasts contention for its key', async () => {
+  const { store, kv, settle } = open()
+  store.faultRates = { abort: 100, unknown: 0, fail: 0 }
+  store.timers.after(1_500, () => {
+    store.faultRates = { abort: 0, unknown: 0, fail: 0 }
+  })
+  await settle(hold(kv, 'a', { value: 1 }, () => {}))
+  expect(store.text('a')).toBe('1')
 })
