@@ -4,6 +4,7 @@ import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
 import { JOB_KEYS } from '../../base/protocol/queue.ts'
 import type { CallOptions, KeyMesh, Tx } from '../../client/api.ts'
 import { checkInteger, checkNames, checkValue, describeArgument } from '../../client/arguments.ts'
+import { traceCalls } from '../../client/tracing.ts'
 import { TxView } from '../../client/transaction-attempt.ts'
 import type {
   AddOptions,
@@ -100,6 +101,8 @@ class JobQueue<T, V> implements Queue<T, V> {
     }, options)
   }
 }
+
+traceCalls(JobQueue.prototype, { prefix: 'queue.', iterators: ['deadLetters'], except: ['add'] })
 
 function checkId(id: string): string {
   if (typeof id === 'string') return id

@@ -1,7 +1,9 @@
 import { channel, tracingChannel } from 'node:diagnostics_channel'
 import { expect, test } from 'vitest'
 import type { TransportHandlers } from '../../../src/base/transport/transport.ts'
+import { hold } from '../../../src/client/hold.ts'
 import { type CallTrace, traceConnections } from '../../../src/client/tracing.ts'
+import { queue } from '../../../src/layers/queue/queue.ts'
 import { errorOf, ONE_NODE, runProgram } from './program.ts'
 
 test('count and clear cover their range, however long that takes', async () => {
@@ -40,10 +42,13 @@ test('each call is traced once, without its keys and values', async () => {
     await runtime.sleep(1)
     for await (const _ of kv.watch({})) break
     await runtime.sleep(1)
+    await hold(kv, 'secret', {}, ignore)
+    await queue(kv, 'q').discard('secret')
   }).finally(() => tracingChannel('keymesh:call').unsubscribe(subscriber))
   expect(lines.join(', ')).toBe(
     'start put, end put, start get, end get, start touch, error touch, end touch, ' +
-      'start scan, end scan, start watch, end watch'
+      'start scan, end scan, start watch, end watch, start hold, end hold, ' +
+      'start queue.discard, start transaction, end transaction, end queue.discard'
   )
   expect(JSON.stringify(messages)).not.toContain('secret')
   expect(messages[0]?.args).toEqual(['secret', 'secret'])
