@@ -1,4 +1,3 @@
-import { assert } from '../../base/platform/assert.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
@@ -13,6 +12,8 @@ import type { TransactionOutcome, TransactionRequest } from './transaction-steps
 export interface FencedChange {
   readonly fence: LockCheck
   readonly operation: DataOperation
+  /** Makes `fenced` report the key's revision, which has to be read for that. */
+  readonly readsRevision?: boolean
 }
 
 export type FencedOutcome =
@@ -35,8 +36,7 @@ export function writeFenced(
   options: RequestOptions,
   done: (outcome: FencedOutcome) => void
 ): Cancel {
-  const request = { ...fencedTransaction(change), isFencedWrite: true }
-  return runTransaction(context, request, options, (outcome) => {
+  return runTransaction(context, fencedTransaction(change), options, (outcome) => {
     const result = outcome.ok ? undefined : RESULTS[outcome.failure.code]
     done(result ? { ok: true, result, groups: outcome.groups ?? [] } : fencedOutcome(outcome))
   })
@@ -46,12 +46,14 @@ export function writeFenced(
  * If a condition fails, the transaction reads the key's revision for the error. Do not change its
  * form: its digest is stored with idempotency keys.
  */
-export function fencedTransaction({ fence, operation }: FencedChange): TransactionRequest {
+export function fencedTransaction(change: FencedChange): TransactionRequest {
+  const { fence, operation, readsRevision } = change
   const { ifRevision, ...step } = operation
   const { key } = operation
   const condition: Check[] =
     ifRevision === undefined ? [] : [{ type: 'revision', key, revision: ifRevision }]
-  return { if: [fence, ...condition], steps: [step], otherwise: [{ type: 'get', key }] }
+  const otherwise = readsRevision || condition.length > 0 ? [{ type: 'get', key } as const] : []
+  return { if: [fence, ...condition], steps: [step], otherwise, isFencedWrite: true }
 }
 
 /** Converts the outcome of a `fencedTransaction`. `fenced` takes precedence over `conflict`. */
@@ -62,7 +64,7 @@ export function fencedOutcome(outcome: TransactionOutcome): FencedOutcome {
     groups,
     results: [result]
   } = outcome
-  assert(result !== undefined, 'each branch of a fenced write has one step')
+  if (result === undefined) return { ok: false, failure: FENCED, groups }
   if (result.type !== 'got') return { ok: true, result, groups }
   const revision = result.record?.revision ?? 0
   // Condition 0 checks that the lock is still held.

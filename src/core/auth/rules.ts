@@ -131,14 +131,13 @@ const KEYLESS_ACTIONS = {
  * Requires the permissions for both branches, so that a refusal cannot depend on the stored data.
  */
 export function transactionAction(request: TransactionRequest): Action {
-  return workAction(request.if, [...request.steps, ...request.otherwise])
+  const { if: checks, steps, otherwise, isFencedWrite } = request
+  return workAction(checks, isFencedWrite ? steps : [...steps, ...otherwise])
 }
 
+/** A fence adds only `lock`. Without `read`, a caller must not get the revision of `fenced`. */
 export function fencedAction({ fence, operation }: FencedChange): Action {
-  // Require the read permission too, because a write that the fence rejects reveals the key's
-  // revision.
-  const read = { type: 'get', key: operation.key } as const
-  return { ...workAction([fence], [operation, read]), call: operation.type }
+  return { ...workAction([fence], [operation]), call: operation.type }
 }
 
 export function deleteRangeAction(span: KeySpan): Action {

@@ -39,7 +39,7 @@ const CASES: readonly Case[] = [
   },
   {
     name: 'lease',
-    needs: ['read', 'write', 'lock'],
+    needs: ['write', 'lock'],
     logs: 'write put',
     http: ['PUT /v1/kv/@leased?lease=true']
   },
@@ -209,4 +209,51 @@ test.each(ROWS)('$name needs $needs, and is audited: $via', async (row) => {
     expect.soft(auditLinesOf(prefix)).toMatch(new RegExp(`^${user} ${row.via} ${line}$`, 'm'))
     if (isRefused) expect([await entries(), await kv.count()]).toEqual([before, keys.length])
   }
+})
+
+test('a fenced write needs `read` only if the same write without a fence does', async () => {
+  await admin.put('app/fenced', 1)
+  await using lock = await admin.lock('app/fence')
+  const token = formatToken(tokenOf('read'))
+  const seeds = node.server.access.policy.listeners.flatMap(({ addresses }) => addresses)
+  await using kv = await connect({ seeds, token, timeout })
+  const send = async (line: string, headers: Record<string, string>, body?: string) => {
+    const [method = '', path = ''] = line.split(' ')
+    const response = await fetch(new URL(`/v1/kv/app%2F${path}`, node.urls.http), {
+      method,
+      body: body ?? null,
+      headers: { authorization: `Bearer ${token}`, ...headers }
+    })
+    const { error } = (await response.json()) as { error?: { code: string } }
+    return { code: error?.code ?? 'ok', text: JSON.stringify([error, ...response.headers]) }
+  }
+  for (const isStale of [false, true]) {
+    const fence = { key: 'app/fence', token: lock.token - Number(isStale) }
+    const conditional = { fence, ifRevision: 1 }
+    const [ok, absent] = isStale ? ['fenced', 'fenced'] : ['ok', 'not_found']
+    const writes = [
+      [ok, () => kv.put('app/fenced', 1, { fence }), 'PUT fenced', '1'],
+      [ok, () => kv.touch('app/fenced', null, { fence }), 'POST fenced/touch', '{"ttl":null}'],
+      [absent, () => kv.touch('app/none', null, { fence }), 'POST none/touch', '{"ttl":null}'],
+      [ok, () => kv.delete('app/none', { fence }), 'DELETE none'],
+      ['forbidden', () => kv.increment('app/n', 1, { fence }), 'POST n/increment', '{}'],
+      ['forbidden', () => kv.put('app/n', 1, conditional), 'PUT n', '1', { 'if-match': '"1"' }]
+    ] as const
+    for (const [expected, call, line, body, condition] of writes) {
+      const headers = { 'keymesh-fence-key': fence.key, 'keymesh-fence-token': `${fence.token}` }
+      const code = await call().then(
+        () => 'ok',
+        (error) => error.code
+      )
+      expect.soft(code, `${line} in the library`).toBe(expected)
+      for (const once of [{}, { 'idempotency-key': `${runs++}` }]) {
+        const response = await send(line, { ...headers, ...condition, ...once }, body)
+        expect.soft(response.code, `${line} ${Object.keys(once)}`).toBe(expected)
+        if (expected === 'fenced') expect.soft(response.text).not.toMatch(/revision|etag/)
+      }
+    }
+  }
+  const headers = { 'keymesh-fence-key': 'app/fence', 'keymesh-fence-token': '1' }
+  const authorization = `Bearer ${formatToken(tokenOf('none'))}`
+  expect((await send('PUT fenced', { ...headers, authorization }, '1')).text).toContain('revision')
 })

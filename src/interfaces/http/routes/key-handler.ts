@@ -79,7 +79,8 @@ export function serveKey(request: KeyRequest, respond: Respond): Cancel {
   const { backend, operation: call, timeoutMs, trace, admitted, fence, idempotencyKey } = request
   if (call.kind === 'get') return serveGet(request, call, respond)
   const { operation } = call
-  if (fence !== undefined) return serveFenced(request, { fence, operation }, respond)
+  if (fence !== undefined)
+    return serveFenced(request, { fence, operation, readsRevision: true }, respond)
   const finish = (outcome: CallOutcome<'mutate'>): void => {
     if (!outcome.ok) respond(failedResponse(request, outcome.failure))
     else
@@ -124,7 +125,7 @@ function serveFenced(request: KeyRequest, change: FencedChange, respond: Respond
   const finish = (outcome: FencedOutcome): void => {
     const response = outcome.ok
       ? writeResultResponse(change.operation, outcome.result)
-      : failureResponse(outcome.failure)
+      : failureResponse(readableBy(backend, change.operation.key, outcome.failure))
     const token =
       session && encodeToken(stateAfter(session.state, outcome.groups ?? []), session.cluster)
     if (token !== undefined) response.headers['keymesh-session'] = token
@@ -132,6 +133,11 @@ function serveFenced(request: KeyRequest, change: FencedChange, respond: Respond
   }
   if (idempotencyKey === undefined) return backend.writeFenced(change, { timeoutMs, trace }, finish)
   return writeFencedOnce(backend, { ...change, idempotencyKey }, { timeoutMs, trace }, finish)
+}
+
+function readableBy({ caller }: Backend, key: Uint8Array, failed: Failure): Failure {
+  const { revision: _, ...withoutRevision } = failed
+  return caller?.check([{ permission: 'read', key }]) === undefined ? failed : withoutRevision
 }
 
 function getResponse(
