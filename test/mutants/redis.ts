@@ -8,6 +8,8 @@ const FIELDS = 'test/simulation/redis/field-expiry.test.ts'
 const CACHE = 'test/unit/core/storage/cache/write-back-cache.test.ts'
 const ROUND_TRIPS = 'test/simulation/redis/round-trips.test.ts'
 const PIPELINES = 'test/simulation/redis/pipelines.test.ts'
+const CHUNKS = 'test/simulation/redis/chunked-writes.test.ts'
+const CHUNK_STATE = 'test/unit/core/state/chunked-write.test.ts'
 const READS = 'test/unit/interfaces/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
@@ -106,6 +108,46 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     from: 'states.applied.index >= raft.commit',
     to: 'true'
   }),
+  mutant('M1900', 'a command runs between two chunks', CHUNK_STATE, {
+    file: 'src/core/state/state-machine.ts',
+    from: 'this.chunks.pending && !runsBesideChunks(operation)',
+    to: 'false'
+  }),
+  mutant('M1901', 'a flush forgets the pending chunks', CHUNK_STATE, {
+    file: 'src/core/state/state-machine.ts',
+    from: 'chunks: this.chunks.pending,',
+    to: ''
+  }),
+  mutant('M1902', 'keys are readable between two chunks', CHUNKS, {
+    file: 'src/core/replication/replica.ts',
+    from: 'this.hasState && this.state.chunks.pending === undefined',
+    to: 'this.hasState'
+  }),
+  mutant('M1903', 'a strong read does not wait for the last chunk', CHUNKS, {
+    file: 'src/core/replication/leader-reads.ts',
+    from: 'if (this.#replica.state.chunks.pending === undefined) return false',
+    to: 'if (responder) return false'
+  }),
+  mutant('M1904', 'a watch gets the first chunks alone', CHUNKS, {
+    file: 'src/core/replication/watches.ts',
+    from: ' || state.chunks.pending) return emptyPage',
+    to: ') return emptyPage'
+  }),
+  mutant('M1905', 'a waiting watch skips the later chunks', CHUNKS, {
+    file: 'src/core/replication/watches.ts',
+    from: ' || current.state.chunks.pending',
+    to: ''
+  }),
+  mutant(
+    'M1906',
+    'a slow script skips the checks of its batch',
+    'test/simulation/redis/long-calls.test.ts',
+    {
+      file: 'src/interfaces/redis/leader/write-queue.ts',
+      from: '{ ...effect, basis: rows.basis }',
+      to: 'effect'
+    }
+  ),
   mutant('M853', 'a pipelined command overtakes one for the same partition', PIPELINES, {
     file: 'src/interfaces/redis/executor/pipeline.ts',
     from: 'const run = isSent ? null : runs.get(group)',

@@ -140,6 +140,9 @@ export const VALUE_FILES_SINCE = 3
 /** The first version in which a part of a transaction may exceed TRANSACTION_OPERATIONS_MAX. */
 export const LARGE_PARTS_SINCE = 3
 
+/** The first version in which a large Redis write is applied in chunks. */
+export const CHUNKS_SINCE = OPERATIONS['store-chunks'].since
+
 /** The first version in which a leader may ask for a page of `SCAN`. */
 export const SCAN_INPUTS_SINCE = 3
 

@@ -114,6 +114,12 @@ export const OPERATIONS = {
     since: 2,
     space: ({ writes }) => (writes.every(({ type }) => type === 'delete') ? 'frees' : 'grows')
   },
+  'store-chunks': {
+    ...INTERNAL,
+    since: 3,
+    space: ({ onlyDeletes }) => (onlyDeletes ? 'frees' : 'grows')
+  },
+  'apply-chunk': { ...DECISION, since: 3 },
   'sweep-pages': { ...INTERNAL, since: 2, space: 'frees' },
   'flush-sections': { ...INTERNAL, since: 3, space: 'frees', traffic: 'writes' },
   'sweep-sections': { ...INTERNAL, since: 3, space: 'frees' }

@@ -18,6 +18,8 @@ interface Causes {
   readonly locks: Uint8Array
   /** The end of a backup's pause. */
   readonly backup: undefined
+  /** The last chunk of a large write. */
+  readonly chunks: undefined
   /** The next command, with which a RESOLVE can share a log entry. */
   readonly entry: undefined
 }
@@ -41,7 +43,7 @@ export interface Blockage {
 
 /**
  * The requests that the leader of a partition holds back, in one queue for each cause. IntentWaits,
- * LockWaits and WritePause decide when a wait begins and ends.
+ * LockWaits, WritePause and ChunkWaits decide when a wait begins and ends.
  */
 export class HeldRequests {
   readonly #group: GroupId
@@ -51,9 +53,10 @@ export class HeldRequests {
     transactions: new Map(),
     locks: new Map(),
     backup: new Map(),
+    chunks: new Map(),
     entry: new Map()
   }
-  readonly #counts = { transactions: 0, locks: 0, backup: 0, entry: 0 }
+  readonly #counts = { transactions: 0, locks: 0, backup: 0, chunks: 0, entry: 0 }
 
   constructor(group: GroupId, now: () => number) {
     this.#group = group
@@ -76,7 +79,7 @@ export class HeldRequests {
 
   /**
    * Adds a request to the queue `name`, which keeps the `cause` of its first request. Rejects the
-   * request if too many wait. Admission control limits those that wait for a backup or an entry.
+   * request if too many wait. Admission control limits those that wait for anything else.
    */
   hold<R extends Reason>(reason: R, name: string, cause: Causes[R], request: HeldRequest): void {
     const isLimited = reason === 'transactions' || reason === 'locks'
@@ -110,7 +113,7 @@ export class HeldRequests {
 
   /** Drops the requests that have ended, and parks the others. Call it at each tick. */
   dropExpired(): void {
-    for (const reason of ['transactions', 'locks', 'backup'] as const) {
+    for (const reason of ['transactions', 'locks', 'backup', 'chunks'] as const) {
       if (this.#counts[reason] === 0) continue
       const now = this.#now()
       for (const [name, queue] of this.#queues[reason]) {

@@ -3,6 +3,7 @@ import { encodeRead } from '../../base/protocol/read.ts'
 import { encodePosition } from '../../base/protocol/watch.ts'
 import type { Index } from '../raft/types.ts'
 import type { KeyRecord } from '../state/keys.ts'
+import type { ChunkWaits } from './chunk-waits.ts'
 import { ok, type ReplyContent, type Responder } from './commands.ts'
 import type { IntentWaits } from './intent-waits.ts'
 import type { ReadIndex } from './read-index.ts'
@@ -10,6 +11,7 @@ import type { ReplicaView } from './replica-view.ts'
 
 interface LeaderReplica extends ReplicaView {
   readonly intentWaits: IntentWaits
+  readonly chunkWaits: Pick<ChunkWaits, 'holds'>
   commitTime(responder: Responder): void
 }
 
@@ -58,14 +60,21 @@ export class LeaderReads {
   /** Calls `run` once ReadIndex shows that the state is current, or replies `not_leader`. */
   confirm(responder: Responder, run: () => void): void {
     this.#readIndex.request(this.#replica, {
-      run,
+      run: () => this.#waitsForChunks(responder, run) || run(),
       fail: () => responder.respond(this.#replica.notLeader()),
       isExpired: (now) => responder.isExpired(now)
     })
   }
 
+  /** Returns true if a chunked write is pending. The read is then confirmed again after that. */
+  #waitsForChunks(responder: Responder, run: () => void): boolean {
+    if (this.#replica.state.chunks.pending === undefined) return false
+    return this.#replica.chunkWaits.holds({ responder, resume: () => this.confirm(responder, run) })
+  }
+
   /** Reads `key` from the local state without confirming leadership. */
   serve(key: Uint8Array, responder: KeyResponder): void {
+    if (this.#waitsForChunks(responder, () => this.serve(key, responder))) return
     const { state, intentWaits } = this.#replica
     const old = state.read(key)
     const intent = state.transactions.intentOn(key)
@@ -119,6 +128,7 @@ export class LeaderReads {
   }
 
   #serveExpired(key: Uint8Array, responder: KeyResponder): void {
+    if (this.#waitsForChunks(responder, () => this.serve(key, responder))) return
     const { state } = this.#replica
     if (state.transactions.holderOf(key) !== undefined) {
       this.#expire(key, responder)

@@ -14,6 +14,7 @@ import type { Index, Term } from '../raft/types.ts'
 import type { ApplyResult, StateMachine } from '../state/state-machine.ts'
 import type { Blocker } from '../state/transactions.ts'
 import { WritePause } from './backup/write-pause.ts'
+import { ChunkWaits } from './chunk-waits.ts'
 import {
   blockerOf,
   commandReply,
@@ -95,6 +96,7 @@ export class Replica implements ReplicaView, Proposer {
   readonly lockSets: LockSets
   readonly leaderReads: LeaderReads
   readonly writePause: WritePause
+  readonly chunkWaits = new ChunkWaits(this)
   readonly #deps: ReplicaDeps
   #movedAt = Number.NEGATIVE_INFINITY
   #closedFor: string | undefined
@@ -148,7 +150,12 @@ export class Replica implements ReplicaView, Proposer {
     return this.log.leaderNode
   }
 
+  /** Whether the keys can be read, which is not so in the middle of a chunked write. */
   get isReadable(): boolean {
+    return this.hasState && this.state.chunks.pending === undefined
+  }
+
+  get hasState(): boolean {
     return this.damage === undefined && !this.log.installing && this.state.applied.index > 0
   }
 
@@ -183,6 +190,7 @@ export class Replica implements ReplicaView, Proposer {
     this.lockWaits.tick()
     this.lockSets.tick()
     this.writePause.tick()
+    this.chunkWaits.advance()
   }
 
   /**
@@ -212,6 +220,7 @@ export class Replica implements ReplicaView, Proposer {
       responder.respond(reply)
       return false
     }
+    if (this.chunkWaits.defers(write)) return false
     if (this.writePause.defers(write) || this.lockSets.intercepts(write)) return false
     const blocker = blockerOf(this.state, command.operation)
     if (blocker === undefined || this.intentWaits.canFollow(blocker, responder)) return true
@@ -251,6 +260,7 @@ export class Replica implements ReplicaView, Proposer {
 
   /** Call after a batch of entries that advanced this partition. */
   onApplied(): void {
+    this.chunkWaits.advance()
     this.intentWaits.onApplied()
     this.lockWaits.onApplied()
     this.lockSets.advance()
@@ -304,6 +314,7 @@ export class Replica implements ReplicaView, Proposer {
     const { parts } = command.operation
     if (parts.length < 2 || !this.log.states.canCommit(this.group, parts)) return false
     const participants = parts.map(({ group }) => this.log.get(group) as Replica)
+    if (participants.some(({ chunkWaits }) => chunkWaits.holds(write))) return true
     if (
       participants.some(
         ({ writePause, state }) => writePause.isActive || state.locks.hasPessimisticLocks

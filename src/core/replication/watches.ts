@@ -204,7 +204,8 @@ export class Watches {
       this.onOpened(replica)
     }
     const current = this.#histories.get(replica)
-    if (current === undefined) return
+    // The changes of a chunked write have one position, and are delivered when they are complete.
+    if (current === undefined || current.state.chunks.pending) return
     if (this.#waiting.size > 0) {
       this.#refreshIfDue(replica.group, current)
       this.#completeChanged(replica.group, current)
@@ -245,7 +246,7 @@ export class Watches {
     for (const replica of this.#histories.keys()) {
       // Skip a replica that has no state yet, because no poll can be waiting on it.
       if (replica.state.applied.index === 0) continue
-      if (!replica.isReadable || this.#isStale(replica)) unserved.add(replica.group)
+      if (!replica.hasState || this.#isStale(replica)) unserved.add(replica.group)
     }
     for (const waiting of [...this.#waiting]) {
       if (waiting.responder.isExpired(now)) this.#remove(waiting)
@@ -415,7 +416,7 @@ export class Watches {
       return { group, verdict, upTo: after, applied: 0, changes: NONE }
     }
     if (replica === undefined || tracked === undefined) return emptyPage('elsewhere')
-    if (!replica.isReadable) return emptyPage('elsewhere')
+    if (!replica.hasState) return emptyPage('elsewhere')
     const { history, state } = tracked
     // `stale` takes priority over `compacted`, because another replica may still have the changes.
     if (this.#isStale(replica)) return emptyPage('stale')
@@ -426,7 +427,7 @@ export class Watches {
     if (state.restores.hasBegunSince(after, span)) return emptyPage('compacted')
     // Return no changes if the request asked for none (`bytesMax` is 0) or none are newer than
     // `after`.
-    if (isSpent(budget) || after >= state.counter) return emptyPage('ok')
+    if (isSpent(budget) || after >= state.counter || state.chunks.pending) return emptyPage('ok')
     const result = changesIn(history.after(after), { span, upTo: state.counter, budget })
     const applied = result.changes.length === 0 ? 0 : state.applied.index
     return { group, verdict: 'ok', applied, ...result }

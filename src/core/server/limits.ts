@@ -13,6 +13,8 @@ export interface NodeLimits extends ValueLimits {
    * With this much work (see `Keyspace.charge`), a Redis call leaves the event loop at the latest.
    */
   readonly redisInlineUnitsMax: number
+  /** Such a call's changes are applied in chunks of this many rows, which take 10 to 20 ms. */
+  readonly redisChunkRowsMax: number
   /** The threads for such calls. Each may need as much memory as the largest reply. */
   readonly redisThreadsMax: number
   /** Election timeouts are drawn from `electionTicks + 1` to `2 * electionTicks` ticks. */
@@ -89,6 +91,7 @@ export const NODE_LIMITS: NodeLimits = {
   redisReplyBytesMax: 256 * MIB,
   redisScriptMsMax: 5_000,
   redisInlineUnitsMax: 40 * MIB,
+  redisChunkRowsMax: 1_024,
   redisThreadsMax: 4,
   electionTicks: 10,
   heartbeatTicks: 2,

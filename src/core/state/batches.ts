@@ -1,6 +1,12 @@
-import type { StoreBatch } from '../../base/protocol/evaluation/operations.ts'
+import type {
+  EvaluationOperation,
+  StoreBatch,
+  StoreChunks
+} from '../../base/protocol/evaluation/operations.ts'
 import type { Result } from '../../base/protocol/result.ts'
+import type { ChunkedWrite } from './chunked-write.ts'
 import type { CommandContext, Keys } from './keys.ts'
+import { NOT_EVALUATED } from './misplaced-commands.ts'
 import { type Rejection, type Session, type Sessions, storedResult } from './sessions.ts'
 import type { Transactions } from './transactions.ts'
 
@@ -8,24 +14,39 @@ interface BatchTables {
   readonly keys: Keys
   readonly sessions: Sessions
   readonly transactions: Transactions
+  readonly chunks: ChunkedWrite
+  /** See `EntryBody`. */
+  readonly separatesReplies: boolean
 }
 
 /** The size of the answer that no call was evaluated. */
 const NO_REPLIES_BYTES = 5
 const OUTDATED: Result = { type: 'aborted', why: 'moved' }
+const DONE: Result = { type: 'done' }
+
+export function runEvaluation(
+  tables: BatchTables,
+  operation: EvaluationOperation,
+  context: CommandContext
+): Result | Rejection {
+  if (operation.type === 'evaluate') return NOT_EVALUATED
+  if (operation.type === 'sweep-pages') tables.keys.pages.sweep(operation)
+  else if (operation.type === 'apply-chunk') tables.chunks.applyNext(context)
+  else return storeBatch(tables, operation, context)
+  return DONE
+}
 
 /**
  * Applies the rows that a leader computed from Redis commands, and stores each command's answer in
  * its session. Nothing is written if a key has changed since the evaluation, or if one of the
  * commands has already run or is rejected by its session.
  */
-export function storeBatch(
+function storeBatch(
   tables: BatchTables,
-  batch: StoreBatch,
-  context: CommandContext,
-  separatesReplies: boolean
+  batch: StoreBatch | StoreChunks,
+  context: CommandContext
 ): Result | Rejection {
-  const { keys, sessions } = tables
+  const { keys, sessions, separatesReplies } = tables
   const isSameState = context.index === batch.index + 1 && context.number === batch.counter + 1
   if (!isSameState && !isCurrent(tables, batch, context.time)) return OUTDATED
   const admitted: Session[] = []
@@ -40,12 +61,8 @@ export function storeBatch(
     if (typeof result === 'string') return result
     admitted.push(result)
   }
-  for (const write of batch.writes) {
-    // A delete of an absent key means that the batch both created and deleted the key. Record the
-    // creation, so that `WATCH` detects it.
-    if (keys.apply(write, context).type === 'absent')
-      keys.creations.record(write.key, context.index)
-  }
+  if (batch.type === 'store-chunks') tables.chunks.begin(batch.chunks, context)
+  else for (const write of batch.writes) keys.applyEvaluated(write, context)
   for (const [at, { seq, replies }] of batch.answers.entries()) {
     const session = admitted[at] as Session
     // Do not store a result that a later command in this batch has already acknowledged.
@@ -55,7 +72,12 @@ export function storeBatch(
   return { type: 'written', revision: context.number }
 }
 
-function isCurrent({ transactions }: BatchTables, batch: StoreBatch, time: number): boolean {
+function isCurrent(
+  { transactions }: BatchTables,
+  batch: StoreBatch | StoreChunks,
+  time: number
+): boolean {
+  if (batch.type === 'store-chunks') return false
   const isAt = (key: Uint8Array, revision: number | undefined): boolean => {
     if (transactions.holdsAny && transactions.blockerOf(key) !== undefined) return false
     return (transactions.read(key, time)?.revision ?? 0) === revision

@@ -3,6 +3,7 @@ import { decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { SessionId } from '../../base/protocol/ids.ts'
 import type { TransactionId } from '../../base/protocol/transaction.ts'
 import { checkBackupRow } from './backup/rows.ts'
+import { checkChunkRow } from './chunked-write.ts'
 import { decodeBounds, decodeIdempotencyRecord, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
 import { loadParts } from './intents.ts'
 import { checkExpiryRow, decodeRecord } from './keys.ts'
@@ -14,6 +15,7 @@ import { checkPageRow } from './pages.ts'
 import { hasValidHash, recordHash } from './record-hash.ts'
 import {
   BACKUP_PREFIX,
+  CHUNK_PREFIX,
   CLUSTER_MAP_KEY,
   DATA_PREFIX,
   EXPIRY_PREFIX,
@@ -70,6 +72,10 @@ export class IntegrityCheck {
       case PAGE_PREFIX[0]:
       case UNREFERENCED_PREFIX[0]:
         checkPageRow(key, value)
+        this.#data.add(recordHash(value))
+        return
+      case CHUNK_PREFIX[0]:
+        checkChunkRow(key, value)
         this.#data.add(recordHash(value))
         return
       case BACKUP_PREFIX[0]:

@@ -22,6 +22,7 @@ import type { SavedDatabases } from './redis-databases.ts'
 import { RedisDatabases } from './redis-databases.ts'
 import {
   BACKUP_PREFIX,
+  CHUNK_PREFIX,
   DATA_PREFIX,
   dataKey,
   dataLookup,
@@ -71,6 +72,7 @@ const HAS_EXPIRY = 0x80
 const HAS_ATTRIBUTES = 0x40
 const HAS_LEASE = 0x20
 const FLAGS = HAS_EXPIRY | HAS_ATTRIBUTES | HAS_LEASE
+const SEALED_KINDS = [DATA_PREFIX[0], PAGE_PREFIX[0], CHUNK_PREFIX[0], BACKUP_PREFIX[0]]
 const NO_BYTES = new Uint8Array(0)
 const ABSENT = { type: 'absent' } as const
 const NOT_A_NUMBER = { type: 'not-a-number' } as const
@@ -173,6 +175,15 @@ export class Keys {
     if (next !== 'same')
       this.#replace(operation.key, { rowKey, stored, record, isExpired }, next, context)
     return result
+  }
+
+  /**
+   * Applies a write of Redis commands. A delete of an absent key means that they both created and
+   * deleted it, which `WATCH` must detect.
+   */
+  applyEvaluated(write: DataOperation, context: CommandContext): void {
+    if (this.apply(write, context).type === 'absent')
+      this.creations.record(write.key, context.index)
   }
 
   /** Whether `key` is still stored although it has expired at `time`. */
@@ -377,11 +388,9 @@ function expiryIn(stored: Uint8Array | undefined): number | undefined {
   return decodeRecord(stored).expiresAt
 }
 
-/** Checks the hash of a key record, page or backup row. Other rows always pass. */
+/** Checks the hash of a key record, page, chunk or backup row. Other rows always pass. */
 export function isIntactRow(subKey: Uint8Array, record: Uint8Array): boolean {
-  const hasHash =
-    subKey[0] === DATA_PREFIX[0] || subKey[0] === PAGE_PREFIX[0] || subKey[0] === BACKUP_PREFIX[0]
-  return !hasHash || hasValidHash(subKey, record)
+  return !SEALED_KINDS.includes(subKey[0]) || hasValidHash(subKey, record)
 }
 
 /** Encodes like `ByteWriter.varint`, directly into `bytes`. Returns the next offset. */

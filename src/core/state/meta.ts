@@ -2,6 +2,7 @@ import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
 import { stateSlab } from '../../base/protocol/slab.ts'
 import type { Index, Term } from '../raft/types.ts'
+import { type PendingChunks, readPendingChunks, writePendingChunks } from './chunked-write.ts'
 import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
 import { readRole, writeRole } from './log-layout.ts'
 import { hashItem, MultisetHash, readMultisetHash } from './multiset-hash.ts'
@@ -32,6 +33,7 @@ export interface Meta {
   readonly sessionHash: MultisetHash
   readonly role?: LogRole
   readonly databases?: SavedDatabases | undefined
+  readonly chunks?: PendingChunks | undefined
   /** Stored only for a guest. */
   readonly copy?: LayoutCopy | undefined
 }
@@ -62,11 +64,13 @@ const ROLE_META_VERSION = 3
 /** The same two formats with the counts of Redis databases. They need cluster version 3 too. */
 const DATABASES_META_VERSION = 4
 const FULL_META_VERSION = 5
+/** This bit of the version byte marks a record with pending chunks. */
+const HAS_CHUNKS = 0x80
 
 /**
  * Layout: version u8 · index, term, counter, time, configurationIndex varints · configuration with
  * its length · keys, sessions, minKnownApplied varints · data and session hashes 4 × u32 · role ·
- * databases · hash of the preceding bytes 2 × u32.
+ * databases · pending chunks · hash of the preceding bytes 2 × u32.
  */
 export function encodeMeta(meta: Meta): Uint8Array {
   const writer = new ByteWriter(96 + meta.configuration.length)
@@ -74,7 +78,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
     ? ([DATABASES_META_VERSION, FULL_META_VERSION] as const)
     : ([META_VERSION, ROLE_META_VERSION] as const)
   writer
-    .u8(versions[meta.role === undefined ? 0 : 1])
+    .u8(versions[meta.role === undefined ? 0 : 1] | (meta.chunks ? HAS_CHUNKS : 0))
     .varint(meta.index)
     .varint(meta.term)
     .varint(meta.counter)
@@ -84,6 +88,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
   meta.sessionHash.write(writer)
   if (meta.role !== undefined) writeRole(writer, meta.role, meta.copy)
   if (meta.databases !== undefined) writeDatabases(writer, meta.databases)
+  if (meta.chunks !== undefined) writePendingChunks(writer, meta.chunks)
   const [a, b] = hashItem(META_KEY, writer.written, 0)
   writer.u32(a >>> 0).u32(b >>> 0)
   return stateSlab.copy(writer.finish())
@@ -91,7 +96,8 @@ export function encodeMeta(meta: Meta): Uint8Array {
 
 export function decodeMeta(bytes: Uint8Array): Meta {
   const reader = new ByteReader(bytes)
-  const version = reader.u8()
+  const first = reader.u8()
+  const version = first & ~HAS_CHUNKS
   if (version < META_VERSION || version > FULL_META_VERSION)
     throw new Malformed('unknown meta version')
   const hasRole = version === ROLE_META_VERSION || version === FULL_META_VERSION
@@ -108,7 +114,8 @@ export function decodeMeta(bytes: Uint8Array): Meta {
     dataHash: readMultisetHash(reader),
     sessionHash: readMultisetHash(reader),
     ...(hasRole && readRole(reader)),
-    ...(version >= DATABASES_META_VERSION && { databases: readDatabases(reader) })
+    ...(version >= DATABASES_META_VERSION && { databases: readDatabases(reader) }),
+    ...(first !== version && { chunks: readPendingChunks(reader) })
   }
   const [a, b] = hashItem(META_KEY, bytes.subarray(0, reader.offset), 0)
   const isIntact = reader.u32() === a >>> 0 && reader.u32() === b >>> 0

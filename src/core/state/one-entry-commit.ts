@@ -20,7 +20,8 @@ export function commitInOneEntry(
   operation: Transact,
   states: readonly StateMachine[]
 ): ApplyResult {
-  for (const { transactions } of states) {
+  for (const { transactions, chunks } of states) {
+    if (chunks.pending) return SKIPPED
     if (transactions.part(command) ?? transactions.record(command)) return SKIPPED
   }
   const { session, seq, ackedUpTo } = command

@@ -23,6 +23,7 @@ import type { TransactionId } from '../../base/protocol/transaction.ts'
  *   'p' + page set         the key that owns a set of pages (pages.ts)
  *   'p' + page set + u64   a page
  *   'u' + page set         marks a page set as unreferenced
+ *   'w' + u64              a chunk of a large write that is yet to be applied (chunked-write.ts)
  *   'b'                    the open backups and past restores (backup/rows.ts)
  *   'b' + u64              the cut of a backup
  *   'b' + u64 + row key    a row as it was at that cut
@@ -57,6 +58,8 @@ export const BACKUP_PREFIX: Uint8Array = Uint8Array.of(0x62)
 
 export const PAGE_PREFIX: Uint8Array = Uint8Array.of(0x70)
 export const UNREFERENCED_PREFIX: Uint8Array = Uint8Array.of(0x75)
+
+export const CHUNK_PREFIX: Uint8Array = Uint8Array.of(0x77)
 
 export const EXPIRY_PREFIX: Uint8Array = Uint8Array.of(0x65)
 /** All expiry rows, ordered by expiry time. */
@@ -181,6 +184,8 @@ export function idempotencyRowKey(key: Uint8Array): Uint8Array {
 export const queueSlotKey = (slot: number): Uint8Array => numberedKey(IDEMPOTENCY_QUEUE_KEY, slot)
 
 export const leaseKey = (token: number): Uint8Array => numberedKey(LEASE_PREFIX, token)
+
+export const chunkKey = (number: number): Uint8Array => numberedKey(CHUNK_PREFIX, number)
 
 function numberedKey(prefix: Uint8Array, number: number): Uint8Array {
   const high = Math.floor(number / 2 ** 32)

@@ -14,7 +14,8 @@ import type { Index, Term } from '../raft/types.ts'
 import { Backups } from './backup/backups.ts'
 import { Restores } from './backup/restores.ts'
 import { BackupRows } from './backup/rows.ts'
-import { storeBatch } from './batches.ts'
+import { runEvaluation } from './batches.ts'
+import { ChunkedWrite, runsBesideChunks } from './chunked-write.ts'
 import { ClusterMapState } from './cluster.ts'
 import { IDEMPOTENCY_LIMITS, IdempotencyKeys, type IdempotencyLimits } from './idempotency-keys.ts'
 import {
@@ -30,12 +31,7 @@ import type { EntryBody } from './log-entry.ts'
 import { decodeBody } from './log-entry.ts'
 import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
 import { encodeMeta, type SavedState } from './meta.ts'
-import {
-  NOT_A_PARTITION,
-  NOT_EVALUATED,
-  NOT_SINGLE_GROUP,
-  NOT_SYSTEM
-} from './misplaced-commands.ts'
+import { NOT_A_PARTITION, NOT_SINGLE_GROUP, NOT_SYSTEM } from './misplaced-commands.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import { type DecisionOperation, isDecision, type SessionOperation } from './operation-kinds.ts'
 import type { Pages } from './pages.ts'
@@ -59,7 +55,7 @@ export type ApplyResult =
   | { readonly type: 'rejected'; readonly code: Rejection; readonly applied: Index }
   /** A transaction or pessimistic lock blocks the command. Retry when the blocker has ended. */
   | { readonly type: 'blocked'; readonly by: Blocker }
-  /** The log no longer writes the partition, or the transaction needs two phases after all. */
+  /** The log no longer writes the partition, chunks are pending, or two phases are needed. */
   | { readonly type: 'skipped' }
 
 export interface StateMachineOptions {
@@ -126,6 +122,7 @@ export class StateMachine {
   readonly leases: Leases
   readonly backups: Backups
   readonly restores: Restores
+  readonly chunks: ChunkedWrite
   #applied: LogPosition
   #counter: number
   #time: number
@@ -152,6 +149,7 @@ export class StateMachine {
       appliedIndex: meta?.index ?? 0,
       databases: meta?.databases
     })
+    this.chunks = new ChunkedWrite({ ...options, hash: this.#hash, keys: this.#keys }, meta?.chunks)
     const limits = { ...STATE_LIMITS, ...options.limits }
     this.#sessions = new Sessions(limits, saved.sessions, meta?.minKnownApplied ?? 0)
     this.#idempotencyKeys = new IdempotencyKeys(options.table, this.#hash, limits)
@@ -269,6 +267,7 @@ export class StateMachine {
     if (map !== undefined) this.#cluster?.put(map)
     this.#applied = applied
     this.#counter = counter
+    while (this.chunks.pending) this.chunks.applyNext(this.#nextContext())
     this.setConfiguration(configuration, applied.index)
   }
 
@@ -380,6 +379,7 @@ export class StateMachine {
       sessionHash: this.#sessions.hash(),
       role: this.#role,
       databases: this.databases.saved,
+      chunks: this.chunks.pending,
       copy
     })
     this.#table.set(META_KEY, meta)
@@ -418,6 +418,7 @@ export class StateMachine {
 
   run(command: Command): ApplyResult {
     const { operation } = command
+    if (this.chunks.pending && !runsBesideChunks(operation)) return { type: 'skipped' }
     if (isDecision(operation))
       return { type: 'result', result: this.#decide(command, operation, this.#nextContext()) }
     if (isExpiry(operation))
@@ -463,13 +464,10 @@ export class StateMachine {
 
   #runEvaluation(operation: EvaluationOperation, context: CommandContext): FinalResult {
     if (this.#system) return { type: 'result', result: NOT_A_PARTITION }
-    if (operation.type === 'evaluate') return { type: 'result', result: NOT_EVALUATED }
-    if (operation.type === 'sweep-pages') {
-      this.pages.sweep(operation)
-      return { type: 'result', result: DONE }
-    }
-    const tables = { keys: this.#keys, sessions: this.#sessions, transactions: this.transactions }
-    const result = storeBatch(tables, operation, context, this.#separatesReplies)
+    const { transactions, chunks } = this
+    const tables = { keys: this.#keys, sessions: this.#sessions, transactions, chunks }
+    const separatesReplies = this.#separatesReplies
+    const result = runEvaluation({ ...tables, separatesReplies }, operation, context)
     return typeof result === 'string' ? this.#rejected(result) : { type: 'result', result }
   }
 

@@ -73,7 +73,7 @@ export class QueueFeature implements Feature {
   #current(replica: Replica): Partition | undefined {
     const partition = this.#partitions.get(replica)
     if (partition === undefined) return undefined
-    const isServed = replica.mayServe && replica.isReadable && !this.#node.stopping
+    const isServed = replica.mayServe && replica.hasState && !this.#node.stopping
     if (isServed && replica.term === partition.term) return partition
     this.#partitions.delete(replica)
     for (const { dispatcher } of partition.queues.values()) dispatcher.close()

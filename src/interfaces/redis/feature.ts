@@ -107,6 +107,7 @@ export class RedisFeature implements Feature {
       replyBytesMax: limits.redisReplyBytesMax,
       scriptMsMax: limits.redisScriptMsMax,
       inlineUnitsMax: limits.redisInlineUnitsMax,
+      chunkRowsMax: limits.redisChunkRowsMax,
       estimateBytes: (group, range, done) => {
         if (!host.isStopped) this.#node.services.cache.estimateBytes(group, range, done)
       },

@@ -44,6 +44,7 @@ export interface RedisDeps extends BroadcastDeps, CountDeps, SizeDeps {
   readonly replyBytesMax: number
   readonly scriptMsMax: number
   readonly inlineUnitsMax: number
+  readonly chunkRowsMax: number
   partitions(): number
   clusterVersion(): number
 }
@@ -255,6 +256,7 @@ function evaluationDeps(node: RedisDeps, { measure, workers }: RedisPlatform): L
     scriptMsMax: node.scriptMsMax,
     clusterVersion: node.clusterVersion,
     inlineUnitsMax: node.inlineUnitsMax,
+    chunkRowsMax: node.chunkRowsMax,
     commands: new CommandTable(scriptCommands(measure)),
     slices: new TimeSlices(clock, node.timers),
     catalog: new CatalogCache(clock),

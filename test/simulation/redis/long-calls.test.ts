@@ -78,6 +78,21 @@ test('a script with many keys commits among constant writes, and sees the keys i
   expect(redis.run('get runs')).toBe('1')
 })
 
+test('a slow script does not write a key that a transaction has prepared meanwhile', () => {
+  const [cluster, redis] = start('prepared meanwhile')
+  const { group, state } = homeLeader(cluster).replica
+  const pending = redis.send(copying(100))
+  cluster.run(150)
+  const writes = [{ type: 'put', key: utf8('{redis:0}first'), value: utf8('2') } as const]
+  const anchor = { anchor: 3 - group, anchorKnownApplied: 1 }
+  const operation = { type: 'prepare', ...anchor, work: { checks: [], writes } } as const
+  const command = { session: 'a'.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
+  const call = { kind: 'forward', group, command: encodeCommand(command) } as const
+  awaitResult(cluster, (done) => cluster.nodes[0]?.server?.call(call, { timeoutMs: 5_000 }, done))
+  expect([pending.reply, state.transactions.holdsAny]).toEqual([undefined, true])
+  expect([pending.wait(), state.transactions.holdsAny]).toEqual([0, false])
+})
+
 test('a key that expires during a script with many keys is not used afterwards', () => {
   const [, redis] = start('expiry')
   redis.run('set k0 x px 120')

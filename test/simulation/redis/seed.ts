@@ -22,8 +22,11 @@ export function runRedisSeed(seed: number): number {
   const sim = new Simulator(`redis ${seed}`)
   const shape = drawShape(sim.random.fork('shape'))
   const partitions = Math.min(PARTITIONS_MAX, shape.partitions)
-  // With every other seed, all calls are evaluated in workers.
-  const limits = seed % 2 === 0 ? { ...shape.limits, redisInlineUnitsMax: 0 } : shape.limits
+  // With every other seed, all calls are evaluated in workers, and each row is a chunk of its own.
+  const limits =
+    seed % 2 === 0
+      ? { ...shape.limits, redisInlineUnitsMax: 0, redisChunkRowsMax: 1 }
+      : shape.limits
   const cluster = new SimulatedCluster(sim, { ...shape, partitions, limits })
   const swarm = new Swarm(cluster)
   const workload = new RedisWorkload(cluster, {

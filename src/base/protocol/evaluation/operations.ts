@@ -44,6 +44,18 @@ export interface StoreBatch {
   readonly answers: readonly Answer[]
 }
 
+/**
+ * The effect of a write that would take too long to apply at once. A replica only stores the
+ * chunks, if the command directly follows the state that it names, and each `apply-chunk` then
+ * applies one. Until the last, the partition serves no reads and runs no other command.
+ */
+export interface StoreChunks extends Pick<StoreBatch, 'index' | 'counter' | 'answers'> {
+  readonly type: 'store-chunks'
+  /** Encoded `Chunk`s, which the leader has checked. There is at most one write per key. */
+  readonly chunks: readonly Uint8Array[]
+  readonly onlyDeletes: boolean
+}
+
 /** Deletes pages that no key refers to any more. It is idempotent. */
 export interface SweepPages {
   readonly type: 'sweep-pages'
@@ -55,7 +67,12 @@ export interface SweepPages {
 
 export type EvaluationOperation =
   /** Redis commands for the leader to run. Only their effect is logged, as a `store-batch`. */
-  { readonly type: 'evaluate'; readonly program: Uint8Array } | StoreBatch | SweepPages
+  | { readonly type: 'evaluate'; readonly program: Uint8Array }
+  | StoreBatch
+  | StoreChunks
+  /** Applies the next stored chunk, if there is one. */
+  | { readonly type: 'apply-chunk' }
+  | SweepPages
 
 export const EVALUATION_CODECS: Codecs<EvaluationOperation> = {
   evaluate: {
@@ -65,6 +82,29 @@ export const EVALUATION_CODECS: Codecs<EvaluationOperation> = {
     read: (reader) => ({ type: 'evaluate', program: reader.bytes() })
   },
   'store-batch': { tags: [65], size: batchSize, write: writeBatch, read: readBatch },
+  'store-chunks': {
+    tags: [70],
+    size: ({ chunks, answers }) =>
+      chunks.reduce((sum, { length }) => sum + length + 8, answersSize(answers)),
+    write(writer, { index, counter, onlyDeletes, chunks, answers }) {
+      writer
+        .varint(index)
+        .varint(counter)
+        .u8(onlyDeletes ? 1 : 0)
+        .varint(chunks.length)
+      for (const chunk of chunks) writer.bytes(chunk)
+      writeAnswers(writer, answers)
+    },
+    read: (reader) => ({
+      type: 'store-chunks',
+      index: reader.varint(),
+      counter: reader.varint(),
+      onlyDeletes: reader.boolean(),
+      chunks: reader.list(reader.remaining, () => reader.bytes()),
+      answers: readAnswers(reader)
+    })
+  },
+  'apply-chunk': { tags: [71], size: () => 0, write() {}, read: () => ({ type: 'apply-chunk' }) },
   'sweep-pages': {
     tags: [66],
     size: ({ pages }) => pages.length * 8 + 32,
@@ -90,12 +130,15 @@ export function isEvaluation(operation: {
 }
 
 function batchSize({ reads, writes, answers }: StoreBatch): number {
-  let size = 48
+  let size = answersSize(answers)
   for (const { key } of reads) size += key.length + 10
   for (const write of writes) size += DATA_CODEC.size(write)
-  for (const { replies } of answers) size += replies.length + 48
   return size
 }
+
+/** Includes the fixed fields of the command. */
+const answersSize = (answers: readonly Answer[]): number =>
+  answers.reduce((sum, { replies }) => sum + replies.length + 48, 48)
 
 function writeBatch(writer: ByteWriter, batch: StoreBatch): void {
   const { reads, writes, revisions, answers } = batch
@@ -106,6 +149,10 @@ function writeBatch(writer: ByteWriter, batch: StoreBatch): void {
     writer.varint(revisions[at] as number)
     DATA_CODEC.write(writer, write)
   }
+  writeAnswers(writer, answers)
+}
+
+function writeAnswers(writer: ByteWriter, answers: readonly Answer[]): void {
   writer.varint(answers.length)
   for (const { session, seq, ackedUpTo, knownApplied, replies } of answers) {
     writeSession(writer, session)
@@ -126,6 +173,11 @@ function readBatch(reader: ByteReader): StoreBatch {
     revisions.push(reader.varint())
     writes.push(DATA_CODEC.read(reader))
   }
+  const answers = readAnswers(reader)
+  return { type: 'store-batch', index, counter, reads, writes, revisions, answers }
+}
+
+function readAnswers(reader: ByteReader): readonly Answer[] {
   const answers: Answer[] = []
   for (let left = reader.count(reader.remaining); left > 0; left--) {
     answers.push({
@@ -136,5 +188,5 @@ function readBatch(reader: ByteReader): StoreBatch {
       replies: reader.bytes()
     })
   }
-  return { type: 'store-batch', index, counter, reads, writes, revisions, answers }
+  return answers
 }

@@ -36,6 +36,8 @@ export class WritePause {
   defers(write: Write): boolean {
     const { type } = write.command.operation
     if (!this.isActive || type === 'backup' || type === 'change-log') return false
+    // While chunks are pending, the backup's `begin` is skipped and waits for them.
+    if (type === 'apply-chunk') return false
     this.#held.hold('backup', '', undefined, write)
     return true
   }

@@ -257,8 +257,8 @@ export class NodeHealth {
 }
 
 function isCurrent(replica: Replica, now: number): boolean {
-  const { isReadable, isLeader, raft, staleness, state } = replica
-  if (!isReadable) return false
+  const { hasState, isLeader, raft, staleness, state } = replica
+  if (!hasState) return false
   if (isLeader && raft.committedInTerm) return true
   return now - staleness.currentAt(state.applied.index) <= STALENESS_MS_MAX
 }

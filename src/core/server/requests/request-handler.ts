@@ -523,7 +523,7 @@ export class RequestHandler implements RequestTracker {
     } else {
       // A read that is deferred after its confirmation sees a newer state, which is safe.
       const serve = (): void =>
-        replica.isReadable
+        replica.hasState
           ? replica.leaderReads.serve(key, responder)
           : responder.respond(replica.notLeader())
       replica.leaderReads.confirm(responder, () => this.#pace(responder, serve))

@@ -65,7 +65,7 @@ export class Reporter {
     if (query === undefined) return
     const { host } = this.#deps
     const groups = 'groups' in query ? query.groups : []
-    const missing = groups.find((group) => !host.get(group)?.isReadable)
+    const missing = groups.find((group) => !host.get(group)?.hasState)
     if (missing !== undefined) responder.respond(notReadable(missing))
     else if (Object.hasOwn(this.#handlers, query.type)) {
       this.#handle(query.type, query, {

@@ -44,11 +44,11 @@ export class StoreReader {
     if (this.#mayContinue(replica)) this.#deps.cache.estimateBytes(replica.group, range, done)
   }
 
-  #mayContinue({ group, isReadable }: Replica): boolean {
+  #mayContinue({ group, hasState }: Replica): boolean {
     const { host, clock } = this.#deps
     if (host.isStopped || this.#responder.isExpired(clock.monotonic())) return false
-    if (!isReadable) this.#responder.respond(notReadable(group))
-    return isReadable
+    if (!hasState) this.#responder.respond(notReadable(group))
+    return hasState
   }
 }
 

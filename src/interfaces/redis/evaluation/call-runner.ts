@@ -87,6 +87,8 @@ export interface EvaluationDeps extends RunnerDeps {
   readonly slices: TimeSlices
   /** See `NodeLimits.redisInlineUnitsMax`. */
   readonly inlineUnitsMax: number
+  /** See `NodeLimits.redisChunkRowsMax`. */
+  readonly chunkRowsMax: number
 }
 
 /** What the calls of one evaluation share. */

@@ -64,7 +64,7 @@ export interface Changes {
   readonly reads: readonly KeyRevision[]
   readonly writes: readonly DataOperation[]
   /** The keys of `writes`, with their committed revisions. */
-  readonly written: readonly KeyRevision[]
+  readonly written: readonly (KeyRevision & { readonly head?: Head | undefined })[]
   /** An upper bound of the size in the log, and in the response to a watch. */
   readonly bytes: number
   /** The part of `bytes` that `reads` take. */

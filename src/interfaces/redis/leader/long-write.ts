@@ -1,5 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { KeyRevision } from '../../../base/protocol/evaluation/operations.ts'
+import { decodeChunk } from '../../../base/protocol/evaluation/chunks.ts'
+import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import type { Outcome } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
@@ -7,7 +8,7 @@ import type { ByteString } from '../../../client/redis/reply.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { Interruption } from '../evaluation/context.ts'
 import type { FetchedKey } from '../evaluation/fetched-rows.ts'
-import type { AsyncRows } from '../long-calls/long-call.ts'
+import type { AsyncRows, LongResult } from '../long-calls/long-call.ts'
 import { LocalRows } from './local-rows.ts'
 
 const ANSWER_BYTES_TARGET = 2 * 1024 * 1024
@@ -19,6 +20,8 @@ const ANSWER_BYTES_TARGET = 2 * 1024 * 1024
 export class LongWriteRows implements AsyncRows {
   readonly time: number
   readonly applied: number
+  /** The state at which the evaluation began. */
+  readonly basis: { readonly index: number; readonly counter: number }
   readonly #replica: Replica
   readonly #layout: KeyLayout
   readonly #rows: LocalRows
@@ -37,12 +40,14 @@ export class LongWriteRows implements AsyncRows {
     this.#flushes = replica.state.databases.flushCount
     this.time = this.#rows.time
     this.applied = this.#rows.applied
+    this.basis = { index: this.applied, counter: replica.state.counter }
   }
 
   /** Changes are reported only while the replica leads. */
   get hasChanged(): boolean {
     const { isLeader, raft, state } = this.#replica
     const wasFlushed = state.databases.flushCount !== this.#flushes
+    this.#hasChanged ||= state.chunks.pending !== undefined
     return this.#hasChanged || wasFlushed || !isLeader || raft.currentTerm !== this.#term
   }
 
@@ -51,7 +56,7 @@ export class LongWriteRows implements AsyncRows {
   }
 
   /** Whether the applied state would pass the checks of a batch that lists all loaded keys. */
-  isCurrent(written: readonly KeyRevision[]): boolean {
+  isCurrent({ writes, chunked }: Pick<LongResult['changes'], 'writes' | 'chunked'>): boolean {
     const { transactions, time } = this.#replica.state
     if (this.hasChanged || time >= this.#firstExpiryAt) return false
     if (!transactions.holdsAny) return true
@@ -59,7 +64,10 @@ export class LongWriteRows implements AsyncRows {
       if (holds.some((hold) => hold.type === 'write' && this.#loaded.has(toByteString(hold.key))))
         return false
     }
-    return written.every(({ key }) => transactions.blockerOf(key) === undefined)
+    const isFree = ({ key }: DataOperation): boolean => transactions.blockerOf(key) === undefined
+    return (
+      chunked?.chunks.every((one) => decodeChunk(one).writes.every(isFree)) ?? writes.every(isFree)
+    )
   }
 
   loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {

@@ -34,6 +34,7 @@ export function evaluateReads(evaluation: Evaluation, program: Program): ReplyCo
  * any due expiry to be committed. The leader must have confirmed that its state is current.
  */
 export function fetchRows(replica: Replica, query: Fetch, responder: Responder): void {
+  if (!replica.isReadable) return responder.respond(replica.notLeader())
   const { state } = replica
   const time = replica.clock.now()
   const keys: FetchedKey[] = []

@@ -1,6 +1,7 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { type Answer, ONLY_IF_UNCHANGED } from '../../../base/protocol/evaluation/operations.ts'
+import { CHUNKS_SINCE } from '../../../base/protocol/formats.ts'
 import { type Result, readResult } from '../../../base/protocol/result.ts'
 import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
@@ -17,7 +18,7 @@ import {
 import type { Replica } from '../../../core/replication/replica.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
 import { commandKeys } from '../engine/command.ts'
-import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
+import { NO_CHANGES } from '../evaluation/draft.ts'
 import { Evaluation, INTERNAL_ERROR, newSeed, type Step } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 import type { TimeSequence } from '../evaluation/time-sequence.ts'
@@ -48,7 +49,9 @@ interface LongWrite {
 
 /** What a batch logs. */
 interface Effect {
-  readonly changes: Pick<Changes, 'reads' | 'writes' | 'written'>
+  readonly changes: Omit<LongResult['changes'], 'bytes' | 'pages'>
+  /** The state on which the changes are based, if that may not be the applied one. */
+  readonly basis?: { readonly index: number; readonly counter: number }
   readonly answers: readonly Answer[]
   readonly requests: readonly Queued[]
 }
@@ -203,9 +206,16 @@ export class WriteQueue {
   #runBatch(lastNumber: number): void {
     if (this.#deps.host.isStopped) return
     if (!this.#replica.mayServe) this.#redirectAll()
+    else if (this.#waitsForChunks()) return
     else if (this.#queue[0]?.isSlow ? this.#startLong() : this.#propose(this.#evaluate(lastNumber)))
       return
     this.#endBatch()
+  }
+
+  #waitsForChunks(): boolean {
+    const resume = (): void => this.#endBatch()
+    const responder = { respond: resume, isExpired: () => false }
+    return this.#replica.chunkWaits.holds({ responder, resume })
   }
 
   #endBatch(): void {
@@ -341,6 +351,8 @@ export class WriteQueue {
       lastUs: this.#times.next(rows.time),
       roomBytes: Math.max(LONG_REPLY_BYTES, roomOf(reservedBytes?.[0])),
       readsMax: LISTED_READS_MAX,
+      chunkRowsMax:
+        this.#deps.clusterVersion() >= CHUNKS_SINCE ? this.#deps.chunkRowsMax : undefined,
       withLookups: wantsLookups(request.program),
       isResp3: undefined
     }
@@ -364,7 +376,7 @@ export class WriteQueue {
       const changes = fits ? result.changes : NO_CHANGES
       const effect = { changes, answers: [answerOf(request, replies)], requests: [request] }
       if (fits && result.omitsReads) this.#storeUnlisted(long, effect)
-      else this.#deps.timers.nextTurn(() => this.#store(effect))
+      else this.#deps.timers.nextTurn(() => this.#store({ ...effect, basis: rows.basis }))
     }
   }
 
@@ -387,7 +399,7 @@ export class WriteQueue {
     this.#postponed ??= []
     this.#log({ changes: NO_CHANGES, answers: [], requests: [] }, () => {
       this.#deps.timers.soon(() => {
-        if (attemptsLeft === 0 || !long.rows.isCurrent(effect.changes.written))
+        if (attemptsLeft === 0 || !long.rows.isCurrent(effect.changes))
           return this.#repeatLong(long.request)
         const guarded = { ...effect, changes: { ...effect.changes, reads: [ONLY_IF_UNCHANGED] } }
         this.#log(guarded, (reply, result) => {
@@ -460,20 +472,14 @@ export class WriteQueue {
 
   /** The result is undefined if the batch was rejected. */
   #log(effect: Effect, done: (reply: ReplyContent, result: Result | undefined) => void): void {
-    const { reads, writes, written } = effect.changes
+    const { reads, writes, written, chunked } = effect.changes
     const { applied, counter } = this.#replica.state
+    const { answers, basis = { index: applied.index, counter } } = effect
     const revisions = written.map(({ revision }) => revision)
-    const batch = {
-      index: applied.index,
-      counter,
-      reads,
-      writes,
-      revisions,
-      answers: effect.answers
-    }
+    const changes = chunked ?? ({ type: 'store-batch', reads, writes, revisions } as const)
     const respond = (reply: ReplyContent): void =>
       done(reply, reply.outcome === 'ok' ? readWhole(reply.body, readResult) : undefined)
-    const command = leaderCommand({ type: 'store-batch', ...batch })
+    const command = leaderCommand({ ...changes, ...basis, answers })
     this.#replica.mutate(command, { respond, isExpired: () => false })
   }
 

@@ -1,6 +1,12 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
+import {
+  decodeChunk,
+  encodeChunk,
+  splitIntoChunks
+} from '../../../base/protocol/evaluation/chunks.ts'
+import type { StoreChunks } from '../../../base/protocol/evaluation/operations.ts'
 import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import { replyBytes } from '../../../client/redis/codec.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
@@ -79,7 +85,8 @@ function resultOf(
   all: Changes | undefined
 ): Omit<JobResult, 'problem'> {
   if (all === undefined) return resultOf(job, INTERNAL_ERROR, NO_CHANGES)
-  const omitsReads = all.reads.length > job.readsMax
+  const chunked = chunkedChanges(all, job.chunkRowsMax)
+  const omitsReads = chunked !== undefined || all.reads.length > job.readsMax
   const changeBytes = all.bytes - (omitsReads ? all.readBytes : 0)
   const excess = excessText({ pages: all.pages, bytes: changeBytes }, job.clusterVersion)
   if (excess !== undefined && all.writes.length > 0)
@@ -95,11 +102,26 @@ function resultOf(
   return {
     outcome: encodeOutcomes([[outcome]], job.withLookups),
     isWaiting: outcome.type === 'waiting',
-    changes: leaderCommand({ type: 'store-batch', ...batch }).slice(),
+    changes: leaderCommand(chunked ?? { type: 'store-batch', ...batch }).slice(),
     changeBytes,
     changedPages: all.pages,
     omitsReads
   }
+}
+
+/** Returns undefined if the changes fit into one chunk. */
+function chunkedChanges(
+  { writes, written }: Changes,
+  rowsMax: number | undefined
+): StoreChunks | undefined {
+  if (rowsMax === undefined) return undefined
+  const parts = splitIntoChunks(writes, (at) => written[at]?.head?.bytes.length ?? 0, rowsMax)
+  if (parts.length < 2) return undefined
+  const chunks = parts.map(encodeChunk)
+  // A chunk that cannot be decoded would stop every replica.
+  for (const chunk of chunks) decodeChunk(chunk)
+  const onlyDeletes = writes.every(({ type }) => type === 'delete')
+  return { type: 'store-chunks', index: 0, counter: 0, chunks, onlyDeletes, answers: [] }
 }
 
 /** The reply to a transaction remains an array, because the connection looks at its items. */

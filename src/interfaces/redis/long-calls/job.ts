@@ -23,6 +23,8 @@ export interface Job {
   readonly clusterVersion: number
   /** If the call has only read more keys than this, they are left out of its changes. */
   readonly readsMax: number
+  /** If defined, changes of more rows are returned in chunks, and without the reads. */
+  readonly chunkRowsMax?: number | undefined
   /** See `encodeOutcomes`. */
   readonly withLookups: boolean
   /** If defined, large replies are returned as text in this version of the protocol. */
@@ -51,7 +53,7 @@ export interface JobResult {
   /** Encoded `Outcomes` with a single outcome. */
   readonly outcome: Uint8Array
   readonly isWaiting: boolean
-  /** An encoded `store-batch` without answers. */
+  /** An encoded `store-batch` or `store-chunks` without answers. */
   readonly changes: Uint8Array
   /** See `Changes.bytes`. */
   readonly changeBytes: number

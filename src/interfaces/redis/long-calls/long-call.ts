@@ -1,6 +1,7 @@
 import { assert, unreachable } from '../../../base/platform/assert.ts'
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import { decodeCommand } from '../../../base/protocol/command.ts'
+import type { StoreChunks } from '../../../base/protocol/evaluation/operations.ts'
 import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import { encodeOutcomes, encodeProgram } from '../../../client/redis/messages.ts'
 import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
@@ -38,7 +39,14 @@ export interface AsyncRows {
 export interface LongCall
   extends Pick<
     Job,
-    'partitions' | 'seed' | 'lastUs' | 'roomBytes' | 'readsMax' | 'withLookups' | 'isResp3'
+    | 'partitions'
+    | 'seed'
+    | 'lastUs'
+    | 'roomBytes'
+    | 'readsMax'
+    | 'chunkRowsMax'
+    | 'withLookups'
+    | 'isResp3'
   > {
   readonly call: Call
   readonly settings: Settings
@@ -54,7 +62,8 @@ export interface Timeout {
 }
 
 export interface LongResult extends Pick<JobResult, 'outcome' | 'isWaiting' | 'omitsReads'> {
-  readonly changes: Omit<Changes, 'readBytes'>
+  /** With `chunked`, the lists of keys are empty. */
+  readonly changes: Omit<Changes, 'readBytes'> & { readonly chunked?: StoreChunks }
 }
 
 /** The rest of a write's timeout is for committing its changes, or the error that stops it. */
@@ -180,6 +189,8 @@ function answer(
 
 function changesOf({ changes, changeBytes, changedPages }: JobResult): LongResult['changes'] {
   const { operation } = decodeCommand(changes)
+  if (operation.type === 'store-chunks')
+    return { ...NO_CHANGES, chunked: operation, bytes: changeBytes, pages: changedPages }
   assert(operation.type === 'store-batch', 'a worker returns its changes as a batch')
   const { reads, writes, revisions } = operation
   const written = writes.map(({ key }, at) => ({ key, revision: revisions[at] as number }))

@@ -1,5 +1,6 @@
 import { utf8Text } from '../../../base/protocol/bytes.ts'
 import { type Command, decodeCommand } from '../../../base/protocol/command.ts'
+import { decodeChunk } from '../../../base/protocol/evaluation/chunks.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { singleWriteOf } from '../../../base/protocol/operations.ts'
@@ -139,6 +140,8 @@ function count(
 }
 
 function batchWritesOf({ operation }: Command): readonly DataOperation[] {
+  if (operation.type === 'store-chunks')
+    return operation.chunks.flatMap((chunk) => decodeChunk(chunk).writes)
   return operation.type === 'store-batch' ? operation.writes : []
 }
 

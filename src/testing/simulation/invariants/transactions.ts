@@ -1,7 +1,12 @@
 import type { BackupOperation } from '../../../base/protocol/backup/operation.ts'
 import { type Command, decodeCommand, sessionOf } from '../../../base/protocol/command.ts'
+import { decodeChunk } from '../../../base/protocol/evaluation/chunks.ts'
 import type { FlushSections } from '../../../base/protocol/evaluation/databases.ts'
-import { ONLY_IF_UNCHANGED, type StoreBatch } from '../../../base/protocol/evaluation/operations.ts'
+import {
+  ONLY_IF_UNCHANGED,
+  type StoreBatch,
+  type StoreChunks
+} from '../../../base/protocol/evaluation/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { isDataOperation } from '../../../base/protocol/key-operation.ts'
@@ -33,6 +38,7 @@ type Unchecked =
   | 'change-cluster'
   | 'sweep'
   | 'sweep-pages'
+  | 'apply-chunk'
   | 'sweep-sections'
   | 'evaluate'
   | 'change-log'
@@ -178,6 +184,8 @@ export class TransactionInvariants {
         return this.#onWrite(step, operation.operation)
       case 'store-batch':
         return this.#onBatch(step, operation)
+      case 'store-chunks':
+        return this.#onBatch(step, asOneBatch(operation))
       case 'flush-sections':
         return this.#onFlush(step, operation)
       case 'transact':
@@ -224,7 +232,10 @@ export class TransactionInvariants {
     if (isUnlisted && before !== batch.counter)
       fail(this.#of(command), 'was committed although a command came after its leader checked it')
     const reads = isUnlisted ? [] : batch.reads
-    const overwritten = writes.map(({ key }, at) => ({ key, revision: revisions[at] ?? 0 }))
+    const overwritten = revisions.map((revision, at) => ({
+      key: (writes[at] as DataOperation).key,
+      revision
+    }))
     const checks = [...reads, ...overwritten].map((read): Check => ({ type: 'revision', ...read }))
     const deleted = { type: 'deleted', revision: result.revision } as const
     const results = writes.map(({ type }) => (type === 'delete' ? deleted : result))
@@ -416,6 +427,13 @@ export class TransactionInvariants {
     }
     return txn
   }
+}
+
+/** All chunks take effect with the command that stores them. They list no revisions. */
+function asOneBatch({ chunks, index, counter, answers }: StoreChunks): StoreBatch {
+  const writes = chunks.flatMap((chunk) => decodeChunk(chunk).writes)
+  const reads = [ONLY_IF_UNCHANGED]
+  return { type: 'store-batch', index, counter, reads, writes, revisions: [], answers }
 }
 
 function checkStatus(

@@ -1,0 +1,172 @@
+import { expect, test } from 'vitest'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { longTest } from '../../long-test.ts'
+import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
+import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
+
+// Every call runs in a worker, and each row that it changes is a chunk of its own.
+
+const PARTITIONS = 2
+const KEYS = numbered('k', 40)
+const LAST = KEYS.at(-1) as string
+const stored = (key: string): Uint8Array => utf8(`{redis:0}${key}`)
+const SPAN = spanOfPrefix(stored(''))
+const groupOf = (key: Uint8Array): number => groupOfPartition(partitionOf(key, PARTITIONS))
+const otherKey = (): Uint8Array =>
+  KEYS.map(utf8).find((key) => groupOf(key) !== groupOf(stored(''))) as Uint8Array
+const putOf = (key: Uint8Array, value: string) =>
+  ({ type: 'put', key, value: utf8(value) }) as const
+const mset = (keys: readonly string[], value: string): string[] => [
+  'mset',
+  ...keys.flatMap((key) => [key, value])
+]
+
+function start(name: string, more = {}): [SimulatedCluster, Connection] {
+  const limits = { redisInlineUnitsMax: 0, redisChunkRowsMax: 1, ...more }
+  const cluster = startCluster(name, 3, 0, { partitions: PARTITIONS, logs: 1, limits })
+  return [cluster, new Connection(cluster, homeLeader(cluster).others[0])]
+}
+
+const chunksLeft = (cluster: SimulatedCluster): number =>
+  homeLeader(cluster).replica.state.chunks.pending?.count ?? 0
+
+/** Sends a write, and returns when all replicas have begun to apply its chunks. */
+function begin(cluster: SimulatedCluster, redis: Connection, command: string[]): Pending {
+  const { group } = homeLeader(cluster).replica
+  const pending = redis.send(command)
+  const hasBegun = (): boolean =>
+    cluster.nodes.every(({ server }) => !server || server.host.get(group)?.state.chunks.pending)
+  expect(cluster.runTo(20_000, hasBegun)).toBe(true)
+  return pending
+}
+
+/** Returns a function that waits for the outcome. */
+function call(cluster: SimulatedCluster, operation: CallOperation): () => CallOutcome {
+  let outcome: CallOutcome | undefined
+  cluster.clients[0]?.call(operation, 10_000, (result) => {
+    outcome = result
+  })
+  return () => {
+    cluster.runTo(20_000, () => outcome !== undefined)
+    if (!outcome?.ok) throw new Error(`the call failed: ${JSON.stringify(outcome)}`)
+    return outcome
+  }
+}
+
+function valuesOf(outcome: CallOutcome): (string | undefined)[] {
+  if (outcome.ok && outcome.kind === 'scan')
+    return outcome.page.entries.map(({ value }) => utf8Text(value))
+  return outcome.ok && outcome.kind === 'get'
+    ? [outcome.record && utf8Text(outcome.record.value)]
+    : []
+}
+
+test('reads wait for the last chunk, while another partition of the log goes on', () => {
+  const [cluster, redis] = start('reads')
+  const write = begin(cluster, redis, mset(KEYS, 'new'))
+  const { group } = homeLeader(cluster).replica
+  const scan = { ...SPAN, reverse: false, keysOnly: false, entriesMax: 100, bytesMax: 100_000 }
+  const reads = (['strong', 'session', 'eventual'] as const).map((consistency) => [
+    call(cluster, { kind: 'get', key: stored(LAST), consistency }),
+    call(cluster, { kind: 'scan', group, scan, consistency })
+  ])
+  const others = cluster.nodes.map((node) => new Connection(cluster, node))
+  const replies = others.flatMap((other) => [other.send(`exists ${LAST}`), other.send('dbsize')])
+  call(cluster, { kind: 'mutate', operation: putOf(otherKey(), 'x') })()
+  expect([write.wait(), chunksLeft(cluster) > 0]).toEqual(['OK', true])
+  for (const outcomes of reads)
+    expect(outcomes.map((wait) => valuesOf(wait()))).toEqual([['new'], KEYS.map(() => 'new')])
+  expect(replies.map((reply) => reply.wait())).toEqual(others.flatMap(() => [1, KEYS.length]))
+})
+
+test('writes that follow a chunked write are not overwritten by it', () => {
+  const [cluster, redis] = start('writes')
+  const [first, second, third] = KEYS.slice(-3) as [string, string, string]
+  begin(cluster, redis, mset(KEYS, '1'))
+  const writes = [putOf(otherKey(), 'x'), putOf(stored(second), 'txn')]
+  const waits = [
+    call(cluster, { kind: 'mutate', operation: putOf(stored(first), 'put') }),
+    call(cluster, { kind: 'transact', checks: [], writes, inOrder: false })
+  ]
+  expect(redis.run(['incr', third])).toBe(2)
+  for (const wait of waits) wait()
+  expect(redis.run(['mget', first, second, third])).toEqual(['put', 'txn', '2'])
+})
+
+test('a watch gets all changes of a chunked write together', () => {
+  const [cluster, redis] = start('watch')
+  const { replica, leader } = homeLeader(cluster)
+  const { group, state } = replica
+  const received: number[][] = []
+  const poll = (after: number, counts: number[]): void => {
+    const positions = [{ group, after }]
+    const query = encodeWatchQuery({ span: SPAN, bytesMax: 100_000, holdMs: 5_000, positions })
+    cluster.clients[0]?.call(
+      { kind: 'watch', node: leader.name, group, query },
+      9_000,
+      (outcome) => {
+        const page = outcome.ok && outcome.kind === 'watch' ? outcome.pages[0] : undefined
+        if (page?.changes.length) counts.push(page.changes.length)
+        poll(page?.upTo ?? after, counts)
+      }
+    )
+  }
+  const before = state.counter
+  const watch = (): void => poll(before, received[received.push([]) - 1] as number[])
+  watch()
+  cluster.run(500)
+  begin(cluster, redis, mset(KEYS, 'new'))
+  watch()
+  cluster.runTo(1_000, () => received.every(({ length }) => length > 0))
+  expect(received).toEqual([[KEYS.length], [KEYS.length]])
+})
+
+test('the pages of a collection are applied in chunks', () => {
+  const [cluster, redis] = start('pages')
+  const members = numbered('member', 1_000)
+  expect(begin(cluster, redis, ['rpush', 'list', ...members]).wait()).toBe(1_000)
+  expect(redis.pipeline(['rename list new', 'lrange new 0 -1'])).toEqual(['OK', members])
+})
+
+const MANY = numbered('k', 600)
+const INTERRUPTIONS: Record<string, (cluster: SimulatedCluster) => void> = {
+  'the leader dies': (cluster) => {
+    const { leader } = homeLeader(cluster)
+    leader.kill()
+    cluster.run(3_000)
+    leader.boot()
+  },
+  'all nodes lose power after a flush': (cluster) => {
+    for (const { server } of cluster.nodes)
+      awaitResult(cluster, (done) => server?.services.flusher.flush(() => done(true)))
+    expect(chunksLeft(cluster)).toBeGreaterThan(0)
+    for (const node of cluster.nodes) node.kill()
+    cluster.boot()
+  },
+  'the log splits': (cluster) => {
+    expect(requestChange(cluster, { type: 'set', settings: { logs: 2 } })).toBe('')
+    const replica = cluster.nodes[0]?.server?.host.get(groupOf(stored('')))
+    expect(cluster.runTo(9_000, () => replica?.log.states.size === 1)).toBe(true)
+    expect(replica?.isReadable).toBe(false)
+  }
+}
+
+for (const [name, interrupt] of Object.entries(INTERRUPTIONS)) {
+  longTest(`a chunked write is completed although ${name}`, () => {
+    const [cluster, redis] = start(name)
+    begin(cluster, redis, mset(MANY, 'new'))
+    interrupt(cluster)
+    expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+    expect(new Connection(cluster).run(['exists', ...MANY])).toBe(MANY.length)
+    expect(cluster.runTo(20_000, () => cluster.divergence === undefined)).toBe(true)
+    expect(
+      awaitResult(cluster, (done) => cluster.checkStores((problem) => done([problem])))
+    ).toEqual([undefined])
+  })
+}
