@@ -39,6 +39,8 @@ export class DurableLog {
   #groups = new Map<GroupId, DurableGroup>()
   /** The number of the segment being read, or 0 if none has been found. */
   #segment = 0
+  /** Its file name and that of the next segment, which every check looks up. */
+  #names = namesFrom(0)
   #offset = 0
   #sequence = 0
 
@@ -56,33 +58,37 @@ export class DurableLog {
     this.#advance()
     for (const [compact, snapshot] of this.#snapshots)
       this.#onCompact(compact, snapshot, this.#groups.get(compact)?.replica ?? 0)
-    this.#snapshots.clear()
+    if (this.#snapshots.size > 0) this.#snapshots.clear()
     return this.#groups
   }
 
   #advance(): void {
     for (;;) {
-      const bytes = this.#disk.durable(segmentName(this.#segment))
+      const bytes = this.#disk.durable(this.#names.current)
       // There is no current segment, or it was deleted: restart at the oldest one.
       if (this.#segment === 0 || bytes.length < this.#offset) {
         if (!this.#begin()) return
         continue
       }
       if (bytes.length > this.#offset) this.#read(bytes)
-      if (this.#disk.durable(segmentName(this.#segment + 1)).length === 0) return
-      this.#segment++
-      this.#offset = 0
+      if (this.#disk.durable(this.#names.next).length === 0) return
+      this.#moveTo(this.#segment + 1)
     }
   }
 
   #begin(): boolean {
     const names = this.#disk.list().filter((name) => NAME.test(name))
     const oldest = names.find((name) => this.#disk.durable(name).length > 0)
-    this.#segment = Number(NAME.exec(oldest ?? '')?.[1] ?? 0)
-    this.#offset = 0
+    this.#moveTo(Number(NAME.exec(oldest ?? '')?.[1] ?? 0))
     this.#sequence = 0
     this.#groups = new Map()
     return this.#segment > 0
+  }
+
+  #moveTo(segment: number): void {
+    this.#segment = segment
+    this.#names = namesFrom(segment)
+    this.#offset = 0
   }
 
   #read(bytes: Uint8Array): void {
@@ -227,4 +233,8 @@ export class TermList {
   pad(last: Index): void {
     while (this.last < last) this.#terms.push(0)
   }
+}
+
+function namesFrom(segment: number) {
+  return { current: segmentName(segment), next: segmentName(segment + 1) }
 }

@@ -1,4 +1,4 @@
-import { assert } from '../../base/platform/assert.ts'
+import { assert, panic } from '../../base/platform/assert.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
 import type { Random } from '../../base/platform/random.ts'
 import { concatBytes } from '../../base/protocol/bytes.ts'
@@ -35,6 +35,7 @@ interface Network {
 
 /** The shortest retransmission timeout of TCP on Linux. */
 const RETRANSMIT_MS = 200
+const NO_BYTES = new Uint8Array(0)
 
 /** The state of one end of a link: waiting for the hello reply, open, or closed. */
 type EndState = 'pending' | 'up' | 'over'
@@ -390,8 +391,8 @@ export class SimulatedEndpoint implements Transport {
     if (channel === 'bulk' && (this.#role === 'client' || other.#role === 'client')) return false
     if (!other.process.alive) this.#network.onKilled(other.process)
     // Copy like a socket does, because the sender may reuse its buffers.
-    const frame = concatBytes([...parts, new Uint8Array(0)])
-    assert(frame.length <= FRAME_BYTES_MAX, `a frame of ${frame.length} bytes is too large`)
+    const frame = concatBytes([...parts, NO_BYTES])
+    if (frame.length > FRAME_BYTES_MAX) panic(`a frame of ${frame.length} bytes is too large`)
     this.#network.sent.frames++
     this.#network.sent.bytes += frame.length
     const isQueued = open.link.send(open.end, frame, channel)

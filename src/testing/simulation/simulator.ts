@@ -1,5 +1,5 @@
 import TinyQueue from 'tinyqueue'
-import { assert } from '../../base/platform/assert.ts'
+import { panic } from '../../base/platform/assert.ts'
 import type { Cancel, Clock, Timers } from '../../base/platform/clock.ts'
 import { type Random, seededRandom } from '../../base/platform/random.ts'
 import { Violation } from './violation.ts'
@@ -126,37 +126,31 @@ export class Simulator {
 
   /** Schedules `run` on `process`. `label` goes into the trace when the event runs. */
   schedule(process: Process, delayMs: number, label: string, run: () => void): Cancel {
-    return this.#schedule(process, delayMs, { label, run, suspendedMs: undefined })
+    return cancelOf(this.#enqueue(process, delayMs, label, run))
   }
 
   /** Like `schedule`, but the delay does not elapse while the process is suspended. */
   timer(process: SimulatedProcess, delayMs: number, run: () => void): Cancel {
-    return this.#schedule(process, delayMs, {
-      label: 'timer',
-      run,
-      suspendedMs: process.suspendedMs
-    })
+    const event = this.#enqueue(process, delayMs, 'timer', run)
+    event.suspendedMs = process.suspendedMs
+    return cancelOf(event)
   }
 
-  #schedule(
-    process: Process,
-    delayMs: number,
-    fields: Pick<Event, 'label' | 'run' | 'suspendedMs'>
-  ): Cancel {
-    assert(delayMs >= 0, `event ${fields.label} has a negative delay of ${delayMs} ms`)
+  #enqueue(process: Process, delayMs: number, label: string, run: () => void): Event {
+    if (!(delayMs >= 0)) panic(`event ${label} has a negative delay of ${delayMs} ms`)
     const event: Event = {
       at: this.#now + delayMs,
       due: this.#now + delayMs,
       rank: this.#ranks.below(0x1_0000_0000),
       sequence: this.#sequence++,
       process,
-      ...fields,
-      cancelled: false
+      label,
+      run,
+      cancelled: false,
+      suspendedMs: undefined
     }
     this.#queue.push(event)
-    return () => {
-      event.cancelled = true
-    }
+    return event
   }
 
   runUntil(until: number): void {
@@ -336,6 +330,12 @@ function hashText(start: number, text: string): number {
 /** Converts a local delay to virtual time. The epsilon keeps timers from firing early. */
 const virtualMs = (delayMs: number, rate: number): number =>
   rate === 1 ? delayMs : delayMs / rate + 1e-6
+
+function cancelOf(event: Event): Cancel {
+  return () => {
+    event.cancelled = true
+  }
+}
 
 function compareEvents(a: Event, b: Event): number {
   return a.at - b.at || a.due - b.due || a.rank - b.rank || a.sequence - b.sequence
