@@ -31,6 +31,7 @@ const suite = (name: string, testTimeout: number, include = [`test/${name}/**/*.
     server: { deps: { external: [UNTRANSFORMED] } },
     setupFiles: [
       'test/load-hash.ts',
+      'test/worker-setup.ts',
       ...(WITH_PROPERTIES.includes(name) ? ['test/property-seed.ts'] : [])
     ]
   }

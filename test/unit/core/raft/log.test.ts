@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { AssertionError } from '../../../../src/base/platform/assert.ts'
@@ -106,7 +107,7 @@ function check({ log, ...fixture }: LogFixture, term: (index: Index) => Term): v
     for (let most = 0; most <= log.lastTerm + 1; most++) {
       let expected = Math.min(at, log.last)
       while (expected >= log.snapshot.index && term(expected) > most) expected--
-      expect(log.lastWithTermAtMost(at, most)).toBe(expected)
+      assert.equal(log.lastWithTermAtMost(at, most), expected)
     }
   }
 }

@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
@@ -160,12 +161,13 @@ class Run {
   /** After a reported commit, the anchor must answer `committed` or `gone`. */
   #check({ command, outcomes }: Started): void {
     const definite = outcomes.filter(isDefinite)
-    expect(new Set(definite.map(isCommitted)).size).toBeLessThan(2)
+    assert(new Set(definite.map(isCommitted)).size < 2, 'both committed and aborted')
     if (!definite.some(isCommitted)) return
     const result = this.harness
       .group(1)
       .transactions.outcome({ session: SESSION, seq: command.seq })
-    expect([{ type: 'ended', committed: true }, { type: 'gone' }]).toContainEqual(result)
+    const isGone = result.type === 'gone'
+    assert.deepEqual(result, isGone ? { type: 'gone' } : { type: 'ended', committed: true })
   }
 }
 

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import type { Random } from '../../../../src/base/platform/random.ts'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
+import { scaled } from '../../../scale.ts'
 import { NetworkFixture, numbers, type Peer, send } from './network-fixture.ts'
 
 test('a network partition drops frames, and links and dials time out', () => {
@@ -307,7 +308,7 @@ function runToEnd(it: ChaosRun): ChaosRun {
 }
 
 test('after random faults every pair of peers has exactly one link', () => {
-  for (let i = 0; i < 60; i++) runChaos(`storm ${i}`)
+  for (let i = 0; i < scaled(15, 60); i++) runChaos(`storm ${i}`)
 })
 
 test('the trace hash depends only on the seed', () => {

@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { COMMAND_BYTES_MAX } from '../../../../../src/base/protocol/limits.ts'
@@ -167,7 +168,7 @@ test('never admits above the limit, and the limit stays within its bounds', () =
       for (let i = 0; i < count; i++) {
         if (action === 'admit') {
           const hasCapacity = inFlight < limiter.limit
-          expect(limiter.admit(1)).toBe(hasCapacity)
+          assert.equal(limiter.admit(1), hasCapacity)
           if (hasCapacity) inFlight++
         } else if (action === 'left' && inFlight > 0) {
           limiter.release(1, count % 2 === 0)

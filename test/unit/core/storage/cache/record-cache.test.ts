@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
@@ -31,7 +32,7 @@ class Group {
     const stored = this.store.get(name)
     if (slot === undefined && stored !== undefined)
       this.records.addClean(key, new Uint8Array(stored))
-    expect(slot === undefined ? stored : slot.value?.length).toBe(this.truth.get(name))
+    assert.equal(slot === undefined ? stored : slot.value?.length, this.truth.get(name))
     return slot !== undefined
   }
 
@@ -93,8 +94,7 @@ test('reads return the last write, and clean records stay within the limit', () 
         else if (kind === 'delete') one.set(name, undefined)
         else one[kind]()
         if (cache.bytes > BYTES_MAX / 3) full++
-        expect(cache.bytes).toBeLessThanOrEqual(BYTES_MAX)
-        expect(cache.bytes).toBeGreaterThanOrEqual(0)
+        assert(cache.bytes >= 0 && cache.bytes <= BYTES_MAX, `the cache has ${cache.bytes} bytes`)
       }
       for (const one of groups) one.clear()
       expect(cache.bytes).toBe(0)

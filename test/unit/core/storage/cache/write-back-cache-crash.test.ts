@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { SnapshotWriter } from '../../../../../src/core/storage/cache/write-back-cache.ts'
@@ -92,7 +93,7 @@ class Run {
     for (const group of GROUPS) {
       const content = at(this.current, group)
       for (const key of ['a', 'b', 'c', 'd', '\u00ff', 'meta']) {
-        expect(this.harness.get(group, key)).toBe(content[key])
+        assert.equal(this.harness.get(group, key), content[key])
       }
     }
   }

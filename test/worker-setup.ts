@@ -1,0 +1,12 @@
+import { flushCompileCache } from 'node:module'
+import { afterAll, chai } from 'vitest'
+
+// Vitest runs this before each test file.
+
+// Chai's proxies take a third of the time of an `expect`. They only report misspelled matchers,
+// which the type check does too.
+chai.config.useProxy = false
+
+// Node.js writes its compile cache on exit, but vitest kills its workers. Each of them would strip
+// the types from the same hundreds of modules again.
+afterAll(() => flushCompileCache())
