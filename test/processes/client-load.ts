@@ -14,22 +14,32 @@ export class ClientLoad {
   #transfers = 0
   readonly #kv: ClientModule.KeyMesh
   readonly #writers: Promise<void>[]
+  readonly #idlePauseMs: number
+  #waiters = 0
   #isDone = false
 
-  private constructor(kv: ClientModule.KeyMesh) {
+  private constructor(kv: ClientModule.KeyMesh, idlePauseMs: number) {
     this.#kv = kv
+    this.#idlePauseMs = idlePauseMs
     this.#writers = Array.from({ length: WRITERS }, (_, writer) => this.#write(writer))
   }
 
-  static async start(client: string, seeds: readonly string[]): Promise<ClientLoad> {
+  /** Outside `waitForCalls`, each writer pauses for `idlePauseMs` after its three calls. */
+  static async start(
+    client: string,
+    seeds: readonly string[],
+    idlePauseMs = 0
+  ): Promise<ClientLoad> {
     const { connect } = (await import(client)) as typeof ClientModule
-    return new ClientLoad(await connect({ seeds, timeout: CALL_MS_MAX }))
+    return new ClientLoad(await connect({ seeds, timeout: CALL_MS_MAX }), idlePauseMs)
   }
 
   /** Waits until `count` further calls have completed. */
   async waitForCalls(count: number): Promise<void> {
     const target = this.calls + count
+    this.#waiters++
     while (this.calls < target) await pause(10)
+    this.#waiters--
   }
 
   async stop(): Promise<void> {
@@ -71,6 +81,7 @@ export class ClientLoad {
         ])
       )
       if (moved) this.#transfers++
+      if (this.#idlePauseMs > 0 && this.#waiters === 0) await pause(this.#idlePauseMs)
     }
   }
 

@@ -1,8 +1,15 @@
+import { setTimeout as pause } from 'node:timers/promises'
 import { expect } from 'vitest'
 import { countLost } from '../../cluster/readback.ts'
+import { scaled } from '../scale.ts'
 import { put } from './harness.ts'
 
 const WRITERS = 8
+/**
+ * The pause after a write while the test waits for something else, such as a restart. Without it
+ * the writers take all CPU time, and every key has to be read back.
+ */
+const IDLE_PAUSE_MS = scaled(100, 0)
 
 /** Writes new keys through the given nodes in turn and records the acknowledged writes. */
 export class Load {
@@ -44,6 +51,7 @@ export class Load {
       )
       if (status === 200) this.#record(key)
       else this.unanswered++
+      if (IDLE_PAUSE_MS > 0 && this.#waiting.length === 0) await pause(IDLE_PAUSE_MS)
     }
   }
 

@@ -13,6 +13,7 @@ import { Load } from '../load.ts'
 
 /** Allowance for scheduling delays on a busy machine. */
 const BUSY_MS = 10_000
+const WRITES = scaled(40, 200)
 
 const sandbox = new NodeSandbox()
 let cluster: ProcessCluster
@@ -49,13 +50,13 @@ test('a value written through one node is readable through every node', async ()
 test('killing one node under load loses no acknowledged write', async () => {
   let reachable = [...cluster.urls]
   const load = new Load('one', () => reachable)
-  await load.waitForWrites(200)
+  await load.waitForWrites(WRITES)
   await cluster.kill(2)
   reachable = cluster.urls.slice(0, 2)
-  await load.waitForWrites(200)
+  await load.waitForWrites(WRITES)
   await cluster.restart(2)
   reachable = [...cluster.urls]
-  await load.waitForWrites(200)
+  await load.waitForWrites(WRITES)
   await load.stop()
   await load.expectAll(cluster.urls)
 })
@@ -138,7 +139,7 @@ test('an idempotent transaction is replayed, whether or not it committed', async
 
 test('killing all nodes under load loses no acknowledged write', async () => {
   const load = new Load('all', () => cluster.urls)
-  await load.waitForWrites(500)
+  await load.waitForWrites(scaled(100, 500))
   for (const node of cluster.nodes) node.kill('SIGKILL')
   await load.stop()
   await Promise.all(cluster.nodes.map((node) => node.exited()))

@@ -3,6 +3,7 @@ import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { longTest } from '../../long-test.ts'
+import { scaled } from '../../scale.ts'
 import { ClientLoad } from '../client-load.ts'
 import { BIN, runCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
@@ -15,6 +16,8 @@ const CURRENT = new URL('../../../dist/client/index.js', import.meta.url).href
 
 /** Allows for a busy machine. */
 const LONG_TIMEOUT = ['--timeout', '60s']
+
+const KEYS = scaled(40, 300)
 
 const released = releasedBuild(2)
 const sandbox = new NodeSandbox()
@@ -51,7 +54,7 @@ describe.skipIf(released === undefined)('updates', () => {
 
   beforeAll(async () => {
     cluster = await sandbox.cluster({ partitions: 8, program }).start()
-    load = await ClientLoad.start(client, cluster.seeds)
+    load = await ClientLoad.start(client, cluster.seeds, scaled(150, 0))
   })
 
   test('one of three nodes is updated under load, and an upgrade is rejected', async () => {
@@ -92,7 +95,7 @@ describe.skipIf(released === undefined)('updates', () => {
     const name = `single-${version}`
     const old = sandbox.start(name, ['--bootstrap', '--partitions', '4'], environment)
     const before = await old.ready(READY_MS_MAX)
-    await Promise.all(Array.from({ length: 300 }, (_, i) => put(before, `k${i}`, `v${i}`)))
+    await Promise.all(Array.from({ length: KEYS }, (_, i) => put(before, `k${i}`, `v${i}`)))
     await request(before, 'POST /v1/kv/hits/increment', { by: 7 })
     await request(before, 'POST /v1/txn', {
       ops: [
@@ -101,7 +104,7 @@ describe.skipIf(released === undefined)('updates', () => {
       ]
     })
     await request(before, 'POST /v1/locks/held', { ttl: 600_000, owner: 'somebody' })
-    const keys = [...Array.from({ length: 300 }, (_, i) => `k${i}`), 'hits', 'a', 'b']
+    const keys = [...Array.from({ length: KEYS }, (_, i) => `k${i}`), 'hits', 'a', 'b']
     const readAll = (url: string): Promise<unknown[]> =>
       Promise.all(keys.map((key) => request(url, `GET /v1/kv/${key}`)))
     const written = await readAll(before)
