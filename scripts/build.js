@@ -21,8 +21,10 @@ const COMPILER = join('node_modules', 'typescript', 'bin', 'tsc')
 /** Replaces `dist` only when it is complete, so that an interrupted build keeps the old one. */
 const STAGING = '.dist'
 
+/** Arguments go to the compiler. */
 function compile(directory) {
-  run(process.execPath, [COMPILER, '-p', 'tsconfig.build.json', '--outDir', STAGING], directory)
+  const flags = ['-p', 'tsconfig.build.json', '--outDir', STAGING, ...process.argv.slice(2)]
+  run(process.execPath, [COMPILER, ...flags], directory)
   for (const script of ['declarations.js', 'bundle.js', 'console.js']) {
     run(process.execPath, [join('scripts', script), STAGING], directory)
   }

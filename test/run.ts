@@ -54,7 +54,7 @@ npm test -- SUITE [ARGUMENTS]
 npm run test:long -- [--part NAME,NAME | --commit HASH] [--packages]
   SUITE            one of ${Object.keys(SUITES).join(', ')}
   ARGUMENTS        for vitest, such as a part of a file's path, or for the suite's program
-  --seeds N        number of simulated seeds
+  --seeds N        number of simulated seeds, at least ${SHORT_SEEDS}
   --part NAME      default: all of ${PART_NAMES.join(', ')}
   --commit HASH    run the one part that CI runs for this commit
   --packages       only print the Debian packages that these parts need`
@@ -82,8 +82,8 @@ function parseOptions(args: readonly string[]): Options | undefined {
     const index = Number.parseInt(commit.slice(0, 7), 16) % PARTS.length
     return { steps: PARTS.slice(index, index + 1), isLong: true }
   }
-  if (!/^[1-9]\d*$/.test(seeds))
-    throw new UserError(`--seeds must be a positive integer; got ${seeds}`)
+  if (!/^\d+$/.test(seeds) || Number(seeds) < SHORT_SEEDS)
+    throw new UserError(`--seeds must be an integer of at least ${SHORT_SEEDS}; got ${seeds}`)
   return { steps: long ? PARTS : shortSteps(Number(seeds)), isLong: long }
 }
 
@@ -97,12 +97,14 @@ async function main({ steps, isLong }: Options): Promise<number> {
     ...(isLong ? { KEYMESH_LONG: '1' } : {}),
     [FACTS_FILE]: factsFile,
     // Hundreds of processes load the same modules.
-    NODE_COMPILE_CACHE: join(directory, 'compiled')
+    NODE_COMPILE_CACHE: join(directory, 'compiled'),
+    // tsc and esbuild are Go programs. This trades their memory for fewer garbage collections.
+    GOGC: '300'
   }
   const context = { directory, env }
   console.log(`running ${steps.map(({ name }) => name).join(', ')}`)
   const build = await runStep(BUILD, context)
-  const byLane = Map.groupBy(steps, ({ backgroundLane }) => backgroundLane)
+  const byLane = Map.groupBy(steps, ({ lane }) => lane)
   const lanes = await Promise.all([...byLane.values()].map((lane) => runSteps(lane, context)))
   const results = [...build, ...lanes.flat()]
   console.log(formatSummary(results, sumFacts(factsFile), performance.now() - startedAt))
@@ -159,7 +161,7 @@ function runCommand(
     timeout: STEP_MINUTES_MAX * 60_000,
     killSignal: 'SIGKILL'
   })
-  if (step.backgroundLane !== undefined && child.pid !== undefined) {
+  if (step.lane === 'background' && child.pid !== undefined) {
     // A higher number is a lower priority, and only root may raise a priority.
     setPriority(child.pid, Math.max(getPriority(), BACKGROUND_NICE))
   }

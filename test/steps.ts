@@ -9,10 +9,11 @@ export interface Step {
   /** The command's last line is `N passed, N failed`. */
   readonly printsCounts?: true
   /**
-   * Runs at low priority beside the other steps, on the CPU time that waiting tests leave unused.
-   * Only for steps that do not depend on real time. The steps of one lane run in order.
+   * Lanes run beside each other, and the steps of one lane in order. Only steps that do not depend
+   * on real time may leave the default lane. `background` has a low priority, and so runs on the
+   * CPU time that waiting tests leave unused.
    */
-  readonly backgroundLane?: 1 | 2
+  readonly lane?: 'simulation' | 'background'
 }
 
 /** `npm test` simulates seeds 1 to SHORT_SEEDS, and `npm run test:long` the following ones. */
@@ -53,16 +54,25 @@ export const SUITES: Readonly<Record<string, Suite>> = {
   bullmq: { command: program('compatibility/redis/bullmq/run.ts'), needsBuild: true }
 }
 
-/** Runs before all other steps. */
-export const BUILD: Step = { name: 'build', command: ['npm', 'run', '--silent', 'build'] }
+/** Runs before all other steps. It leaves the type check to the step `types`. */
+export const BUILD: Step = {
+  name: 'build',
+  command: ['npm', 'run', '--silent', 'build', '--', '--noCheck']
+}
 
 /** The steps of `npm test`. Together they must take at most six minutes on two cores. */
 export function shortSteps(seedCount: number): Step[] {
+  const moreSeeds = seeds(SHORT_SEEDS + 1, seedCount - SHORT_SEEDS, '--workers', '1')
+  const background: Step[] = [
+    // Parallel checkers repeat each other's work.
+    { name: 'types', command: ['npm', 'run', '--silent', 'typecheck', '--', '--singleThreaded'] },
+    { name: 'lint', command: ['biome', 'check', '--error-on-warnings'] },
+    ...(seedCount > SHORT_SEEDS ? [moreSeeds] : [])
+  ]
   return [
-    { name: 'types', command: ['npm', 'run', '--silent', 'typecheck'], backgroundLane: 1 },
-    { name: 'lint', command: ['biome', 'check', '--error-on-warnings'], backgroundLane: 1 },
-    { ...seeds(1, seedCount, '--workers', '1'), backgroundLane: 1 },
-    { ...vitest('simulation', ['simulation']), backgroundLane: 2 },
+    ...background.map((step): Step => ({ ...step, lane: 'background' })),
+    // A third of a new worker's CPU time goes into compiling, which each worker would repeat.
+    { ...vitest('simulation', ['simulation'], '--maxWorkers=1'), lane: 'simulation' },
     vitest('processes', ['processes']),
     vitest('in-process', IN_PROCESS)
   ]
