@@ -17,6 +17,8 @@ export interface Broker {
   readonly clients?: Readonly<Record<string, Connection>>
   emit?(event: 'error', error: unknown): void
   on?(event: 'subscribe', listener: (added: Subscription[], client: Connection) => void): void
+  on?(event: 'unsubscribe', listener: (filters: string[], client: Connection) => void): void
+  unsubscribe?(filter: string, listener: Listener): void
   publish?(packet: Packet, client?: Client | Done | null, done?: Done): void
   authorizePublish?(client: Client | null, packet: Packet, done: Done): void
   authorizeSubscribe?(
@@ -34,9 +36,7 @@ export interface Connection extends Client {
   readonly closed: boolean
   readonly connackSent: boolean
   /** The listeners that aedes has added to the emitter, by topic filter. */
-  readonly subscriptions: Readonly<
-    Record<string, { readonly qos: number; readonly func: Listener }>
-  >
+  readonly subscriptions: Record<string, { readonly qos: number; readonly func: Listener }>
   /** aedes publishes this packet when the connection breaks. */
   will: Packet | null | undefined
   readonly conn: Pick<Duplex, 'once' | 'cork' | 'uncork'>

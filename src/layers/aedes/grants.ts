@@ -1,7 +1,8 @@
 import { QlobberDedup } from 'qlobber'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { Client, Subscription } from './api.ts'
-import type { Broker, Connection } from './broker.ts'
+import { type Broker, type Connection, connectionOf } from './broker.ts'
+import { ConnectionGrants } from './connection-grants.ts'
 import { dropQueued } from './queue.ts'
 import type { Store } from './store.ts'
 import { askedOf, type Grant, type Subscriptions } from './subscriptions.ts'
@@ -26,6 +27,7 @@ export class Grants {
   /** The stored grant of each subscription that aedes is about to restore. */
   readonly #restoring = new WeakMap<Subscription, Grant>()
   readonly #reviews = new WeakMap<Client, Review[]>()
+  readonly #connections = new WeakMap<Client, ConnectionGrants>()
   /** Set while aedes handles an answer of the hook, which is when it calls `add`. */
   #answer: { readonly client: Client; readonly grant: Grant } | undefined
 
@@ -50,6 +52,12 @@ export class Grants {
     }
     set(broker.authorizeSubscribe)
     Object.defineProperty(broker, 'authorizeSubscribe', { get: () => latest, set })
+    broker.on?.('subscribe', (_, client) => this.#of(client).unsubscribeWithdrawn(broker, client))
+    broker.on?.('unsubscribe', (filters, client) => {
+      const grants = this.#of(client)
+      for (const filter of filters) grants.set(filter, undefined)
+      grants.unsubscribeWithdrawn(broker, client)
+    })
   }
 
   /**
@@ -94,7 +102,7 @@ export class Grants {
       if (error) return done(error)
       if (!granted || typeof granted !== 'object') {
         this.#review(client, wanted, undefined)
-        return done(null, null)
+        return this.#refuse(client, asked.topic, done)
       }
       const { topic } = granted
       const isValid = typeof topic === 'string' && isValidFilter(topic, broker.maxTopicLevels)
@@ -108,6 +116,7 @@ export class Grants {
       Object.assign(wanted, granted)
       const grant = isSame(wanted, asked) ? { ...wanted } : { ...wanted, asked }
       this.#review(client, wanted, grant)
+      this.#of(client).set(asked.topic, grant.topic)
       this.#answer = { client, grant }
       try {
         done(null, wanted)
@@ -115,6 +124,21 @@ export class Grants {
         this.#answer = undefined
       }
     })
+  }
+
+  /** A refusal also ends what an earlier answer to this connection has granted. */
+  #refuse(client: Client, filter: string, done: Parameters<Authorize>[2]): void {
+    const grants = this.#of(client)
+    const isStored = grants.has(filter) && connectionOf(client)?.clean === false
+    grants.set(filter, undefined)
+    if (isStored) this.#subscriptions.remove(client.id, [filter]).then(() => done(null, null), done)
+    else done(null, null)
+  }
+
+  #of(client: Client): ConnectionGrants {
+    const grants = this.#connections.get(client) ?? new ConnectionGrants()
+    this.#connections.set(client, grants)
+    return grants
   }
 
   #review(client: Client, wanted: Subscription, current: Grant | undefined): void {

@@ -76,6 +76,10 @@ export class Device {
     return this
   }
 
+  async unsubscribe(filter: string): Promise<void> {
+    await this.#request({ cmd: 'unsubscribe', unsubscriptions: [filter] })
+  }
+
   async publish(topic: string, payload: string, qos: QoS, retain = false): Promise<void> {
     const packet = { cmd: 'publish', topic, payload, qos, retain, dup: false } as const
     if (qos === 0) this.#send(packet)

@@ -185,3 +185,24 @@ scenario('a broker that closes drops a client that is connecting', async ({ b })
   }
   expect((await new Device('x').connect(b)).isClosed).toBe(true)
 })
+
+scenario('a grant ends with UNSUBSCRIBE, or with the next answer', async ({ b, sensor }) => {
+  const asked = ['left', 'narrowed', 'refused', 'shared', 'twin']
+  const devices = [new Device('persistent'), new Device('clean', { clean: true })]
+  const answers = new Map(asked.map((name) => [name, `${name.replace('twin', 'shared')}/#`]))
+  b.authorizeSubscribe = (_, wanted, done) => {
+    const topic = answers.get(wanted.topic)
+    done(null, topic === undefined ? null : { ...wanted, topic })
+  }
+  for (const device of devices) await (await device.connect(b)).subscribe(asked, 1)
+  answers.set('narrowed', 'narrowed/in').delete('refused')
+  for (const device of devices) {
+    await device.subscribe(['narrowed', 'refused'], 1)
+    for (const filter of ['left', 'twin']) await device.unsubscribe(filter)
+  }
+  const topics = ['left/a', 'narrowed/out', 'refused/a', 'narrowed/in', 'shared/a']
+  for (const topic of topics) await sensor.publish(topic, topic, 2)
+  for (const device of devices) expect(await device.through('shared/a')).toEqual(topics.slice(3))
+  const stored = await Promise.all(topics.map((one) => storeOf(b).subscriptionsByTopic(one)))
+  expect(stored.map(({ length }) => length)).toEqual([0, 0, 0, 1, 1])
+})
