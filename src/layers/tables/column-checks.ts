@@ -1,5 +1,6 @@
+import { builtinTypeOf } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { isClosed, type JsonSchema, typesOf } from './json-schema.ts'
+import { exactTypesOf, isClosed, type JsonSchema, typesOf } from './json-schema.ts'
 import type { CheckedQuery } from './query.ts'
 import { cellOf, describeCell, describeNames, type Row } from './row.ts'
 import { ORDERED_TYPES } from './tuple.ts'
@@ -35,7 +36,8 @@ export function checkUpdateColumns(schema: JsonSchema, before: Row, input: Row):
 
 /** `operands` is undefined for a column that only sorts. */
 function checkOperands(column: string, schema: JsonSchema, operands?: readonly unknown[]): void {
-  const types = typesOf(schema)?.filter((type) => type !== 'null')
+  const exact = exactTypesOf(schema)
+  const types = exact ?? typesOf(schema)?.filter((type) => type !== 'null')
   if (types === undefined || types.length === 0) return
   // Validators may describe a Date or Uint8Array as an object, but one without properties.
   const isComposite = types.every(
@@ -46,15 +48,18 @@ function checkOperands(column: string, schema: JsonSchema, operands?: readonly u
       `the column ${column} holds an ${types[0]}, but a query can compare only ${ORDERED_TYPES}`
     )
   }
-  const wrong = operands?.find(
-    (one) => ['string', 'number', 'boolean'].includes(typeof one) && !types.includes(typeof one)
-  )
+  const isChecked = (one: unknown): boolean =>
+    exact === undefined ? ['string', 'number', 'boolean'].includes(typeof one) : one !== null
+  const wrong = operands?.find((one) => isChecked(one) && !types.includes(typeOf(one)))
   if (wrong === undefined) return
   throw invalid(
-    `where.${column} has the ${typeof wrong} ${describeCell(wrong)}, but the type of the column ` +
+    `where.${column} has the ${typeOf(wrong)} ${describeCell(wrong)}, but the type of the column ` +
       `is ${[...new Set(types)].join(' or ')}`
   )
 }
+
+const typeOf = (operand: unknown): string =>
+  typeof operand === 'object' ? builtinTypeOf(Object(operand)) : typeof operand
 
 function unknownColumn(subject: string, column: string, { properties = {} }: JsonSchema): Error {
   return invalid(

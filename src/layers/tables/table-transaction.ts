@@ -1,8 +1,9 @@
 import { equalBytes } from '../../base/protocol/bytes.ts'
-import { invalid } from '../../base/protocol/errors.ts'
+import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
+import { TRANSACTION_OPERATIONS_MAX } from '../../base/protocol/limits.ts'
 import type { Entry, Tx } from '../../client/api.ts'
 import type { Page, TableTx, TableTypes } from './api.ts'
-import type { Descriptor } from './catalogue.ts'
+import { type Descriptor, isMaintained } from './catalogue.ts'
 import { ColumnMismatchError, DuplicateError, MissingRowError } from './errors.ts'
 import type { Source } from './executor.ts'
 import type { Address } from './layout.ts'
@@ -19,6 +20,8 @@ export interface OpenTable {
 }
 
 type Stored = Entry<Uint8Array> | undefined
+
+const tooLarge = (message: string): Error => errorOf(failure('too_large', message))
 
 /** One table in one attempt of a transaction. Calls take effect in the order they were made. */
 export class TableTransaction implements TableTx<TableTypes> {
@@ -60,9 +63,7 @@ export class TableTransaction implements TableTx<TableTypes> {
 
   /** Inserts rows that the schema has validated. */
   putNew(validated: readonly Row[] | Promise<readonly Row[]>): Promise<Row[]> {
-    const fetched = Promise.resolve(validated).then((rows) =>
-      Promise.all(rows.map(async (row) => ({ row, address: await this.#prefetch(row) })))
-    )
+    const fetched = Promise.resolve(validated).then((rows) => this.#prefetchNew(rows))
     return this.#enqueue(fetched, async (rows) => {
       for (const { row, address } of rows) {
         await this.#put(address, await this.#tx.getEntry(address.key), row, { replaces: false })
@@ -73,7 +74,11 @@ export class TableTransaction implements TableTx<TableTypes> {
 
   async deleteMany(filter: unknown): Promise<number> {
     return await this.#enqueue(Promise.resolve(checkDeletion(filter)), async (query) => {
-      const { rows } = await findRows(this.#source, query)
+      const limit = TRANSACTION_OPERATIONS_MAX
+      const { rows, next } = await findRows(this.#source, { ...query, limit })
+      if (next !== undefined) {
+        throw tooLarge(`deleteMany() matches over ${limit} rows; call it outside the transaction`)
+      }
       for (const address of await Promise.all(rows.map((row) => this.#prefetch(row)))) {
         await this.#replace(address, await this.#tx.getEntry(address.key), undefined)
       }
@@ -235,6 +240,31 @@ export class TableTransaction implements TableTx<TableTypes> {
     const address = this.table.layout.addressOf(await key)
     await this.#tx.getEntry(address.key)
     return address
+  }
+
+  /** Reads the keys and unique values of new rows in one round trip, unless they cannot all fit. */
+  async #prefetchNew(rows: readonly Row[]) {
+    const { layout } = this.table
+    const indexes = this.descriptor.indexes.filter(isMaintained)
+    const reads: Uint8Array[] = []
+    const addressed = rows.map((row, i) => {
+      const address = layout.addressOf(row)
+      reads.push(address.key)
+      for (const index of indexes) {
+        const keys = layout.indexKeys(index, address, row)
+        if (!('code' in keys) && keys.claim !== undefined) reads.push(keys.claim)
+      }
+      // Each of these keys is read and written, and each index entry is written.
+      if (2 * reads.length + (i + 1) * indexes.length > TRANSACTION_OPERATIONS_MAX) {
+        throw tooLarge(
+          `insertMany() got ${rows.length} rows, but with their index entries only the first ${i} ` +
+            `fit into a transaction of ${TRANSACTION_OPERATIONS_MAX} operations; use several calls`
+        )
+      }
+      return { row, address }
+    })
+    await Promise.all(reads.map((key) => this.#tx.getEntry(key)))
+    return addressed
   }
 
   #describeKey(row: Row): string {

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { defineTable, openTables, type Tables } from '../../../src/layers/tables/index.ts'
+import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { range } from './bank.ts'
 import { recount } from './recount.ts'
@@ -11,6 +12,9 @@ const issues = defineTable({
     state: z.enum(['new', 'open', 'done']),
     slug: z.string().optional(),
     labels: z.array(z.string()).optional(),
+    due: z.date().nullish(),
+    votes: z.bigint().optional(),
+    hash: z.instanceof(Uint8Array).meta({ type: 'string' }).optional(),
     author: z.object({ name: z.string() }).optional()
   }),
   key: 'id',
@@ -23,11 +27,12 @@ const ROWS = range(9).map((id) => ({
   ...(id < 7 && { slug: `s${id}` })
 }))
 
-function run(program: (db: Tables<{ issues: typeof issues }>) => Promise<void>) {
-  return simulate({ seed: 1, nodes: 1, partitions: 2 }, async ({ clients: [kv] }) => {
+function run(program: (db: Tables<{ issues: typeof issues }>, sim: Simulation) => Promise<void>) {
+  return simulate({ seed: 1, nodes: 1, partitions: 2 }, async (sim) => {
+    const [kv] = sim.clients
     const db = await openTables(kv, { issues })
     await Promise.all(ROWS.map((row) => db.issues.insert(row)))
-    await program(db)
+    await program(db, sim)
     await recount(kv)
   })
 }
@@ -38,6 +43,13 @@ test('a query or update that cannot mean anything is an error', () =>
     await expect(find({ where: { labels: 'crash' } })).rejects.toThrow('labels holds an array')
     await expect(find({ orderBy: 'author' })).rejects.toThrow('author holds an object')
     await expect(find({ where: { id: { gt: '1' } } })).rejects.toThrow('column is number')
+    await expect(find({ where: { due: { lt: '2030-01-01' } } })).rejects.toThrow('column is Date')
+    await expect(find({ where: { votes: { in: [1n, 2] } } })).rejects.toThrow('column is bigint')
+    for (const value of [new Date(0), 1n, Uint8Array.of(1)]) {
+      await expect(find({ where: { slug: value } })).rejects.toThrow('column is string')
+    }
+    const fitting = { due: new Date(0), votes: 1n, hash: Uint8Array.of(1), slug: null }
+    expect((await find({ where: fitting })).rows).toEqual([])
     await expect(find({ where: { status: null } })).rejects.toThrow('the column "status"')
     await expect(find({ orderBy: 'constructor' })).rejects.toThrow('the column "constructor"')
     expect((await find({ where: { labels: null } })).rows).toHaveLength(ROWS.length)
@@ -72,6 +84,20 @@ test('insertMany stores all rows or none', () =>
     expect(await table.count()).toBe(ROWS.length)
     expect([await table.insertMany(fresh), await table.insertMany([])]).toEqual([fresh, []])
     expect((await table.find({ where: { id: { in: [21, 99, 20] } } })).rows).toEqual(fresh)
+  }))
+
+test('insertMany needs a few round trips, and none for more rows than fit', () =>
+  run(async ({ issues: table }, sim) => {
+    const rows = range(171).map((i) => ({ id: 100 + i, state: 'new' as const, slug: `n${i}` }))
+    const duration = async (call: () => Promise<unknown>): Promise<number> => {
+      const start = sim.monotonic()
+      await call()
+      return sim.monotonic() - start
+    }
+    const refusal = () => expect(table.insertMany(rows)).rejects.toThrow('only the first 170 fit')
+    const one = await duration(() => table.insertMany([{ id: 99, state: 'new', slug: 'n' }]))
+    expect(await duration(() => table.insertMany(rows.slice(1)))).toBeLessThan(5 * one)
+    expect(await duration(refusal)).toBe(0)
   }))
 
 test('deleteMany needs a condition, and keeps a row that has stopped matching', () =>
