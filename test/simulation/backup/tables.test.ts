@@ -143,15 +143,21 @@ scenario('a table is restored under another name, and dropped as another', async
   await expect(restore(kv, backup, { prefix: 'tables/i/' })).rejects.toThrow('use --table')
   expect(await restore(kv, backup, { deletesOthers: true })).toMatchObject({ deleted: 4 })
   expect((await entriesOf(kv)).filter(({ key }) => key.includes('old'))).toEqual([])
+  await expect(old.insert({ id: 5, email: 'e' })).rejects.toMatchObject({ code: 'not_found' })
 })
 
 scenario('a table with other shards is replaced only on request', async (kv) => {
   const backup = await save(kv)
-  const other = defineTable({ schema, key: 'id', shards: 4 })
-  await (await openTables(kv, { other })).other.insert({ id: 9, email: 'z' })
+  const { other } = await openTables(kv, { other: defineTable({ schema, key: 'id', shards: 4 }) })
+  await other.insert({ id: 9, email: 'z' })
   const options = { prefix: 'tables/r/users/', toPrefix: 'tables/r/other/' }
   await expect(restore(kv, backup, options)).rejects.toThrow('another key or other shards')
-  await restore(kv, backup, { ...options, deletesOthers: true })
+  const counts = { rows: 3, deleted: 2 }
+  const result = await restore(kv, backup, { ...options, deletesOthers: true })
+  expect(result).toMatchObject({ ...counts, planned: counts })
+  // A program that still runs would put its rows into shards that the table no longer has.
+  await expect(other.insert({ id: 8, email: 'y' })).rejects.toMatchObject({ code: 'not_found' })
+  await expect(other.find()).rejects.toMatchObject({ code: 'not_found' })
   expect(await emailsOf((await openTables(kv, { other: users })).other)).toBe('1a 2b 3c')
 })
 

@@ -7,7 +7,8 @@ import {
   isDescriptor,
   type Store
 } from '../../tables/catalogue.ts'
-import { outlivesDrop, tombstoneIn, tombstoneKey } from '../../tables/tombstones.ts'
+import { dropStoredTable } from '../../tables/drop-table.ts'
+import { outlivesDrop, tombstoneIn, tombstoneKey, tombstoneOf } from '../../tables/tombstones.ts'
 import { batched, itemsOf } from '../merge.ts'
 import { type Counts, refusal, type StoreJob, type StoreRestore } from './store-restore.ts'
 import { hasSameShape, TableRestore } from './table.ts'
@@ -69,13 +70,20 @@ export class TablesRestore implements StoreRestore {
         : 'neither the backup nor the cluster has its catalogue entry'
       return [step(() => job.onSkipped(`the table ${source} was not restored: ${reason}`))]
     }
-    const emptying = current && job.deletesOthers ? [restore({ current })] : []
     if (saved === undefined) {
-      return job.deletesOthers && job.from === '' ? [...emptying, this.#drop(name)] : emptying
+      if (!job.deletesOthers) return []
+      // Leave no fence that was not there, because a program that knows of no drops could not
+      // create the table again.
+      if (job.from === '') return [this.#drop(name, { keepsFences: tombstone !== undefined })]
+      return current ? [restore({ current })] : []
     }
     if (current !== undefined && hasSameShape(saved, current)) return [restore({ saved, current })]
     const isWhole = `r/${name}/`.startsWith(job.to)
-    if (job.deletesOthers && isWhole) return [...emptying, this.#drop(name), restore({ saved })]
+    if (job.deletesOthers && isWhole) {
+      const dropped = current ? tombstoneOf(current, tombstone) : tombstone
+      const plan = { source, name, saved, current: undefined, tombstone: dropped }
+      return [this.#drop(name, { keepsFences: true }), new TableRestore(job, plan)]
+    }
     if (current === undefined) return [restore({ saved })]
     throw refusal(
       `the table ${name} has another key or other shards than in the backup. Restore a copy with ` +
@@ -104,19 +112,22 @@ export class TablesRestore implements StoreRestore {
   }
 
   /**
-   * Deletes all keys of a table, also of one without a descriptor. Without its descriptor and
-   * versions, nobody can write to it. What guards against the users of a dropped table stays.
+   * Drops a table as `dropTable` does, which reads no row and maintains no index. Then deletes the
+   * keys that a drop does not know, such as those of a table without a valid descriptor.
    */
-  #drop(name: string): StoreRestore {
+  #drop(name: string, { keepsFences }: { readonly keepsFences: boolean }): StoreRestore {
     const { call } = this.#job
     const count = async (counts: Counts): Promise<void> => {
-      if (await this.#store.has(descriptorKey(name), call)) counts.deleted++
+      if (!(await this.#store.has(descriptorKey(name), call))) return
+      counts.deleted += 1 + (await this.#store.count({ prefix: `r/${name}/`, ...call }))
     }
     const run = async (counts: Counts): Promise<void> => {
       await count(counts)
-      await this.#store.delete(descriptorKey(name), call)
+      if (await this.#storedDescriptor(name)) await dropStoredTable(this.#store, name, call)
+      else await this.#store.delete(descriptorKey(name), call)
       for await (const entry of this.#store.scan({ prefix: `v/${name}/`, ...call })) {
-        if (!outlivesDrop(name, entry)) await this.#store.delete(entry.keyBytes, call)
+        if (!(keepsFences && outlivesDrop(name, entry)))
+          await this.#store.delete(entry.keyBytes, call)
       }
       for (const section of ['r', 'i']) {
         const keys = this.#store.scan({ prefix: `${section}/${name}/`, keysOnly: true, ...call })
