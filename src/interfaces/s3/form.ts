@@ -1,11 +1,19 @@
 import { MIMEType } from 'node:util'
 import { quote } from '../http/bad-request.ts'
 import { S3Error } from './errors.ts'
+import { uriDecode } from './request.ts'
+
+// The parser is our own, because the libraries accept what must be refused. @fastify/busboy 3.2
+// and busboy 1.6 skip a part whose headers they cannot use, so a file that contains the boundary
+// would be stored cut off, and the upload would succeed. multipasta 0.2 rejects a valid form if a
+// network read ends between its last two hyphens.
 
 /** The limit of all that is not the file's content, as in S3. */
 export const FIELDS_BYTES_MAX = 20 * 1024
 const HEADERS_END = Buffer.from('\r\n\r\n')
-const PARAMETER = /;\s*([\w*]+)=(?:"([^"]*)"|([^;\s]*))/g
+/** Some clients escape a quote with a backslash, and others end a Windows path with one. */
+const PARAMETER = /;\s*([\w*]+)=(?:"((?:\\"|[^"])*)"(?=\s*(?:;|$))|([^;\s]*))/g
+const CONTAINS_BOUNDARY = 'a field or the file contains the boundary'
 
 type Source = AsyncIterator<Uint8Array>
 
@@ -67,10 +75,7 @@ export class Form {
         if (/^(file$|x-amz-)/.test(part.name)) malformed(`${quote(part.name)} follows the file`)
         await this.#textUntil(source, this.#delimiter)
       }
-      // Read the final line break too, so that the connection can be used again.
-      for (let next = await source.next(); !next.done; next = await source.next()) {
-        this.#count(next.value.length)
-      }
+      await this.#readEpilogue(source)
     } finally {
       await source.return?.()
     }
@@ -81,14 +86,27 @@ export class Form {
     while (this.#buffered.length < 2) await this.#fill(source)
     if (this.#buffered.toString('latin1', 0, 2) === '--') return undefined
     const headers = await this.#textUntil(source, HEADERS_END)
+    if (!/^[ \t]*\r\n/.test(`${headers}\r\n`)) malformed(CONTAINS_BOUNDARY)
     const [, disposition = ''] = /\r\ncontent-disposition:([^\r]*)/i.exec(headers) ?? []
     const parameters = new Map<string | undefined, string | undefined>()
     for (const [, name, quoted, plain] of disposition.matchAll(PARAMETER)) {
-      parameters.set(name?.toLowerCase(), quoted ?? plain)
+      parameters.set(name?.toLowerCase(), quoted?.replaceAll('\\"', '"') ?? plain)
     }
     const name = parameters.get('name')?.toLowerCase() ?? malformed('a field has no name')
+    const [, encoded] = /^utf-8'[^']*'(.*)/i.exec(parameters.get('filename*') ?? '') ?? []
+    const path = encoded === undefined ? parameters.get('filename') : uriDecode(encoded)
     // Some clients send the whole path of the file.
-    return { name, filename: parameters.get('filename')?.split(/[/\\]/).at(-1) ?? '' }
+    return { name, filename: path?.split(/[/\\]/).at(-1) ?? '' }
+  }
+
+  /** Reads the body to its end, so that the connection can be used again. */
+  async #readEpilogue(source: Source): Promise<void> {
+    const pieces: Uint8Array[] = [this.#buffered]
+    for (let next = await source.next(); !next.done; next = await source.next()) {
+      this.#count(next.value.length)
+      pieces.push(next.value)
+    }
+    if (Buffer.concat(pieces).includes(this.#delimiter)) malformed(CONTAINS_BOUNDARY)
   }
 
   async #textUntil(source: Source, end: Buffer): Promise<string> {

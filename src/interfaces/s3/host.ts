@@ -1,6 +1,8 @@
 import { isIPv4 } from 'node:net'
 
 const BUCKET_NAME = /^(?!.*(\.\.|\.-|-\.))[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/
+/** `SERVICE.NAMESPACE.svc` is a whole endpoint in Kubernetes, also before the cluster's domain. */
+const KUBERNETES_SERVICE = /^[^.]+\.[^.]+\.svc(\.cluster\.local)?$/
 
 /** What the Host header says about the bucket of a request. */
 export type Host =
@@ -19,7 +21,8 @@ export function parseHost(header: string | undefined, domains: readonly string[]
     .filter((one) => name === one || name.endsWith(`.${one}`))
     .sort((a, b) => b.length - a.length)
   if (name === domain || isIPv4(name) || name.startsWith('[')) return { style: 'path' }
-  if (domain === undefined) return { style: 'unknown', name }
+  if (domain === undefined)
+    return KUBERNETES_SERVICE.test(name) ? { style: 'path' } : { style: 'unknown', name }
   return { style: 'virtual-hosted', bucket: name.slice(0, -domain.length - 1) }
 }
 

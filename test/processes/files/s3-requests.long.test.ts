@@ -91,12 +91,15 @@ test('a condition or header is honoured or refused, never ignored', async () => 
   await fails(read(at.Key), 'NoSuchKey')
 })
 
-test('If-Match on a missing object gets NoSuchKey', async () => {
+test('If-Match on a missing object gets NoSuchKey, unless it deletes', async () => {
   const at = { Bucket, Key: 'missing', IfMatch: '"0"' }
   await s3.putObject({ Bucket, Key: 'source', Body: 'x' })
   await fails(s3.putObject({ ...at, Body: 'x' }), 'NoSuchKey')
   await fails(s3.copyObject({ ...at, CopySource: `${Bucket}/source` }), 'NoSuchKey')
-  await fails(s3.deleteObject(at), 'NoSuchKey')
+  await fails(s3.deleteObject(at), 'PreconditionFailed')
+  const Delete = { Objects: [{ Key: at.Key, ETag: at.IfMatch }] }
+  const { Errors } = await s3.deleteObjects({ Bucket, Delete })
+  expect(Errors).toMatchObject([{ Code: 'PreconditionFailed' }])
 })
 
 test('a repeated completion succeeds only for the same object', async () => {

@@ -14,20 +14,26 @@ export const DELETE_CONDITIONS = [...WRITE_CONDITIONS, SIZE_CONDITION, TIME_COND
 const NOTHING_TO_MATCH = failure('not_found', 'the object that If-Match names does not exist')
 
 /**
- * The condition of a write or delete. Unlike HTTP, S3 answers If-Match on a missing object with
- * NoSuchKey, and a date that cannot be read is an error.
+ * The condition of a write. Unlike HTTP, S3 answers If-Match on a missing object with NoSuchKey.
  */
 export function conditionOf(headers: IncomingHttpHeaders): Target['condition'] {
+  const condition = deleteConditionOf(headers)
+  if (condition === undefined || headers['if-match'] === undefined) return condition
+  return (current) => {
+    if (current === undefined) throw errorOf(NOTHING_TO_MATCH)
+    return condition(current)
+  }
+}
+
+/** Unlike in HTTP, a date that cannot be read is an error. */
+export function deleteConditionOf(headers: IncomingHttpHeaders): Target['condition'] {
   secondsOf(headers, 'if-unmodified-since')
   const seconds = secondsOf(headers, TIME_CONDITION)
   const size = parseInteger(SIZE_CONDITION, headers[SIZE_CONDITION]?.toString())
   const standard = writeConditionOf(headers)
   if (standard === undefined && size === undefined && seconds === undefined) return undefined
   return (current) => {
-    if (current === undefined) {
-      if (headers['if-match'] !== undefined) throw errorOf(NOTHING_TO_MATCH)
-      return true
-    }
+    if (current === undefined) return standard?.(current) ?? true
     if (size !== undefined && size !== current.size) return false
     if (seconds !== undefined && seconds !== Math.floor(current.modified / 1_000)) return false
     return standard?.(current) ?? true

@@ -8,7 +8,7 @@ import { type ObjectName, pathOf } from '../request.ts'
 import { checkChildren, childrenOf, readXml, textOf, type Xml } from '../xml.ts'
 import { attributesOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
-import { conditionOf, SIZE_CONDITION, TIME_CONDITION } from './conditions.ts'
+import { conditionOf, deleteConditionOf, SIZE_CONDITION, TIME_CONDITION } from './conditions.ts'
 import { type Context, PAGE_ENTRIES_MAX, type Result } from './context.ts'
 import { requestedChecksum } from './object-checksums.ts'
 
@@ -42,7 +42,7 @@ export async function putObject(context: Context): Promise<Result> {
 
 export async function deleteObject(context: Context): Promise<Result> {
   const { store, bucket, headers } = context
-  const target = { path: pathOf(context), condition: conditionOf(headers) }
+  const target = { path: pathOf(context), condition: deleteConditionOf(headers) }
   if (!(await deleteFile(store, target))) await checkBucket(store, bucket)
   return { status: 204 }
 }
@@ -63,7 +63,7 @@ export async function deleteObjects({ store, bucket, payload }: Context): Promis
     const key = textOf(object, 'Key') ?? ''
     try {
       checkVersion(textOf(object, 'VersionId'))
-      const condition = conditionOf({
+      const condition = deleteConditionOf({
         'if-match': textOf(object, 'ETag'),
         [SIZE_CONDITION]: textOf(object, 'Size'),
         [TIME_CONDITION]: textOf(object, 'LastModifiedTime')

@@ -33,6 +33,23 @@ test.each([1, 2, 7, 4_096])('a form is read from pieces of %i bytes', async (pie
 })
 
 test.each([
+  ['filename="say \\"hi\\"; now.txt"', 'say "hi"; now.txt'],
+  ['filename="C:\\folder\\"', ''],
+  [`filename="=?utf-8?B?w7w=?="; filename*=utf-8''%C3%BC`, 'ü']
+])('%s names the file', async (parameter, filename) => {
+  expect(await read(part(`${parameter}; name=file`, '') + END)).toMatchObject({ filename })
+})
+
+const fileWith = (line: string): string => part('name="file"', `half\r\n${line}\r\nrest`) + END
+
+test.each([
+  ['has the last boundary in its file', fileWith('--edge--'), /contains the boundary/],
+  [
+    'has a longer boundary in its file',
+    fileWith(part('name=a', '').replace('edge', 'edge2')),
+    /contains the boundary/
+  ],
+  ['has a field without a name', part('nom=a', '') + FILE + END, /no name/],
   ['is cut off in the file', KEY + FILE, /ends before/],
   ['is cut off after the file', `${KEY}${FILE}--edge`, /ends before/],
   ['has no file', KEY + END, /no field called file/],

@@ -18,6 +18,11 @@ test.each(['s3.example.test:9000', 's3.localhost', 'localhost', '127.0.0.1:9000'
   (header) => expect(parseHost(header, DOMAINS)).toEqual({ style: 'path' })
 )
 
+test.each(['keymesh.default.svc:9000', 'files.prod.svc.cluster.local'])(
+  'the Kubernetes service %s selects no bucket',
+  (header) => expect(parseHost(header, DOMAINS)).toEqual({ style: 'path' })
+)
+
 test('any leading labels of an unknown host may be a bucket', () => {
   const name = 'my.photos.notexample.test'
   expect(parseHost(`${name}:9000`, DOMAINS)).toEqual({ style: 'unknown', name })
