@@ -15,7 +15,6 @@ spec:
     - { name: p2p, port: 7101, targetPort: p2p }
     - { name: client, port: 7201, targetPort: client }
     - { name: http, port: 8101, targetPort: http }
-    - { name: monitor, port: 9101, targetPort: monitor }
 ---
 # The service for clients. Any ready node can serve any request.
 apiVersion: v1
@@ -110,9 +109,12 @@ spec:
               value: /run/secrets/keymesh/cluster-key
             - name: KEYMESH_HTTP_TOKEN_FILE
               value: /run/secrets/keymesh/http-token
-            # For the probes and Prometheus. It has neither TLS nor a token, and reaches no keys.
+            # For the probes. Any pod can reach it without TLS or a token, so the metrics are
+            # served only on the HTTP port.
             - name: KEYMESH_MONITOR
               value: 0.0.0.0:9101
+            - name: KEYMESH_NO_MONITOR_METRICS
+              value: "true"
           ports:
             - { name: p2p, containerPort: 7101 }
             - { name: client, containerPort: 7201 }

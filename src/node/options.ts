@@ -24,6 +24,7 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   s3MasterKey: true,
   s3Domains: true,
   monitor: true,
+  monitorMetrics: true,
   tlsCert: true,
   tlsKey: true,
   tlsClientCa: true,
@@ -109,6 +110,8 @@ export interface NodeOptions {
    * token. It has the same forms as `http`. Default `off`.
    */
   readonly monitor?: string | number
+  /** Whether the `monitor` address serves `/metrics`. Default true. */
+  readonly monitorMetrics?: boolean
   /**
    * The path of a PEM file with the certificate chain. With it, `http`, `redis` and `s3` require
    * TLS. The node reloads the three TLS files when they change.
@@ -178,7 +181,7 @@ export interface CheckedOptions extends ClusterKeys {
   readonly s3:
     | (HttpAddress & { readonly masterKeys: MasterKeys; readonly domains: readonly string[] })
     | undefined
-  readonly monitor: HttpAddress | undefined
+  readonly monitor: (HttpAddress & { readonly hasMetrics: boolean }) | undefined
   readonly zone: string
   readonly slowMs: number
   readonly redisScriptMs: number
@@ -233,7 +236,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     allowOrigins: [options.allowOrigins ?? []].flat().map(checkOrigin),
     redis: checkRedis(options),
     s3: checkS3(options),
-    monitor: checkHostPort('monitor', options.monitor ?? 'off'),
+    monitor: checkMonitor(options),
     zone: checkZone(options.zone ?? ''),
     slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
     redisScriptMs: checkScriptMs(options.redisScriptMs ?? NODE_LIMITS.redisScriptMsMax),
@@ -252,7 +255,9 @@ function checkNames(options: NodeOptions): void {
     }
   }
   const { bootstrap, insecure }: { bootstrap?: unknown; insecure?: unknown } = options
-  if (!isOptionalBoolean(options.ui)) refuse('ui: must be true or false')
+  for (const name of ['ui', 'monitorMetrics'] as const) {
+    if (!isOptionalBoolean(options[name])) refuse(`${name}: must be true or false`)
+  }
   if (!isOptionalBoolean(insecure)) refuse('insecure: must be true or false')
   if (!isOptionalBoolean(bootstrap) && bootstrap !== 'auto')
     refuse("bootstrap: must be true, false or 'auto'")
@@ -377,6 +382,11 @@ function checkS3({ s3 = 'off', s3MasterKey, s3Domains = [] }: NodeOptions): Chec
   const address = checkHostPort('s3', s3)
   const domains = [s3Domains].flat().map(checkS3Domain)
   return address && { ...address, masterKeys: checkS3MasterKey(s3MasterKey), domains }
+}
+
+function checkMonitor({ monitor = 'off', monitorMetrics = true }: NodeOptions) {
+  const address = checkHostPort('monitor', monitor)
+  return address && { ...address, hasMetrics: monitorMetrics }
 }
 
 function checkS3Domain(domain: string): string {

@@ -109,6 +109,7 @@ export const START_SETTINGS: readonly Setting[] = [
     'require TLS clients to present a certificate signed by a CA in this file (PEM)'
   ),
   ...Object.values(OTHER_LISTENERS),
+  flag('noMonitorMetrics', 'serve only the probes on --monitor'),
   S3_MASTER_KEY_FILE,
   S3_DOMAIN,
   setting('zone', 'NAME', 'failure domain of this node; replicas are spread across zones'),
@@ -206,6 +207,7 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
     ...Object.fromEntries(listeners.map((name) => [name, text(name)])),
     ...optional('httpToken', token),
     ...(isSet('noUi') ? { ui: false } : {}),
+    ...(isSet('noMonitorMetrics') ? { monitorMetrics: false } : {}),
     ...optional('allowOrigins', items('allowOrigin')),
     ...optional('tlsCert', text('tlsCert')),
     ...optional('tlsKey', text('tlsKey')),

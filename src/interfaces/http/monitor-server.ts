@@ -20,6 +20,7 @@ export interface Monitored {
 interface MonitorOptions {
   readonly host: string
   readonly port: number
+  readonly hasMetrics: boolean
   /** This listener's share of the file descriptors. */
   readonly socketsMax?: number
 }
@@ -38,17 +39,23 @@ interface Answer {
 const CONNECTIONS_MAX = 128
 const REQUEST_TIMEOUT_MS = 10_000
 const TIMEOUT_CHECK_MS = 2_000
+const NO_METRICS = failure(
+  'unknown_route',
+  'this node runs with --no-monitor-metrics; get /metrics from its HTTP address'
+)
 
 /**
  * Serves the probes and the metrics without TLS and without a token, because the kubelet can
  * present no certificate. It reaches no keys and changes nothing. Rejects if it cannot listen.
  */
 export async function startMonitorServer(
-  { host, port, socketsMax = CONNECTIONS_MAX }: MonitorOptions,
+  { host, port, hasMetrics, socketsMax = CONNECTIONS_MAX }: MonitorOptions,
   monitored: Monitored
 ): Promise<MonitorServer> {
   const pipeline = new RequestPipeline({ readsMax: 1 })
-  const checkOrigin = createAccessCheck(host, undefined)
+  const checkScrape: AccessCheck = hasMetrics
+    ? createAccessCheck(host, undefined)
+    : () => NO_METRICS
   const timeouts = {
     headersTimeout: REQUEST_TIMEOUT_MS,
     requestTimeout: REQUEST_TIMEOUT_MS,
@@ -56,7 +63,7 @@ export async function startMonitorServer(
   }
   const server = createServer(timeouts, (request, response) => {
     pipeline.enqueue(request, response, () => {
-      void answer(request, monitored, checkOrigin).then((result) => send(response, result))
+      void answer(request, monitored, checkScrape).then((result) => send(response, result))
     })
   })
   server.maxConnections = Math.min(CONNECTIONS_MAX, socketsMax)
@@ -75,7 +82,7 @@ export async function startMonitorServer(
 async function answer(
   { method, url = '', headers }: IncomingMessage,
   monitored: Monitored,
-  checkOrigin: AccessCheck
+  checkScrape: AccessCheck
 ): Promise<Answer> {
   const path = method === 'GET' || method === 'HEAD' ? url.split('?')[0] : undefined
   switch (path) {
@@ -85,7 +92,7 @@ async function answer(
     case '/readyz':
       return verdict('ready', await monitored.notReadyReasons())
     case '/metrics': {
-      const refusal = checkOrigin(headers, url)
+      const refusal = checkScrape(headers, url)
       return refusal ? refuse(refusal) : { status: 200, body: await monitored.metrics() }
     }
     default: {

@@ -35,7 +35,7 @@ afterAll(() => rmSync(directory, { recursive: true }))
 copyFiles(directory)
 
 /** Throws if `keymesh start` would reject the variables. Secret files are replaced by a fixture. */
-function check(variables: Environment): void {
+function check(variables: Environment) {
   const environment = Object.fromEntries(
     Object.entries(variables).map(([name, value]) => [
       name,
@@ -44,7 +44,7 @@ function check(variables: Environment): void {
   )
   const sources = { flags: {}, environment }
   const spec = { settings: START_SETTINGS, flags: [], fileSettings: START_SETTINGS }
-  checkOptions(startSettings(resolveSettings(sources, spec), sources).node)
+  return checkOptions(startSettings(resolveSettings(sources, spec), sources).node)
 }
 
 /** Runs a tool, expects success and returns its output. Skips the test if the tool is missing. */
@@ -112,6 +112,12 @@ test('Kubernetes: all pod fields are valid', (context) => {
   // This spaces out a rolling update; Kubernetes before 1.34 ignores minReadySeconds here.
   const { periodSeconds = 0, successThreshold = 1 } = containers[0].readinessProbe ?? {}
   expect((successThreshold - 1) * periodSeconds).toBeGreaterThanOrEqual(10)
+})
+
+test('Kubernetes: the port of the probes serves no metrics', (context) => {
+  if (!KUBERNETES.isInstalled()) context.skip('kubectl is not installed')
+  const [node] = KUBERNETES.read(directory, []).nodes
+  expect(check(node?.environment ?? {}).monitor).toMatchObject({ port: 9101, hasMetrics: false })
 })
 
 test('Docker Compose: one service builds the image, and none pulls it', (context) => {

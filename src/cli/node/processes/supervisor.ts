@@ -7,7 +7,7 @@ import { removeTemporary } from '../../../base/platform/temporary-files.ts'
 import { MACHINES_SINCE } from '../../../base/protocol/formats.ts'
 import { awaitListening } from '../../../node/await-listening.ts'
 import { mapListeners } from '../../../node/listener-urls.ts'
-import { checkOptions, type HttpAddress, type NodeOptions } from '../../../node/options.ts'
+import { type CheckedOptions, checkOptions, type NodeOptions } from '../../../node/options.ts'
 import type { StartedNode } from '../next-steps.ts'
 import { optionsOf, processNumbers, WORKER_VARIABLE } from './layout.ts'
 import { mergeMetrics } from './merge-metrics.ts'
@@ -52,7 +52,7 @@ export class Supervisor {
   readonly #listening = Promise.withResolvers<Listening>()
   readonly #ready = Promise.withResolvers<void>()
   readonly #stopped = Promise.withResolvers<void>()
-  readonly #monitorAddress: HttpAddress | undefined
+  readonly #monitorAddress: CheckedOptions['monitor']
   readonly #scrapes = new Survey<string>(() => this.#ask('scrape'), SCRAPE_MS_MAX)
   readonly #probes = new Survey<readonly string[]>(() => this.#ask('probe'), PROBE_MS_MAX)
   #first: Listening | undefined

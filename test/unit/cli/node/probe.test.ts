@@ -8,9 +8,9 @@ const run = async (settings: Record<string, string | boolean>): Promise<unknown>
   return [result.exitCode, result.plain()]
 }
 
-const startMonitor = () =>
+const startMonitor = (hasMetrics = true) =>
   startMonitorServer(
-    { host: '127.0.0.1', port: 0 },
+    { host: '127.0.0.1', port: 0, hasMetrics },
     {
       notLiveReasons: async () => [],
       notReadyReasons: async () => ['one', 'two'],
@@ -31,6 +31,14 @@ test('the monitor address serves the probes and the metrics, and nothing else', 
   expect(await call('/metrics', { headers: { origin: 'https://example.com' } })).toMatch(/^403/)
   expect(await call('/v1/kv/a')).toMatch(/^404 .*serves only GET \/livez/)
   expect(await call('/livez', { method: 'POST' })).toMatch(/^404/)
+  await server.stop(0)
+})
+
+test('the monitor address can keep the metrics to the HTTP API', async () => {
+  const server = await startMonitor(false)
+  const response = await fetch(new URL('/metrics', server.url))
+  expect(`${response.status} ${await response.text()}`).toMatch(/^404 .*--no-monitor-metrics/)
+  expect((await fetch(new URL('/livez', server.url))).status).toBe(200)
   await server.stop(0)
 })
 
