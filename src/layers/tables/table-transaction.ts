@@ -257,8 +257,8 @@ export class TableTransaction implements TableTx<TableTypes> {
       // Each of these keys is read and written, and each index entry is written.
       if (2 * reads.length + (i + 1) * indexes.length > TRANSACTION_OPERATIONS_MAX) {
         throw tooLarge(
-          `insertMany() got ${rows.length} rows, but with their index entries only the first ${i} ` +
-            `fit into a transaction of ${TRANSACTION_OPERATIONS_MAX} operations; use several calls`
+          `insertMany() got ${rows.length} rows, but with their index entries only the first ` +
+            `${i} fit into ${TRANSACTION_OPERATIONS_MAX} operations; use several transactions`
         )
       }
       return { row, address }
