@@ -1,5 +1,5 @@
 import type { Logger } from '../base/platform/logger.ts'
-import { measureProcess } from '../base/platform/process-usage.ts'
+import { measureThread } from '../base/platform/process-usage.ts'
 import { realClock, realTimers } from '../base/platform/system.ts'
 import type { Certificates } from '../base/transport/tls/certificates.ts'
 import { type Backend, STARTING_BACKEND } from '../interfaces/backend/backend.ts'
@@ -79,7 +79,7 @@ export const LISTENERS: { readonly [N in ListenerName]: OpenListener<N> } = {
           logger,
           clock: realClock,
           timers: realTimers,
-          measure: measureProcess,
+          measure: measureThread,
           slowMs: options.slowMs,
           hasToken: options.httpToken !== undefined,
           host: new URL(announcedUrl(url, addresses()) || url).hostname.replace(/^\[|\]$/g, '')

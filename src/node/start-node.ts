@@ -1,7 +1,7 @@
 import { errorCode } from '../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../base/platform/logger.ts'
 import { memoryLimit } from '../base/platform/memory-limit.ts'
-import { cpuMs, measureProcess, residentBytes } from '../base/platform/process-usage.ts'
+import { cpuMs, measureThread, residentBytes } from '../base/platform/process-usage.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../base/platform/system.ts'
 import type { ClusterSettings } from '../base/protocol/cluster-map.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
@@ -195,7 +195,7 @@ function redisLoader(limits: NodeLimits, lifecycle: Lifecycle): LoadRedis {
     const { Threads } = await import('../interfaces/redis/long-calls/threads.ts')
     const workers = new Threads(limits.redisThreadsMax)
     lifecycle.onEnded(() => workers.close())
-    onLoaded((deps) => new RedisService(deps, { measure: measureProcess, workers }))
+    onLoaded((deps) => new RedisService(deps, { measure: measureThread, workers }))
   }
 }
 

@@ -143,9 +143,9 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     'a slow script skips the checks of its batch',
     'test/simulation/redis/long-calls.test.ts',
     {
-      file: 'src/interfaces/redis/leader/write-queue.ts',
-      from: '{ ...effect, basis: rows.basis }',
-      to: 'effect'
+      file: 'src/interfaces/redis/leader/long-write.ts',
+      from: 'else if (this.rows.isCurrent(result.changes))',
+      to: 'else if (!this.rows.hasChanged)'
     }
   ),
   mutant('M853', 'a pipelined command overtakes one for the same partition', PIPELINES, {

@@ -18,11 +18,18 @@ export function ifAvailable<T>(read: () => T): T | undefined {
 
 export const residentBytes = (): number | undefined => ifAvailable(process.memoryUsage.rss)
 
-export const measureProcess: MeasureUsage = () => {
+/** Before Node.js 22.19, this includes the other threads. */
+function threadCpuMs(): number {
+  if (typeof process.threadCpuUsage !== 'function') return cpuMs()
+  const { user, system } = process.threadCpuUsage()
+  return (user + system) / 1_000
+}
+
+export const measureThread: MeasureUsage = () => {
   // Load `node:v8` lazily, so that it does not slow the start of nodes that run no Redis scripts.
   const heap = process.getBuiltinModule('node:v8').getHeapStatistics()
   return {
-    cpuMs: cpuMs(),
+    cpuMs: threadCpuMs(),
     heapBytes: heap.used_heap_size + heap.external_memory,
     heapBytesMax: heap.heap_size_limit
   }

@@ -1,5 +1,5 @@
 export interface ResourceUsage {
-  /** The CPU time that the process has used since it started. */
+  /** The CPU time that this thread has used since it started. */
   readonly cpuMs: number
   /** The memory of all JavaScript values, including buffers and values that are no longer used. */
   readonly heapBytes: number

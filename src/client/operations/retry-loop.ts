@@ -85,7 +85,7 @@ interface QueueEntry {
 export class RetryLoop {
   readonly context: CallContext
   readonly options: RequestOptions
-  readonly #deadline: number
+  #deadline: number
   readonly #calls = new Set<Pick<QueuedCall<CallKind>, 'isInFlight' | 'cancel'>>()
   #pause: Pause | undefined
   #queueEntry: QueueEntry | undefined
@@ -116,6 +116,11 @@ export class RetryLoop {
 
   get remainingMs(): number {
     return this.#deadline - this.context.clock.monotonic()
+  }
+
+  /** Moves the deadline, for time that should not count towards it. */
+  extend(ms: number): void {
+    this.#deadline += ms
   }
 
   get isDone(): boolean {

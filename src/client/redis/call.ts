@@ -101,6 +101,11 @@ export type Obstacle =
   | { readonly type: 'unplaced'; readonly database: number }
   /** The reply to a write has this size, which is more than the sender has reserved. */
   | { readonly type: 'large-reply'; readonly bytes: number }
+  /**
+   * The leader is still evaluating the write. Its result goes to the call that has this ticket as
+   * an input, and is dropped if none arrives.
+   */
+  | { readonly type: 'running'; readonly ticket: number }
 
 export type Outcome = Completed | Waiting | Obstacle
 
@@ -108,6 +113,9 @@ export type Outcome = Completed | Waiting | Obstacle
 export const UNRESERVED_BYTES = 64 * 1024
 export const NO_MESSAGES: readonly Message[] = []
 export const ELSEWHERE: Obstacle = { type: 'elsewhere' }
+
+/** The name of the input that holds the ticket of a `running` outcome. */
+export const TICKET = 'ticket'
 
 export function newCall(database: number, commands: readonly Argv[], principal: string): Call {
   return {

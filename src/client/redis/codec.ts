@@ -1,6 +1,8 @@
 import { ByteReader, ByteWriter, Malformed, putU32 } from '../../base/protocol/bytes.ts'
 import { sliceToByteString, toBytesAfter } from './byte-string.ts'
 import { type ByteString, isArrayReply, NULL_ARRAY, type Reply, type TaggedReply } from './reply.ts'
+import type { Steps } from './steps.ts'
+import { ITEMS_PER_STEP } from './steps.ts'
 
 const TAG = { string: 0, number: 1, bigint: 2, null: 3, array: 4, count: 5 } as const
 /** A tagged reply is encoded as FIRST_KIND plus its index here, so never reorder these. */
@@ -20,6 +22,12 @@ const KINDS: readonly TaggedReply['kind'][] = [
   'encoded'
 ]
 const FIRST_KIND = 8
+const AGGREGATE_TAGS: ReadonlySet<number> = new Set([
+  TAG.array,
+  ...(['set', 'push', 'map', 'pairs', 'paired-map'] as const).map(
+    (kind) => FIRST_KIND + KINDS.indexOf(kind)
+  )
+])
 const DEPTH_MAX = 1_100
 /** The maximum encoded size of a value, not counting the characters of a string. */
 const VALUE_BYTES_MAX = 24
@@ -105,6 +113,7 @@ export class Decoder {
   readonly #bytes: Uint8Array
   #characterAt: number
   #depth = 0
+  #items = 0
 
   constructor(bytes: Uint8Array) {
     const reader = new ByteReader(bytes)
@@ -150,7 +159,29 @@ export class Decoder {
   }
 
   reply(): Reply {
-    const tag = this.number()
+    return this.#reply(this.number())
+  }
+
+  /** Like `reply`, with pauses. */
+  *replyInSteps(tag = this.number()): Steps<Reply> {
+    if (!AGGREGATE_TAGS.has(tag)) return this.#reply(tag)
+    this.#descend()
+    const items: Reply[] = []
+    for (let left = this.number(this.fields.remaining); left > 0; left--) {
+      const next = this.number()
+      items.push(AGGREGATE_TAGS.has(next) ? yield* this.replyInSteps(next) : this.#reply(next))
+      if (this.isPauseDue()) yield
+    }
+    this.#depth--
+    return tag === TAG.array ? items : ({ kind: KINDS[tag - FIRST_KIND], items } as Reply)
+  }
+
+  /** Counts an item that was read in steps. */
+  isPauseDue(): boolean {
+    return ++this.#items % (4 * ITEMS_PER_STEP) === 0
+  }
+
+  #reply(tag: number): Reply {
     if (tag === TAG.string) return this.string()
     if (tag === TAG.null) return null
     if (tag === TAG.count) return this.number()
@@ -184,8 +215,12 @@ export class Decoder {
     }
   }
 
-  #replies(): Reply[] {
+  #descend(): void {
     if (++this.#depth > DEPTH_MAX) throw new Malformed('a reply is nested too deeply')
+  }
+
+  #replies(): Reply[] {
+    this.#descend()
     const items = this.list(readReply)
     this.#depth--
     return items
@@ -203,9 +238,12 @@ export const readReply = (decoder: Decoder): Reply => decoder.reply()
 export function replyBytes(reply: Reply): number {
   if (typeof reply === 'string') return reply.length + 5
   if (reply === null || typeof reply !== 'object') return VALUE_BYTES_MAX
+  if (isArrayReply(reply)) {
+    let bytes = 9
+    for (const item of reply) bytes += replyBytes(item)
+    return bytes
+  }
+  if (reply.kind === 'double') return 9
   if ('text' in reply) return reply.text.length + VALUE_BYTES_MAX
-  let bytes = 9
-  if (isArrayReply(reply)) for (const item of reply) bytes += replyBytes(item)
-  else if ('items' in reply) bytes += replyBytes(reply.items)
-  return bytes
+  return 'items' in reply ? 9 + replyBytes(reply.items) : 9
 }

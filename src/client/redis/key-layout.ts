@@ -82,11 +82,17 @@ export class KeyLayout {
   }
 
   homeGroup(database: number): GroupId {
-    this.#homeGroups[database] ??= this.groupOfStored(homePrefix(database))
+    this.#homeGroups[database] ??= this.#groupOfHash(homePrefix(database))
     return this.#homeGroups[database]
   }
 
   groupOfStored(storedKey: ByteString): GroupId {
+    const home =
+      storedKey[0] === '{' ? HOME_PREFIXES.findIndex((at) => storedKey.startsWith(at)) : -1
+    return home < 0 ? this.#groupOfHash(storedKey) : this.homeGroup(home)
+  }
+
+  #groupOfHash(storedKey: ByteString): GroupId {
     return groupOfPartition(partitionOf(toBytes(storedKey), this.partitions))
   }
 

@@ -17,6 +17,7 @@ import {
 import { arePlacements, CATALOG_DATABASE } from './key-layout.ts'
 import type { Argv, Blocked, ByteString } from './reply.ts'
 import type { Settings } from './settings.ts'
+import type { Steps } from './steps.ts'
 
 /**
  * The calls that one node sends to one leader. Each element of `runs` holds consecutive calls of
@@ -91,6 +92,13 @@ export type Query =
   | { readonly type: 'size'; readonly database: number }
   /** The numbers of keys in all databases. From cluster version 3 on. */
   | { readonly type: 'count' }
+  /** See `listNewKeys`. From cluster version 3 on. */
+  | {
+      readonly type: 'new-keys'
+      readonly start: ByteString
+      readonly end: ByteString
+      readonly limit: number
+    }
   /**
    * A long poll. It gets an empty reply when any key's revision differs from the given one, or when
    * it times out.
@@ -101,7 +109,15 @@ export type Query =
 export const POLL_MS = 2_000
 
 // These values are encoded as their index, so never reorder them.
-const QUERIES: readonly Query['type'][] = ['read', 'fetch', 'wait', 'await-change', 'size', 'count']
+const QUERIES: readonly Query['type'][] = [
+  'read',
+  'fetch',
+  'wait',
+  'await-change',
+  'size',
+  'count',
+  'new-keys'
+]
 const OUTCOMES: readonly (Outcome['type'] | 'completed-with-lookups')[] = [
   'completed',
   'waiting',
@@ -114,7 +130,8 @@ const OUTCOMES: readonly (Outcome['type'] | 'completed-with-lookups')[] = [
   'scan',
   'command',
   'subscriptions',
-  'completed-with-lookups'
+  'completed-with-lookups',
+  'running'
 ]
 const FETCH_MODES: readonly FetchMode[] = ['heads', 'revisions', 'watch']
 const BLOCKED_TYPES: readonly Blocked['type'][] = ['list', 'zset', 'stream']
@@ -140,6 +157,8 @@ export function encodeQuery(query: Query): Uint8Array {
     }
     case 'count':
       return encoder.finish()
+    case 'new-keys':
+      return encoder.string(query.start).string(query.end).number(query.limit).finish()
     case 'size':
       return encoder.number(query.database).finish()
     case 'await-change':
@@ -180,6 +199,8 @@ export function decodeQuery(bytes: Uint8Array): Query {
     }
     case 'count':
       return { type }
+    case 'new-keys':
+      return { type, start: decoder.string(), end: decoder.string(), limit: decoder.number() }
     case 'size':
       return { type, database: decoder.number(CATALOG_DATABASE) }
     case 'await-change': {
@@ -208,6 +229,19 @@ export function encodeOutcomes(outcomes: Outcomes, withLookups = false): Uint8Ar
 
 export function decodeOutcomes(bytes: Uint8Array): Outcomes {
   return new Decoder(bytes).list((decoder) => decoder.list(readOutcome))
+}
+
+/** Like `decodeOutcomes`, with pauses within large replies. */
+export function* decodeOutcomesInSteps(bytes: Uint8Array): Steps<Outcomes> {
+  const decoder = new Decoder(bytes)
+  const runs: Outcome[][] = []
+  for (let runsLeft = decoder.number(bytes.length); runsLeft > 0; runsLeft--) {
+    const run: Outcome[] = []
+    for (let left = decoder.number(bytes.length); left > 0; left--)
+      run.push(yield* readOutcomeInSteps(decoder))
+    runs.push(run)
+  }
+  return runs
 }
 
 /** An upper bound of the encoded size. */
@@ -380,18 +414,37 @@ function writeOutcome(encoder: Encoder, outcome: Outcome): Encoder {
       return encoder.number(outcome.database)
     case 'large-reply':
       return encoder.number(outcome.bytes)
+    case 'running':
+      return encoder.number(outcome.ticket)
     default:
       return unreachable(outcome)
   }
 }
 
-function readOutcome(decoder: Decoder): Outcome {
+const readLookups = (decoder: Decoder): Lookups => ({
+  hits: decoder.number(),
+  misses: decoder.number()
+})
+
+function* readOutcomeInSteps(decoder: Decoder): Steps<Outcome> {
   const type = decoder.choice(OUTCOMES)
+  if (type !== 'completed' && type !== 'completed-with-lookups') return readOutcome(decoder, type)
+  const lookups = type === 'completed' ? undefined : readLookups(decoder)
+  const reply = yield* decoder.replyInSteps()
+  const messages: Message[] = []
+  for (let left = decoder.number(decoder.fields.remaining); left > 0; left--) {
+    messages.push(readMessage(decoder))
+    if (decoder.isPauseDue()) yield
+  }
+  return { type: 'completed', reply, messages, hasChangedCatalog: decoder.boolean(), lookups }
+}
+
+function readOutcome(decoder: Decoder, type = decoder.choice(OUTCOMES)): Outcome {
   switch (type) {
     case 'completed':
       return readCompleted(decoder, undefined)
     case 'completed-with-lookups':
-      return readCompleted(decoder, { hits: decoder.number(), misses: decoder.number() })
+      return readCompleted(decoder, readLookups(decoder))
     case 'waiting':
       return {
         type,
@@ -424,6 +477,8 @@ function readOutcome(decoder: Decoder): Outcome {
       return { type, database: decoder.number(CATALOG_DATABASE) }
     case 'large-reply':
       return { type, bytes: decoder.number() }
+    case 'running':
+      return { type, ticket: decoder.number() }
     default:
       return unreachable(type)
   }

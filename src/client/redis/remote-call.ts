@@ -145,8 +145,13 @@ export function decodeAnswer<T>(
   try {
     return { ok: true, value: decode(outcome.body) }
   } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    const message = `the leader sent a malformed reply: ${error.message}`
-    return { ok: false, failure: failure('unknown_outcome', message, 'unknown') }
+    return malformedAnswer(error)
   }
+}
+
+/** Any error other than Malformed is a bug, and is thrown again. */
+export function malformedAnswer(error: unknown): Fallible<never> {
+  if (!(error instanceof Malformed)) throw error
+  const message = `the leader sent a malformed reply: ${error.message}`
+  return { ok: false, failure: failure('unknown_outcome', message, 'unknown') }
 }

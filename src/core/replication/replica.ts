@@ -86,6 +86,8 @@ export class Replica implements ReplicaView, Proposer {
   log: ReplicaLog
   state: StateMachine
   moves = 0
+  /** Set while a long Redis write relies on the stored rows. */
+  isSweepingPaused = false
   /** The last proposal with a command of this partition other than a RESOLVE. */
   lastWrite: Proposal | undefined
   readonly staleness = new StalenessTracker()

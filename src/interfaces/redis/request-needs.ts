@@ -1,5 +1,6 @@
 import { toBytes } from '../../client/redis/byte-string.ts'
 import { KeyLayout } from '../../client/redis/key-layout.ts'
+import type { Query } from '../../client/redis/messages.ts'
 import { decodeProgram, decodeQuery, type Program } from '../../client/redis/messages.ts'
 import type { Need } from '../../core/auth/permissions.ts'
 import { commandKeys } from './engine/command.ts'
@@ -11,9 +12,13 @@ import { DATA_COMMANDS } from './engine/command-table.ts'
  * Malformed.
  */
 export function redisNeeds(body: Uint8Array, isWrite: boolean): readonly Need[] {
-  if (isWrite) return programNeeds(decodeProgram(body))
-  const query = decodeQuery(body)
+  return isWrite ? programNeeds(decodeProgram(body)) : queryNeeds(decodeQuery(body))
+}
+
+export function queryNeeds(query: Query): readonly Need[] {
   if (query.type === 'read') return programNeeds(query.program)
+  if (query.type === 'new-keys')
+    return [{ permission: 'read', span: { start: toBytes(query.start), end: toBytes(query.end) } }]
   return [{ permission: query.type === 'size' ? 'monitor' : 'node' }]
 }
 

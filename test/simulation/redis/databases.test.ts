@@ -76,6 +76,31 @@ test('DBSIZE and FLUSHDB need no scan, and a restart interrupts neither', () => 
   expect(cluster.runTo(5_000, () => storedKeys(cluster) === 5)).toBe(true)
 })
 
+longTest('a listing after a flush does not read the flushed keys', () => {
+  const [cluster, redis] = start('listing')
+  fill(redis, 6_000)
+  const { replica } = homeLeader(cluster)
+  // One page of a scan would include all rows that are only in memory.
+  cluster.run(3_000)
+  replica.isSweepingPaused = true
+  redis.pipeline(['flushdb', 'mset key5 1 key55 1 key999 1 z 1 {t} 1', 'del key55', 'set y 1 px 1'])
+  cluster.run(50)
+  const stats = cluster.nodes[0]?.server?.requestLog.stats.self.kinds
+  const scans = () => stats?.get('scan')?.latency.count ?? 0
+  const before = scans()
+  const all = ['key5', 'key999', 'z', '{t}']
+  expect((redis.run('keys *') as string[]).sort()).toEqual(all)
+  const [cursor, first] = redis.run('scan 0 count 2') as [string, string[]]
+  expect([first, redis.run(`scan ${cursor}`)]).toEqual([all.slice(0, 2), ['0', all.slice(2)]])
+  expect(all).toContain(redis.run('randomkey'))
+  expect(scans() - before).toBeLessThan(16)
+  // A new leader does not know the keys, and scans.
+  expect(restart(cluster).pipeline(['set a 1', 'keys [a-z]*'])[1]).toEqual([
+    'a',
+    ...all.slice(0, 3)
+  ])
+})
+
 test('other interfaces and later backups do not see flushed keys, but earlier backups do', () => {
   const [cluster, redis] = start('backups')
   const { group } = homeLeader(cluster).replica

@@ -8,7 +8,8 @@ import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { longTest } from '../../long-test.ts'
 import { awaitResult, startCluster } from '../harness/cluster.ts'
-import { Connection, homeLeader, numbered } from './connection.ts'
+import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
+import type { PlainReply } from './plain-reply.ts'
 
 // A call that reads the key `large` is too slow for the event loop.
 
@@ -136,6 +137,9 @@ longTest('a large reply to a write is encoded for its connection, and keeps its 
       true,
       0
     ])
+    redis.run(['zadd', 'z', ...members.flatMap((member, i) => [`${i}`, member])])
+    const [inTransaction, size] = redis.exec('zpopmin z 9000', 'zcard z') as PlainReply[]
+    expect([inTransaction === popped, size]).toEqual([true, 0])
   }
 })
 
@@ -172,35 +176,85 @@ longTest('transactions within its log do not starve a script that reads their ke
 })
 
 /** Each step needs a question to the node, because its key is the value of the previous one. */
-const WALK = `redis.call('set', KEYS[1], 'changed')
-  local key = 'k0'
-  while key do key = redis.call('get', key) end`
+const WALK = `local key = 'k0'
+  while key do key = redis.call('get', key) end
+  return redis.call('incr', KEYS[1])`
 
 function startWalk(name: string): [SimulatedCluster, Connection] {
-  const limits = { redisInlineUnitsMax: 100_000 }
+  const limits = { redisInlineUnitsMax: 50_000 }
   const cluster = startCluster(name, 1, 0, { partitions: 4, replicas: 1, limits })
   const redis = new Connection(cluster)
-  for (let first = 0; first < 2_000; first += 200) {
+  for (let first = 0; first < 800; first += 200) {
     const numbers = Array.from({ length: 200 }, (_, i) => first + i)
     redis.run(['mset', ...numbers.flatMap((i) => [`k${i}`, `k${i + 1}`])])
   }
   return [cluster, redis]
 }
 
-longTest('a write that is too slow gets a definite error, and frees its partition', () => {
+longTest('a write may outlast the timeout, and the writes behind it wait for it', () => {
   const [cluster, redis] = startWalk('too slow')
-  const [second, third] = [new Connection(cluster), new Connection(cluster)]
+  const [second, third, fourth] = numbered('', 3).map(() => new Connection(cluster))
+  const popped = fourth?.block('blpop list 2')
   const slow = redis.send(['eval', WALK, '1', 'a'])
   cluster.run(1_000)
-  const [queuedSlow, queued] = [second.send(['eval', WALK, '1', 'b']), third.send('incr c')]
-  expect(slow.wait()).toMatch(/ERR the command did not finish within 80\d\d ms/)
-  expect(queuedSlow.wait()).toContain('TRYAGAIN timeout: the command had to wait')
-  expect([queued.wait(), redis.run('exists a b'), redis.run('incr c')]).toEqual([1, 0, 2])
+  const [queuedSlow, queued] = [second?.send(['eval', WALK, '1', 'b']), third?.send('incr c')]
+  cluster.run(11_000)
+  expect([slow.reply, queued?.reply, popped?.reply]).toEqual([undefined, undefined, null])
+  expect([slow.wait(), queuedSlow?.wait(), queued?.wait()]).toEqual([1, 1, 1])
+  expect(redis.run('mget a b c')).toEqual(['1', '1', '1'])
 })
 
-longTest('a write across partitions that is too slow gets a definite error', () => {
+longTest('a long write is dropped if its sender does not return', () => {
+  const [cluster, redis] = startWalk('sender leaves')
+  redis.send(['eval', WALK, '1', 'a'])
+  cluster.run(1_000)
+  redis.session.close()
+  expect(new Connection(cluster).pipeline(['incr c', 'exists a'])).toEqual([1, 0])
+})
+
+longTest('a write across partitions may outlast the timeout', () => {
   const [, redis] = startWalk('too slow across partitions')
   const keys = ['{a}', '{b}', '{c}', '{d}']
-  expect(redis.run(['eval', WALK, '4', ...keys])).toContain('did not finish within 8000 ms')
-  expect(redis.run(['exists', ...keys])).toBe(0)
+  expect(redis.run(['eval', WALK, '4', ...keys])).toBe(1)
+})
+
+longTest('keys that keep expiring neither starve a long write nor return after it', () => {
+  const [cluster, redis] = start('expiring keys')
+  const keys = numbered('k', 600)
+  redis.pipeline(keys.map((key, at) => `set ${key} x px ${200 + 20 * at}`))
+  const firstExpiryAt = cluster.sim.now + 200
+  const renew = `redis.call('get', 'large')
+    local count = 0
+    for _, key in ipairs(ARGV) do count = count + redis.call('persist', key) end
+    return count`
+  const pending = redis.send(['eval', renew, '0', ...keys])
+  const reads = new Map<string, Pending>()
+  for (let i = 0; i < 100 && pending.reply === undefined; i++) {
+    // The key that has expired last.
+    const key = keys[Math.floor((cluster.sim.now - firstExpiryAt) / 20) - 2] ?? 'none'
+    reads.set(key, new Connection(cluster).send(['exists', key]))
+    cluster.run(40)
+  }
+  expect(pending.reply).toBeGreaterThan(400)
+  for (const [key, read] of reads) expect(read.wait(), key).toBe(redis.run(['exists', key]))
+  expect(redis.run(['exists', ...keys])).toBe(pending.reply)
+})
+
+longTest('the events of a large write take several turns, and the next one waits for them', () => {
+  const cluster = startCluster('many events', 1, 0, { partitions: 1, replicas: 1 })
+  const redis = new Connection(cluster)
+  const received = redis.subscribe()
+  const batches = [numbered('k', 10_000), ['last']]
+  for (const keys of batches) {
+    const messages = keys.map((payload) => ({ channel: 'set', payload, isSharded: false }))
+    redis.service.broadcast.announce({ type: 'publish', messages })
+  }
+  expect(received.length).toBeLessThan(5_000)
+  cluster.run(100)
+  expect(received.join()).toBe(
+    batches
+      .flat()
+      .map((key) => `set ${key}`)
+      .join()
+  )
 })

@@ -90,6 +90,18 @@ longTest('only their size limits the keys that a write changes', () => {
   expect(redis.run(['del', ...keys])).toBe(45_000)
 })
 
+longTest('only their size limits the changes to pages', () => {
+  const cluster = startCluster('changed pages', 1, 0, { partitions: 1, replicas: 1 })
+  const redis = new Connection(cluster)
+  // Two of these elements do not fit into a page.
+  const elements = Array<string>(3_000).fill('x'.repeat(2_100))
+  for (let i = 0; i < 7; i++) redis.run(['rpush', 'list', ...elements])
+  const script = `local element = 'y' .. string.rep('x', 2099)
+    for i = 0, 20999 do redis.call('lset', 'list', i, element) end`
+  expect(redis.run(['eval', script, '0'])).toBe(null)
+  expect(redis.run('lindex list -1')).toMatch(/^yx/)
+})
+
 test('a value that is too large to write is refused before it is built', () => {
   const cluster = startCluster('large copies', 1, 0, { partitions: 4, replicas: 1 })
   const redis = new Connection(cluster)

@@ -146,4 +146,5 @@ export class Sweeper {
   }
 }
 
-const maySweep = (replica: Replica): boolean => replica.mayServe && replica.raft.committedInTerm
+const maySweep = (replica: Replica): boolean =>
+  replica.mayServe && replica.raft.committedInTerm && !replica.isSweepingPaused

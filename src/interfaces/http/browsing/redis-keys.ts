@@ -1,10 +1,13 @@
 import { errorOf } from '../../../base/protocol/errors.ts'
 import { DATABASES } from '../../../base/protocol/evaluation/databases.ts'
+import { SECTIONS_SINCE } from '../../../base/protocol/formats.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { JsonKey, RedisKeyList } from '../../../base/protocol/inspection/api.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import { homePrefix, type KeyLayout, spreadPrefix } from '../../../client/redis/key-layout.ts'
+import { listNewKeys, type NewKeysPage } from '../../../client/redis/new-keys.ts'
 import type { Fallible, RemoteRedis } from '../../../client/redis/remote-call.ts'
 import type { Reply } from '../../../client/redis/reply.ts'
 import { failureOf } from '../../../client/redis/value-reader.ts'
@@ -24,6 +27,8 @@ const SCANNED_KEYS_MAX = 20_000
  * of the key. That is the worst case, and it runs on the event loop.
  */
 const MATCH_STEPS_MAX = 20_000_000
+
+const NEW_KEYS_MAX = 256
 
 const LENGTH_COMMANDS = {
   string: 'strlen',
@@ -94,24 +99,52 @@ interface FoundKey {
 
 /** Scans only what the caller may read, because `next` would otherwise reveal other keys. */
 async function* scanSection(
-  { backend, kv, call }: Reading,
+  reading: Reading,
   section: string,
-  { pattern, start }: Selection
+  { layout, database, pattern, start }: Selection
 ): AsyncGenerator<FoundKey, void> {
+  const { backend, kv, call } = reading
+  const groups = section === homePrefix(database) ? [layout.homeGroup(database)] : layout.groups
+  const found = (storedKey: string) => ({ name: storedKey.slice(section.length), storedKey })
   const prefix = literalPrefix(pattern)
   if (start > prefix && !start.startsWith(prefix)) return
   const bound = (name: string) => new Uint8Array(toBytes((section + name).slice(0, KEY_BYTES_MAX)))
   const span = { ...spanOfPrefix(bound(prefix)), start: bound(start > prefix ? start : prefix) }
   const parts = backend.access?.readableParts(backend.caller?.principal ?? '', span) ?? [span]
-  for (const { start: from, end } of parts) {
+  for (const { start: first, end } of parts) {
+    let from: Uint8Array | undefined = first
+    while (from !== undefined) {
+      const page = await newKeysOf(reading, groups, { start: from, end })
+      if (page === undefined) break
+      yield* page.keys.map(found)
+      from = page.next === undefined ? undefined : new Uint8Array(toBytes(page.next))
+    }
+    if (from === undefined) continue
     // The prefix lets the client see the hash tag, and read only that partition.
     const range = { prefix: bound(prefix), start: from, ...(end && { end }) }
     const entries = kv.scan({ ...range, keysOnly: true, ...call })
-    for await (const { keyBytes } of entries) {
-      const storedKey = toByteString(keyBytes)
-      yield { name: storedKey.slice(section.length), storedKey }
-    }
+    for await (const { keyBytes } of entries) yield found(toByteString(keyBytes))
   }
+}
+
+/** After a flush, this spares a scan of the flushed keys. */
+async function newKeysOf(
+  { backend, options }: Reading,
+  groups: readonly GroupId[],
+  { start, end }: KeySpan
+): Promise<NewKeysPage | undefined> {
+  if (end === undefined || (backend.map()?.clusterVersion ?? 1) < SECTIONS_SINCE) return undefined
+  const request = {
+    groups,
+    start: toByteString(start),
+    end: toByteString(end),
+    limit: NEW_KEYS_MAX
+  }
+  const page = await new Promise<Fallible<NewKeysPage | undefined>>((done) =>
+    listNewKeys(backend, request, options, done)
+  )
+  if (!page.ok) throw errorOf(page.failure)
+  return page.value
 }
 
 async function* mergeSorted(

@@ -4,7 +4,7 @@ import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import { fail } from './arguments.ts'
-import type { DatabaseRows, Head, Rows, WriteSize } from './rows.ts'
+import type { DatabaseRows, Head, Rows } from './rows.ts'
 import {
   EXPIRY_HEADER_BYTES_MAX,
   keyExpiry,
@@ -52,7 +52,7 @@ export interface KeyspaceHooks {
    * Runs before a change of at least this size is made. Unless it is a copy, it may be an
    * intermediate result that a later command of the call deletes.
    */
-  onExpectedWrite(size: WriteSize, isCopy: boolean): void
+  onExpectedWrite(bytes: number, isCopy: boolean): void
   /** Opening a hash has changed it, whatever the command. */
   onFieldsExpired(database: number, key: ByteString): void
   onEvent(database: number, classLetter: string, event: string, key: ByteString): void
@@ -193,16 +193,14 @@ export class Keyspace {
     return typeof value === 'object' && value.type === type ? value : fail(WRONG_TYPE)
   }
 
-  /** Call before a large change, so that one which cannot be stored is not computed first. */
-  expectWrite(atLeast: WriteSize): void {
-    this.#hooks.onExpectedWrite(atLeast, false)
-  }
-
-  /** Like `expectWrite`, for a new value that stores each element `copies` times. */
+  /**
+   * Call before building a value that stores each element `copies` times, so that one which cannot
+   * be stored is not built first.
+   */
   expectElements(elements: readonly ByteString[], copies = 1): void {
     let bytes = 0
     for (const { length } of elements) bytes += copies * (length + 2)
-    this.expectWrite({ pages: 0, bytes })
+    this.#hooks.onExpectedWrite(bytes, false)
   }
 
   /** Replaces the key with an empty value. */
@@ -227,7 +225,7 @@ export class Keyspace {
     this.#drop(key)
     if (typeof value === 'string') this.setString(key, value, expiresAtMs)
     else {
-      const onGrowth = (size: WriteSize): void => this.#hooks.onExpectedWrite(size, true)
+      const onGrowth = (bytes: number): void => this.#hooks.onExpectedWrite(bytes, true)
       this.#replace(key, expiresAtMs, (rows) => value.copyTo(rows, onGrowth))
     }
   }

@@ -11,12 +11,6 @@ export interface Head {
   readonly isEncoded: boolean
 }
 
-export interface WriteSize {
-  /** The pages of collections that change. */
-  readonly pages: number
-  readonly bytes: number
-}
-
 /**
  * The stored keys of one database. Reads see earlier writes, and an expired key is absent. Arrays
  * must not be modified once they were passed in or returned.

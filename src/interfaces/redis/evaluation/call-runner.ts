@@ -42,7 +42,6 @@ import { type CommandSpec, commandKeys, hasValidArity, isBlocked } from '../engi
 import { resumeBlocked, runCommand } from '../engine/command-table.ts'
 import { matchesGlob } from '../engine/glob.ts'
 import type { Keyspace } from '../engine/keyspace.ts'
-import type { WriteSize } from '../engine/rows.ts'
 import { type Budget, execution } from '../lua/execution.ts'
 import { CallScans, type ScanReply, type ScanRequest } from './call-scans.ts'
 import { CallSubscriptions } from './call-subscriptions.ts'
@@ -258,18 +257,18 @@ export class CallRunner implements DatabaseContext, Catalog {
     const keys = new Set(this.changed.map((one) => `${one.database} ${one.key}`))
     let bytes = 0
     for (const { length } of keys) bytes += length
-    this.#requireRoom({ pages: 0, bytes })
+    this.#requireRoom(bytes)
   }
 
-  onExpectedWrite(size: WriteSize, isCopy: boolean): void {
+  onExpectedWrite(bytes: number, isCopy: boolean): void {
     const { commands } = this.#call
     const isOnlyCommand =
       commands.length === 1 && this.#shared.deps.commands.find(commands[0]?.[0])?.type === 'data'
-    if (isCopy || isOnlyCommand) this.#requireRoom(size)
+    if (isCopy || isOnlyCommand) this.#requireRoom(bytes)
   }
 
-  #requireRoom(atLeast: WriteSize): void {
-    const excess = excessText(atLeast, this.#shared.deps.clusterVersion(), true)
+  #requireRoom(bytesMin: number): void {
+    const excess = excessText(bytesMin, true)
     if (excess !== undefined) this.abort(excess)
   }
 

@@ -69,8 +69,6 @@ export interface Changes {
   readonly bytes: number
   /** The part of `bytes` that `reads` take. */
   readonly readBytes: number
-  /** See `WriteSize`. */
-  readonly pages: number
 }
 
 export const NO_CHANGES: Changes = {
@@ -78,8 +76,7 @@ export const NO_CHANGES: Changes = {
   writes: [],
   written: [],
   bytes: 0,
-  readBytes: 0,
-  pages: 0
+  readBytes: 0
 }
 
 /** Uncommitted changes to keys and pages, with a record of all keys that were read. */
@@ -135,7 +132,6 @@ export class Draft {
     const written: KeyRevision[] = []
     let bytes = 0
     let readBytes = 0
-    let pages = 0
     for (const { committed, edit } of this.#used) {
       bytes += committed.key.length + 10
       if (edit === undefined) {
@@ -144,12 +140,11 @@ export class Draft {
       } else {
         const write = writeOf(committed.key, edit)
         bytes += DATA_CODEC.size(write)
-        if (write.type !== 'delete') pages += edit.pages?.size ?? 0
         writes.push(write)
         written.push(committed)
       }
     }
-    return { reads, writes, written, bytes, readBytes, pages }
+    return { reads, writes, written, bytes, readBytes }
   }
 
   #openDatabase(database: number): DatabaseRows {

@@ -192,7 +192,7 @@ export class Evaluation implements SharedState {
     return new Keyspace(rows, {
       onRead: (database, key) => this.#running?.runner.onRead(database, key),
       onChange: (database, key) => this.#running?.runner.onChange(database, key),
-      onExpectedWrite: (size, isCopy) => this.#running?.runner.onExpectedWrite(size, isCopy),
+      onExpectedWrite: (bytes, isCopy) => this.#running?.runner.onExpectedWrite(bytes, isCopy),
       onFieldsExpired: (database, key) => this.expiredHashes.push({ database, key }),
       onWork: (units) => this.#running?.runner.onWork(units),
       onEvent: (database, eventClass, event, key) => {

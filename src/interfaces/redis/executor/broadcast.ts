@@ -36,6 +36,12 @@ interface Round {
   readonly stopTimer: Cancel
 }
 
+interface Publication {
+  readonly messages: readonly Message[]
+  readonly done: Round['done'] | undefined
+  readonly isPart: boolean
+}
+
 /** These values are encoded as their index, so never reorder them. */
 const TYPES = [
   'answer',
@@ -46,6 +52,7 @@ const TYPES = [
   'catalog-changed'
 ] as const
 const ANSWER_TIMEOUT_MS = 1_000
+const MESSAGES_PER_TURN = 4_096
 const SELF: NodeId = ''
 
 /**
@@ -60,6 +67,8 @@ export class Broadcast {
    * until it sends something again.
    */
   readonly #silent = new Set<NodeId>()
+  /** The messages that wait for a later turn, in their order. */
+  readonly #backlog: Publication[] = []
   #nextId: number
 
   constructor(deps: BroadcastDeps, handle: Handler) {
@@ -70,6 +79,31 @@ export class Broadcast {
 
   /** Without `done`, the nodes send no answers. `done` may be called synchronously. */
   announce(announcement: Announcement, done?: Round['done']): void {
+    const messages = announcement.type === 'publish' ? announcement.messages : undefined
+    const isSplit = done === undefined && (messages?.length ?? 0) > MESSAGES_PER_TURN
+    if (messages === undefined || (!isSplit && this.#backlog.length === 0))
+      return this.#send(announcement, done)
+    if (this.#backlog.length === 0) this.#deps.timers.nextTurn(this.#sendBacklog)
+    if (!isSplit) this.#backlog.push({ messages, done, isPart: false })
+    for (let at = 0; isSplit && at < messages.length; at += MESSAGES_PER_TURN)
+      this.#backlog.push({
+        messages: messages.slice(at, at + MESSAGES_PER_TURN),
+        done,
+        isPart: true
+      })
+  }
+
+  /** Sends one part of a split announcement, and the small ones that wait before the next part. */
+  readonly #sendBacklog = (): void => {
+    const backlog = this.#backlog
+    const next = backlog.findIndex(({ isPart }, at) => isPart && at > 0)
+    const due = backlog.slice(0, next < 0 ? backlog.length : next)
+    for (const { messages, done } of due) this.#send({ type: 'publish', messages }, done)
+    backlog.splice(0, due.length)
+    if (backlog.length > 0) this.#deps.timers.nextTurn(this.#sendBacklog)
+  }
+
+  #send(announcement: Announcement, done: Round['done'] | undefined): void {
     const id = done === undefined ? 0 : this.#nextId++
     const encoder = new Encoder().number(id).number(TYPES.indexOf(announcement.type))
     if ('messages' in announcement) encoder.list(announcement.messages, writeMessage)

@@ -1,6 +1,7 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import { LARGE_PARTS_SINCE } from '../../../base/protocol/formats.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   KEY_BYTES_MAX,
   PART_OPERATIONS_MAX,
@@ -18,15 +19,16 @@ import {
   isArrayReply,
   type Reply
 } from '../../../client/redis/reply.ts'
-import { planOf } from '../../../client/routing/transaction-plan.ts'
+import type { Steps } from '../../../client/redis/steps.ts'
+import { ITEMS_PER_STEP, runSteps } from '../../../client/redis/steps.ts'
+import { groupOf } from '../../../client/routing/transaction-plan.ts'
 import type { AbortCause, MayHold } from '../../../client/routing/types.ts'
 import { commandKeys } from '../engine/command.ts'
-import type { WriteSize } from '../engine/rows.ts'
 import { Evaluation, INTERNAL_ERROR, newSeed } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
 import { CHANGE_BYTES_MAX, excessText } from '../evaluation/write-limits.ts'
-import { evaluateLong, type LongResult, type Timeout } from '../long-calls/long-call.ts'
+import { evaluateLong, type LongResult } from '../long-calls/long-call.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { failureReply } from './partition-client.ts'
 import { RemoteRows } from './remote-rows.ts'
@@ -38,6 +40,10 @@ import { RemoteRows } from './remote-rows.ts'
 const UNLOGGED_ATTEMPTS_MAX = 2
 /** The keys that a call lists by pattern are prefetched if there are at most this many. */
 const LISTED_PREFETCH_MAX = 4_096
+/** A call with more keys does not queue for them, and fetching them counts as long work. */
+const SMALL_KEYS_MAX = 4_096
+/** The long work of this many attempts does not count towards the timeout. */
+const UNTIMED_ATTEMPTS_MAX = 4
 
 interface Caller {
   /** If this refuses the rows, the call fails before it commits anything. */
@@ -59,7 +65,6 @@ export class DistributedCall {
   readonly #done: (outcome: Outcome) => void
   readonly #loop: RetryLoop
   readonly #seed: number
-  readonly #timeout: Timeout
   #rows: RemoteRows
   /** The first reading of `TIME` in this attempt. A key may be named after it. */
   #firstUs: number | undefined
@@ -73,15 +78,15 @@ export class DistributedCall {
     this.#done = done
     this.#loop = new RetryLoop(deps.context, { timeoutMs: deps.client.timeoutMs })
     this.#seed = newSeed(deps.random)
-    this.#timeout = { since: deps.clock.monotonic(), ms: deps.client.timeoutMs }
     this.#rows = new RemoteRows(deps, caller.mayHold)
   }
 
   start(): void {
-    const keys = this.#expectedKeys()
-    const attempt = this.#unlessFailed(() => this.#attempt(keys))
-    if (this.#isReadOnly) attempt(undefined)
-    else this.#loop.acquireKeys(this.#modesOf(keys), attempt)
+    runSteps(this.#deps.context.timers, this.#expectedKeys(), (keys) => {
+      const attempt = this.#unlessFailed(() => this.#attempt(keys))
+      if (this.#isReadOnly || keys.length > SMALL_KEYS_MAX) attempt(undefined)
+      else this.#loop.acquireKeys(this.#modesOf(keys), attempt)
+    })
   }
 
   get #isReadOnly(): boolean {
@@ -92,7 +97,7 @@ export class DistributedCall {
    * The keys to fetch before evaluating the call. Never empty, because the evaluation gets the
    * current time from the reply to a fetch.
    */
-  #expectedKeys(): readonly ByteString[] {
+  *#expectedKeys(): Steps<readonly ByteString[]> {
     const { database, commands, watched = [], inputs } = this.#call
     const { layout } = this.#deps.settings
     const declared = commands.flatMap((argv) => {
@@ -106,10 +111,16 @@ export class DistributedCall {
       .flatMap((keys) => (isArrayReply(keys[1] ?? null) ? (keys[1] as readonly Reply[]) : keys))
       .map(String)
     const named = listed.length <= LISTED_PREFETCH_MAX ? [...declared, ...listed] : declared
-    const keys = [...named.map((key) => ({ database, key })), ...watched]
-      .map((key) => layout.storedKey(key.database, key.key))
-      .filter(({ length }) => length <= KEY_BYTES_MAX)
-    return keys.length === 0 ? [homePrefix(database)] : [...new Set(keys)]
+    const keys = new Set<ByteString>()
+    const add = (storedKey: ByteString): void => {
+      if (storedKey.length <= KEY_BYTES_MAX) keys.add(storedKey)
+    }
+    for (const [at, key] of named.entries()) {
+      add(layout.storedKey(database, key))
+      if ((at + 1) % ITEMS_PER_STEP === 0) yield
+    }
+    for (const key of watched) add(layout.storedKey(key.database, key.key))
+    return keys.size === 0 ? [homePrefix(database)] : [...keys]
   }
 
   #modesOf(storedKeys: readonly ByteString[]): KeyModes {
@@ -121,7 +132,20 @@ export class DistributedCall {
     this.#attempts++
     this.#firstUs = undefined
     this.#rows = new RemoteRows(this.#deps, this.#caller.mayHold)
-    this.#rows.fetch(storedKeys, this.#onFetched)
+    const endUntimed = storedKeys.length > SMALL_KEYS_MAX ? this.#beginUntimed() : undefined
+    this.#rows.fetch(storedKeys, (failed) => {
+      endUntimed?.()
+      this.#onFetched(failed)
+    })
+  }
+
+  /** On a busy machine, a large call would otherwise time out whenever it is sent. */
+  #beginUntimed(): () => void {
+    const { clock } = this.#deps
+    const startedAt = clock.monotonic()
+    return () => {
+      if (this.#attempts <= UNTIMED_ATTEMPTS_MAX) this.#loop.extend(clock.monotonic() - startedAt)
+    }
   }
 
   readonly #onFetched = this.#unlessFailed(() => {
@@ -162,7 +186,6 @@ export class DistributedCall {
       call: this.#call,
       settings,
       rows,
-      timeout: this.#isReadOnly ? undefined : this.#timeout,
       partitions: layout.partitions,
       seed: this.#seed,
       lastUs: this.#lastUs,
@@ -171,7 +194,9 @@ export class DistributedCall {
       withLookups: true,
       isResp3: this.#caller.isResp3
     }
+    const endUntimed = this.#beginUntimed()
     evaluateLong(this.#deps, long, (result) => {
+      endUntimed()
       if (result === undefined) this.#onFetched(rows.failure)
       else this.#onEvaluated(decodeOutcomes(result.outcome)[0]?.[0] as Outcome, result.changes)
     })
@@ -184,25 +209,29 @@ export class DistributedCall {
     else this.#fail(this.#rows.tooLarge)
   }
 
-  #commit({ reads, writes, written, bytes, pages }: LongResult['changes'], outcome: Outcome): void {
+  #commit({ reads, writes, written, bytes }: LongResult['changes'], outcome: Outcome): void {
+    const messageBytes =
+      outcome.type === 'completed' ? outcomeBytes({ ...outcome, reply: null }) : 0
+    const mayConfirm = writes.length === 0 && messageBytes <= CHANGE_BYTES_MAX
+    if (mayConfirm && (this.#attempts <= UNLOGGED_ATTEMPTS_MAX || reads.length === 0))
+      return this.#confirm(outcome)
     const checks = [...reads, ...written].map(
       ({ key, revision }): Check => ({ type: 'revision', key, revision })
     )
-    const messageBytes =
-      outcome.type === 'completed' ? outcomeBytes({ ...outcome, reply: null }) : 0
-    const refusal = this.#refusal({ checks, writes }, { pages, bytes: bytes + messageBytes })
-    const needsLocks =
-      this.#attempts > UNLOGGED_ATTEMPTS_MAX && checks.length > 0 && refusal === undefined
-    if (writes.length === 0 && !needsLocks && messageBytes <= CHANGE_BYTES_MAX)
-      this.#confirm(outcome)
-    else if (refusal !== undefined) this.#finish(completed(refusal))
-    else {
-      this.#loop.transact({ checks, writes }, (result) => {
-        if (!result.ok) return this.#fail(result.failure)
-        if (result.decision.type === 'committed') this.#finish(outcome)
-        else this.#retry(result.decision.why)
-      })
-    }
+    const work = { checks, writes }
+    runSteps(this.#deps.context.timers, this.#refusal(work, bytes + messageBytes), (refusal) => {
+      if (refusal === undefined) this.#transact(work, outcome)
+      else if (mayConfirm) this.#confirm(outcome)
+      else this.#finish(completed(refusal))
+    })
+  }
+
+  #transact(work: Work, outcome: Outcome): void {
+    this.#loop.transact(work, (result) => {
+      if (!result.ok) return this.#fail(result.failure)
+      if (result.decision.type === 'committed') this.#finish(outcome)
+      else this.#retry(result.decision.why)
+    })
   }
 
   #confirm(outcome: Outcome): void {
@@ -213,12 +242,21 @@ export class DistributedCall {
   }
 
   /** The error reply if the work exceeds the limits of a transaction. */
-  #refusal(work: Work, size: WriteSize): Reply | undefined {
-    const tooLarge = excessText(size, this.#deps.clusterVersion())
+  *#refusal(
+    { checks }: { readonly checks: readonly Check[] },
+    bytes: number
+  ): Steps<Reply | undefined> {
+    const tooLarge = excessText(bytes)
     if (tooLarge !== undefined) return errorReply(tooLarge)
-    if (work.checks.length <= TRANSACTION_OPERATIONS_MAX) return undefined
-    const parts = planOf(work, this.#deps.settings.layout.partitions)
-    const [main = 0, next = 0] = parts.map(({ checks }) => checks.length).sort((a, b) => b - a)
+    if (checks.length <= TRANSACTION_OPERATIONS_MAX) return undefined
+    const { partitions } = this.#deps.settings.layout
+    const counts = new Map<GroupId, number>()
+    for (const [at, { key }] of checks.entries()) {
+      const group = groupOf(key, partitions)
+      counts.set(group, (counts.get(group) ?? 0) + 1)
+      if ((at + 1) % ITEMS_PER_STEP === 0) yield
+    }
+    const [main = 0, next = 0] = [...counts.values()].sort((a, b) => b - a)
     const mainMax =
       this.#deps.clusterVersion() >= LARGE_PARTS_SINCE
         ? PART_OPERATIONS_MAX

@@ -1,7 +1,11 @@
+import { SECTIONS_SINCE } from '../../../base/protocol/formats.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
+import type { ScanRequest } from '../../../base/protocol/scan.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import { CATALOG_DATABASE, homePrefix, spreadPrefix } from '../../../client/redis/key-layout.ts'
+import { listNewKeys, type NewKeysPage } from '../../../client/redis/new-keys.ts'
 import type { Fallible } from '../../../client/redis/remote-call.ts'
 import type { ByteString, Reply } from '../../../client/redis/reply.ts'
 import { literalPrefix, matchesGlob } from '../engine/glob.ts'
@@ -157,17 +161,33 @@ export class KeyScan {
       entriesMax: Math.max(1, Math.min(count, SCAN_ENTRIES_MAX)),
       bytesMax: PAGE_BYTES_MAX
     }
-    const redisKey = (key: Uint8Array): ByteString =>
-      toByteString(key.subarray(storedPrefix.length))
-    const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
-    this.#deps.context.call(operation, CALL_OPTIONS, (outcome) => {
+    const redisKey = (key: ByteString): ByteString => key.slice(storedPrefix.length)
+    this.#scan(group, scan, (page) => {
+      if (!page.ok) return done(page)
+      const { keys: stored, next = following && toByteString(following.start) } = page.value
+      const keys = stored.map(redisKey).filter((key) => this.#isSelected(key, storedPrefix))
+      const rest = next === undefined ? undefined : { segment, from: redisKey(next) }
+      done({ ok: true, value: { keys, scanned: stored.length, next: rest } })
+    })
+  }
+
+  /** A short page suggests flushed keys. The leader may then know the rest without a scan. */
+  #scan(group: GroupId, scan: ScanRequest, done: (page: Fallible<NewKeysPage>) => void): void {
+    const { context, clusterVersion } = this.#deps
+    context.call({ kind: 'scan', group, scan, consistency: 'strong' }, CALL_OPTIONS, (outcome) => {
       if (!outcome.ok) return done(outcome)
-      const { entries, next = following?.start } = outcome.page
-      const keys = entries
-        .map(({ key }) => redisKey(key))
-        .filter((key) => this.#isSelected(key, storedPrefix))
-      const rest = next && { segment, from: redisKey(next) }
-      done({ ok: true, value: { keys, scanned: entries.length, next: rest } })
+      const keys = outcome.page.entries.map(({ key }) => toByteString(key))
+      const [next, end] = [outcome.page.next, scan.end].map((key) => key && toByteString(key))
+      const limit = scan.entriesMax - keys.length
+      const mayAsk =
+        clusterVersion() >= SECTIONS_SINCE && this.#selection.database !== CATALOG_DATABASE
+      if (next === undefined || end === undefined || limit <= 0 || !mayAsk)
+        return done({ ok: true, value: { keys, next } })
+      listNewKeys(context, { groups: [group], start: next, end, limit }, CALL_OPTIONS, (rest) => {
+        if (!rest.ok) return done(rest)
+        const more = rest.value ?? { keys: [], next }
+        done({ ok: true, value: { keys: [...keys, ...more.keys], next: more.next } })
+      })
     })
   }
 

@@ -3,6 +3,7 @@ import type { Section } from '../../../base/protocol/evaluation/databases.ts'
 import { prefixOfSection } from '../../../base/protocol/evaluation/databases.ts'
 import { SECTIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import type { Call } from '../../../client/redis/call.ts'
@@ -237,14 +238,15 @@ export function sampleKeys(deps: ExecutorDeps, scope: Scope, count: number, done
   const { samplePositions } = deps.cursors
   const keyScan = new KeyScan(deps, { ...scope, pattern: '*' })
   let hasSeenStart = false
-  const sample = (position = SCAN_START): void => {
+  const sample = (position = SCAN_START, scanned = count): void => {
     hasSeenStart ||= position === SCAN_START
-    keyScan.step(position, count, (page) => {
+    keyScan.step(position, scanned, (page) => {
       if (!page.ok) return done(failureReply(page.failure))
       const { keys, next } = page.value
       samplePositions.set(scope.database, next ?? SCAN_START)
       if (keys.length > 0 || (next === undefined && hasSeenStart)) done(keys)
-      else sample(next)
+      // Flushed keys are passed sooner in large pages.
+      else sample(next, SCAN_ENTRIES_MAX)
     })
   }
   sample(samplePositions.get(scope.database))

@@ -6,18 +6,26 @@ import { REPLY_RESERVATIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
-import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
+import { type Call, completed, type Outcome, TICKET } from '../../../client/redis/call.ts'
 import {
   decodeOutcomes,
+  decodeOutcomesInSteps,
   encodeQuery,
   type Outcomes,
   outcomeBytes,
   POLL_MS,
   type Query
 } from '../../../client/redis/messages.ts'
-import { decodeAnswer, type Fallible, programOperation } from '../../../client/redis/remote-call.ts'
+import {
+  decodeAnswer,
+  type Fallible,
+  malformedAnswer,
+  programOperation
+} from '../../../client/redis/remote-call.ts'
 import { errorReply, type Reply } from '../../../client/redis/reply.ts'
 import type { Settings } from '../../../client/redis/settings.ts'
+import type { Steps } from '../../../client/redis/steps.ts'
+import { runSteps } from '../../../client/redis/steps.ts'
 import type { CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
 import type { ReplicaView } from '../../../core/replication/replica-view.ts'
 import { decodeFetchedRows, type FetchedRows } from '../evaluation/fetched-rows.ts'
@@ -94,14 +102,19 @@ export class PartitionClient {
     this.#largeKeys = new LargeKeys(context.clock)
   }
 
-  /** The time that a call may take. */
+  /** The time for which a call waits for a leader's answer. */
   get timeoutMs(): number {
     return this.#options.timeoutMs
   }
 
   submit(run: Run): void {
+    const { group, isReadOnly, bytes, calls } = run
+    // A leader looks for a ticket only in the first call of a request.
+    if (bytes > REQUEST_BYTES_TARGET || calls[0]?.inputs?.has(TICKET)) {
+      this.#context.timers.nextTurn(() => this.#send({ group, isReadOnly, runs: [run], bytes }))
+      return
+    }
     if (this.#open.size === 0) this.#context.timers.soon(() => this.sendAll())
-    const { group, isReadOnly, bytes } = run
     const slot = this.#slotOf(run)
     const request = this.#open.get(slot)
     if (request !== undefined && request.bytes + bytes <= REQUEST_BYTES_TARGET) {
@@ -156,9 +169,14 @@ export class PartitionClient {
   #noteLargeKeys(runs: readonly Run[], answers: Outcomes, replyBytes: number): void {
     for (const [i, outcomes] of answers.entries()) {
       if (replyBytes < LARGE_BYTES_MIN && outcomes.at(-1)?.type !== 'elsewhere') continue
+      const isOnlyOutcome = answers.length === 1 && outcomes.length === 1
       for (const [at, outcome] of outcomes.entries()) {
         // A leader answers `elsewhere` if the reply is too large to send.
-        if (outcome.type === 'elsewhere' || outcomeBytes(outcome) >= LARGE_BYTES_MIN)
+        if (
+          outcome.type === 'elsewhere' ||
+          isOnlyOutcome ||
+          outcomeBytes(outcome) >= LARGE_BYTES_MIN
+        )
           this.#largeKeys.add(firstKeyOf(runs[i]?.calls[at]))
       }
     }
@@ -177,15 +195,10 @@ export class PartitionClient {
     const operation = programOperation(group, program, isReadOnly, confirmation)
     this.#context.call(operation, this.#options, (outcome) => {
       const bytes = 'body' in outcome ? outcome.body.length : 0
-      if (isReadOnly || bytes < OWN_TURN_BYTES_MIN) {
-        this.#deliver(runs, decodeAnswer(outcome, decodeOutcomes), bytes)
-        return
-      }
-      const { timers } = this.#context
-      timers.nextTurn(() => {
-        const answer = decodeAnswer(outcome, decodeOutcomes)
-        timers.nextTurn(() => this.#deliver(runs, answer, bytes))
-      })
+      const deliver = (answer: Fallible<Outcomes>): void => this.#deliver(runs, answer, bytes)
+      if (isReadOnly || !outcome.ok || bytes < OWN_TURN_BYTES_MIN)
+        deliver(decodeAnswer(outcome, decodeOutcomes))
+      else runSteps(this.#context.timers, decodeLarge(outcome.body), deliver)
     })
   }
 
@@ -202,6 +215,17 @@ export class PartitionClient {
     for (const [at, outcomes] of answer.value.entries()) {
       if (outcomes.length > 0) runs[at]?.onOutcomes(outcomes)
     }
+  }
+}
+
+function* decodeLarge(body: Uint8Array): Steps<Fallible<Outcomes>> {
+  yield
+  try {
+    const value = yield* decodeOutcomesInSteps(body)
+    yield
+    return { ok: true, value }
+  } catch (error) {
+    return malformedAnswer(error)
   }
 }
 

@@ -197,6 +197,7 @@ export class Pipeline implements RedisSession, TaskOwner {
     for (let at = 0; at < outcomes.length; at++) {
       const outcome = outcomes[at]
       if (outcome?.type === 'large-reply') this.#expect(outcome.bytes)
+      if (outcome?.type === 'running' && this.#reservation) this.#expect(this.#reservation.bytes)
       if (outcome?.type !== 'completed') continue
       bytes += outcomeBytes(outcome)
       last = tasks[at]

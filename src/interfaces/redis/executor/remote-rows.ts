@@ -4,6 +4,7 @@ import { toBytes } from '../../../client/redis/byte-string.ts'
 import { ELSEWHERE } from '../../../client/redis/call.ts'
 import type { FetchMode } from '../../../client/redis/messages.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
+import { ITEMS_PER_STEP } from '../../../client/redis/steps.ts'
 import type { MayHold } from '../../../client/routing/types.ts'
 import { interrupt, tooLargeText } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
@@ -47,8 +48,17 @@ export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch,
       else fetchFrom(group, keys.slice(rows.keys.length), onEnded)
     })
   }
-  const groups = groupBy(request.storedKeys, (key) => settings.layout.groupOfStored(key))
-  forAll(groups, ([group, keys], onEnded) => fetchFrom(group, keys, onEnded), done)
+  const remaining = request.storedKeys[Symbol.iterator]()
+  const fetchSome = (): void => {
+    const some: ByteString[] = []
+    for (let key = remaining.next(); !key.done; key = remaining.next())
+      if (some.push(key.value) === ITEMS_PER_STEP) break
+    const groups = groupBy(some, (key) => settings.layout.groupOfStored(key))
+    const onEnded: Done = (failed) =>
+      failed === undefined && some.length === ITEMS_PER_STEP ? fetchSome() : done(failed)
+    forAll(groups, ([group, keys], onFetched) => fetchFrom(group, keys, onFetched), onEnded)
+  }
+  fetchSome()
 }
 
 /**

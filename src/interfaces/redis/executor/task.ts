@@ -9,15 +9,16 @@ import {
   type Input,
   inputName,
   type Outcome,
+  TICKET,
   type Waiting
 } from '../../../client/redis/call.ts'
-import { replyBytes } from '../../../client/redis/codec.ts'
 import { callBytes } from '../../../client/redis/messages.ts'
 import { type ByteString, isArrayReply, type Reply } from '../../../client/redis/reply.ts'
 import { withPlacement } from '../../../client/redis/settings.ts'
+import { runSteps } from '../../../client/redis/steps.ts'
 import { type BackOffPolicy, backOff } from '../../../client/routing/retry.ts'
 import { commandKeys } from '../engine/command.ts'
-import { encodeInParts, isAggregate } from '../server/reply-encoder.ts'
+import { encodeInSteps, hasManyItems } from '../server/reply-encoder.ts'
 import type { OnReply, RedisSession } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
 import type { ExecutorDeps } from './deps.ts'
@@ -38,9 +39,6 @@ const HELD_BACK_OFF: BackOffPolicy = { firstMs: 1, maxMs: 64, jitter: 'full' }
  * that it can queue for the keys.
  */
 const HELD_RETRIES_MAX = 16
-/** A write's reply of this size is encoded over several turns. Workers encode those of reads. */
-const LARGE_REPLY_BYTES = 1024 * 1024
-const REPLY_PARTS_PER_TURN = 16_384
 
 export interface TaskOwner {
   readonly deps: ExecutorDeps
@@ -158,6 +156,9 @@ export class Task {
       case 'large-reply':
         this.settle()
         return
+      case 'running':
+        this.#retryWith(TICKET, outcome.ticket)
+        return
       case 'completed':
         this.#complete(outcome)
         return
@@ -220,25 +221,14 @@ export class Task {
     }
   }
 
-  /** The reply to a transaction remains an array, because the connection looks at its items. */
+  /** Encodes a write's large reply over several turns. Workers encode those of reads. */
   #answer(reply: Reply): void {
     const { protocol, deps } = this.#owner
-    const mayBeLarge = !this.isReadOnly && this.call.watched === undefined && isAggregate(reply)
-    if (protocol === undefined || !mayBeLarge || replyBytes(reply) < LARGE_REPLY_BYTES) {
-      this.settle(reply)
-      return
+    if (protocol === undefined || this.isReadOnly || !hasManyItems(reply)) this.settle(reply)
+    else {
+      const steps = encodeInSteps(reply, protocol.isResp3, this.call.watched !== undefined)
+      runSteps(deps.context.timers, steps, (encoded) => this.settle(encoded))
     }
-    const parts = encodeInParts(reply, protocol.isResp3)
-    const texts: ByteString[] = []
-    const encodeSome = (): void => {
-      const some: ByteString[] = []
-      for (let part = parts.next(); !part.done; part = parts.next())
-        if (some.push(part.value) === REPLY_PARTS_PER_TURN) break
-      texts.push(some.join(''))
-      if (some.length === REPLY_PARTS_PER_TURN) deps.context.timers.nextTurn(encodeSome)
-      else this.settle({ kind: 'encoded', text: texts.join('') })
-    }
-    encodeSome()
   }
 
   #wait(waiting: Waiting): void {
@@ -293,9 +283,13 @@ export class Task {
 
   #supply(input: Input): void {
     supplyInput(this.#owner, this.call, input, (value) => {
-      if (isErrorReply(value)) return this.settle(value)
-      this.#amend({ inputs: new Map(this.call.inputs).set(inputName(input), value) })
-      this.settle()
+      if (isErrorReply(value)) this.settle(value)
+      else this.#retryWith(inputName(input), value)
     })
+  }
+
+  #retryWith(input: string, value: Reply): void {
+    this.#amend({ inputs: new Map(this.call.inputs).set(input, value) })
+    this.settle()
   }
 }

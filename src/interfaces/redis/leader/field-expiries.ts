@@ -7,7 +7,7 @@ import { redisKeyOf } from '../../../client/redis/key-layout.ts'
 import type { Argv, ByteString } from '../../../client/redis/reply.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { KeyChange, KeyRecord } from '../../../core/state/keys.ts'
-import { changedKey, changedRecord } from '../../../core/state/keys.ts'
+import { changedKey, changedRecord, hasShortHeader } from '../../../core/state/keys.ts'
 import { reclaimCommand } from '../engine/commands/field-expiry.ts'
 import type { ExpiryHeader } from '../engine/values/expiry-header.ts'
 import { splitExpiryHeader, storedExpiry } from '../engine/values/expiry-header.ts'
@@ -57,6 +57,9 @@ export class FieldExpiries {
 
   /** Returns true if the key has expired together with its last field. */
   onChange(replica: Replica, change: KeyChange): boolean {
+    // Only a record with attributes can be a hash.
+    const isPlain = change.record === undefined || hasShortHeader(change.record)
+    if (isPlain && this.#tracked.size === 0) return false
     const key = changedKey(change)
     if (sectionOfKey(key) === undefined) return false
     const previous = this.#track(replica, key, headerOf(changedRecord(change)))

@@ -27,11 +27,13 @@ import { changedKey, type KeyChange } from '../../../core/state/keys.ts'
 import { Evaluation } from '../evaluation/evaluation.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
 import { SLICE_MS } from '../evaluation/time-slices.ts'
-import { CALL_OPTIONS, forAll } from '../executor/partition-client.ts'
+import { CALL_OPTIONS, forAll, REQUEST_BYTES_TARGET } from '../executor/partition-client.ts'
+import { queryNeeds } from '../request-needs.ts'
 import { ChangePolls } from './change-polls.ts'
 import type { DatabaseSizes } from './database-sizes.ts'
 import type { FieldExpiries } from './field-expiries.ts'
 import { LocalRows } from './local-rows.ts'
+import { NewKeys } from './new-keys.ts'
 import type { CountDeps } from './partition-counts.ts'
 import { answerCount } from './partition-counts.ts'
 import { ReadQueue } from './read-queue.ts'
@@ -69,6 +71,7 @@ interface Partition {
 export class LeaderService {
   readonly #deps: LeaderDeps
   readonly #partitions = new Map<Replica, Partition>()
+  readonly #newKeys = new NewKeys()
   /** The first keys of the reads that took long or had a large reply. */
   readonly #largeKeys: LargeKeys
   /** The layout that the latest read used. It is reused because it caches each database's group. */
@@ -80,6 +83,13 @@ export class LeaderService {
   }
 
   serve(replica: Replica, request: RedisRequest, responder: Responder, sender: Caller): void {
+    if (request.body.length <= REQUEST_BYTES_TARGET)
+      this.#serve(replica, request, responder, sender)
+    // If this node has sent it, encoding it has filled this turn.
+    else this.#deps.timers.nextTurn(() => this.#serve(replica, request, responder, sender))
+  }
+
+  #serve(replica: Replica, request: RedisRequest, responder: Responder, sender: Caller): void {
     if (!replica.mayServe) {
       responder.respond(replica.notLeader())
       return
@@ -87,7 +97,7 @@ export class LeaderService {
     const decode = (body: Uint8Array): Query | Write => {
       const query = request.kind === 'mutate' ? decodeWrite(body) : decodeQuery(body)
       if (replica.group === SYSTEM_GROUP) throw new Malformed('the system group holds no keys')
-      if ((sender !== 'client' && request.principal === '') || query.type === 'size') return query
+      if ((sender !== 'client' && request.principal === '') || isOpen(query)) return query
       if (query.type !== 'read' && query.type !== 'write') throw new Malformed(NODES_ONLY)
       const program = this.#restrict(query.program, request)
       return query.type === 'read' ? { type: 'read', program } : { ...query, program }
@@ -95,8 +105,9 @@ export class LeaderService {
     const isLocal = sender === 'self'
     const query = decodeOrReject(request.body, decode, responder)
     const refusal =
-      query?.type === 'size' &&
-      this.#deps.access.checkPrincipal(request.principal, [{ permission: 'monitor' }])
+      query !== undefined &&
+      isOpen(query) &&
+      this.#deps.access.checkPrincipal(request.principal, queryNeeds(query))
     if (refusal) responder.respond(rejected(refusal.code, refusal.message))
     else if (query?.type === 'write') {
       const { id, program } = query
@@ -124,21 +135,24 @@ export class LeaderService {
   }
 
   onChange(replica: Replica, change: KeyChange): void {
+    this.#newKeys.onChange(replica, change)
     const partition = this.#partitions.get(replica)
-    if (partition === undefined || (blockedIn(partition) === 0 && !partition.writes.isLong)) return
-    const storedKey = toByteString(changedKey(change))
-    partition.writes.onChange(storedKey)
-    partition.polls.onChange(storedKey)
+    if (partition === undefined) return
+    partition.writes.onChange(change)
+    if (partition.polls.size > 0) partition.polls.onChange(toByteString(changedKey(change)))
   }
 
   tick(now: number): void {
+    this.#newKeys.tick()
     for (const [replica, { reads, writes, polls }] of this.#partitions) {
       reads.tick(now)
       writes.tick(now)
       polls.tick(now)
       // Damage may have interrupted a batch, after which the queue never becomes idle.
       const isDone = replica.damage !== undefined || (!replica.mayServe && writes.isIdle)
-      if (isDone) this.#partitions.delete(replica)
+      if (!isDone) continue
+      writes.pause.end()
+      this.#partitions.delete(replica)
     }
   }
 
@@ -147,9 +161,11 @@ export class LeaderService {
     else if (query.type === 'fetch') {
       const hasRows = query.mode === 'heads' || query.pages.length > 0
       const key = (hasRows && query.storedKeys[0]) || ''
-      const fetch = (paced: Responder): void => fetchRows(replica, query, paced)
+      const fetch = (paced: Responder): void =>
+        fetchRows(replica, this.#partition(replica).writes.pause, query, paced)
       replica.leaderReads.confirm(responder, () => this.#pace(replica, responder, key, fetch))
     } else if (query.type === 'count') answerCount(this.#deps, replica, responder)
+    else if (query.type === 'new-keys') this.#newKeys.answer(replica, query, responder)
     else if (query.type === 'size') {
       this.#deps.databaseSizes.measure(query.database, replica.group, (size) =>
         responder.respond(ok(0, encodeSize(size)))
@@ -185,9 +201,9 @@ export class LeaderService {
     let time: number | undefined
     let expired: Set<ByteString> | undefined
     const evaluate = (paced: Responder): void => {
-      const source = new LocalRows(replica, true, time)
+      const { times, writes } = this.#partition(replica)
+      const source = new LocalRows(replica, true, time, writes.pause)
       const inlineUnitsMax = this.#mayReturn(program) ? deps.inlineUnitsMax : undefined
-      const { times } = this.#partition(replica)
       const options = { source, layout, times, isReadOnly: true, inlineUnitsMax }
       const evaluation = new Evaluation(deps, options)
       const reply = evaluateReads(evaluation, program)
@@ -273,6 +289,10 @@ export class LeaderService {
     return partition
   }
 }
+
+/** Whether a user with the right permissions may send the query, although it has no commands. */
+const isOpen = (query: Query | Write): query is Query & { type: 'size' | 'new-keys' } =>
+  query.type === 'size' || query.type === 'new-keys'
 
 const blockedIn = ({ writes, polls }: Partition): number => writes.blockedCount + polls.size
 

@@ -7,6 +7,7 @@ import { type KeyRecord, unlessExpired } from '../../../core/state/keys.ts'
 import type { Head } from '../engine/rows.ts'
 import { interrupt } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
+import type { ExpiryPause } from './expiry-pause.ts'
 
 /** Supplies an evaluation with rows from the applied state of a local replica. */
 export class LocalRows implements RowSource {
@@ -14,8 +15,15 @@ export class LocalRows implements RowSource {
   readonly applied: number
   readonly #replica: Replica
   readonly #isReadOnly: boolean
+  readonly #pause: ExpiryPause | undefined
 
-  constructor(replica: Replica, isReadOnly: boolean, time = replica.clock.now()) {
+  constructor(
+    replica: Replica,
+    isReadOnly: boolean,
+    time = replica.clock.now(),
+    pause?: ExpiryPause
+  ) {
+    this.#pause = pause
     this.time = time
     this.applied = replica.state.applied.index
     this.#replica = replica
@@ -25,7 +33,9 @@ export class LocalRows implements RowSource {
   load(storedKey: ByteString, group: GroupId): CommittedKey {
     if (group !== this.#replica.group) interrupt(ELSEWHERE)
     const key = toBytes(storedKey)
-    const stored = this.#replica.state.read(key)
+    const { state } = this.#replica
+    // The time of a long write can be earlier than that of the state.
+    const stored = this.#isReadOnly ? state.read(key) : state.transactions.read(key, this.time)
     const record = stored && unlessExpired(stored, this.time)
     if (this.#isHeld(key, record !== stored)) interrupt({ type: 'held', storedKey })
     const revision = record?.revision ?? 0
@@ -48,6 +58,7 @@ export class LocalRows implements RowSource {
    */
   #isHeld(key: Uint8Array, hasJustExpired: boolean): boolean {
     const { transactions } = this.#replica.state
+    if (this.#pause?.covers(key)) return true
     if (this.#isReadOnly) return hasJustExpired || transactions.intentOn(key) !== undefined
     if (this.#replica.lockSets.blocks(key)) return true
     return transactions.holdsAny && transactions.blockerOf(key) !== undefined

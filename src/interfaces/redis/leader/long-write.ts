@@ -1,116 +1,201 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { decodeChunk } from '../../../base/protocol/evaluation/chunks.ts'
-import type { DataOperation } from '../../../base/protocol/key-operation.ts'
-import { toByteString } from '../../../client/redis/byte-string.ts'
-import type { Outcome } from '../../../client/redis/call.ts'
+import { ONLY_IF_UNCHANGED } from '../../../base/protocol/evaluation/operations.ts'
+import { CHUNKS_SINCE } from '../../../base/protocol/formats.ts'
+import type { Result } from '../../../base/protocol/result.ts'
+import { type Call, completed, TICKET } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
-import type { ByteString } from '../../../client/redis/reply.ts'
+import { errorReply } from '../../../client/redis/reply.ts'
+import type { ReplyContent } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
-import { Interruption } from '../evaluation/context.ts'
-import type { FetchedKey } from '../evaluation/fetched-rows.ts'
-import type { AsyncRows, LongResult } from '../long-calls/long-call.ts'
-import { LocalRows } from './local-rows.ts'
+import { newSeed } from '../evaluation/evaluation.ts'
+import type { TimeSequence } from '../evaluation/time-sequence.ts'
+import { excessText } from '../evaluation/write-limits.ts'
+import {
+  evaluateLong,
+  type LongCallDeps,
+  type LongResult,
+  withoutChanges
+} from '../long-calls/long-call.ts'
+import { roomOf, wantsLookups } from './batch.ts'
+import {
+  answerEarly,
+  answerOf,
+  type Effect,
+  logBatch,
+  NO_EFFECT,
+  needsEarlyAnswer
+} from './batch-log.ts'
+import type { ExpiryPause } from './expiry-pause.ts'
+import { LongWriteRows } from './long-write-rows.ts'
+import type { Queued } from './write-request.ts'
 
-const ANSWER_BYTES_TARGET = 2 * 1024 * 1024
+export type LongWriteEnd =
+  /** The call must run again, or wait for an element. */
+  | { readonly type: 'outdated' | 'blocked'; readonly request: Queued }
+  /** No request waits for the result any more. */
+  | { readonly type: 'abandoned' }
+  | {
+      readonly type: 'logged'
+      readonly effect: Effect
+      readonly reply: ReplyContent
+      readonly result: Result | undefined
+    }
+
+interface Owner {
+  readonly replica: Replica
+  readonly layout: KeyLayout
+  readonly times: TimeSequence
+  readonly pause: ExpiryPause
+  /** Holds back the commands of other interfaces until the write has ended. */
+  postponeOthers(): void
+  onEnded(end: LongWriteEnd): void
+}
+
+/** Every replica checks the reads that a batch lists. The leader checks a longer list alone. */
+const LISTED_READS_MAX = 1_024
+const UNLISTED_ATTEMPTS_MAX = 4
+const ATTEMPTS_MAX = 8
+/** A slow call need not run again for a reply of this size. Few such calls run at a time. */
+const REPLY_BYTES = 1024 * 1024
+/** How long the partition waits for a sender that has been given a ticket. */
+const RETURN_MS_MAX = 5_000
+const CONTENTION =
+  'TRYAGAIN contention: keys of the command changed or expired during each of its ' +
+  `${ATTEMPTS_MAX} attempts. Nothing was changed`
 
 /**
- * Supplies a long write with the rows of its leader, over many turns. Other Redis writes wait
- * meanwhile, but those of other interfaces go on, so it notes whether they change one of its keys.
+ * One attempt to evaluate a slow write in a worker, and to log its result. It may outlast any
+ * timeout: its request is answered with a ticket in time, and the sender returns with that ticket
+ * in a new request. From the second attempt on, nothing else changes the partition.
  */
-export class LongWriteRows implements AsyncRows {
-  readonly time: number
-  readonly applied: number
-  /** The state at which the evaluation began. */
-  readonly basis: { readonly index: number; readonly counter: number }
-  readonly #replica: Replica
-  readonly #layout: KeyLayout
-  readonly #rows: LocalRows
-  readonly #term: number
-  readonly #flushes: number
-  /** The page set of each key that has been loaded. */
-  readonly #loaded = new Map<ByteString, string>()
-  #firstExpiryAt = Number.POSITIVE_INFINITY
-  #hasChanged = false
+export class LongWrite {
+  readonly rows: LongWriteRows
+  readonly #deps: LongCallDeps
+  readonly #owner: Owner
+  readonly #attempt: number
+  readonly #cancel: Cancel
+  #request: Queued
+  /** Defined while `#request` is answered, and the sender has not returned. */
+  #ticket: { readonly number: number; expiresAt: number } | undefined
+  /** Defined once the evaluation has ended. */
+  #result: LongResult | 'outdated' | undefined
+  #isFinishing = false
 
-  constructor(replica: Replica, layout: KeyLayout) {
-    this.#replica = replica
-    this.#layout = layout
-    this.#rows = new LocalRows(replica, false)
-    this.#term = replica.raft.currentTerm
-    this.#flushes = replica.state.databases.flushCount
-    this.time = this.#rows.time
-    this.applied = this.#rows.applied
-    this.basis = { index: this.applied, counter: replica.state.counter }
-  }
-
-  /** Changes are reported only while the replica leads. */
-  get hasChanged(): boolean {
-    const { isLeader, raft, state } = this.#replica
-    const wasFlushed = state.databases.flushCount !== this.#flushes
-    this.#hasChanged ||= state.chunks.pending !== undefined
-    return this.#hasChanged || wasFlushed || !isLeader || raft.currentTerm !== this.#term
-  }
-
-  onChange(storedKey: ByteString): void {
-    this.#hasChanged ||= this.#loaded.has(storedKey)
-  }
-
-  /** Whether the applied state would pass the checks of a batch that lists all loaded keys. */
-  isCurrent({ writes, chunked }: Pick<LongResult['changes'], 'writes' | 'chunked'>): boolean {
-    const { transactions, time } = this.#replica.state
-    if (this.hasChanged || time >= this.#firstExpiryAt) return false
-    if (!transactions.holdsAny) return true
-    for (const { holds } of transactions.parts()) {
-      if (holds.some((hold) => hold.type === 'write' && this.#loaded.has(toByteString(hold.key))))
-        return false
+  constructor(deps: LongCallDeps, owner: Owner, request: Queued) {
+    probe('redis: a write runs in a worker')
+    const { replica, layout, times, pause } = owner
+    const { settings, runs, reservedBytes } = request.program
+    this.#deps = deps
+    this.#owner = owner
+    this.#request = request
+    this.#attempt = ++request.longAttempts
+    const rows = new LongWriteRows(replica, layout, this.#attempt > 1)
+    this.rows = rows
+    if (this.#attempt > 1) pause.begin(rows.time)
+    const call = {
+      call: runs[0]?.[0] as Call,
+      settings,
+      rows,
+      partitions: layout.partitions,
+      seed: newSeed(deps.random),
+      lastUs: times.next(rows.time),
+      roomBytes: Math.max(REPLY_BYTES, roomOf(reservedBytes?.[0])),
+      readsMax: LISTED_READS_MAX,
+      chunkRowsMax: deps.clusterVersion() >= CHUNKS_SINCE ? deps.chunkRowsMax : undefined,
+      withLookups: wantsLookups(request.program),
+      isResp3: undefined
     }
-    const isFree = ({ key }: DataOperation): boolean => transactions.blockerOf(key) === undefined
-    return (
-      chunked?.chunks.every((one) => decodeChunk(one).writes.every(isFree)) ?? writes.every(isFree)
-    )
+    this.#cancel = evaluateLong(deps, call, (result) => {
+      this.#result = result ?? 'outdated'
+      this.#finish()
+    })
   }
 
-  loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {
-    const keys: (FetchedKey | Outcome)[] = []
-    let bytes = 0
-    for (const storedKey of storedKeys) {
-      if (bytes >= ANSWER_BYTES_TARGET) break
-      const key = this.#load(storedKey)
-      keys.push(key)
-      if ('head' in key) bytes += key.head?.bytes.length ?? 0
-    }
-    done(this.hasChanged ? undefined : keys)
+  /** Whether another request may be answered early. A copy of the write's own request may not. */
+  allowsEarlyAnswer({ name }: Queued): boolean {
+    return !this.#isFinishing && name !== this.#request.name
   }
 
-  loadPages(...[storedKey, numbers, done]: Parameters<AsyncRows['loadPages']>): void {
-    if (this.hasChanged) {
-      probe('redis: a key of a long write changes')
-      done(undefined)
-      return
-    }
-    const pageSet = this.#loaded.get(storedKey) ?? ''
-    const pages: (Uint8Array | undefined)[] = []
-    let bytes = 0
-    for (const number of numbers) {
-      if (bytes >= ANSWER_BYTES_TARGET) break
-      const page = this.#replica.state.pages.read(pageSet, number)
-      pages.push(page)
-      bytes += page?.length ?? 0
-    }
-    done(pages)
+  /** Returns true if the request has the current ticket. It then gets the result. */
+  takes(request: Queued): boolean {
+    const ticket = request.program.runs[0]?.[0]?.inputs?.get(TICKET)
+    if (ticket === undefined || ticket !== this.#ticket?.number) return false
+    probe('redis: the sender of a long write returns with its ticket')
+    request.isSlow = true
+    request.longAttempts = this.#attempt
+    this.#request = request
+    this.#ticket = undefined
+    this.#finish()
+    return true
   }
 
-  #load(storedKey: ByteString): FetchedKey | Outcome {
-    try {
-      const committed = this.#rows.load(storedKey, this.#layout.groupOfStored(storedKey))
-      const { revision, head, pageSet } = committed
-      this.#loaded.set(storedKey, pageSet)
-      this.#firstExpiryAt = Math.min(this.#firstExpiryAt, head?.expiresAtMs ?? this.#firstExpiryAt)
-      const absentSince = revision === 0 ? this.#rows.absentSince(committed) : 0
-      return { revision, head, pageSet, absentSince }
-    } catch (error) {
-      if (!(error instanceof Interruption)) throw error
-      return error.reason as Outcome
+  tick(now: number): void {
+    if (this.#isFinishing) return
+    const { replica } = this.#owner
+    if (!replica.mayServe || replica.damage || now >= (this.#ticket?.expiresAt ?? Infinity)) {
+      this.#cancel()
+      const request = this.#request
+      this.#owner.onEnded(this.#ticket ? { type: 'abandoned' } : { type: 'outdated', request })
+    } else if (this.#ticket === undefined && needsEarlyAnswer(this.#request, now)) {
+      const ticket = { number: newSeed(this.#deps.random), expiresAt: Infinity }
+      this.#ticket = ticket
+      answerEarly(replica, this.#request, [[{ type: 'running', ticket: ticket.number }]], () => {
+        ticket.expiresAt = this.#deps.clock.monotonic() + RETURN_MS_MAX
+      })
     }
+  }
+
+  /** Does nothing until there is both a result and a request for it. */
+  #finish(): void {
+    const result = this.#result
+    if (result === undefined || this.#ticket !== undefined) return
+    this.#isFinishing = true
+    if (result === 'outdated' || this.rows.hasChanged) this.#onOutdated()
+    else if (this.#request.waits && result.isWaiting)
+      this.#owner.onEnded({ type: 'blocked', request: this.#request })
+    else {
+      const excess = excessText(result.changes.bytes + result.outcome.length)
+      if (excess !== undefined) this.#refuse(excess)
+      // A replica's own check would fail for a key that has expired during the pause.
+      else if (result.omitsReads || this.#attempt > 1) this.#storeUnlisted(result)
+      else if (this.rows.isCurrent(result.changes)) this.#store(result)
+      else this.#onOutdated()
+    }
+  }
+
+  #onOutdated(): void {
+    if (this.#attempt >= ATTEMPTS_MAX) this.#refuse(CONTENTION)
+    else this.#owner.onEnded({ type: 'outdated', request: this.#request })
+  }
+
+  #refuse(errorText: string): void {
+    this.#store(withoutChanges(completed(errorReply(errorText))))
+  }
+
+  #store({ changes, outcome }: LongResult, onAborted = () => this.#onOutdated()): void {
+    const request = this.#request
+    const answers = [answerOf(request, outcome)]
+    const effect = { changes, answers, requests: [request] }
+    logBatch(this.#owner.replica, effect, (reply, result) => {
+      const hasKeys = changes.reads.length + changes.writes.length > 0
+      if (result?.type === 'aborted' && hasKeys) onAborted()
+      else this.#owner.onEnded({ type: 'logged', effect, reply, result })
+    })
+  }
+
+  /**
+   * Stores a batch whose reads only this leader has checked, so no other command may come between
+   * that check and the batch. An empty batch first waits for the commands that are under way.
+   */
+  #storeUnlisted(result: LongResult, attemptsLeft = UNLISTED_ATTEMPTS_MAX): void {
+    this.#owner.postponeOthers()
+    logBatch(this.#owner.replica, NO_EFFECT, () => {
+      this.#deps.timers.soon(() => {
+        if (attemptsLeft === 0 || !this.rows.isCurrent(result.changes)) return this.#onOutdated()
+        const changes = { ...result.changes, reads: [ONLY_IF_UNCHANGED] }
+        this.#store({ ...result, changes }, () => this.#storeUnlisted(result, attemptsLeft - 1))
+      })
+    })
   }
 }

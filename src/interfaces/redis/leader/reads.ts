@@ -9,6 +9,7 @@ import { unlessExpired } from '../../../core/state/keys.ts'
 import type { Evaluation } from '../evaluation/evaluation.ts'
 import { ABSENT_KEY, encodeFetchedRows, type FetchedKey } from '../evaluation/fetched-rows.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf, wantsLookups } from './batch.ts'
+import type { ExpiryPause } from './expiry-pause.ts'
 import { headOf } from './local-rows.ts'
 
 type Fetch = Extract<Query, { readonly type: 'fetch' }>
@@ -33,21 +34,28 @@ export function evaluateReads(evaluation: Evaluation, program: Program): ReplyCo
  * Answers with a strong read of the rows. First waits for any transaction that holds them, and for
  * any due expiry to be committed. The leader must have confirmed that its state is current.
  */
-export function fetchRows(replica: Replica, query: Fetch, responder: Responder): void {
+export function fetchRows(
+  replica: Replica,
+  pause: ExpiryPause,
+  query: Fetch,
+  responder: Responder
+): void {
   if (!replica.isReadable) return responder.respond(replica.notLeader())
   const { state } = replica
   const time = replica.clock.now()
+  const retry = (): void => {
+    runUnlessDamaged(() => fetchRows(replica, pause, query, responder))
+  }
   const keys: FetchedKey[] = []
   let bytes = 0
   for (const storedKey of query.storedKeys) {
     if (bytes >= FETCH_BYTES_TARGET) break
     const key = toBytes(storedKey)
-    const fetched = key.length > KEY_BYTES_MAX ? ABSENT_KEY : readKey(replica, key, time)
-    if (fetched === undefined) {
-      const retry = (): void => fetchRows(replica, query, responder)
-      awaitKey(replica, key, responder, () => runUnlessDamaged(retry))
-      return
-    }
+    const isValid = key.length <= KEY_BYTES_MAX
+    if (isValid && pause.covers(key))
+      return pause.wait(() => (replica.mayServe ? retry() : responder.respond(replica.notLeader())))
+    const fetched = isValid ? readKey(replica, key, time) : ABSENT_KEY
+    if (fetched === undefined) return awaitKey(replica, key, responder, retry)
     if (query.mode === 'watch' && fetched.revision === 0) state.trackAbsence(key)
     const head = query.mode === 'heads' ? fetched.head : undefined
     keys.push({ ...fetched, head })

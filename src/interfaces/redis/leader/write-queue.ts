@@ -1,33 +1,35 @@
-import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { type Answer, ONLY_IF_UNCHANGED } from '../../../base/protocol/evaluation/operations.ts'
-import { CHUNKS_SINCE } from '../../../base/protocol/formats.ts'
-import { type Result, readResult } from '../../../base/protocol/result.ts'
-import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
+import type { Result } from '../../../base/protocol/result.ts'
+import { toByteString } from '../../../client/browser/byte-string.ts'
+import { type Call, completed } from '../../../client/redis/call.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { callBytes, encodeOutcomes } from '../../../client/redis/messages.ts'
 import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
-import {
-  commandReply,
-  leaderCommand,
-  ok,
-  type ReplyContent,
-  readWhole,
-  rejected
-} from '../../../core/replication/commands.ts'
+import { ok, type ReplyContent } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import type { KeyChange } from '../../../core/state/keys.ts'
+import { changedKey } from '../../../core/state/keys.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
 import { commandKeys } from '../engine/command.ts'
 import { NO_CHANGES } from '../evaluation/draft.ts'
-import { Evaluation, INTERNAL_ERROR, newSeed, type Step } from '../evaluation/evaluation.ts'
+import { Evaluation, INTERNAL_ERROR, type Step } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 import type { TimeSequence } from '../evaluation/time-sequence.ts'
 import { excessText } from '../evaluation/write-limits.ts'
-import { evaluateLong, type LongCallDeps, type LongResult } from '../long-calls/long-call.ts'
-import { BATCH_CALLS_MAX, Batch, outcomesOf, roomOf, wantsLookups } from './batch.ts'
+import type { LongCallDeps } from '../long-calls/long-call.ts'
+import { BATCH_CALLS_MAX, Batch, outcomesOf, wantsLookups } from './batch.ts'
+import {
+  answerEarly,
+  answerFromSession,
+  answerOf,
+  type Effect,
+  logBatch,
+  needsEarlyAnswer
+} from './batch-log.ts'
 import { BlockedWrites } from './blocked-writes.ts'
+import { ExpiryPause } from './expiry-pause.ts'
 import { LocalRows } from './local-rows.ts'
-import { LongWriteRows } from './long-write.ts'
+import { LongWrite, type LongWriteEnd } from './long-write.ts'
 import type { Queued, WriteRequest } from './write-request.ts'
 
 export interface WriteQueueDeps extends LongCallDeps {
@@ -38,22 +40,6 @@ export interface WriteQueueDeps extends LongCallDeps {
 interface OpenBatch {
   readonly batch: Batch
   readonly members: Map<string, { readonly request: Queued; steps: readonly Step[][] }>
-}
-
-interface LongWrite {
-  readonly request: Queued
-  readonly rows: LongWriteRows
-  /** Defined during the evaluation. */
-  cancel: Cancel | undefined
-}
-
-/** What a batch logs. */
-interface Effect {
-  readonly changes: Omit<LongResult['changes'], 'bytes' | 'pages'>
-  /** The state on which the changes are based, if that may not be the applied one. */
-  readonly basis?: { readonly index: number; readonly counter: number }
-  readonly answers: readonly Answer[]
-  readonly requests: readonly Queued[]
 }
 
 /**
@@ -68,14 +54,6 @@ const LARGE_BACKLOG_BYTES = 8 * 1024
  */
 const STORED_REPLY_BYTES_MAX = 1024 * 1024
 
-/** Every replica checks the reads that a batch lists. The leader checks a longer list alone. */
-const LISTED_READS_MAX = 1_024
-const UNLISTED_ATTEMPTS_MAX = 4
-/** A slow call need not run again for a reply of this size. Few such calls run at a time. */
-const LONG_REPLY_BYTES = 1024 * 1024
-
-const SEQ_REUSED = rejected('invalid_argument', 'the sequence number belongs to another command')
-
 /**
  * Evaluates the Redis writes of one partition at its leader. All queued requests run as one batch,
  * whose changes become one `store-batch` command. Requests that arrive before that is applied form
@@ -84,6 +62,7 @@ const SEQ_REUSED = rejected('invalid_argument', 'the sequence number belongs to 
  * was told that nothing happened. A slow call runs in a worker, as a batch of its own.
  */
 export class WriteQueue {
+  readonly pause: ExpiryPause
   readonly #replica: Replica
   readonly #deps: WriteQueueDeps
   /** The key layout of the latest batch. All requests in a batch must assume the same layout. */
@@ -105,6 +84,7 @@ export class WriteQueue {
 
   constructor(replica: Replica, deps: WriteQueueDeps, layout: KeyLayout, times: TimeSequence) {
     this.#replica = replica
+    this.pause = new ExpiryPause(replica)
     this.#blocked = new BlockedWrites(replica, deps)
     this.#times = times
     this.#deps = deps
@@ -113,10 +93,6 @@ export class WriteQueue {
 
   get blockedCount(): number {
     return this.#blocked.size
-  }
-
-  get isLong(): boolean {
-    return this.#long !== undefined
   }
 
   get isIdle(): boolean {
@@ -136,9 +112,10 @@ export class WriteQueue {
       number: ++this.#received,
       receivedAt: this.#deps.clock.monotonic(),
       isAlone: false,
-      isSlow: false
+      isSlow: false,
+      longAttempts: 0
     }
-    if (waits && this.#blocked.renews(request)) return
+    if (waits ? this.#blocked.renews(request) : this.#long?.takes(request)) return
     this.#queue.push(request)
     this.#schedule()
   }
@@ -156,18 +133,28 @@ export class WriteQueue {
     return this.#postponed !== undefined
   }
 
-  onChange(storedKey: ByteString): void {
-    this.#long?.rows.onChange(storedKey)
-    if (this.#blocked.markReady(storedKey)) this.#schedule()
+  onChange(change: KeyChange): void {
+    this.#long?.rows.onChange(change)
+    if (this.#blocked.size > 0 && this.#blocked.markReady(toByteString(changedKey(change))))
+      this.#schedule()
   }
 
   tick(now: number): void {
-    const long = this.#long
-    if (long?.cancel !== undefined && (!this.#replica.mayServe || this.#replica.damage)) {
-      long.cancel()
-      this.#onLongResult(long, undefined)
-    }
+    this.#long?.tick(now)
+    if (this.#long !== undefined) this.#answerBehind(this.#long, now)
     this.#blocked.tick(now)
+  }
+
+  /** Keeps the requests behind a long write from timing out with an unknown outcome. */
+  #answerBehind(long: LongWrite, now: number): void {
+    for (const request of this.#queue.splice(0)) {
+      if (!this.#mustRun(request, now)) continue
+      const endsWait = request.waits && request.program.runs.length === 0
+      if (long.allowsEarlyAnswer(request) && (endsWait || needsEarlyAnswer(request, now))) {
+        this.#blocked.endEarlierCopy(request)
+        answerEarly(this.#replica, request, [])
+      } else this.#queue.push(request)
+    }
   }
 
   #schedule(): void {
@@ -219,6 +206,7 @@ export class WriteQueue {
   }
 
   #endBatch(): void {
+    if (this.#long !== undefined) this.pause.end()
     this.#long = undefined
     this.#isBusy = false
     this.#schedule()
@@ -284,16 +272,10 @@ export class WriteQueue {
    * Returns false if the request has expired or has already run. A request that has already run is
    * answered from its session.
    */
-  #mustRun({ id, responder }: Queued, now: number): boolean {
-    if (responder.isExpired(now)) return false
-    const { state } = this.#replica
-    const stored = state.lookup(id.session, id.seq)
-    if (stored === undefined) return true
+  #mustRun(request: Queued, now: number): boolean {
+    if (request.responder.isExpired(now)) return false
+    if (!answerFromSession(this.#replica, request)) return true
     probe('redis: a retry is answered from the session')
-    const { index } = state.applied
-    if (stored.type === 'rejected') responder.respond(commandReply(index, stored))
-    else if (stored.result.type !== 'evaluated') responder.respond(SEQ_REUSED)
-    else responder.respond(ok(index, stored.result.replies))
     return false
   }
 
@@ -336,78 +318,35 @@ export class WriteQueue {
     this.#updateLayout()
     const request = this.#queue.shift() as Queued
     if (!this.#mustRun(request, this.#deps.clock.monotonic())) return false
-    probe('redis: a write runs in a worker')
     this.#blocked.endEarlierCopy(request)
-    const { settings, runs, reservedBytes } = request.program
-    const rows = new LongWriteRows(this.#replica, this.#layout)
-    const long: LongWrite = { request, rows, cancel: undefined }
-    const call = {
-      call: runs[0]?.[0] as Call,
-      settings,
-      rows,
-      timeout: { since: request.receivedAt, ms: request.timeoutMs },
-      partitions: this.#layout.partitions,
-      seed: newSeed(this.#deps.random),
-      lastUs: this.#times.next(rows.time),
-      roomBytes: Math.max(LONG_REPLY_BYTES, roomOf(reservedBytes?.[0])),
-      readsMax: LISTED_READS_MAX,
-      chunkRowsMax:
-        this.#deps.clusterVersion() >= CHUNKS_SINCE ? this.#deps.chunkRowsMax : undefined,
-      withLookups: wantsLookups(request.program),
-      isResp3: undefined
+    const owner = {
+      replica: this.#replica,
+      layout: this.#layout,
+      times: this.#times,
+      pause: this.pause,
+      postponeOthers: () => this.#postponeOthers(),
+      onEnded: (end: LongWriteEnd) => this.#onLongEnded(end)
     }
-    this.#long = long
-    long.cancel = evaluateLong(this.#deps, call, (result) => this.#onLongResult(long, result))
+    this.#long = new LongWrite(this.#deps, owner, request)
     return true
   }
 
-  #onLongResult(long: LongWrite, result: LongResult | undefined): void {
-    const { request, rows } = long
-    long.cancel = undefined
-    if (result === undefined || rows.hasChanged) this.#repeatLong(request)
-    else if (request.waits && result.isWaiting) {
+  #onLongEnded(end: LongWriteEnd): void {
+    if (end.type === 'logged') return this.#onLogged(end.effect, end.reply, end.result)
+    if (end.type === 'outdated') {
+      this.#postponeOthers()
+      this.#requeue([end.request])
+    } else if (end.type === 'blocked') {
+      const { request } = end
       request.isSlow = false
+      request.longAttempts = 0
       this.#block(request, request.program.runs[0]?.[0] as Call)
-      this.#endBatch()
-    } else {
-      const refusal = this.#refusal(result.changes, result.outcome.length)
-      const fits = refusal === undefined
-      const replies = fits ? result.outcome : encodeOutcomes([[refusal]])
-      const changes = fits ? result.changes : NO_CHANGES
-      const effect = { changes, answers: [answerOf(request, replies)], requests: [request] }
-      if (fits && result.omitsReads) this.#storeUnlisted(long, effect)
-      else this.#deps.timers.nextTurn(() => this.#store({ ...effect, basis: rows.basis }))
     }
-  }
-
-  #refusal({ pages, bytes }: LongResult['changes'], replyBytes: number): Outcome | undefined {
-    const excess = excessText({ pages, bytes: bytes + replyBytes }, this.#deps.clusterVersion())
-    return excess === undefined ? undefined : completed(errorReply(excess))
-  }
-
-  #repeatLong(request: Queued): void {
-    this.#postponed ??= []
-    this.#requeue([request])
     this.#endBatch()
   }
 
-  /**
-   * Stores a batch whose reads only this leader has checked, so no other command may come between
-   * that check and the batch. An empty batch first waits for the commands that are under way.
-   */
-  #storeUnlisted(long: LongWrite, effect: Effect, attemptsLeft = UNLISTED_ATTEMPTS_MAX): void {
+  #postponeOthers(): void {
     this.#postponed ??= []
-    this.#log({ changes: NO_CHANGES, answers: [], requests: [] }, () => {
-      this.#deps.timers.soon(() => {
-        if (attemptsLeft === 0 || !long.rows.isCurrent(effect.changes))
-          return this.#repeatLong(long.request)
-        const guarded = { ...effect, changes: { ...effect.changes, reads: [ONLY_IF_UNCHANGED] } }
-        this.#log(guarded, (reply, result) => {
-          if (result?.type === 'aborted') this.#storeUnlisted(long, effect, attemptsLeft - 1)
-          else this.#onLogged(effect, reply, result)
-        })
-      })
-    })
   }
 
   #markChanged({ changed }: Step): void {
@@ -447,40 +386,25 @@ export class WriteQueue {
     const requests = Array.from(members.values(), ({ request }) => request)
     if (requests.length === 0) return false
     let changes = batch.evaluation.finish()
-    const refusal = changes && this.#refusal(changes, batch.replyBytes)
-    if (changes === undefined || refusal !== undefined) {
+    const excess = changes && excessText(changes.bytes + batch.replyBytes)
+    if (changes === undefined || excess !== undefined) {
       if (batch.calls > 1) {
         this.#callsMax = Math.floor(batch.calls / 2)
         this.#requeue(requests)
         return false
       }
       const steps = [...members.values()].flatMap((member) => member.steps.flat())
-      for (const step of steps) step.outcome = refusal ?? INTERNAL_ERROR
+      const refusal = excess === undefined ? INTERNAL_ERROR : completed(errorReply(excess))
+      for (const step of steps) step.outcome = refusal
       changes = NO_CHANGES
     }
     this.#callsMax = Math.min(BATCH_CALLS_MAX, 2 * this.#callsMax)
     const answers = Array.from(members.values(), ({ request, steps }) =>
       answerOf(request, encodeOutcomes(outcomesOf(steps), wantsLookups(request.program)))
     )
-    this.#store({ changes, answers, requests })
+    const effect = { changes, answers, requests }
+    logBatch(this.#replica, effect, (reply, result) => this.#onLogged(effect, reply, result))
     return true
-  }
-
-  #store(effect: Effect): void {
-    this.#log(effect, (reply, result) => this.#onLogged(effect, reply, result))
-  }
-
-  /** The result is undefined if the batch was rejected. */
-  #log(effect: Effect, done: (reply: ReplyContent, result: Result | undefined) => void): void {
-    const { reads, writes, written, chunked } = effect.changes
-    const { applied, counter } = this.#replica.state
-    const { answers, basis = { index: applied.index, counter } } = effect
-    const revisions = written.map(({ revision }) => revision)
-    const changes = chunked ?? ({ type: 'store-batch', reads, writes, revisions } as const)
-    const respond = (reply: ReplyContent): void =>
-      done(reply, reply.outcome === 'ok' ? readWhole(reply.body, readResult) : undefined)
-    const command = leaderCommand({ ...changes, ...basis, answers })
-    this.#replica.mutate(command, { respond, isExpired: () => false })
   }
 
   #onLogged({ answers, requests }: Effect, reply: ReplyContent, result: Result | undefined): void {
@@ -491,7 +415,7 @@ export class WriteQueue {
       }
     } else {
       probe('redis: a batch is outdated when it is applied')
-      this.#postponed ??= []
+      this.#postponeOthers()
       this.#requeue(requests)
     }
     if (result?.type !== 'aborted') this.#resumePostponed()
@@ -518,9 +442,4 @@ export class WriteQueue {
     const sorted = requests.toSorted((a, b) => Number(b.waits) - Number(a.waits))
     this.#queue = [...sorted, ...this.#queue]
   }
-}
-
-function answerOf({ id }: Queued, replies: Uint8Array): Answer {
-  const { session, seq, ackedUpTo, knownApplied } = id
-  return { session, seq, ackedUpTo, knownApplied, replies }
 }

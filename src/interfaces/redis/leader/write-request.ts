@@ -29,4 +29,6 @@ export interface Queued extends WriteRequest {
   isAlone: boolean
   /** Whether its first call takes too long for the event loop. */
   isSlow: boolean
+  /** How often a worker has begun to evaluate that call. */
+  longAttempts: number
 }

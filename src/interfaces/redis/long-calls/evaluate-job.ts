@@ -88,7 +88,7 @@ function resultOf(
   const chunked = chunkedChanges(all, job.chunkRowsMax)
   const omitsReads = chunked !== undefined || all.reads.length > job.readsMax
   const changeBytes = all.bytes - (omitsReads ? all.readBytes : 0)
-  const excess = excessText({ pages: all.pages, bytes: changeBytes }, job.clusterVersion)
+  const excess = excessText(changeBytes)
   if (excess !== undefined && all.writes.length > 0)
     return resultOf(job, completed(errorReply(excess)), NO_CHANGES)
   const batch = {
@@ -104,7 +104,6 @@ function resultOf(
     isWaiting: outcome.type === 'waiting',
     changes: leaderCommand(chunked ?? { type: 'store-batch', ...batch }).slice(),
     changeBytes,
-    changedPages: all.pages,
     omitsReads
   }
 }

@@ -57,7 +57,6 @@ export interface JobResult {
   readonly changes: Uint8Array
   /** See `Changes.bytes`. */
   readonly changeBytes: number
-  readonly changedPages: number
   readonly omitsReads: boolean
   /** Why the call failed unexpectedly, for the log. */
   readonly problem: string | undefined

@@ -2,9 +2,9 @@ import { assert, unreachable } from '../../../base/platform/assert.ts'
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import { decodeCommand } from '../../../base/protocol/command.ts'
 import type { StoreChunks } from '../../../base/protocol/evaluation/operations.ts'
-import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
+import type { Call, Outcome } from '../../../client/redis/call.ts'
 import { encodeOutcomes, encodeProgram } from '../../../client/redis/messages.ts'
-import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
+import type { ByteString } from '../../../client/redis/reply.ts'
 import type { Settings } from '../../../client/redis/settings.ts'
 import type { EvaluationDeps } from '../evaluation/call-runner.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
@@ -51,14 +51,6 @@ export interface LongCall
   readonly call: Call
   readonly settings: Settings
   readonly rows: AsyncRows
-  /** Undefined for a read, which holds up nobody and has no outcome to become unknown. */
-  readonly timeout: Timeout | undefined
-}
-
-/** How long the sender of a write waits, from a time on the monotonic clock. */
-export interface Timeout {
-  readonly since: number
-  readonly ms: number
 }
 
 export interface LongResult extends Pick<JobResult, 'outcome' | 'isWaiting' | 'omitsReads'> {
@@ -66,12 +58,7 @@ export interface LongResult extends Pick<JobResult, 'outcome' | 'isWaiting' | 'o
   readonly changes: Omit<Changes, 'readBytes'> & { readonly chunked?: StoreChunks }
 }
 
-/** The rest of a write's timeout is for committing its changes, or the error that stops it. */
-const EVALUATION_SHARE = 0.8
-/** A write that is stopped sooner has lost its time waiting, and may succeed if it is repeated. */
-const TOO_LONG_MS_MIN = 5_000
-
-const withoutChanges = (outcome: Outcome): LongResult => ({
+export const withoutChanges = (outcome: Outcome): LongResult => ({
   outcome: encodeOutcomes([[outcome]]),
   isWaiting: false,
   omitsReads: false,
@@ -80,7 +67,8 @@ const withoutChanges = (outcome: Outcome): LongResult => ({
 
 /**
  * Evaluates a call in a worker, and supplies its rows in between the node's other work. `done` gets
- * undefined if the rows could not be supplied.
+ * undefined if the rows could not be supplied. Only the call's work and CPU time are limited,
+ * because a limit on the elapsed time would make it fail whenever the machine is busy.
  */
 export function evaluateLong(
   deps: LongCallDeps,
@@ -92,7 +80,6 @@ export function evaluateLong(
   const later = (run: () => void): void => timers.soon(() => slices.run(() => hasEnded || run()))
   const end = (): void => {
     hasEnded = true
-    stopTimer()
     stopJob()
   }
   const finish = (result: LongResult | undefined): void => {
@@ -104,7 +91,6 @@ export function evaluateLong(
     const command = deps.commands.find(long.call.commands[0]?.[0])?.spec.name
     deps.logger.log('error', 'redis command failed', { command, reason })
   }
-  const stopTimer = whenLate(deps, long, (error) => later(() => finish(withoutChanges(error))))
   const stopJob = deps.workers.run(jobOf(deps, long), {
     onQuestion: (question, reply) => {
       const onAnswer = (answer: Answer | undefined): void => {
@@ -125,7 +111,7 @@ export function evaluateLong(
   return end
 }
 
-function jobOf(deps: LongCallDeps, { call, settings, rows, timeout, ...fields }: LongCall): Job {
+function jobOf(deps: LongCallDeps, { call, settings, rows, ...fields }: LongCall): Job {
   return {
     ...fields,
     program: encodeProgram({ settings, runs: [[call]] }),
@@ -135,24 +121,6 @@ function jobOf(deps: LongCallDeps, { call, settings, rows, timeout, ...fields }:
     scriptMsMax: deps.scriptMsMax,
     clusterVersion: deps.clusterVersion()
   }
-}
-
-/** Calls `stop` while an error can still reach the sender, who otherwise learns no outcome. */
-function whenLate(
-  { clock, timers }: LongCallDeps,
-  { timeout }: LongCall,
-  stop: (error: Outcome) => void
-): Cancel {
-  if (timeout === undefined) return () => {}
-  const limitMs = Math.round(EVALUATION_SHARE * timeout.ms)
-  const leftMs = Math.max(0, timeout.since + limitMs - clock.monotonic())
-  const text =
-    leftMs >= TOO_LONG_MS_MIN
-      ? `ERR the command did not finish within ${limitMs} ms, the maximum for a write. Split it ` +
-        'into smaller commands. Nothing was changed'
-      : `TRYAGAIN timeout: the command had to wait, and only ${Math.round(leftMs)} ms of its ` +
-        'time limit were left. Nothing was changed'
-  return timers.after(leftMs, () => stop(completed(errorReply(text))))
 }
 
 function answer(
@@ -187,12 +155,12 @@ function answer(
   }
 }
 
-function changesOf({ changes, changeBytes, changedPages }: JobResult): LongResult['changes'] {
+function changesOf({ changes, changeBytes }: JobResult): LongResult['changes'] {
   const { operation } = decodeCommand(changes)
   if (operation.type === 'store-chunks')
-    return { ...NO_CHANGES, chunked: operation, bytes: changeBytes, pages: changedPages }
+    return { ...NO_CHANGES, chunked: operation, bytes: changeBytes }
   assert(operation.type === 'store-batch', 'a worker returns its changes as a batch')
   const { reads, writes, revisions } = operation
   const written = writes.map(({ key }, at) => ({ key, revision: revisions[at] as number }))
-  return { reads, writes, written, bytes: changeBytes, pages: changedPages }
+  return { reads, writes, written, bytes: changeBytes }
 }

@@ -1,5 +1,5 @@
 import { parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads'
-import { measureProcess } from '../../../base/platform/process-usage.ts'
+import { measureThread } from '../../../base/platform/process-usage.ts'
 import { realClock, systemRandom } from '../../../base/platform/system.ts'
 import { loadHash } from '../../../base/protocol/partitioning.ts'
 import { ELSEWHERE } from '../../../client/redis/call.ts'
@@ -17,8 +17,8 @@ const { answers, signal } = workerData as ThreadData
 const deps = {
   clock: realClock,
   random: systemRandom(),
-  measure: measureProcess,
-  commands: new CommandTable(scriptCommands(measureProcess))
+  measure: measureThread,
+  commands: new CommandTable(scriptCommands(measureThread))
 }
 
 function post(message: ThreadMessage, transferred: ArrayBuffer[] = []): void {

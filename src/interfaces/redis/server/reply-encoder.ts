@@ -6,6 +6,8 @@ import {
   type Reply,
   type TaggedReply
 } from '../../../client/redis/reply.ts'
+import type { Steps } from '../../../client/redis/steps.ts'
+import { ITEMS_PER_STEP } from '../../../client/redis/steps.ts'
 import { formatDouble } from '../engine/numbers.ts'
 
 type TaggedAggregate = Extract<TaggedReply, { readonly items: unknown }>
@@ -17,8 +19,48 @@ export function encodeReply(reply: Reply, isResp3: boolean): ByteString {
   return isArrayReply(reply) ? aggregate('*', reply, isResp3) : encodeTagged(reply, isResp3)
 }
 
-/** Like `encodeReply`, one element at a time, so that the caller can pause in between. */
-export function* encodeInParts(reply: Reply, isResp3: boolean): Generator<ByteString> {
+/** Whether encoding the reply would take more than two steps. */
+export function hasManyItems(reply: Reply): boolean {
+  return isAggregate(reply) && itemsLeft(reply, 2 * ITEMS_PER_STEP) < 0
+}
+
+function itemsLeft(aggregate: readonly Reply[] | TaggedAggregate, allowed: number): number {
+  const items = 'items' in aggregate ? aggregate.items : aggregate
+  let left = allowed - items.length
+  for (const item of items) {
+    if (left < 0) break
+    if (isAggregate(item)) left = itemsLeft(item, left)
+  }
+  return left
+}
+
+/** The reply to a transaction remains an array, because the connection looks at its items. */
+export function* encodeInSteps(
+  reply: Reply,
+  isResp3: boolean,
+  isTransaction: boolean
+): Steps<Reply> {
+  let count = 0
+  function* encode(one: Reply): Steps<Reply> {
+    const texts: ByteString[] = []
+    const parts: ByteString[] = []
+    for (const part of encodeInParts(one, isResp3)) {
+      parts.push(part)
+      if (++count % (2 * ITEMS_PER_STEP) !== 0) continue
+      texts.push(parts.splice(0).join(''))
+      yield
+    }
+    return { kind: 'encoded', text: [...texts, parts.join('')].join('') }
+  }
+  yield
+  if (!isTransaction || !isArrayReply(reply)) return yield* encode(reply)
+  const items: Reply[] = []
+  for (const item of reply) items.push(isAggregate(item) ? yield* encode(item) : item)
+  return items
+}
+
+/** Like `encodeReply`, one element at a time. */
+function* encodeInParts(reply: Reply, isResp3: boolean): Generator<ByteString> {
   if (!isAggregate(reply)) {
     yield encodeReply(reply, isResp3)
     return
@@ -31,7 +73,7 @@ export function* encodeInParts(reply: Reply, isResp3: boolean): Generator<ByteSt
   }
 }
 
-export function isAggregate(reply: Reply): reply is readonly Reply[] | TaggedAggregate {
+function isAggregate(reply: Reply): reply is readonly Reply[] | TaggedAggregate {
   return typeof reply === 'object' && reply !== null && (isArrayReply(reply) || 'items' in reply)
 }
 

@@ -2,9 +2,10 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { concatBytes, Malformed } from '../../../../src/base/protocol/bytes.ts'
 import { pageDifference, splicedParts } from '../../../../src/base/protocol/evaluation/pages.ts'
-import { completed, newCall } from '../../../../src/client/redis/call.ts'
+import { completed, ELSEWHERE, newCall } from '../../../../src/client/redis/call.ts'
 import {
   decodeOutcomes,
+  decodeOutcomesInSteps,
   decodeProgram,
   decodeQuery,
   encodeOutcomes,
@@ -37,9 +38,18 @@ test('a reply survives encoding, and its size is not underestimated', () => {
     fc.property(reply.map(completed), (outcome) => {
       const bytes = encodeOutcomes([[outcome]])
       expect(decodeOutcomes(bytes)).toEqual([[outcome]])
+      expect(decodeOutcomesInSteps(bytes).next().value).toEqual([[outcome]])
       expect(bytes.length - emptyBytes).toBeLessThanOrEqual(outcomeBytes(outcome))
     })
   )
+})
+
+test('a large reply is decoded with pauses', () => {
+  const items = Array.from({ length: 40_000 }, (_, i) => [i])
+  const bytes = encodeOutcomes([[completed({ kind: 'set', items }), ELSEWHERE]])
+  const steps = decodeOutcomesInSteps(bytes)
+  expect([steps.next().done, steps.next().done]).toEqual([false, false])
+  expect(Buffer.compare(encodeOutcomes(steps.next().value ?? []), bytes)).toBe(0)
 })
 
 test('a damaged query is decoded or reported as malformed', () => {

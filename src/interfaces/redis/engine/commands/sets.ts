@@ -25,7 +25,7 @@ import { Dictionary } from '../values/dictionary.ts'
 
 /** Redis returns a set of up to this many integers in ascending order. */
 const INTEGER_SET_SIZE_MAX = 512
-/** More random members may be spread over more pages than one write can change. */
+/** More random members are removed in their stored order, which visits each page once. */
 const LARGE_POP_MEMBERS = 1_024
 
 /** Undefined stands for a missing key, which counts as an empty set. */
@@ -148,10 +148,7 @@ function popMembers(db: Keyspace, key: ByteString, set: Dictionary, count: numbe
     return all
   }
   const positions = distinctPositions(db, set.size, count)
-  if (count > LARGE_POP_MEMBERS) {
-    positions.sort((a, b) => a - b)
-    db.expectWrite({ pages: set.countPages(positions), bytes: 0 })
-  }
+  if (count > LARGE_POP_MEMBERS) positions.sort((a, b) => a - b)
   const members = positions.map((position) => set.at(position)[1])
   remove(db, key, members, 'spop')
   return members

@@ -53,11 +53,6 @@ export class Dictionary {
     return this.#tree.at(position) as DictionaryEntry
   }
 
-  /** See `Tree.countLeaves`. */
-  countPages(positions: readonly number[]): number {
-    return this.#tree.countLeaves(positions)
-  }
-
   entries(): DictionaryEntry[] {
     return this.#tree.slice()
   }

@@ -2,16 +2,7 @@ import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { hasExpiryHeader } from '../../../../base/protocol/evaluation/databases.ts'
 import { VALUE_BYTES_MAX } from '../../../../base/protocol/limits.ts'
 import { toByteString } from '../../../../client/redis/byte-string.ts'
-import type { WriteSize } from '../rows.ts'
-import {
-  type Branch,
-  type Field,
-  leafBytesMin,
-  leafOf,
-  type Page,
-  PageReader,
-  PageWriter
-} from './page.ts'
+import { type Field, leafBytesMin, leafOf, type Page, PageReader, PageWriter } from './page.ts'
 
 /** A value's type is stored as its index in this list, so never reorder it. */
 export const VALUE_TYPES = ['string', 'list', 'set', 'zset', 'hash', 'stream'] as const
@@ -176,22 +167,16 @@ export class PagedValue {
 
   /**
    * Returns a copy whose pages will be stored in `rows`. `onGrowth` gets lower bounds of its size,
-   * beginning with those that need no leaves, and may throw.
+   * and may throw.
    */
-  copyTo(rows: PageRows, onGrowth: (size: WriteSize) => void): PagedValue {
-    const size = { pages: 0, bytes: 0 }
-    for (const root of this.#roots) {
-      for (const { children } of this.#branches(root, this.#heightOf(root))) {
-        size.pages += children.length
-        onGrowth(size)
-      }
-    }
+  copyTo(rows: PageRows, onGrowth: (bytes: number) => void): PagedValue {
+    let bytes = 0
     const copy = new PagedValue(this.type, rows)
     const copyPage = (page: Page): Page => {
       this.charge(ROW_READ_UNITS + (page.kind === 'leaf' ? page.bytes : 0))
       if (page.kind === 'leaf') {
-        size.bytes += leafBytesMin(page)
-        onGrowth(size)
+        bytes += leafBytesMin(page)
+        onGrowth(bytes)
         return { ...page, items: [...page.items] }
       }
       const children = page.children.map((child) => ({
@@ -203,19 +188,6 @@ export class PagedValue {
     copy.#attributes = [...this.#attributes]
     copy.#roots.push(...this.#roots.map(copyPage))
     return copy
-  }
-
-  /** 0 for a leaf. */
-  #heightOf(page: Page): number {
-    const first = page.kind === 'leaf' ? undefined : page.children[0]
-    return first === undefined ? 0 : 1 + this.#heightOf(this.page(first.page))
-  }
-
-  *#branches(page: Page, height: number): Generator<Branch> {
-    if (page.kind === 'leaf') return
-    yield page
-    if (height === 1) return
-    for (const child of page.children) yield* this.#branches(this.page(child.page), height - 1)
   }
 
   /**

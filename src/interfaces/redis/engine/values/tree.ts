@@ -115,30 +115,6 @@ export class Tree<T extends Tuple> {
     return -1
   }
 
-  /** Counts the leaves that hold these ascending positions, without reading them. */
-  countLeaves(positions: readonly number[]): number {
-    const height = this.#seekPosition(0).path.length
-    let count = 0
-    let leafEnd = 0
-    for (const position of positions) {
-      if (position < leafEnd) continue
-      count++
-      leafEnd = this.#leafEnd(this.#root, height, position)
-    }
-    return count
-  }
-
-  /** The position after the leaf that holds `position`. Both count from the start of `page`. */
-  #leafEnd(page: Page, height: number, position: number): number {
-    if (page.kind === 'leaf') return page.items.length
-    let index = 0
-    let start = 0
-    while (position >= start + childAt(page, index).count) start += childAt(page, index++).count
-    const child = childAt(page, index)
-    if (height === 1) return start + child.count
-    return start + this.#leafEnd(this.#value.page(child.page), height - 1, position - start)
-  }
-
   /** Stores an item under its key, and returns the item that it replaces. */
   put(item: T): T | undefined {
     const cursor = this.#seekKey(item, true)

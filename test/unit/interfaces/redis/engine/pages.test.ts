@@ -284,15 +284,13 @@ test('deleting a consumer removes only its pending entries, and reads few of the
   expect([pendingIds('f').length, pendingIds('h', 'c').length]).toEqual([3, 3])
 })
 
-test('counting leaves, and removing a range from the middle, read few of them', () => {
+test('removing a range from the middle reads few leaves', () => {
   const engine = new MemoryEngine()
   const list = new Tree<[number]>(engine.keyspace.create('k', 'list'), 0, 0)
   for (let i = 0; i < 30_000; i++) list.insertAt(i, [i])
   engine.endBatch()
   engine.pagesRead = 0
   const reopened = new Tree<[number]>(engine.keyspace.open('k', 'list') as PagedValue, 0, 0)
-  expect(reopened.countLeaves([0, 1, 9_000, 9_001, 29_999])).toBe(3)
-  expect(reopened.countLeaves(numbers(30_000).map(Number))).toBeCloseTo(engine.pageCount - 30, -1)
   reopened.discard(1_100, 29_900)
   expect(engine.pagesRead).toBeLessThan(90)
   expect([reopened.size, reopened.slice(1_099, 1_101)]).toEqual([1_200, [[1_099], [29_900]]])

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { measureProcess } from '../../../../../src/base/platform/process-usage.ts'
+import { measureThread } from '../../../../../src/base/platform/process-usage.ts'
 import { measureNothing } from '../../../../../src/base/platform/resource-usage.ts'
 import { OK } from '../../../../../src/client/redis/reply.ts'
 import { scaled } from '../../../../scale.ts'
@@ -58,7 +58,7 @@ test('a script is stopped when the heap grows too much', () => {
   let ms = 0
   const limited = scriptRunner(
     () => ms++,
-    () => ({ ...measureProcess(), cpuMs: 0 })
+    () => ({ ...measureThread(), cpuMs: 0 })
   )
   const script = "local t = {} for i = 1, 150 do t[i] = ('a'):rep(2^23) t[i]:byte(1) end"
   expect(() => limited('eval', script, '0')).toThrow(/used more than \d+ MiB of memory/)

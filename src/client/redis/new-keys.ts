@@ -1,0 +1,65 @@
+import type { GroupId } from '../../base/protocol/ids.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
+import type { RequestOptions } from '../routing/types.ts'
+import { Decoder, Encoder, readString, writeString } from './codec.ts'
+import { encodeQuery } from './messages.ts'
+import { decodeAnswer, type Fallible } from './remote-call.ts'
+import type { ByteString } from './reply.ts'
+
+/** Stored keys in their order, and the key at which the next page starts. */
+export interface NewKeysPage {
+  readonly keys: readonly ByteString[]
+  readonly next: ByteString | undefined
+}
+
+/** The stored keys from `start` until before `end`, within one prefix of a database. */
+interface NewKeysRequest {
+  readonly groups: readonly GroupId[]
+  readonly start: ByteString
+  readonly end: ByteString
+  /** For each group. */
+  readonly limit: number
+}
+
+export function encodeNewKeys(page: NewKeysPage | undefined): Uint8Array {
+  const write = (encoder: Encoder, { keys, next }: NewKeysPage): Encoder =>
+    encoder.strings(keys).optional(next, writeString)
+  return new Encoder().optional(page, write).finish()
+}
+
+function decodeNewKeys(body: Uint8Array): NewKeysPage | undefined {
+  return new Decoder(body).optional((decoder) => ({
+    keys: decoder.strings(),
+    next: decoder.optional(readString)
+  }))
+}
+
+/**
+ * Lists the keys that were written since a flush, without scanning the flushed ones. The value is
+ * undefined if some leader has further keys; the caller must then scan. Requires SECTIONS_SINCE.
+ */
+export function listNewKeys(
+  router: Pick<RequestRouter, 'call'>,
+  { groups, ...query }: NewKeysRequest,
+  options: RequestOptions,
+  done: (page: Fallible<NewKeysPage | undefined>) => void
+): void {
+  const body = encodeQuery({ type: 'new-keys', ...query })
+  const pages: NewKeysPage[] = []
+  let hasEnded = false
+  for (const group of groups) {
+    router.call({ kind: 'evaluate', group, body }, options, (outcome) => {
+      if (hasEnded) return
+      const answer = decodeAnswer(outcome, decodeNewKeys)
+      const page = answer.ok ? answer.value : undefined
+      hasEnded = page === undefined || pages.push(page) === groups.length
+      if (hasEnded) done(page === undefined ? answer : { ok: true, value: merge(pages) })
+    })
+  }
+}
+
+function merge(pages: readonly NewKeysPage[]): NewKeysPage {
+  const [next] = pages.flatMap((page) => page.next ?? []).sort()
+  const keys = pages.flatMap((page) => page.keys).filter((key) => next === undefined || key < next)
+  return { keys: keys.sort(), next }
+}

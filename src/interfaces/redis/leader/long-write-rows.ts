@@ -1,0 +1,127 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { decodeChunk } from '../../../base/protocol/evaluation/chunks.ts'
+import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import { toByteString } from '../../../client/redis/byte-string.ts'
+import type { Outcome } from '../../../client/redis/call.ts'
+import type { KeyLayout } from '../../../client/redis/key-layout.ts'
+import { redisKeyOf } from '../../../client/redis/key-layout.ts'
+import type { ByteString } from '../../../client/redis/reply.ts'
+import type { Replica } from '../../../core/replication/replica.ts'
+import type { KeyChange } from '../../../core/state/keys.ts'
+import { changedKey } from '../../../core/state/keys.ts'
+import { Interruption } from '../evaluation/context.ts'
+import type { FetchedKey } from '../evaluation/fetched-rows.ts'
+import type { AsyncRows, LongResult } from '../long-calls/long-call.ts'
+import { LocalRows } from './local-rows.ts'
+
+const ANSWER_BYTES_TARGET = 2 * 1024 * 1024
+
+/**
+ * Supplies a long write with the rows of its leader, over many turns. Other Redis writes wait
+ * meanwhile, but those of other interfaces go on, so it notes whether they change one of its keys.
+ */
+export class LongWriteRows implements AsyncRows {
+  readonly time: number
+  readonly applied: number
+  readonly #replica: Replica
+  readonly #layout: KeyLayout
+  readonly #rows: LocalRows
+  readonly #term: number
+  readonly #flushes: number
+  /** The page set of each key that has been loaded. */
+  readonly #loaded = new Map<ByteString, string>()
+  #firstExpiryAt = Number.POSITIVE_INFINITY
+  #hasChanged = false
+  readonly #isExpiryPaused: boolean
+
+  constructor(replica: Replica, layout: KeyLayout, isExpiryPaused: boolean) {
+    this.#isExpiryPaused = isExpiryPaused
+    this.#replica = replica
+    this.#layout = layout
+    this.#rows = new LocalRows(replica, false)
+    this.#term = replica.raft.currentTerm
+    this.#flushes = replica.state.databases.flushCount
+    this.time = this.#rows.time
+    this.applied = this.#rows.applied
+  }
+
+  /** Changes are reported only while the replica leads. */
+  get hasChanged(): boolean {
+    const { isLeader, raft, state } = this.#replica
+    const wasFlushed = state.databases.flushCount !== this.#flushes
+    this.#hasChanged ||= state.chunks.pending !== undefined
+    if (state.time >= this.#firstExpiryAt) return true
+    return this.#hasChanged || wasFlushed || !isLeader || raft.currentTerm !== this.#term
+  }
+
+  onChange(change: KeyChange): void {
+    // A sweep that was already under way may delete a key that the write has yet to load.
+    this.#hasChanged ||=
+      (change.expired && this.#isExpiryPaused) || this.#loaded.has(toByteString(changedKey(change)))
+  }
+
+  /** Whether the applied state would pass the checks of a batch that lists all loaded keys. */
+  isCurrent({ writes, chunked }: LongResult['changes']): boolean {
+    const { transactions } = this.#replica.state
+    if (this.hasChanged) return false
+    if (!transactions.holdsAny) return true
+    for (const { holds } of transactions.parts()) {
+      if (holds.some((hold) => hold.type === 'write' && this.#loaded.has(toByteString(hold.key))))
+        return false
+    }
+    const isFree = ({ key }: DataOperation): boolean => transactions.blockerOf(key) === undefined
+    return (
+      chunked?.chunks.every((one) => decodeChunk(one).writes.every(isFree)) ?? writes.every(isFree)
+    )
+  }
+
+  loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {
+    const keys: (FetchedKey | Outcome)[] = []
+    let bytes = 0
+    for (const storedKey of storedKeys) {
+      if (bytes >= ANSWER_BYTES_TARGET) break
+      const key = this.#load(storedKey)
+      keys.push(key)
+      if ('head' in key) bytes += key.head?.bytes.length ?? 0
+    }
+    done(this.hasChanged ? undefined : keys)
+  }
+
+  loadPages(...[storedKey, numbers, done]: Parameters<AsyncRows['loadPages']>): void {
+    if (this.hasChanged) {
+      probe('redis: a key of a long write changes')
+      done(undefined)
+      return
+    }
+    const pageSet = this.#loaded.get(storedKey) ?? ''
+    const pages: (Uint8Array | undefined)[] = []
+    let bytes = 0
+    for (const number of numbers) {
+      if (bytes >= ANSWER_BYTES_TARGET) break
+      const page = this.#replica.state.pages.read(pageSet, number)
+      pages.push(page)
+      bytes += page?.length ?? 0
+    }
+    done(pages)
+  }
+
+  /** In a spread database, `GET` is a plain read, which does not wait for an `ExpiryPause`. */
+  #mayBeSeenToExpire(storedKey: ByteString): boolean {
+    return !this.#isExpiryPaused || this.#layout.isSpread(redisKeyOf(storedKey)?.database ?? -1)
+  }
+
+  #load(storedKey: ByteString): FetchedKey | Outcome {
+    try {
+      const committed = this.#rows.load(storedKey, this.#layout.groupOfStored(storedKey))
+      const { revision, head, pageSet } = committed
+      this.#loaded.set(storedKey, pageSet)
+      if (head?.expiresAtMs !== undefined && this.#mayBeSeenToExpire(storedKey))
+        this.#firstExpiryAt = Math.min(this.#firstExpiryAt, head.expiresAtMs)
+      const absentSince = revision === 0 ? this.#rows.absentSince(committed) : 0
+      return { revision, head, pageSet, absentSince }
+    } catch (error) {
+      if (!(error instanceof Interruption)) throw error
+      return error.reason as Outcome
+    }
+  }
+}
