@@ -77,11 +77,18 @@ export interface PutOptions extends KeyOptions, Condition {
   ttl?: number
   /** Writes only while this lock is held, and otherwise rejects with `fenced`. */
   fence?: Fence
+  /** See `LeasedPutOptions`. */
+  lease?: never
+}
+
+/** Options of a `put` whose key lives as long as a lock. */
+export interface LeasedPutOptions extends Omit<PutOptions, 'fence' | 'lease'> {
   /**
    * Like `fence`, and deletes the key when this grant of the lock ends. The key needs the lock's
    * name or `{tag}`. A `put` without `lease` removes any previous lease.
    */
-  lease?: Fence
+  lease: Fence
+  fence?: never
 }
 
 /** Options of `delete`. */
@@ -420,7 +427,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * @example
    * await kv.put('session:9', { user: 2 }, { ttl: 30_000, ifRevision: 0 })
    */
-  put<T extends V>(key: Key, value: T, options?: PutOptions): Promise<Written>
+  put<T extends V>(key: Key, value: T, options?: PutOptions | LeasedPutOptions): Promise<Written>
   /** Deletes a key. Resolves with `existed: false` if the key did not exist. */
   delete(key: Key, options?: DeleteOptions): Promise<Deleted>
   /**

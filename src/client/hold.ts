@@ -12,12 +12,16 @@ import { followsAbort, hasCode, isTemporary, toPromise } from './promises.ts'
 import type { OnOutcome } from './routing/types.ts'
 import { tracePromise } from './tracing.ts'
 
-/** Options of `hold`. */
-export interface HoldOptions<V = unknown> extends Pick<LockOptions, 'ttl' | 'owner' | 'limit'> {
-  /** Stored under the lock's key while the lock is held, and again if it is deleted or replaced. */
-  value?: V
+/** Options of `hold`. The holders of a semaphore have no value, because they share one key. */
+export type HoldOptions<V = unknown> = Pick<LockOptions, 'ttl' | 'owner'> & {
   /** Ends `hold`, which aborts the callback's `lock.signal`, releases the lock and resolves. */
   signal?: AbortSignal
+} & (HeldValue<V> | (Pick<LockOptions, 'limit'> & { value?: never }))
+
+interface HeldValue<V> {
+  /** Stored under the lock's key while the lock is held, and again if it is deleted or replaced. */
+  value?: V
+  limit?: never
 }
 
 interface Candidacy {

@@ -29,6 +29,7 @@ export type {
   KeyEntry,
   KeyMesh,
   KeyOptions,
+  LeasedPutOptions,
   Lock,
   LockOptions,
   LockStatus,

@@ -31,6 +31,7 @@ import type {
   Key,
   KeyEntry,
   KeyMesh,
+  LeasedPutOptions,
   Lock,
   LockOptions,
   LockStatus,
@@ -208,7 +209,11 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return (await this.#read(key, options)) !== undefined
   }
 
-  async put<T extends V>(key: Key, value: T, options?: PutOptions): Promise<Written> {
+  async put<T extends V>(
+    key: Key,
+    value: T,
+    options?: PutOptions | LeasedPutOptions
+  ): Promise<Written> {
     const checked = this.#checkOptions(options, PUT_OPTIONS)
     const fullKey = this.#namespace.fullKey(key)
     const ttl = checked.ttl === undefined ? {} : { ttlMs: checked.ttl }

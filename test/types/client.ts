@@ -199,6 +199,11 @@ export async function checkCompileErrors({ kv, users, entry }: Fixtures): Promis
 export async function checkRejectedOptions({ kv }: Fixtures): Promise<void> {
   // @ts-expect-error touch has its ttl as an argument
   await kv.touch('a', 5, { ttl: 5 })
+  const lock = await kv.lock('a')
+  // @ts-expect-error a lease is also a fence
+  await kv.put('a', 1, { lease: lock, fence: lock })
+  // @ts-expect-error the holders of a semaphore have no value
+  await keymesh.hold(kv, 'a', { value: 1, limit: 2 })
   // @ts-expect-error only a counter has bounds
   await kv.batch([{ put: 'a', value: 1, max: 5 }])
   // @ts-expect-error a delete takes no ttl

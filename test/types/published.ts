@@ -26,7 +26,12 @@ export interface GetOptions extends ReadOptions, KeyOptions {}
 export interface PutOptions extends KeyOptions, Condition {
   ttl?: number
   fence?: Fence
-  lease?: Fence
+  lease?: never
+}
+
+export interface LeasedPutOptions extends Omit<PutOptions, 'fence' | 'lease'> {
+  lease: Fence
+  fence?: never
 }
 export interface DeleteOptions extends KeyOptions, Condition {
   fence?: Fence
@@ -153,7 +158,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   getEntry<T extends V = V>(key: Key, options?: GetOptions): Promise<Entry<T> | undefined>
   getMany<T extends V = V>(keys: readonly Key[], options?: ReadOptions): Promise<(T | undefined)[]>
   has(key: Key, options?: GetOptions): Promise<boolean>
-  put<T extends V>(key: Key, value: T, options?: PutOptions): Promise<Written>
+  put<T extends V>(key: Key, value: T, options?: PutOptions | LeasedPutOptions): Promise<Written>
   delete(key: Key, options?: DeleteOptions): Promise<Deleted>
   increment(key: Key, by?: number, options?: DeleteOptions & CounterOptions): Promise<Counted>
   touch(key: Key, ttl: number | null, options?: DeleteOptions): Promise<Written>

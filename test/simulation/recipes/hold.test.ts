@@ -95,6 +95,7 @@ test('errors of the callback and of the arguments reach the caller', async () =>
     await expect(hold(app, 'leader', {}, otherFence)).rejects.toMatchObject({ code: 'fenced' })
     expect(await kv.lockStatus('app/leader')).toMatchObject({ held: false })
     expect(await kv.has('app/leader')).toBe(false)
+    // @ts-expect-error JavaScript callers get an error too
     await expect(hold(kv, 'k', { value: 1, limit: 2 })).rejects.toThrow('cannot be combined')
     await expect(hold(kv, -1 as never)).rejects.toMatchObject({ code: 'invalid_argument' })
 
