@@ -93,7 +93,7 @@ export function longParts(): Step[] {
     seeds(SHORT_SEEDS + 1, LONG_SEEDS),
     textbook(1),
     textbook(2),
-    ...folders.map((name) => vitest(name, ['processes'], `test/processes/${name}/`)),
+    ...folders.map((name) => processTests(name)),
     { name: 'rolling-update', command: ROLLING_UPDATE },
     { name: 'real-size', command: REAL_SIZE },
     ...Array.from({ length: MUTANT_SHARDS }, (_, i) => mutants(i + 1))
@@ -103,6 +103,12 @@ export function longParts(): Step[] {
 function vitest(name: string, suites: readonly string[], ...args: readonly string[]): Step {
   const projects = suites.flatMap((suite) => ['--project', suite])
   return { name, suites, command: ['vitest', 'run', ...projects, ...args] }
+}
+
+function processTests(folder: string): Step {
+  // Each file of `flow-control` loads two cores fully, and limits the latency of other calls.
+  const args = folder === 'flow-control' ? ['--maxWorkers=1'] : []
+  return vitest(folder, ['processes'], `test/processes/${folder}/`, ...args)
 }
 
 function seeds(first: number, count: number, ...args: readonly string[]): Step {
