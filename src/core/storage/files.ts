@@ -4,6 +4,7 @@ import path from 'node:path'
 import { assert } from '../../base/platform/assert.ts'
 import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../../base/platform/disk.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
+import { ignoringFileErrors } from './checksums/file-errors.ts'
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
 
 const NAME = /^[a-z0-9.-]+$/
@@ -17,6 +18,10 @@ const UNKNOWN: DiskSpace = {
 }
 /** The timeout for the `stat` command, in case the file system hangs. */
 const STAT_MS_MAX = 5_000
+/** Freeing a file takes the kernel 1 to 4 ms per MiB. */
+const SLOW_REMOVAL_BYTES = 4 * 1024 * 1024
+/** With less free space, the next write may need the space of a removed file. */
+const AMPLE_FREE_BYTES = 1024 ** 3
 
 /** Opens a directory of the real file system as a Disk, creating it if necessary. */
 export function openFiles(directory: string): Disk & { closeReaders(): void } {
@@ -52,7 +57,7 @@ export function openFiles(directory: string): Disk & { closeReaders(): void } {
     },
     remove: (name) => {
       readers.close(at(name))
-      attempt(`remove ${name}`, () => fs.unlinkSync(at(name)))
+      attempt(`remove ${name}`, () => removeFile(at(name)))
     },
     replace: (name, bytes) => {
       const file = at(name)
@@ -85,6 +90,25 @@ function toDiskFault(action: string, cause: unknown): DiskFault {
 
 function isFile(file: string): boolean {
   return fs.statSync(file, { throwIfNoEntry: false })?.isFile() === true
+}
+
+/**
+ * The kernel frees a file when its last descriptor is closed. For a large one, that is left to the
+ * thread pool.
+ */
+function removeFile(file: string): void {
+  const isSlow = fs.statSync(file).size >= SLOW_REMOVAL_BYTES
+  let fd: number | undefined
+  if (isSlow && spaceUnder(path.dirname(file)).freeBytes >= AMPLE_FREE_BYTES) {
+    ignoringFileErrors(() => {
+      fd = fs.openSync(file, 'r')
+    })
+  }
+  try {
+    fs.unlinkSync(file)
+  } finally {
+    if (fd !== undefined) fs.close(fd)
+  }
 }
 
 export function syncFile(file: string): void {

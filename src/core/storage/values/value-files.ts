@@ -15,7 +15,7 @@ type Done = (fault: DiskFault | undefined) => void
 
 const NAME = /^value-(\d{10})\.data$/
 /** Appends block the event loop, so a large batch waits for a sync after this many bytes. */
-const BYTES_PER_SYNC_MAX = 8 * 1024 * 1024
+const BYTES_PER_SYNC_MAX = 4 * 1024 * 1024
 
 export const isValueFile = (name: string): boolean => NAME.test(name)
 

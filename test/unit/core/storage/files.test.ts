@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
@@ -34,6 +35,15 @@ test('a fault names the action and keeps its cause', () => {
   } catch (error) {
     expect((error as Error).cause).toMatchObject({ code: 'ENOENT' })
   }
+})
+
+test.runIf(fs.existsSync('/proc/self/fd'))('a large file is freed after its removal', async () => {
+  const disk = openFiles(path.join(root, 'large'))
+  disk.replace('segment', new Uint8Array(4 * 1024 * 1024))
+  disk.remove('segment')
+  expect(disk.list()).toEqual([])
+  const descriptors = () => spawnSync('ls', ['-l', `/proc/${process.pid}/fd`]).stdout.toString()
+  await expect.poll(descriptors).not.toContain('large/segment')
 })
 
 test('a name outside the directory fails an assertion', () => {
