@@ -35,7 +35,7 @@ const NO_WRITES: readonly Write[] = []
 
 type LockReplica = Pick<
   ReplicaView,
-  'group' | 'state' | 'clock' | 'isLeader' | 'notLeader' | 'mutate' | 'held'
+  'group' | 'state' | 'clock' | 'isLeader' | 'mayServe' | 'notLeader' | 'mutate' | 'held'
 > & { readonly clusterVersion: number }
 
 type LockCounts = Pick<HostCounts, 'lockGrants' | 'lockExpirations'>
@@ -133,7 +133,8 @@ export class LockWaits implements LockListener {
   tick(): void {
     const now = this.#now()
     if (this.#grantWaiterCount > 0) this.#dropExpired(now)
-    if (!this.#isLeader) return
+    // The timers skip the time in which renewals are rejected, as during a merge that is refused.
+    if (!this.#isLeader || !this.#replica.mayServe) return
     const entries = this.#timers.takeDue(now)
     if (entries.length > 0) {
       const operation = { type: 'expire', entries } as const

@@ -32,6 +32,7 @@ class Fixture {
   readonly site = new PartitionFixture()
   now = 0
   isLeader = true
+  mayServe = true
   clusterVersion = 3
   /** Whether proposals get no reply, as on a leader that has lost its majority. */
   isStalled = false
@@ -56,6 +57,9 @@ class Fixture {
         },
         get isLeader() {
           return self.isLeader
+        },
+        get mayServe() {
+          return self.mayServe
         },
         get clusterVersion() {
           return self.clusterVersion
@@ -310,4 +314,16 @@ test('a blocked write runs between two lock holders or after the last', () => {
   // The second holder never renews its lock.
   fixture.advance(TTL)
   expect([fixture.site.text('k'), fixture.waits.count]).toEqual(['long', 0])
+})
+
+test('time in which the leader rejects renewals, as during a merge, does not count', () => {
+  const fixture = new Fixture()
+  const token = fixture.acquire()
+  fixture.mayServe = false
+  fixture.advance(2 * TTL)
+  fixture.mayServe = true
+  fixture.advance(TTL / 2)
+  expect(fixture.holder).toBe(token)
+  fixture.advance(TTL)
+  expect(fixture.holder).toBe(0)
 })
