@@ -13,7 +13,10 @@ const LEFT_OUT: readonly (readonly [reason: string, pattern: RegExp])[] = [
   ['lifecycle rules and storage classes', /lifecycle|@cloud_|@storage_class/],
   ['object locks', /object_lock/],
   ['access logs', /logging/],
-  ['policies', /policy(?!_(condition|specified))|public_(block|acls)|block_public/],
+  [
+    'policies',
+    /^(?!post_object_|get_bucket_policy_status).*(policy|public_(block|acls)|block_public)/
+  ],
   ['versions', /version|delete_marker|current_(object_)?if_/],
   ['setting tags', /@tagging/],
   ['setting CORS rules', /cors/],
@@ -33,8 +36,15 @@ const LEFT_OUT: readonly (readonly [reason: string, pattern: RegExp])[] = [
     )
   ],
   ['version 2 signatures in a header', /@auth_aws2/],
-  ['extensions of Ceph', /_usage|_unordered|head_extended|bucket_get_location/],
-  ['the suite marks them as failing with Ceph itself', /@fails_on_rgw/]
+  ['extensions of Ceph', /_usage|_unordered|head_extended/],
+  ['regions', /^bucket_get_location\b/],
+  // The suite marks all that follow as failing with Ceph itself.
+  [
+    'boto3 undoes their change to a header, or signs with the changed date',
+    /(_bad_authorization_(empty|none)|object_\w+_bad_contentlength_none|amz_date).*@fails_on_rgw/
+  ],
+  ['it expects metadata without the encoding of RFC 2047', /^object_set_get_unicode_metadata\b/],
+  ['it expects a valid UTF-8 key to be refused', /^object_read_unreadable\b/]
 ]
 
 const KNOWN_FAILURES: readonly (readonly [reason: string, pattern: RegExp])[] = [
@@ -47,7 +57,7 @@ const KNOWN_FAILURES: readonly (readonly [reason: string, pattern: RegExp])[] = 
     /^multipart_resend_first_finishes_last$/
   ],
   [
-    'a delete with If-Match gets NoSuchKey if the object is missing, not 204',
+    'a delete with If-Match gets 412 if the object is missing, as in earlier versions, not 204',
     /^delete_object_if_match$/
   ]
 ]
