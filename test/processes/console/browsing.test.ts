@@ -152,6 +152,9 @@ longTest('a search for a rare Redis key reads only a part of the database per ca
   ])
   await redis.flushdb()
   expect(await get('redis?database=2')).toEqual({ databases: [0, 2], keys: [] })
+  await redis.mset('z', '', 'k{1}', '', 'k124999', '')
+  expect(namesOf(await get('redis?database=2'))).toEqual(['k124999', 'k{1}', 'z'])
+  await redis.flushdb()
 })
 
 test.each([

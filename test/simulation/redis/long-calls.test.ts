@@ -204,6 +204,14 @@ longTest('a write may outlast the timeout, and the writes behind it wait for it'
   expect(redis.run('mget a b c')).toEqual(['1', '1', '1'])
 })
 
+longTest('a slow script keeps a lock that expires while it runs', () => {
+  const [, redis] = startWalk('lock expires')
+  redis.run('set lock mine px 2000')
+  const script = `assert(redis.call('get', 'lock'), 'the lock is lost')
+    ${WALK}`
+  expect(redis.run(['eval', script, '1', 'a'])).toBe(1)
+})
+
 longTest('a long write is dropped if its sender does not return', () => {
   const [cluster, redis] = startWalk('sender leaves')
   redis.send(['eval', WALK, '1', 'a'])
@@ -221,8 +229,8 @@ longTest('a write across partitions may outlast the timeout', () => {
 longTest('keys that keep expiring neither starve a long write nor return after it', () => {
   const [cluster, redis] = start('expiring keys')
   const keys = numbered('k', 600)
-  redis.pipeline(keys.map((key, at) => `set ${key} x px ${200 + 20 * at}`))
-  const firstExpiryAt = cluster.sim.now + 200
+  redis.pipeline(keys.map((key, at) => `set ${key} x px ${20 + 20 * at}`))
+  const firstExpiryAt = cluster.sim.now + 20
   const renew = `redis.call('get', 'large')
     local count = 0
     for _, key in ipairs(ARGV) do count = count + redis.call('persist', key) end
@@ -237,6 +245,7 @@ longTest('keys that keep expiring neither starve a long write nor return after i
   }
   expect(pending.reply).toBeGreaterThan(400)
   for (const [key, read] of reads) expect(read.wait(), key).toBe(redis.run(['exists', key]))
+  expect([...reads.values()].map(({ reply }) => reply)).toContain(1)
   expect(redis.run(['exists', ...keys])).toBe(pending.reply)
 })
 

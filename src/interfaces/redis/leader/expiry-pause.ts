@@ -1,17 +1,21 @@
 import type { Replica } from '../../../core/replication/replica.ts'
 
 /**
- * Lets a long write use the keys as of its start, although some expire before it commits. Meanwhile
- * they are not swept, and a Redis read waits instead of finding them absent.
+ * Lets a long write use the keys as of one moment, although some expire before it commits.
+ * Meanwhile they are not swept, and a Redis read waits instead of finding them absent.
  */
 export class ExpiryPause {
   readonly #replica: Replica
-  /** In group time. */
   #since: number | undefined
   readonly #waiting: (() => void)[] = []
 
   constructor(replica: Replica) {
     this.#replica = replica
+  }
+
+  /** In group time. Undefined unless the pause is on. */
+  get since(): number | undefined {
+    return this.#since
   }
 
   begin(time: number): void {

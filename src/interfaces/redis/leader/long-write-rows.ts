@@ -12,6 +12,7 @@ import { changedKey } from '../../../core/state/keys.ts'
 import { Interruption } from '../evaluation/context.ts'
 import type { FetchedKey } from '../evaluation/fetched-rows.ts'
 import type { AsyncRows, LongResult } from '../long-calls/long-call.ts'
+import type { ExpiryPause } from './expiry-pause.ts'
 import { LocalRows } from './local-rows.ts'
 
 const ANSWER_BYTES_TARGET = 2 * 1024 * 1024
@@ -25,17 +26,19 @@ export class LongWriteRows implements AsyncRows {
   readonly applied: number
   readonly #replica: Replica
   readonly #layout: KeyLayout
+  readonly #pause: ExpiryPause
   readonly #rows: LocalRows
   readonly #term: number
   readonly #flushes: number
   /** The page set of each key that has been loaded. */
   readonly #loaded = new Map<ByteString, string>()
   #firstExpiryAt = Number.POSITIVE_INFINITY
+  /** In a spread database, `GET` is a plain read, which does not wait for the pause. */
+  #firstSpreadExpiryAt = Number.POSITIVE_INFINITY
   #hasChanged = false
-  readonly #isExpiryPaused: boolean
 
-  constructor(replica: Replica, layout: KeyLayout, isExpiryPaused: boolean) {
-    this.#isExpiryPaused = isExpiryPaused
+  constructor(replica: Replica, layout: KeyLayout, pause: ExpiryPause) {
+    this.#pause = pause
     this.#replica = replica
     this.#layout = layout
     this.#rows = new LocalRows(replica, false)
@@ -50,14 +53,16 @@ export class LongWriteRows implements AsyncRows {
     const { isLeader, raft, state } = this.#replica
     const wasFlushed = state.databases.flushCount !== this.#flushes
     this.#hasChanged ||= state.chunks.pending !== undefined
-    if (state.time >= this.#firstExpiryAt) return true
+    if ((this.#pause.since ?? state.time) >= this.#firstExpiryAt) return true
+    if (state.time >= this.#firstSpreadExpiryAt) return true
     return this.#hasChanged || wasFlushed || !isLeader || raft.currentTerm !== this.#term
   }
 
   onChange(change: KeyChange): void {
     // A sweep that was already under way may delete a key that the write has yet to load.
     this.#hasChanged ||=
-      (change.expired && this.#isExpiryPaused) || this.#loaded.has(toByteString(changedKey(change)))
+      (change.expired && this.#pause.since !== undefined) ||
+      this.#loaded.has(toByteString(changedKey(change)))
   }
 
   /** Whether the applied state would pass the checks of a batch that lists all loaded keys. */
@@ -105,9 +110,10 @@ export class LongWriteRows implements AsyncRows {
     done(pages)
   }
 
-  /** In a spread database, `GET` is a plain read, which does not wait for an `ExpiryPause`. */
-  #mayBeSeenToExpire(storedKey: ByteString): boolean {
-    return !this.#isExpiryPaused || this.#layout.isSpread(redisKeyOf(storedKey)?.database ?? -1)
+  #noteExpiry(storedKey: ByteString, expiresAt: number): void {
+    this.#firstExpiryAt = Math.min(this.#firstExpiryAt, expiresAt)
+    if (this.#layout.isSpread(redisKeyOf(storedKey)?.database ?? -1))
+      this.#firstSpreadExpiryAt = Math.min(this.#firstSpreadExpiryAt, expiresAt)
   }
 
   #load(storedKey: ByteString): FetchedKey | Outcome {
@@ -115,8 +121,7 @@ export class LongWriteRows implements AsyncRows {
       const committed = this.#rows.load(storedKey, this.#layout.groupOfStored(storedKey))
       const { revision, head, pageSet } = committed
       this.#loaded.set(storedKey, pageSet)
-      if (head?.expiresAtMs !== undefined && this.#mayBeSeenToExpire(storedKey))
-        this.#firstExpiryAt = Math.min(this.#firstExpiryAt, head.expiresAtMs)
+      if (head?.expiresAtMs !== undefined) this.#noteExpiry(storedKey, head.expiresAtMs)
       const absentSince = revision === 0 ? this.#rows.absentSince(committed) : 0
       return { revision, head, pageSet, absentSince }
     } catch (error) {

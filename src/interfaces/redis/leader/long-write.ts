@@ -56,6 +56,11 @@ interface Owner {
 const LISTED_READS_MAX = 1_024
 const UNLISTED_ATTEMPTS_MAX = 4
 const ATTEMPTS_MAX = 8
+/**
+ * After this time, a first attempt pauses expiry too, so that it keeps a lock that it holds.
+ * Pausing at once would let a series of slow writes stop all sweeps.
+ */
+const UNPAUSED_MS_MAX = 1_000
 /** A slow call need not run again for a reply of this size. Few such calls run at a time. */
 const REPLY_BYTES = 1024 * 1024
 /** How long the partition waits for a sender that has been given a ticket. */
@@ -74,6 +79,7 @@ export class LongWrite {
   readonly #deps: LongCallDeps
   readonly #owner: Owner
   readonly #attempt: number
+  readonly #startedAt: number
   readonly #cancel: Cancel
   #request: Queued
   /** Defined while `#request` is answered, and the sender has not returned. */
@@ -89,8 +95,9 @@ export class LongWrite {
     this.#deps = deps
     this.#owner = owner
     this.#request = request
+    this.#startedAt = deps.clock.monotonic()
     this.#attempt = ++request.longAttempts
-    const rows = new LongWriteRows(replica, layout, this.#attempt > 1)
+    const rows = new LongWriteRows(replica, layout, pause)
     this.rows = rows
     if (this.#attempt > 1) pause.begin(rows.time)
     const call = {
@@ -132,7 +139,9 @@ export class LongWrite {
 
   tick(now: number): void {
     if (this.#isFinishing) return
-    const { replica } = this.#owner
+    const { replica, pause } = this.#owner
+    if (pause.since === undefined && now - this.#startedAt >= UNPAUSED_MS_MAX)
+      pause.begin(replica.clock.now())
     if (!replica.mayServe || replica.damage || now >= (this.#ticket?.expiresAt ?? Infinity)) {
       this.#cancel()
       const request = this.#request
@@ -158,7 +167,8 @@ export class LongWrite {
       const excess = excessText(result.changes.bytes + result.outcome.length)
       if (excess !== undefined) this.#refuse(excess)
       // A replica's own check would fail for a key that has expired during the pause.
-      else if (result.omitsReads || this.#attempt > 1) this.#storeUnlisted(result)
+      else if (result.omitsReads || this.#owner.pause.since !== undefined)
+        this.#storeUnlisted(result)
       else if (this.rows.isCurrent(result.changes)) this.#store(result)
       else this.#onOutdated()
     }

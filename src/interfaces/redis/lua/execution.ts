@@ -8,11 +8,8 @@ export class LimitError extends Error {
 export const MEMORY_BYTES_MAX = 128 * 1024 * 1024
 export const STRING_BYTES_MAX = 16 * 1024 * 1024
 
-/**
- * A script times out only after using this share of its limit as CPU time, so that a process pause
- * or a busy machine does not make it fail.
- */
-const CPU_SHARE_MIN = 2 / 3
+/** Each further script of a transaction adds this much to its time limit. */
+const MS_PER_SCRIPT = 1
 /**
  * How often the limits are checked. A step is about one Lua operation, or the work on 16 bytes of a
  * string.
@@ -34,6 +31,7 @@ interface Caller {
 export class Budget {
   readonly caller: Caller
   readonly #measure: MeasureUsage
+  #addedMs = 0
   #measuredAtMs = 0
   #firstCpuMs: number | undefined
   #lowestHeapBytes = Number.POSITIVE_INFINITY
@@ -43,9 +41,15 @@ export class Budget {
     this.#measure = measure
   }
 
+  addScript(): this {
+    this.#addedMs += MS_PER_SCRIPT
+    return this
+  }
+
   /**
-   * Enforces the time and memory limits. Usage is measured at most once per millisecond, so a
-   * typical script ends before the first measurement.
+   * Enforces the time and memory limits. Only CPU time counts, so that a busy machine does not make
+   * a script fail. Usage is measured at most once per millisecond, so a typical script ends before
+   * the first measurement.
    */
   check(): void {
     const { caller } = this
@@ -56,7 +60,7 @@ export class Budget {
     const { cpuMs, heapBytes, heapBytesMax } = this.#measure()
     this.#firstCpuMs ??= cpuMs
     const { scriptMsMax } = caller
-    if (elapsedMs > scriptMsMax && cpuMs - this.#firstCpuMs > CPU_SHARE_MIN * scriptMsMax) {
+    if (Math.min(elapsedMs, cpuMs - this.#firstCpuMs) > scriptMsMax + this.#addedMs) {
       throw new LimitError(`the script ran for more than ${scriptMsMax} ms`)
     }
     this.#lowestHeapBytes = Math.min(this.#lowestHeapBytes, heapBytes)

@@ -88,7 +88,7 @@ export class Sandbox {
     }
     this.#state = state
     try {
-      context.budget ??= new Budget(context, this.#measure)
+      context.budget = context.budget?.addScript() ?? new Budget(context, this.#measure)
       return this.#withinLimits(context, context.budget, () =>
         toReply(first(body()), state.isResp3)
       )

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { measureThread } from '../../../../../src/base/platform/process-usage.ts'
 import { measureNothing } from '../../../../../src/base/platform/resource-usage.ts'
 import { OK } from '../../../../../src/client/redis/reply.ts'
+import { Budget } from '../../../../../src/interfaces/redis/lua/execution.ts'
 import { scaled } from '../../../../scale.ts'
 import { ERRORS, RESULTS, RUNAWAYS } from './examples.ts'
 import { scriptRunner } from './script-runner.ts'
@@ -51,7 +52,17 @@ test('the time limit is checked after every command', () => {
     () => (ms += 110)
   )
   expect(() => limited('eval', "while true do redis.call('get', 'k') end", '0')).toThrow('stopped')
-  expect(ms).toBe(330)
+  // CPU time counts from the first check.
+  expect(ms).toBe(110 + 330)
+})
+
+test('the limit counts CPU time, and grows with the scripts of a transaction', () => {
+  let cpuMs = 0
+  const caller = { scriptMsMax: 300, elapsedMs: () => 1 + 10 * cpuMs, checkPace: () => {} }
+  const budget = new Budget(caller, () => ({ ...measureNothing(), cpuMs }))
+  for (; cpuMs <= 300; cpuMs++) budget.check()
+  for (; cpuMs <= 900; cpuMs++) budget.addScript().check()
+  expect(() => budget.check()).toThrow('ran for more than 300 ms')
 })
 
 test('a script is stopped when the heap grows too much', () => {
