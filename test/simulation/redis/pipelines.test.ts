@@ -42,6 +42,15 @@ test('a command in a spread database does not wait for another partition', () =>
   expect([slow, ...later].map((pending) => pending.wait())).toEqual([1, 2, 1])
 })
 
+test('a read does not overtake a write that is in flight to its partition', () => {
+  const { cluster, near, far, node, remote, writer } = start('read after write')
+  cluster.network.clog(node.name, remote.name, 400)
+  const write = writer.send(['append', far, 'a'])
+  cluster.run(10)
+  const reads = [writer.send(['get', near]), writer.send(['get', far])]
+  expect([write, ...reads].map((pending) => pending.wait())).toEqual([1, '', 'a'])
+})
+
 test('a transaction waits for the commands before it, and holds back those after it', () => {
   const { cluster, near, far, node, remote, writer, reader } = start('barrier')
   cluster.network.clog(node.name, remote.name, 400)
