@@ -194,6 +194,11 @@ export class StateMachine {
     return this.#counter
   }
 
+  /** Every change up to this position is applied. Those of a pending chunked write come next. */
+  get completeUpTo(): number {
+    return (this.chunks.pending?.number ?? this.#counter + 1) - 1
+  }
+
   /** The group time: the highest time of any applied entry. */
   get time(): number {
     return this.#time
@@ -267,8 +272,12 @@ export class StateMachine {
     if (map !== undefined) this.#cluster?.put(map)
     this.#applied = applied
     this.#counter = counter
-    while (this.chunks.pending) this.chunks.applyNext(this.#nextContext())
     this.setConfiguration(configuration, applied.index)
+  }
+
+  /** Applies the pending chunks without entries. Only for a recovery, before `restart`. */
+  completeChunks(): void {
+    while (this.chunks.pending) this.chunks.applyNext(this.#nextContext())
   }
 
   /** Applies the configuration entry at `index`; call `skip` afterwards. `bytes` is not copied. */

@@ -9,7 +9,7 @@ import type { GroupId } from '../../base/protocol/ids.ts'
 import type { Vote } from '../../base/protocol/result.ts'
 import type { AnchoredTransaction, TransactionId } from '../../base/protocol/transaction.ts'
 import type { PreparedPart } from '../state/intents.ts'
-import { decodeBody, encodeBody } from '../state/log-entry.ts'
+import { commandsByGroup, decodeBody, encodeBody } from '../state/log-entry.ts'
 import { transactionName } from '../state/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
@@ -53,25 +53,46 @@ export class Decisions {
   readonly #known = new Map<string, boolean>()
   /** For each transaction, whether CREATE or DECIDE came first. Either can create its record. */
   readonly #createdBy = new Map<string, 'create' | 'decide'>()
+  /** For each group, the transactions of its COMMITs since its last command of a chunked write. */
+  readonly #lastCommits = new Map<GroupId, Set<string>>()
 
   /**
    * Call for each command entry in log order. Set `isCommitted` if Raft is known to have committed
-   * the entry.
+   * the entry. `log` is the id of its log.
    */
-  add(body: Uint8Array, isCommitted: boolean): void {
+  add(log: GroupId, body: Uint8Array, isCommitted: boolean): void {
     const { commands } = decodeBody(body)
     this.#addForgotten(commands)
+    // A RESOLVE counts even if its entry is uncommitted, because RESOLVE is sent only after the
+    // anchor has committed the decision.
+    for (const command of commandsIn(commands, ['resolve']))
+      this.#record(transactionName(command), command.operation.committed)
+    if (isCommitted)
+      for (const [group, own] of commandsByGroup(log, body)) this.#addCommits(group, own)
+  }
+
+  /** Call where the group has pending chunks, which means that it has skipped its last COMMITs. */
+  onChunksPending(group: GroupId): void {
+    this.#lastCommits.delete(group)
+  }
+
+  #addCommits(group: GroupId, commands: Commands): void {
     const aborted = new Set<string>()
-    for (const command of commandsIn(commands, DECISIONS)) {
+    for (const command of commandsIn(commands, [
+      'commit',
+      'abort',
+      'store-chunks',
+      'apply-chunk'
+    ])) {
+      const { type } = command.operation
       const name = transactionName(command)
-      const { operation } = command
-      // A RESOLVE counts even if its entry is uncommitted, because RESOLVE is sent only after the
-      // anchor has committed the decision.
-      if (operation.type === 'resolve') this.#record(name, operation.committed)
-      else if (isCommitted && operation.type === 'abort') aborted.add(name)
-      else if (isCommitted && operation.type === 'commit' && !aborted.has(name)) {
-        this.#record(name, true)
-      }
+      const last = this.#lastCommits.get(group) ?? new Set<string>()
+      if (type === 'abort') aborted.add(name)
+      else if (type === 'apply-chunk') this.onChunksPending(group)
+      else if (type === 'store-chunks') {
+        for (const earlier of last) this.#record(earlier, true)
+        last.clear()
+      } else if (!aborted.has(name)) this.#lastCommits.set(group, last.add(name))
     }
   }
 
@@ -109,7 +130,8 @@ export class Decisions {
   }
 
   isCommitted(id: TransactionId): boolean | undefined {
-    return this.#known.get(transactionName(id))
+    const name = transactionName(id)
+    return [...this.#lastCommits.values()].some((last) => last.has(name)) || this.#known.get(name)
   }
 
   /**
@@ -118,7 +140,7 @@ export class Decisions {
    */
   contradicts(commands: Commands, state: StateMachine, groups: SurvivingGroups): boolean {
     const seen = new Set<string>()
-    for (const command of commandsIn(commands, DECISIONS)) {
+    for (const command of commandsIn(withoutSkipped(commands, state), DECISIONS)) {
       const { type } = command.operation
       const name = transactionName(command)
       const record = state.transactions.record(command)
@@ -133,6 +155,17 @@ export class Decisions {
   #record(name: string, committed: boolean): void {
     this.#known.set(name, committed || this.#known.get(name) === true)
   }
+}
+
+/** The commands of an entry that do not meet pending chunks. `state` is just before the entry. */
+function withoutSkipped(commands: Commands, { chunks, applied, counter }: StateMachine): Commands {
+  const [first] = commandsIn(commands.slice(0, 1), ['store-chunks'])
+  const isStored = first?.operation.index === applied.index && first.operation.counter === counter
+  let chunksLeft = chunks.pending?.count ?? (isStored ? first.operation.chunks.length : 0)
+  return commands.filter((bytes) => {
+    if (operationTypeOf(bytes) === 'apply-chunk') chunksLeft--
+    return chunksLeft <= 0
+  })
 }
 
 function* commandsIn<Type extends Operation['type']>(
@@ -162,10 +195,11 @@ function participantDecision(
 
 /**
  * Resolves every transaction by applying the commands that a coordinator would propose. A
- * transaction without a known decision is aborted. Afterwards no intent remains.
+ * transaction without a known decision is aborted. Afterwards no intent or chunk remains.
  */
 export function resolveAll(groups: SurvivingGroups, decisions: Decisions): ResolutionCounts {
   let [committed, aborted, incomplete] = [0, 0, 0]
+  for (const state of groups.values()) state.completeChunks()
   for (const transaction of findUnresolved(groups)) {
     const isCommitted = outcomeOf(transaction, groups, decisions)
     if (isCommitted && isIncomplete(transaction, groups)) incomplete++

@@ -68,9 +68,11 @@ export class LogReplay {
       const { index: committed, term } = states.applied
       for (const { index, kind, data } of entriesAfter(start, start.snapshot.index)) {
         if (kind !== 'command') continue
-        this.decisions.add(data, index <= committed)
+        this.decisions.add(log.group, data, index <= committed)
         this.clusterVersion = Math.max(this.clusterVersion, clusterVersionIn(data))
       }
+      for (const { group, chunks } of states.partitions)
+        if (chunks.pending) this.decisions.onChunksPending(group)
       this.#logs.set(log.group, states)
       // A log whose term does not match the state is left over from before a snapshot.
       if (termAt(start, committed) !== term) continue

@@ -257,6 +257,8 @@ class ClusterRecovery {
 
   #resolve(replay: LogReplay, done: Done): void {
     for (const [group, { state, committed }] of this.#survivors) {
+      // The keys of a chunked write must be counted.
+      state.completeChunks()
       const { keyCount: keys, time, applied } = state
       const isOutdated = replay.outdated.has(group)
       this.#addResult(group, {

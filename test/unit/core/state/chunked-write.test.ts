@@ -62,8 +62,7 @@ test('other commands are skipped until the last chunk', () => {
 
 test('a recovery completes the write', () => {
   const partition = begun()
-  const start = { applied: { index: 99, term: 3 }, counter: 99, configuration: utf8('alone') }
-  partition.machine.restart(start)
+  partition.machine.completeChunks()
   expect([partition.machine.chunks.pending, partition.text('c')]).toEqual([undefined, 'new'])
 })
 

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
+import { encodeChunk } from '../../../../src/base/protocol/evaluation/chunks.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { Work } from '../../../../src/base/protocol/transaction.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
@@ -108,7 +109,7 @@ test('a log proves a decision that is no longer in any state', () => {
   } as const
   groups.get(1)?.apply(4, TERM, encodeBody(1_000, [encodeCommand(next)]))
   const decisions = new Decisions()
-  for (const operation of [CREATE, COMMIT, forget]) decisions.add(entry(operation), true)
+  for (const operation of [CREATE, COMMIT, forget]) decisions.add(ANCHOR, entry(operation), true)
   expect(resolveAll(groups, decisions)).toMatchObject({ committed: 1, aborted: 0 })
   expect(written(groups)).toEqual([1, 2])
 })
@@ -122,7 +123,7 @@ test('a decision that contradicts another group is detected', () => {
   // An unapplied RESOLVE in a log is also enough.
   const alone = disk({ 1: [CREATE] })
   const decisions = new Decisions()
-  decisions.add(entry(resolve(false)), false)
+  decisions.add(ANCHOR, entry(resolve(false)), false)
   expect(decisions.contradicts([command(COMMIT)], alone.get(1) ?? anchor, alone)).toBe(true)
   expect(resolveAll(groups, NOTHING)).toEqual({ committed: 0, aborted: 1, incomplete: 0 })
   expect(written(groups)).toEqual([])
@@ -130,9 +131,9 @@ test('a decision that contradicts another group is detected', () => {
 
 test("an uncommitted end of the anchor's log proves nothing", () => {
   const decisions = new Decisions()
-  decisions.add(entry(COMMIT), false)
+  decisions.add(ANCHOR, entry(COMMIT), false)
   expect(decisions.isCommitted({ session: SESSION, seq: 1 })).toBe(undefined)
-  decisions.add(entry(ABORT), true)
+  decisions.add(ANCHOR, entry(ABORT), true)
   expect(decisions.isCommitted({ session: SESSION, seq: 1 })).toBe(undefined)
 })
 
@@ -144,7 +145,7 @@ test('DECIDE in a log proves a commit only together with FORGET', () => {
   const forget: Operation = { type: 'forget', transactions: [id] }
   const proofOf = (...log: readonly Operation[]): boolean | undefined => {
     const decisions = new Decisions()
-    for (const operation of log) decisions.add(entry(operation), true)
+    for (const operation of log) decisions.add(ANCHOR, entry(operation), true)
     return decisions.isCommitted(id)
   }
   expect(proofOf(DECIDE)).toBeUndefined()
@@ -162,4 +163,44 @@ test.each([
   anchor.apply(1, TERM, entry(DECIDE))
   resolveAll(groups, NOTHING)
   expect(written(groups)).toEqual(expected)
+})
+
+const NEXT_CHUNK: Operation = { type: 'apply-chunk' }
+/** A write of two chunks, as the second command of its group. */
+const STORE_CHUNKS: Operation = {
+  type: 'store-chunks',
+  index: 1,
+  counter: 1,
+  chunks: ['a', 'b'].map((key) => encodeChunk({ writes: put(key).writes, pages: [] })),
+  onlyDeletes: false,
+  answers: []
+}
+
+test('a group with pending chunks gets its part of a committed transaction', () => {
+  const groups = disk({ 1: [CREATE, COMMIT], 2: [prepare(2), STORE_CHUNKS], 3: [prepare(3)] })
+  expect(groups.get(2)?.chunks.pending).toBeDefined()
+  expect(resolveAll(groups, NOTHING)).toEqual({ committed: 1, aborted: 0, incomplete: 0 })
+  expect(written(groups)).toEqual([1, 2, 3])
+})
+
+test.each([
+  [true, [COMMIT, STORE_CHUNKS, NEXT_CHUNK, NEXT_CHUNK]],
+  [true, [STORE_CHUNKS, COMMIT, NEXT_CHUNK, NEXT_CHUNK, COMMIT]],
+  [undefined, [STORE_CHUNKS, COMMIT, NEXT_CHUNK, NEXT_CHUNK, ABORT]],
+  [undefined, [COMMIT, NEXT_CHUNK]]
+])('a COMMIT between chunks proves nothing (%#)', (isCommitted, log) => {
+  const decisions = new Decisions()
+  for (const operation of log) decisions.add(ANCHOR, entry(operation), true)
+  expect(decisions.isCommitted({ session: SESSION, seq: 1 })).toBe(isCommitted)
+})
+
+test('a COMMIT between chunks contradicts nothing', () => {
+  const groups = disk({ 1: [CREATE], 2: [prepare(2), resolve(false)] })
+  const anchor = groups.get(ANCHOR) as StateMachine
+  const contradicts = (...operations: Operation[]): boolean =>
+    NOTHING.contradicts(operations.map(command), anchor, groups)
+  expect(contradicts(STORE_CHUNKS, COMMIT)).toBe(false)
+  anchor.apply(2, TERM, entry(STORE_CHUNKS))
+  expect(contradicts(NEXT_CHUNK, COMMIT)).toBe(false)
+  expect(contradicts(NEXT_CHUNK, NEXT_CHUNK, COMMIT)).toBe(true)
 })
