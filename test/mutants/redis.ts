@@ -130,13 +130,13 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M1904', 'a watch gets the first chunks alone', CHUNKS, {
     file: 'src/core/replication/watches.ts',
-    from: ' || state.chunks.pending) return emptyPage',
-    to: ') return emptyPage'
+    from: 'const upTo = state.completeUpTo',
+    to: 'const upTo = state.counter'
   }),
   mutant('M1905', 'a waiting watch skips the later chunks', CHUNKS, {
     file: 'src/core/replication/watches.ts',
-    from: ' || current.state.chunks.pending',
-    to: ''
+    from: 'current.state.completeUpTo',
+    to: 'current.state.counter'
   }),
   mutant(
     'M1906',

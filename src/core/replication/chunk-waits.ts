@@ -2,18 +2,26 @@ import { probe } from '../../base/platform/code-probe.ts'
 import { runsBesideChunks } from '../state/chunked-write.ts'
 import { leaderCommand } from './commands.ts'
 import type { HeldRequest } from './held-requests.ts'
-import type { ReplicaView } from './replica-view.ts'
+import type { LargeWrites } from './large-writes.ts'
+import type { LogView, ReplicaView } from './replica-view.ts'
 import type { Write } from './write.ts'
+
+const CHUNKS_IN_FLIGHT_MAX = 8
+
+interface ChunkReplica extends ReplicaView {
+  readonly log: LogView & { readonly largeWrites: Pick<LargeWrites, 'latencyFactor'> }
+}
 
 /**
  * Drives a chunked write at the leader, and holds the partition's requests until it is complete.
- * One chunk is in flight at a time, so the log's other commands wait for one at most.
+ * One chunk is in flight at a time, so the log's other commands wait for one at most. Where commits
+ * are slow, as between regions, an entry has a few.
  */
 export class ChunkWaits {
-  readonly #replica: ReplicaView
-  #isProposed = false
+  readonly #replica: ChunkReplica
+  #inFlight = 0
 
-  constructor(replica: ReplicaView) {
+  constructor(replica: ChunkReplica) {
     this.#replica = replica
   }
 
@@ -37,13 +45,20 @@ export class ChunkWaits {
   /** Call at each tick, and after entries are applied. */
   advance(): void {
     const replica = this.#replica
-    if (replica.state.chunks.pending === undefined) replica.held.release('chunks')
-    else if (replica.mayServe && !this.#isProposed) {
-      this.#isProposed = true
-      const respond = (): void => {
-        this.#isProposed = false
-      }
-      replica.mutate(leaderCommand({ type: 'apply-chunk' }), { respond, isExpired: () => false })
+    const { pending } = replica.state.chunks
+    if (pending === undefined) replica.held.release('chunks')
+    else if (replica.mayServe && this.#inFlight === 0) this.#propose(pending.count)
+  }
+
+  #propose(chunksLeft: number): void {
+    const replica = this.#replica
+    const affordable = Math.ceil(replica.log.largeWrites.latencyFactor)
+    const count = Math.min(chunksLeft, affordable, CHUNKS_IN_FLIGHT_MAX)
+    this.#inFlight = count
+    const respond = (): void => {
+      this.#inFlight--
     }
+    for (let i = 0; i < count; i++)
+      replica.mutate(leaderCommand({ type: 'apply-chunk' }), { respond, isExpired: () => false })
   }
 }

@@ -43,7 +43,7 @@ export interface Responder {
    */
   isExpired(now: number): boolean
   /**
-   * Call when the request may wait long for another transaction. A write then stops counting
+   * Call when the request may wait long for another transaction. It then stops counting
    * against the node's admission limits, or is rejected if too many wait, so check `isExpired`.
    */
   park?(): void

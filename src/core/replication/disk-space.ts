@@ -1,4 +1,4 @@
-import type { Operation } from '../../base/protocol/command.ts'
+import { type Operation, operationTypeOf } from '../../base/protocol/command.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../base/protocol/limits.ts'
 import { spaceOf } from '../../base/protocol/operations.ts'
@@ -22,12 +22,15 @@ export interface DiskSpace {
 }
 
 /**
- * A new leader's empty entry and time updates are accepted even when the disk is `full`, because
- * reads wait for them. In a shared log, a time update has an empty command for each such read.
+ * A new leader's empty entry, time updates and the steps of a chunked write are accepted even when
+ * the disk is `full`, because reads wait for them. In a shared log, a time update has an empty
+ * command for each such read.
  */
 function isNeededByReads({ kind, data }: Entry): boolean {
   if (kind !== 'command') return kind === 'empty'
-  return decodeBody(data).commands.every(({ length }) => length === 0)
+  return decodeBody(data).commands.every(
+    (one) => one.length === 0 || operationTypeOf(one) === 'apply-chunk'
+  )
 }
 
 /**

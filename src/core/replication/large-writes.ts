@@ -48,8 +48,12 @@ export class LargeWrites {
     this.#quickestCommitMs = Math.min(ms, this.#quickestCommitMs ?? ms)
   }
 
+  /** How many times the usual amount of work may be in flight. It is at least 1. */
+  get latencyFactor(): number {
+    return Math.max(1, (this.#quickestCommitMs ?? 0) / WINDOW_COMMIT_MS)
+  }
+
   get #isFull(): boolean {
-    const factor = Math.max(1, (this.#quickestCommitMs ?? 0) / WINDOW_COMMIT_MS)
-    return this.#log.mayServe && this.#log.bytesInFlight >= factor * WINDOW_BYTES
+    return this.#log.mayServe && this.#log.bytesInFlight >= this.latencyFactor * WINDOW_BYTES
   }
 }

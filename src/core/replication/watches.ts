@@ -172,15 +172,17 @@ export class Watches {
 
   onOpened(replica: Replica): void {
     const { state } = replica
-    const history = new History(state.counter)
+    const openedAt = state.counter
+    const history = new History(openedAt)
     state.listener = (change) => {
-      history.add(change)
+      // The rest of a chunked write that began earlier is of no use, or part of a saved history.
+      if (change.position > openedAt) history.add(change)
       if (replica.isLeader) for (const listener of this.listeners) listener(replica, change)
     }
     this.#bytes -= this.#histories.get(replica)?.countedBytes ?? 0
     const seen = { term: state.applied.term, configurationIndex: state.configurationIndex }
     this.#histories.set(replica, { history, state, countedBytes: 0, turnover: 0, ...seen })
-    this.#matchedUpTo.set(replica.group, state.counter)
+    this.#matchedUpTo.set(replica.group, state.completeUpTo)
   }
 
   /** Redirects the pending watches of a removed replica. */
@@ -204,13 +206,12 @@ export class Watches {
       this.onOpened(replica)
     }
     const current = this.#histories.get(replica)
-    // The changes of a chunked write have one position, and are delivered when they are complete.
-    if (current === undefined || current.state.chunks.pending) return
+    if (current === undefined) return
     if (this.#waiting.size > 0) {
       this.#refreshIfDue(replica.group, current)
       this.#completeChanged(replica.group, current)
     }
-    this.#matchedUpTo.set(replica.group, current.state.counter)
+    this.#matchedUpTo.set(replica.group, current.state.completeUpTo)
     current.term = current.state.applied.term
     current.configurationIndex = current.state.configurationIndex
     this.#shrink(current)
@@ -317,6 +318,7 @@ export class Watches {
     const matchedUpTo = this.#matchedUpTo.get(group) ?? 0
     if (state.restores.hasBegunSince(matchedUpTo, ALL_KEYS)) this.#completeAll(group)
     for (const { change } of history.after(matchedUpTo)) {
+      if (change.position > state.completeUpTo) break
       for (const waiting of this.#waiting.overlapping(changedKey(change))) {
         const { bytesMax, positions } = waiting.request
         const isNew = positions.some((one) => one.group === group && one.after < change.position)
@@ -342,7 +344,7 @@ export class Watches {
     const { historyChangesMax, historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
     const { history, state, countedBytes, term, configurationIndex } = tracked
     const bytes = history.bytes - countedBytes
-    const commands = state.counter - (this.#matchedUpTo.get(group) ?? 0)
+    const commands = state.completeUpTo - (this.#matchedUpTo.get(group) ?? 0)
     tracked.turnover += Math.max(bytes / historyBytesMax, commands / historyChangesMax)
     this.#turnover += bytes / nodeHistoryBytesMax
     const isSame = state.applied.term === term && state.configurationIndex === configurationIndex
@@ -427,8 +429,9 @@ export class Watches {
     if (state.restores.hasBegunSince(after, span)) return emptyPage('compacted')
     // Return no changes if the request asked for none (`bytesMax` is 0) or none are newer than
     // `after`.
-    if (isSpent(budget) || after >= state.counter || state.chunks.pending) return emptyPage('ok')
-    const result = changesIn(history.after(after), { span, upTo: state.counter, budget })
+    const upTo = state.completeUpTo
+    if (isSpent(budget) || after >= upTo) return emptyPage('ok')
+    const result = changesIn(history.after(after), { span, upTo, budget })
     const applied = result.changes.length === 0 ? 0 : state.applied.index
     return { group, verdict: 'ok', applied, ...result }
   }
@@ -492,6 +495,7 @@ function changesIn(
   const changes: WatchedChange[] = []
   let last = 0
   for (const { change, ordinal } of entries) {
+    if (change.position > upTo) break
     if (change.position !== last && isSpent(budget)) {
       return { upTo: last, changes }
     }

@@ -5,9 +5,17 @@ import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
-import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { HistoryCopy } from '../../../src/core/replication/watch-history.ts'
+import type { NodeServer } from '../../../src/core/server/node.ts'
+import { reportChanges } from '../../../src/interfaces/inspection/node/changes.ts'
+import { CachedListing } from '../../../src/interfaces/inspection/node/listing-cache.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
 import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
+import { setFreeBytes } from '../harness/disk-space.ts'
 import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
 
 // Every call runs in a worker, and each row that it changes is a chunk of its own.
@@ -27,9 +35,11 @@ const mset = (keys: readonly string[], value: string): string[] => [
   ...keys.flatMap((key) => [key, value])
 ]
 
+const LIMITS = { redisInlineUnitsMax: 0, redisChunkRowsMax: 1 }
+const OPTIONS = { partitions: PARTITIONS, logs: 1, clients: 2, limits: LIMITS }
+
 function start(name: string, more = {}): [SimulatedCluster, Connection] {
-  const limits = { redisInlineUnitsMax: 0, redisChunkRowsMax: 1, ...more }
-  const cluster = startCluster(name, 3, 0, { partitions: PARTITIONS, logs: 1, limits })
+  const cluster = startCluster(name, 3, 0, { ...OPTIONS, limits: { ...LIMITS, ...more } })
   return [cluster, new Connection(cluster, homeLeader(cluster).others[0])]
 }
 
@@ -99,32 +109,78 @@ test('writes that follow a chunked write are not overwritten by it', () => {
   expect(redis.run(['mget', first, second, third])).toEqual(['put', 'txn', '2'])
 })
 
-test('a watch gets all changes of a chunked write together', () => {
-  const [cluster, redis] = start('watch')
-  const { replica, leader } = homeLeader(cluster)
-  const { group, state } = replica
-  const received: number[][] = []
-  const poll = (after: number, counts: number[]): void => {
+/** Returns a list that receives the number of changes in each reply. */
+function watch(cluster: SimulatedCluster, node: SimulatedNode, from: number): number[] {
+  const counts: number[] = []
+  const group = groupOf(stored(''))
+  const poll = (after: number): void => {
     const positions = [{ group, after }]
     const query = encodeWatchQuery({ span: SPAN, bytesMax: 100_000, holdMs: 5_000, positions })
-    cluster.clients[0]?.call(
-      { kind: 'watch', node: leader.name, group, query },
-      9_000,
-      (outcome) => {
-        const page = outcome.ok && outcome.kind === 'watch' ? outcome.pages[0] : undefined
-        if (page?.changes.length) counts.push(page.changes.length)
-        poll(page?.upTo ?? after, counts)
-      }
-    )
+    cluster.clients[0]?.call({ kind: 'watch', node: node.name, group, query }, 9_000, (outcome) => {
+      const page = outcome.ok && outcome.kind === 'watch' ? outcome.pages[0] : undefined
+      if (page?.changes.length) counts.push(page.changes.length)
+      poll(page?.upTo ?? after)
+    })
   }
-  const before = state.counter
-  const watch = (): void => poll(before, received[received.push([]) - 1] as number[])
-  watch()
+  poll(from)
+  return counts
+}
+
+test('a watch gets all changes of a chunked write together, after the earlier ones', () => {
+  const [cluster, redis] = start('watch')
+  const { replica, leader } = homeLeader(cluster)
+  const first = replica.state.counter
+  redis.run('set earlier 1')
+  const before = replica.state.counter
+  const received = [watch(cluster, leader, before)]
   cluster.run(500)
   begin(cluster, redis, mset(KEYS, 'new'))
-  watch()
-  cluster.runTo(1_000, () => received.every(({ length }) => length > 0))
-  expect(received).toEqual([[KEYS.length], [KEYS.length]])
+  received.push(watch(cluster, leader, before), watch(cluster, leader, first))
+  cluster.run(1_000)
+  expect(received).toEqual([[KEYS.length], [KEYS.length], [1, KEYS.length]])
+})
+
+longTest('a saved history that is ahead of the state has each change once', () => {
+  const [cluster, redis] = start('history')
+  const { replica, leader, others } = homeLeader(cluster)
+  const follower = others[0] as SimulatedNode
+  const before = replica.state.counter
+  begin(cluster, redis, mset(KEYS, 'new'))
+  cluster.runTo(5_000, () => replica.isReadable)
+  const { host } = follower.server as NodeServer
+  const behind = host.get(replica.group) as Replica
+  expect(behind.isReadable).toBe(false)
+  host.watches.onOpened(behind)
+  host.watches.restoreHistory(
+    behind,
+    leader.server?.host.watches.copyHistory(replica) as HistoryCopy
+  )
+  const received = watch(cluster, follower, before)
+  cluster.run(1_000)
+  expect(received).toEqual([KEYS.length])
+})
+
+longTest('the console notices the chunks that follow its read', () => {
+  const [cluster, redis] = start('console')
+  const { replica, leader } = homeLeader(cluster)
+  const { watches } = (leader.server as NodeServer).host
+  const report = (after: number) =>
+    reportChanges(watches, [replica], {
+      groups: [replica.group],
+      prefix: '{redis:0}',
+      after: [after],
+      limit: 100
+    })
+  const before = replica.state.counter
+  begin(cluster, redis, mset(KEYS, 'new'))
+  const listing = new CachedListing(watches, `{redis:0}${LAST}`)
+  listing.set(replica, { position: before, found: [], next: `k{redis:0}${LAST}!` })
+  expect(listing.get(replica)).toBeDefined()
+  const early = report(before)
+  cluster.runTo(5_000, () => replica.isReadable)
+  const late = report(early.positions[0]?.[1] ?? before)
+  expect.soft([early.changes.length, late.changes.length]).toEqual([0, KEYS.length])
+  expect(listing.get(replica)).toBeUndefined()
 })
 
 test('the pages of a collection are applied in chunks', () => {
@@ -170,3 +226,48 @@ for (const [name, interrupt] of Object.entries(INTERRUPTIONS)) {
     ).toEqual([undefined])
   })
 }
+
+longTest('a chunked write is completed although the disks of the followers are full', () => {
+  const disk = { diskReserveBytes: 512 * 1024, diskLowBytes: 128 * 1024, diskFullBytes: 32 * 1024 }
+  const [cluster, redis] = start('full', { ...disk, segmentBytes: 4_096 })
+  cluster.run(1_000)
+  begin(cluster, redis, mset(MANY, 'new'))
+  const { others } = homeLeader(cluster)
+  for (const node of others) setFreeBytes(node, 0)
+  const isFull = ({ server }: SimulatedNode): boolean => server?.diskMonitor.level === 'full'
+  expect(cluster.runTo(5_000, () => others.every(isFull))).toBe(true)
+  expect(chunksLeft(cluster)).toBeGreaterThan(0)
+  const read = call(cluster, { kind: 'get', key: stored('k599'), consistency: 'strong' })
+  expect(valuesOf(read())).toEqual(['new'])
+})
+
+longTest('waiting reads do not use up the limit of the other partitions', () => {
+  const [cluster, redis] = start('admission')
+  begin(cluster, redis, mset(MANY, 'new'))
+  const get = { kind: 'get', key: stored(LAST), consistency: 'strong' } as const
+  for (let i = 0; i < 1_024; i++) cluster.clients[1]?.call(get, 10_000, () => {})
+  cluster.run(200)
+  call(cluster, { ...get, key: otherKey() })()
+  expect(chunksLeft(cluster)).toBeGreaterThan(0)
+})
+
+longTest('a sweep does not begin before the last chunk', () => {
+  const [cluster, redis] = start('sweep')
+  const { replica } = homeLeader(cluster)
+  const script = "for _, key in ipairs(KEYS) do redis.call('set', key, 'new', 'px', 50) end"
+  begin(cluster, redis, ['eval', script, `${MANY.length}`, ...MANY])
+  cluster.runTo(20_000, () => chunksLeft(cluster) < 10)
+  expect(replica.held.count('chunks')).toBe(0)
+  expect(cluster.runTo(20_000, () => replica.state.databases.expiredCount === MANY.length)).toBe(
+    true
+  )
+})
+
+longTest('between regions, 100 chunks take less time than a request may wait', () => {
+  const cluster = new SimulatedCluster(new Simulator('far'), { ...OPTIONS, nodes: 3, replicas: 3 })
+  cluster.network.knobs.latencyMs = [40, 41]
+  cluster.boot()
+  expect(cluster.runTo(60_000, () => cluster.isHealthy)).toBe(true)
+  begin(cluster, new Connection(cluster), mset(numbered('k', 100), 'new'))
+  expect(cluster.runTo(3_000, () => chunksLeft(cluster) === 0)).toBe(true)
+})

@@ -6,6 +6,7 @@ import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { setFreeBytes, usedBy } from '../harness/disk-space.ts'
 
 // Goal: a full disk affects only writes. Nodes keep running, reading and voting, and shrink their
 // logs. Writes are rejected at once if a majority lacks space, and resume without a restart.
@@ -40,20 +41,6 @@ function startCluster(seed: string, nodes = 3, logs = 4): SimulatedCluster {
     )
   expect(cluster.runTo(10_000, whole)).toBe(true)
   return cluster
-}
-
-function setFreeBytes({ disk, store }: SimulatedNode, bytes: number): void {
-  disk.bytesMax = store.bytesMax = Number.POSITIVE_INFINITY
-  disk.bytesMax = bytes + usedBy(disk)
-  store.bytesMax = bytes + usedBy(store)
-}
-
-function usedBy(of: SimulatedNode['disk'] | SimulatedNode['store']): number {
-  const before = of.bytesMax
-  of.bytesMax = 1e9
-  const used = 1e9 - of.space().freeBytes
-  of.bytesMax = before
-  return used
 }
 
 const levelOf = ({ server }: SimulatedNode): DiskLevel | undefined => server?.diskMonitor.level

@@ -146,5 +146,9 @@ export class Sweeper {
   }
 }
 
+/** Between chunks, the pages of a renamed key look unreferenced, and a deletion would be held. */
 const maySweep = (replica: Replica): boolean =>
-  replica.mayServe && replica.raft.committedInTerm && !replica.isSweepingPaused
+  replica.mayServe &&
+  replica.raft.committedInTerm &&
+  !replica.isSweepingPaused &&
+  replica.isReadable

@@ -36,7 +36,7 @@ export class ActiveRequest implements Responder {
   readonly receivedAt: number
   /** False once the request no longer counts against the admission limits. */
   isAdmitted = true
-  /** What it counts against the limit of parked writes instead. */
+  /** What it counts against the limit of parked requests instead. */
   parkedBytes = 0
   readonly #tracker: RequestTracker
   readonly #isRead: boolean
@@ -75,7 +75,7 @@ export class ActiveRequest implements Responder {
   }
 
   park(): void {
-    if (this.isAdmitted && !this.#isRead) this.#tracker.park(this)
+    if (this.isAdmitted) this.#tracker.park(this)
   }
 
   shedIfLate(now: number): void {

@@ -39,7 +39,7 @@ export const BYTE_BOUNDS: AdmissionBounds = {
  */
 export const PREPARE_EXTRA_BYTES = 2 * COMMAND_BYTES_MAX
 
-/** The limit for writes that wait for a lock or a transaction, and have left the other limits. */
+/** The limit for requests that wait for other writes or locks, and have left the other limits. */
 export const PARKED_BYTES_MAX = 16 * MIB
 export const PARKED_OVERHEAD_BYTES = 1_024
 

@@ -235,7 +235,7 @@ export class RequestHandler implements RequestTracker {
       // With `applied`, the client backs off from this partition only.
       const applied = this.#deps.host.get(active.request.group)?.state.applied.index ?? 0
       const details = { ...OVERLOAD_RETRY, applied }
-      active.respond(rejected('overloaded', 'too many writes wait for transactions', details))
+      active.respond(rejected('overloaded', 'too many requests wait for other writes', details))
       return
     }
     this.#releaseAdmission(active, false)
