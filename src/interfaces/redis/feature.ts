@@ -17,6 +17,12 @@ export type LoadRedis = (onLoaded: (create: (deps: RedisDeps) => RedisService) =
 
 type Use = (service: RedisService) => void
 
+/**
+ * Long enough for a batch that no command may precede. A renewal cannot wait until a slow write has
+ * run again, because its lock would expire.
+ */
+const RENEWAL_WAIT_MS_MAX = 50
+
 /** Runs Redis commands at the leaders of their partitions. Loads their code on first use. */
 export class RedisFeature implements Feature {
   readonly #node: NodeServer
@@ -43,13 +49,24 @@ export class RedisFeature implements Feature {
   serve(active: ActiveRequest, replica: Replica | undefined): boolean {
     if (replica === undefined) return false
     const { kind, body } = active.request
-    if (kind === 'mutate' && operationTypeOf(body) !== 'evaluate') {
-      const submit = (): void => this.#node.requestHandler.mutate(replica, body, active)
-      return this.#service?.leader.postpones(replica, body, submit) ?? false
-    }
+    if (kind === 'mutate' && operationTypeOf(body) !== 'evaluate')
+      return this.#postpones(active, replica)
     if (kind !== 'mutate' && kind !== 'evaluate' && kind !== 'await-keys') return false
     const sender = this.#node.peerLinks.callerOf(active.from)
     this.use(({ leader }) => leader.serve(replica, active.request, active, sender))
+    return true
+  }
+
+  #postpones(active: ActiveRequest, replica: Replica): boolean {
+    const { body } = active.request
+    let isSubmitted = false
+    const submit = (): void => {
+      if (isSubmitted || this.#node.host.isStopped) return
+      isSubmitted = true
+      this.#node.requestHandler.mutate(replica, body, active)
+    }
+    if (!this.#service?.leader.postpones(replica, body, submit)) return false
+    if (operationTypeOf(body) === 'renew') this.#node.deps.timers.after(RENEWAL_WAIT_MS_MAX, submit)
     return true
   }
 

@@ -267,3 +267,26 @@ longTest('the events of a large write take several turns, and the next one waits
       .join()
   )
 })
+
+longTest('a lock is renewed while a slow script runs again and other writes wait', () => {
+  const [cluster, redis] = start('renewals')
+  const [client] = cluster.clients
+  const lock = { key: utf8('{redis:0}lock'), guard: false }
+  const mode = { shared: false, wait: false, owner: '', ttlMs: 1_000 }
+  const acquire = { kind: 'mutate-lock', operation: { type: 'acquire', ...lock, ...mode } } as const
+  const grant = awaitResult<CallOutcome>(cluster, (done) => client?.call(acquire, 5_000, done))
+  const result = grant.ok && grant.kind === 'mutate-lock' ? grant.result : undefined
+  const entries = [{ ...lock, number: result?.type === 'granted' ? result.token : 0 }]
+  const pending = redis.send(copying(10_000))
+  cluster.run(80)
+  put(cluster, 'first', 'changed')
+  const renew = { kind: 'mutate-lock', operation: { type: 'renew', entries } } as const
+  while (pending.reply === undefined) {
+    const sentAt = cluster.sim.now
+    const outcome = awaitResult<CallOutcome>(cluster, (done) => client?.call(renew, 5_000, done))
+    expect(outcome).toMatchObject({ result: { statuses: [{ type: 'held' }] } })
+    expect(cluster.sim.now - sentAt).toBeLessThan(100)
+    cluster.run(20)
+  }
+  expect(pending.reply).toBe(0)
+})
