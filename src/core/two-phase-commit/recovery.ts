@@ -55,6 +55,8 @@ export class Decisions {
   readonly #createdBy = new Map<string, 'create' | 'decide'>()
   /** For each group, the transactions of its COMMITs since its last command of a chunked write. */
   readonly #lastCommits = new Map<GroupId, Set<string>>()
+  /** The transactions with a committed ABORT. A COMMIT that follows one proves nothing. */
+  readonly #aborted = new Set<string>()
 
   /**
    * Call for each command entry in log order. Set `isCommitted` if Raft is known to have committed
@@ -77,7 +79,6 @@ export class Decisions {
   }
 
   #addCommits(group: GroupId, commands: Commands): void {
-    const aborted = new Set<string>()
     for (const command of commandsIn(commands, [
       'commit',
       'abort',
@@ -87,12 +88,12 @@ export class Decisions {
       const { type } = command.operation
       const name = transactionName(command)
       const last = this.#lastCommits.get(group) ?? new Set<string>()
-      if (type === 'abort') aborted.add(name)
+      if (type === 'abort') this.#aborted.add(name)
       else if (type === 'apply-chunk') this.onChunksPending(group)
       else if (type === 'store-chunks') {
         for (const earlier of last) this.#record(earlier, true)
         last.clear()
-      } else if (!aborted.has(name)) this.#lastCommits.set(group, last.add(name))
+      } else if (!this.#aborted.has(name)) this.#lastCommits.set(group, last.add(name))
     }
   }
 

@@ -187,8 +187,9 @@ test.each([
   [true, [COMMIT, STORE_CHUNKS, NEXT_CHUNK, NEXT_CHUNK]],
   [true, [STORE_CHUNKS, COMMIT, NEXT_CHUNK, NEXT_CHUNK, COMMIT]],
   [undefined, [STORE_CHUNKS, COMMIT, NEXT_CHUNK, NEXT_CHUNK, ABORT]],
-  [undefined, [COMMIT, NEXT_CHUNK]]
-])('a COMMIT between chunks proves nothing (%#)', (isCommitted, log) => {
+  [undefined, [COMMIT, NEXT_CHUNK]],
+  [undefined, [ABORT, COMMIT]]
+])('a COMMIT between chunks or after an ABORT proves nothing (%#)', (isCommitted, log) => {
   const decisions = new Decisions()
   for (const operation of log) decisions.add(ANCHOR, entry(operation), true)
   expect(decisions.isCommitted({ session: SESSION, seq: 1 })).toBe(isCommitted)
