@@ -49,7 +49,7 @@ export class FollowerReads {
 
   /** Replies immediately. The reply's `waitMs` carries the staleness. */
   readEventual(replica: Replica, key: Uint8Array, responder: Responder): void {
-    if (!replica.isReadable) {
+    if (!replica.hasState) {
       responder.respond(redirectToLeader(replica))
       return
     }
@@ -58,17 +58,18 @@ export class FollowerReads {
     const answer = ok(replica.state.applied.index, encodeRead(record, now))
     responder.respond({
       ...answer,
-      waitMs: Math.max(this.stalenessMs(replica), this.#intentAgeMs(replica, key))
+      waitMs: Math.max(this.stalenessMs(replica), this.#pendingAgeMs(replica, key))
     })
   }
 
   /**
-   * The age of a transaction's pending write to `key`, or 0 if there is none. It counts as
-   * staleness, because the transaction may have committed at any time since.
+   * The age of a write that may be pending for `key`, or 0 if there is none. It counts as
+   * staleness, because a chunked write has committed, and a transaction may have at any time since.
    */
-  #intentAgeMs({ state }: Replica, key: Uint8Array): number {
+  #pendingAgeMs({ state }: Replica, key: Uint8Array): number {
     const intent = state.transactions.intentOn(key)
-    if (intent === undefined) return 0
+    const { pending } = state.chunks
+    if (intent === undefined) return pending === undefined ? 0 : this.msSince(pending.time)
     probe('replication: an eventual read ignores an intent')
     return this.msSince(intent.part.time)
   }

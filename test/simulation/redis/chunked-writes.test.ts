@@ -38,8 +38,11 @@ const mset = (keys: readonly string[], value: string): string[] => [
 const LIMITS = { redisInlineUnitsMax: 0, redisChunkRowsMax: 1 }
 const OPTIONS = { partitions: PARTITIONS, logs: 1, clients: 2, limits: LIMITS }
 
-function start(name: string, more = {}): [SimulatedCluster, Connection] {
-  const cluster = startCluster(name, 3, 0, { ...OPTIONS, limits: { ...LIMITS, ...more } })
+function start(name: string, more = {}, spares = 0): [SimulatedCluster, Connection] {
+  const cluster = startCluster(name, 3 + spares, spares, {
+    ...OPTIONS,
+    limits: { ...LIMITS, ...more }
+  })
   return [cluster, new Connection(cluster, homeLeader(cluster).others[0])]
 }
 
@@ -83,7 +86,11 @@ test('reads wait for the last chunk, while another partition of the log goes on'
   const { group } = homeLeader(cluster).replica
   const scan = { ...SPAN, reverse: false, keysOnly: false, entriesMax: 100, bytesMax: 100_000 }
   const reads = (['strong', 'session', 'eventual'] as const).map((consistency) => [
-    call(cluster, { kind: 'get', key: stored(LAST), consistency }),
+    call(cluster, {
+      kind: 'get',
+      key: stored(consistency === 'eventual' ? 'k0' : LAST),
+      consistency
+    }),
     call(cluster, { kind: 'scan', group, scan, consistency })
   ])
   const others = cluster.nodes.map((node) => new Connection(cluster, node))
@@ -93,6 +100,16 @@ test('reads wait for the last chunk, while another partition of the log goes on'
   for (const outcomes of reads)
     expect(outcomes.map((wait) => valuesOf(wait()))).toEqual([['new'], KEYS.map(() => 'new')])
   expect(replies.map((reply) => reply.wait())).toEqual(others.flatMap(() => [1, KEYS.length]))
+})
+
+longTest('without a majority, an eventual get is served and counts the write as staleness', () => {
+  const [cluster, redis] = start('eventual')
+  begin(cluster, redis, mset(KEYS, 'new'))
+  const { leader, others } = homeLeader(cluster)
+  for (const node of [leader, others[1]]) node?.kill()
+  const outcome = call(cluster, { kind: 'get', key: stored(LAST), consistency: 'eventual' })()
+  expect(valuesOf(outcome)).toEqual([undefined])
+  expect(outcome.ok && outcome.kind === 'get' && outcome.stalenessMs).toBeGreaterThan(1_000)
 })
 
 test('writes that follow a chunked write are not overwritten by it', () => {
@@ -205,20 +222,34 @@ const INTERRUPTIONS: Record<string, (cluster: SimulatedCluster) => void> = {
     for (const node of cluster.nodes) node.kill()
     cluster.boot()
   },
-  'the log splits': (cluster) => {
+  'a replica moves to a new node': (cluster) => {
+    const spare = cluster.nodes[3]
+    spare?.boot()
+    expect(cluster.runTo(5_000, () => spare?.server?.membership.map?.nodes.length === 4)).toBe(true)
+    cluster.network.knobs.latencyMs = [10, 11]
+    expect(requestChange(cluster, { type: 'drain', node: homeLeader(cluster).leader.name })).toBe(
+      ''
+    )
+    const received = () => spare?.server?.host.get(groupOf(stored('')))?.state.chunks.pending
+    expect(cluster.runTo(20_000, () => received() !== undefined)).toBe(true)
+  },
+  'the log splits and merges': (cluster) => {
+    cluster.network.knobs.latencyMs = [10, 11]
     expect(requestChange(cluster, { type: 'set', settings: { logs: 2 } })).toBe('')
     const replica = cluster.nodes[0]?.server?.host.get(groupOf(stored('')))
     expect(cluster.runTo(9_000, () => replica?.log.states.size === 1)).toBe(true)
+    expect(requestChange(cluster, { type: 'set', settings: { logs: 1 } })).toBe('')
+    expect(cluster.runTo(20_000, () => replica?.log.states.size === 2)).toBe(true)
     expect(replica?.isReadable).toBe(false)
   }
 }
 
 for (const [name, interrupt] of Object.entries(INTERRUPTIONS)) {
   longTest(`a chunked write is completed although ${name}`, () => {
-    const [cluster, redis] = start(name)
+    const [cluster, redis] = start(name, {}, name.includes('new node') ? 1 : 0)
     begin(cluster, redis, mset(MANY, 'new'))
     interrupt(cluster)
-    expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+    expect(cluster.runTo(30_000, () => cluster.isHealthy && chunksLeft(cluster) === 0)).toBe(true)
     expect(new Connection(cluster).run(['exists', ...MANY])).toBe(MANY.length)
     expect(cluster.runTo(20_000, () => cluster.divergence === undefined)).toBe(true)
     expect(
