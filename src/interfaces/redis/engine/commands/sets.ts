@@ -148,7 +148,11 @@ function popMembers(db: Keyspace, key: ByteString, set: Dictionary, count: numbe
     return all
   }
   const positions = distinctPositions(db, set.size, count)
-  if (count > LARGE_POP_MEMBERS) positions.sort((a, b) => a - b)
+  if (count > LARGE_POP_MEMBERS) {
+    const popped = set.removeAt(Uint32Array.from(positions).sort())
+    db.shrank(key, 'set', 'spop', set.size)
+    return popped
+  }
   const members = positions.map((position) => set.at(position)[1])
   remove(db, key, members, 'spop')
   return members

@@ -96,6 +96,16 @@ export class Dictionary {
     return position >= 0
   }
 
+  /** Returns the names that it removes. Requires: the positions exist, and ascend. */
+  removeAt(positions: Iterable<number>): ByteString[] {
+    const names: ByteString[] = []
+    for (const position of positions) {
+      const start = position - names.length
+      names.push((this.#tree.remove(start, start + 1)[0] as DictionaryEntry)[1])
+    }
+    return names
+  }
+
   scan(cursor: number, count: number): ScanPage<DictionaryEntry> {
     if (this.isHashed) return scanByHash(this.#tree, cursor, count)
     return { cursor: 0, items: this.entries() }
