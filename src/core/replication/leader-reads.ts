@@ -8,10 +8,12 @@ import { ok, type ReplyContent, type Responder } from './commands.ts'
 import type { IntentWaits } from './intent-waits.ts'
 import type { ReadIndex } from './read-index.ts'
 import type { ReplicaView } from './replica-view.ts'
+import type { ExpiryPause } from './sweeping/expiry-pause.ts'
 
 interface LeaderReplica extends ReplicaView {
   readonly intentWaits: IntentWaits
   readonly chunkWaits: Pick<ChunkWaits, 'holds'>
+  readonly expiryPause: ExpiryPause
   commitTime(responder: Responder): void
 }
 
@@ -75,7 +77,15 @@ export class LeaderReads {
   /** Reads `key` from the local state without confirming leadership. */
   serve(key: Uint8Array, responder: KeyResponder): void {
     if (this.#waitsForChunks(responder, () => this.serve(key, responder))) return
-    const { state, intentWaits } = this.#replica
+    const { state, intentWaits, expiryPause } = this.#replica
+    if (expiryPause.covers(key)) {
+      expiryPause.wait(() =>
+        this.#replica.mayServe
+          ? this.get(key, responder)
+          : responder.respond(this.#replica.notLeader())
+      )
+      return
+    }
     const old = state.read(key)
     const intent = state.transactions.intentOn(key)
     const mayBeAbsent = old === undefined || intent !== undefined

@@ -38,6 +38,7 @@ import type { Proposal, Proposer } from './proposals.ts'
 import type { ReadIndex } from './read-index.ts'
 import type { LogView, ReplicaView } from './replica-view.ts'
 import { StalenessTracker } from './staleness-tracker.ts'
+import { ExpiryPause } from './sweeping/expiry-pause.ts'
 import type { Write } from './write.ts'
 
 /** The number of entries between saved digests. All replicas save them at the same indexes. */
@@ -86,8 +87,7 @@ export class Replica implements ReplicaView, Proposer {
   log: ReplicaLog
   state: StateMachine
   moves = 0
-  /** Set while a long Redis write relies on the stored rows. */
-  isSweepingPaused = false
+  readonly expiryPause = new ExpiryPause(this)
   /** The last proposal with a command of this partition other than a RESOLVE. */
   lastWrite: Proposal | undefined
   readonly staleness = new StalenessTracker()

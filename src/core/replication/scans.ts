@@ -330,9 +330,10 @@ function readPointOf({ replica, request, consistency }: Scan): ReadPoint {
   const { transactions } = state
   const heldKeys = transactions.holdsAny ? transactions.heldIn(request) : []
   const now = consistency === 'strong' ? clock.now() : clock.peek()
+  const pausedAt = consistency === 'strong' ? replica.expiryPause.since : undefined
   return {
     applied: state.applied.index,
-    time: state.time,
+    time: Math.min(state.time, pausedAt ?? Infinity),
     now,
     heldKeys,
     flushed: state.databases.flushed

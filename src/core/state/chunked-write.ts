@@ -74,9 +74,12 @@ export class ChunkedWrite {
   }
 }
 
-/** Locks are still renewed, so that they do not expire. */
-export const runsBesideChunks = ({ type }: Operation): boolean =>
-  type === 'apply-chunk' || type === 'renew'
+/** Locks are still renewed, and waiting Redis requests are answered, so that neither expires. */
+export function runsBesideChunks(operation: Operation): boolean {
+  if (operation.type === 'store-batch')
+    return operation.reads.length + operation.writes.length === 0
+  return operation.type === 'apply-chunk' || operation.type === 'renew'
+}
 
 /** Throws Malformed. */
 export function checkChunkRow(rowKey: Uint8Array, row: Uint8Array): void {

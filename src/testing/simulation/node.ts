@@ -55,11 +55,13 @@ type Absence = PermanentFault | 'removed'
 export const ABSENCES = ['dead', 'paused', 'cut-off', 'deaf', 'mute', 'hung-disk'] as const
 export type PermanentFault = (typeof ABSENCES)[number]
 
-const loadRedis: LoadRedis = (onLoaded) =>
-  onLoaded(
-    (deps) =>
-      new RedisService(deps, { measure: measureNothing, workers: new SimulatedWorkers(deps) })
-  )
+const loadRedis =
+  (node: SimulatedNode): LoadRedis =>
+  (onLoaded) =>
+    onLoaded((deps) => {
+      const workers = new SimulatedWorkers(deps, () => node.workerDelayMs)
+      return new RedisService(deps, { measure: measureNothing, workers })
+    })
 
 export const addressOf = (name: string): string => `/sim/${name}`
 
@@ -69,6 +71,8 @@ export class SimulatedNode {
   readonly store: SimulatedStore
   /** Clock speed relative to virtual time. A change takes effect at the next boot. */
   clockRate = 1
+  /** How much longer each job of a Redis worker takes. */
+  workerDelayMs = 0
   /** The number of requests to remove this node that were not refused. */
   removalRequests = 0
   /** The highest supported protocol version. Default: the latest. */
@@ -279,7 +283,7 @@ export class SimulatedNode {
       fatal
     })
     // The server of an older build has its features built in.
-    if (this.program === undefined) this.features = addFeatures(this.#server, loadRedis)
+    if (this.program === undefined) this.features = addFeatures(this.#server, loadRedis(this))
     this.clockObserver.onStart(this.#server)
     this.#server.start()
   }

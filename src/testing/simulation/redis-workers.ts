@@ -26,9 +26,11 @@ const ANSWER_MS = 25
  */
 export class SimulatedWorkers implements Workers {
   readonly #node: RedisDeps
+  readonly #delayMs: () => number
   #commands: CommandTable | undefined
 
-  constructor(node: RedisDeps) {
+  constructor(node: RedisDeps, delayMs: () => number) {
+    this.#delayMs = delayMs
     this.#node = node
   }
 
@@ -36,8 +38,8 @@ export class SimulatedWorkers implements Workers {
     const { timers, random } = this.#node
     const answers = new Map<string, Answer>()
     let isCancelled = false
-    const later = (run: () => void): void =>
-      void timers.after(random.below(STEP_MS_MAX), () => isCancelled || run())
+    const later = (run: () => void, delayMs = 0): void =>
+      void timers.after(delayMs + random.below(STEP_MS_MAX), () => isCancelled || run())
     const step = (): void => {
       const reached = this.#evaluate(job, answers)
       later(() => {
@@ -48,7 +50,7 @@ export class SimulatedWorkers implements Workers {
         })
       })
     }
-    later(step)
+    later(step, this.#delayMs())
     return () => {
       isCancelled = true
     }

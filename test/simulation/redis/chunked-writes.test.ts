@@ -302,3 +302,17 @@ longTest('between regions, 100 chunks take less time than a request may wait', (
   begin(cluster, new Connection(cluster), mset(numbered('k', 100), 'new'))
   expect(cluster.runTo(3_000, () => chunksLeft(cluster) === 0)).toBe(true)
 })
+
+longTest('a write may wait for the chunks for longer than its timeout', () => {
+  const [cluster, redis] = start('behind chunks')
+  const other = new Connection(cluster)
+  other.run('set counter 0')
+  begin(cluster, redis, mset(numbered('k', 400), 'new'))
+  cluster.network.knobs.latencyMs = [150, 151]
+  const queued = other.send('incr counter')
+  cluster.run(11_000)
+  expect([queued.reply, chunksLeft(cluster) > 0]).toEqual([undefined, true])
+  cluster.network.knobs.latencyMs = [1, 2]
+  cluster.runTo(120_000, () => chunksLeft(cluster) === 0)
+  expect([queued.wait(), other.run('get counter')]).toEqual([1, '1'])
+})

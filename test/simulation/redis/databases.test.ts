@@ -82,7 +82,7 @@ longTest('a listing after a flush does not read the flushed keys', () => {
   const { replica } = homeLeader(cluster)
   // One page of a scan would include all rows that are only in memory.
   cluster.run(3_000)
-  replica.isSweepingPaused = true
+  replica.expiryPause.begin(Infinity)
   redis.pipeline(['flushdb', 'mset key5 1 key55 1 key999 1 z 1 {t} 1', 'del key55', 'set y 1 px 1'])
   cluster.run(50)
   const stats = cluster.nodes[0]?.server?.requestLog.stats.self.kinds

@@ -290,3 +290,41 @@ longTest('a lock is renewed while a slow script runs again and other writes wait
   }
   expect(pending.reply).toBe(0)
 })
+
+longTest('no listing and no other interface misses a key that a slow script then renews', () => {
+  const [cluster, redis] = start('renewed lock')
+  redis.pipeline([['rpush', 'lock:list', ...numbered('item', 200)], 'pexpire lock:list 2000'])
+  redis.run('set lock mine px 2000')
+  const script = `redis.call('persist', 'lock')
+    redis.call('rpush', 'lock:list', 'last')
+    redis.call('persist', 'lock:list')
+    return #redis.call('get', 'large')`
+  homeLeader(cluster).leader.workerDelayMs = 6_000
+  const pending = redis.send(['eval', script, '0'])
+  // By now, a ticket has been logged, so the log's time is after the expiry.
+  cluster.run(4_000)
+  const listing = new Connection(cluster).send('keys lock*')
+  let read: CallOutcome | undefined
+  const get = { kind: 'get', key: utf8('{redis:0}lock'), consistency: 'strong' } as const
+  cluster.nodes[0]?.server?.call(get, { timeoutMs: 30_000 }, (outcome) => {
+    read = outcome
+  })
+  expect([pending.reply, pending.wait()]).toEqual([undefined, LARGE_BYTES])
+  expect(redis.pipeline(['llen lock:list', 'lindex lock:list 70'])).toEqual([201, 'item70'])
+  expect(listing.wait()).toEqual(['lock', 'lock:list'])
+  cluster.runTo(5_000, () => read !== undefined)
+  expect(read).toMatchObject({ record: { value: utf8('mine') } })
+})
+
+longTest('a blocking pop that outlasts its wait loses no elements', () => {
+  const limits = { redisInlineUnitsMax: 50_000 }
+  const cluster = startCluster('slow pop', 1, 0, { partitions: 1, replicas: 1, limits })
+  const [redis, other] = [new Connection(cluster), new Connection(cluster)]
+  const items = numbered('item', 3_000)
+  other.run(['rpush', 'source', ...items])
+  const popped = redis.block('blmpop 0 1 list left count 3000')
+  homeLeader(cluster).leader.workerDelayMs = 22_000
+  other.run('rename source list')
+  cluster.run(20_000)
+  expect(popped.wait()).toEqual(['list', items])
+})

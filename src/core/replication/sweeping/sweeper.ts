@@ -150,5 +150,5 @@ export class Sweeper {
 const maySweep = (replica: Replica): boolean =>
   replica.mayServe &&
   replica.raft.committedInTerm &&
-  !replica.isSweepingPaused &&
+  replica.expiryPause.since === undefined &&
   replica.isReadable

@@ -66,9 +66,11 @@ export function answerFromSession({ state }: Replica, { id, responder }: Queued)
 
 /** Whether the request must get an answer before it times out, and its sender can repeat calls. */
 export function needsEarlyAnswer(request: Queued, now: number): boolean {
-  const { program, receivedAt, timeoutMs } = request
-  return program.reservedBytes !== undefined && now - receivedAt >= WAITING_SHARE * timeoutMs
+  return request.program.reservedBytes !== undefined && isAnswerDue(request, now)
 }
+
+export const isAnswerDue = ({ receivedAt, timeoutMs }: Queued, now: number): boolean =>
+  now - receivedAt >= WAITING_SHARE * timeoutMs
 
 /**
  * Answers a request without running its calls, so that the sender repeats them with a new timeout.

@@ -151,7 +151,7 @@ export class LeaderService {
       // Damage may have interrupted a batch, after which the queue never becomes idle.
       const isDone = replica.damage !== undefined || (!replica.mayServe && writes.isIdle)
       if (!isDone) continue
-      writes.pause.end()
+      replica.expiryPause.end()
       this.#partitions.delete(replica)
     }
   }
@@ -162,7 +162,7 @@ export class LeaderService {
       const hasRows = query.mode === 'heads' || query.pages.length > 0
       const key = (hasRows && query.storedKeys[0]) || ''
       const fetch = (paced: Responder): void =>
-        fetchRows(replica, this.#partition(replica).writes.pause, query, paced)
+        fetchRows(replica, replica.expiryPause, query, paced)
       replica.leaderReads.confirm(responder, () => this.#pace(replica, responder, key, fetch))
     } else if (query.type === 'count') answerCount(this.#deps, replica, responder)
     else if (query.type === 'new-keys') this.#newKeys.answer(replica, query, responder)
@@ -201,8 +201,8 @@ export class LeaderService {
     let time: number | undefined
     let expired: Set<ByteString> | undefined
     const evaluate = (paced: Responder): void => {
-      const { times, writes } = this.#partition(replica)
-      const source = new LocalRows(replica, true, time, writes.pause)
+      const { times } = this.#partition(replica)
+      const source = new LocalRows(replica, true, time, replica.expiryPause)
       const inlineUnitsMax = this.#mayReturn(program) ? deps.inlineUnitsMax : undefined
       const options = { source, layout, times, isReadOnly: true, inlineUnitsMax }
       const evaluation = new Evaluation(deps, options)

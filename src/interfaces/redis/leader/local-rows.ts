@@ -3,11 +3,11 @@ import { toBytes } from '../../../client/redis/byte-string.ts'
 import { ELSEWHERE } from '../../../client/redis/call.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import type { ExpiryPause } from '../../../core/replication/sweeping/expiry-pause.ts'
 import { type KeyRecord, unlessExpired } from '../../../core/state/keys.ts'
 import type { Head } from '../engine/rows.ts'
 import { interrupt } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
-import type { ExpiryPause } from './expiry-pause.ts'
 
 /** Supplies an evaluation with rows from the applied state of a local replica. */
 export class LocalRows implements RowSource {

@@ -7,12 +7,12 @@ import type { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { redisKeyOf } from '../../../client/redis/key-layout.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import type { ExpiryPause } from '../../../core/replication/sweeping/expiry-pause.ts'
 import type { KeyChange } from '../../../core/state/keys.ts'
 import { changedKey } from '../../../core/state/keys.ts'
 import { Interruption } from '../evaluation/context.ts'
 import type { FetchedKey } from '../evaluation/fetched-rows.ts'
 import type { AsyncRows, LongResult } from '../long-calls/long-call.ts'
-import type { ExpiryPause } from './expiry-pause.ts'
 import { LocalRows } from './local-rows.ts'
 
 const ANSWER_BYTES_TARGET = 2 * 1024 * 1024

@@ -8,6 +8,7 @@ import type { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { errorReply } from '../../../client/redis/reply.ts'
 import type { ReplyContent } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import type { ExpiryPause } from '../../../core/replication/sweeping/expiry-pause.ts'
 import { newSeed } from '../evaluation/evaluation.ts'
 import type { TimeSequence } from '../evaluation/time-sequence.ts'
 import { excessText } from '../evaluation/write-limits.ts'
@@ -22,13 +23,13 @@ import {
   answerEarly,
   answerOf,
   type Effect,
+  isAnswerDue,
   logBatch,
   NO_EFFECT,
   needsEarlyAnswer
 } from './batch-log.ts'
-import type { ExpiryPause } from './expiry-pause.ts'
 import { LongWriteRows } from './long-write-rows.ts'
-import type { Queued } from './write-request.ts'
+import { endsWait, type Queued } from './write-request.ts'
 
 export type LongWriteEnd =
   /** The call must run again, or wait for an element. */
@@ -153,6 +154,19 @@ export class LongWrite {
         ticket.expiresAt = this.#deps.clock.monotonic() + RETURN_MS_MAX
       })
     }
+  }
+
+  /**
+   * A blocked call has no ticket. If its sender has stopped waiting and would soon time out, the
+   * call must not take effect, because nobody would receive the popped elements.
+   */
+  endIfWithdrawn(queue: readonly Queued[], now: number): void {
+    const { name, waits } = this.#request
+    const isEnd = (one: Queued): boolean =>
+      one.name === name && endsWait(one) && isAnswerDue(one, now)
+    if (!waits || this.#isFinishing || !queue.some(isEnd)) return
+    this.#cancel()
+    this.#owner.onEnded({ type: 'abandoned' })
   }
 
   /** Does nothing until there is both a result and a request for it. */

@@ -112,6 +112,7 @@ export class NewKeys {
     const now = replica.clock.peek()
     const keys: ByteString[] = []
     for (const key of sorted.slice(0, count)) {
+      if (replica.expiryPause.covers(toBytes(key))) return undefined
       const record = replica.state.read(toBytes(key))
       if (record === undefined) continue
       // A scan commits this expiry before it omits the key.

@@ -4,12 +4,12 @@ import { ELSEWHERE } from '../../../client/redis/call.ts'
 import { encodeOutcomes, type Program, type Query } from '../../../client/redis/messages.ts'
 import { ok, type ReplyContent, type Responder } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import type { ExpiryPause } from '../../../core/replication/sweeping/expiry-pause.ts'
 import { runUnlessDamaged } from '../../../core/state/damage.ts'
 import { unlessExpired } from '../../../core/state/keys.ts'
 import type { Evaluation } from '../evaluation/evaluation.ts'
 import { ABSENT_KEY, encodeFetchedRows, type FetchedKey } from '../evaluation/fetched-rows.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf, wantsLookups } from './batch.ts'
-import type { ExpiryPause } from './expiry-pause.ts'
 import { headOf } from './local-rows.ts'
 
 type Fetch = Extract<Query, { readonly type: 'fetch' }>

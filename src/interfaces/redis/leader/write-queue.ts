@@ -27,10 +27,10 @@ import {
   needsEarlyAnswer
 } from './batch-log.ts'
 import { BlockedWrites } from './blocked-writes.ts'
-import { ExpiryPause } from './expiry-pause.ts'
 import { LocalRows } from './local-rows.ts'
 import { LongWrite, type LongWriteEnd } from './long-write.ts'
 import type { Queued, WriteRequest } from './write-request.ts'
+import { endsWait } from './write-request.ts'
 
 export interface WriteQueueDeps extends LongCallDeps {
   readonly host: { readonly isStopped: boolean }
@@ -62,7 +62,6 @@ const STORED_REPLY_BYTES_MAX = 1024 * 1024
  * was told that nothing happened. A slow call runs in a worker, as a batch of its own.
  */
 export class WriteQueue {
-  readonly pause: ExpiryPause
   readonly #replica: Replica
   readonly #deps: WriteQueueDeps
   /** The key layout of the latest batch. All requests in a batch must assume the same layout. */
@@ -84,7 +83,6 @@ export class WriteQueue {
 
   constructor(replica: Replica, deps: WriteQueueDeps, layout: KeyLayout, times: TimeSequence) {
     this.#replica = replica
-    this.pause = new ExpiryPause(replica)
     this.#blocked = new BlockedWrites(replica, deps)
     this.#times = times
     this.#deps = deps
@@ -140,17 +138,20 @@ export class WriteQueue {
   }
 
   tick(now: number): void {
+    const replica = this.#replica
     this.#long?.tick(now)
-    if (this.#long !== undefined) this.#answerBehind(this.#long, now)
+    this.#long?.endIfWithdrawn(this.#queue, now)
+    if (this.#long !== undefined || (replica.mayServe && !replica.isReadable))
+      this.#answerBehind(now)
     this.#blocked.tick(now)
   }
 
-  /** Keeps the requests behind a long write from timing out with an unknown outcome. */
-  #answerBehind(long: LongWrite, now: number): void {
+  /** Keeps the requests behind a long write, or behind its chunks, from timing out. */
+  #answerBehind(now: number): void {
     for (const request of this.#queue.splice(0)) {
       if (!this.#mustRun(request, now)) continue
-      const endsWait = request.waits && request.program.runs.length === 0
-      if (long.allowsEarlyAnswer(request) && (endsWait || needsEarlyAnswer(request, now))) {
+      const isAllowed = this.#long?.allowsEarlyAnswer(request) ?? true
+      if (isAllowed && (endsWait(request) || needsEarlyAnswer(request, now))) {
         this.#blocked.endEarlierCopy(request)
         answerEarly(this.#replica, request, [])
       } else this.#queue.push(request)
@@ -206,7 +207,7 @@ export class WriteQueue {
   }
 
   #endBatch(): void {
-    if (this.#long !== undefined) this.pause.end()
+    if (this.#long !== undefined) this.#replica.expiryPause.end()
     this.#long = undefined
     this.#isBusy = false
     this.#schedule()
@@ -323,7 +324,7 @@ export class WriteQueue {
       replica: this.#replica,
       layout: this.#layout,
       times: this.#times,
-      pause: this.pause,
+      pause: this.#replica.expiryPause,
       postponeOthers: () => this.#postponeOthers(),
       onEnded: (end: LongWriteEnd) => this.#onLongEnded(end)
     }

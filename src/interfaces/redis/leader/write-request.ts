@@ -32,3 +32,7 @@ export interface Queued extends WriteRequest {
   /** How often a worker has begun to evaluate that call. */
   longAttempts: number
 }
+
+/** Whether the sender of a blocked call has stopped waiting. */
+export const endsWait = ({ waits, program }: WriteRequest): boolean =>
+  waits && program.runs.length === 0

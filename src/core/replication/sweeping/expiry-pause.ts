@@ -1,15 +1,16 @@
-import type { Replica } from '../../../core/replication/replica.ts'
+import { sectionOfKey } from '../../../base/protocol/evaluation/databases.ts'
+import type { ReplicaView } from '../replica-view.ts'
 
 /**
- * Lets a long write use the keys as of one moment, although some expire before it commits.
- * Meanwhile they are not swept, and a Redis read waits instead of finding them absent.
+ * Lets a long Redis write use the keys as of one moment, although some expire before it commits.
+ * Meanwhile nothing is swept, and a strong read waits instead of finding a Redis key absent.
  */
 export class ExpiryPause {
-  readonly #replica: Replica
+  readonly #replica: ReplicaView
   #since: number | undefined
   readonly #waiting: (() => void)[] = []
 
-  constructor(replica: Replica) {
+  constructor(replica: ReplicaView) {
     this.#replica = replica
   }
 
@@ -20,18 +21,16 @@ export class ExpiryPause {
 
   begin(time: number): void {
     this.#since = time
-    this.#replica.isSweepingPaused = true
   }
 
   end(): void {
     this.#since = undefined
-    this.#replica.isSweepingPaused = false
     for (const retry of this.#waiting.splice(0)) retry()
   }
 
-  /** Whether the key has expired during the pause. */
+  /** Whether this is a Redis key that has expired during the pause. */
   covers(key: Uint8Array): boolean {
-    if (this.#since === undefined) return false
+    if (this.#since === undefined || sectionOfKey(key) === undefined) return false
     const { state, clock } = this.#replica
     return (state.transactions.read(key, this.#since)?.expiresAt ?? Infinity) <= clock.peek()
   }
