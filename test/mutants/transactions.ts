@@ -217,8 +217,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/follower-reads.ts',
-        from: 'this.#intentAgeMs(replica, key)',
-        to: 'Math.min(0, this.#intentAgeMs(replica, key))'
+        from: 'this.#pendingAgeMs(replica, key)',
+        to: 'Math.min(0, this.#pendingAgeMs(replica, key))'
       }
     ]
   },
