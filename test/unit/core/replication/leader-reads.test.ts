@@ -19,8 +19,10 @@ test('a former leader rejects the read of an expired key', () => {
     notLeader: () => rejected('not_leader', 'not the leader'),
     commitTime: () => void timeCommits++,
     clock: { now: () => 1_000 },
+    expiryPause: { covers: () => false },
     state: {
       time: 1_000,
+      chunks: {},
       applied: { index: 7, term: 1 },
       read: () => undefined,
       absentSince: () => 0,

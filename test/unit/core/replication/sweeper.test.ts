@@ -31,6 +31,8 @@ class Group {
     const replica = {
       group: 1,
       mayServe: true,
+      isReadable: true,
+      expiryPause: {},
       raft: { committedInTerm: true },
       clock: { peek: () => NOW },
       state: {
