@@ -98,7 +98,7 @@ const at = (sorted: readonly number[], share: number): number =>
 test('sheds a tenfold overload, serves the rest in time and recovers', () => {
   const cluster = startCluster('overload')
   for (const { disk } of cluster.nodes) disk.syncDelayMs = 150
-  const load = new Load(cluster, 3_000)
+  const load = new Load(cluster, 4_000)
   cluster.run(scaled(2_000, 4_000))
   for (const { server } of cluster.nodes) {
     expect(server?.requestHandler.inFlight).toBeLessThan(2_048)
