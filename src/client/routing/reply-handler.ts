@@ -14,7 +14,8 @@ import {
   mayApply,
   NO_NODES,
   rejectionFailure,
-  type SentRequest
+  type SentRequest,
+  unknownOutcome
 } from './call.ts'
 import type { Dispatcher } from './dispatch.ts'
 import type { Fetcher, RouterDeps } from './map-refresh.ts'
@@ -169,7 +170,14 @@ export class ReplyHandler {
     if (isMutation(call)) call.inDoubt = true
     call.rejection = reply
     if (route.leader === node) this.#deps.leaders.invalidate(route, node)
-    this.#dispatcher.retryLater(call, now)
+    if (!this.#endsPoll(call, now)) this.#dispatcher.retryLater(call, now)
+  }
+
+  /** A poll of a blocked Redis command may pop an element, so its owner must learn of any doubt. */
+  #endsPoll(call: Call, now: number): boolean {
+    if (call.operation.kind !== 'await-keys') return false
+    this.#dispatcher.fail(call, unknownOutcome('a poll got no result'), now)
+    return true
   }
 
   onLinkDown(node: NodeId, now: number): void {
@@ -188,6 +196,7 @@ export class ReplyHandler {
     this.#dispatcher.dropCopy(call, route, copy)
     probe('routing: a link closes with requests in flight')
     if (isMutation(call)) call.inDoubt = true
+    if (this.#endsPoll(call, now)) return
     if (call.state === 'sent' && call.copies.length === 0) this.#dispatcher.send(call, route, now)
   }
 

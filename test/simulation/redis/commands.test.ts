@@ -322,3 +322,14 @@ describe.each([
     expect(c.run('dbsize')).toBe(0)
   })
 })
+
+test('a blocked command outlasts the expiry of its session', () => {
+  const stateLimits = { indexWindow: 5, unusedMsMin: 50 }
+  const small = startCluster('expired wait', 3, 0, { partitions: 1, stateLimits })
+  const producer = new Connection(small)
+  const popped = new Connection(small, homeLeader(small).others[0]).block('blpop queue 0')
+  for (let i = 0; i < 20; i++) producer.run('incr counter')
+  expect(producer.run('rpush queue 1 2')).toBe(2)
+  expect(popped.wait()).toEqual(['queue', '1'])
+  expect(producer.run('lrange queue 0 -1')).toEqual(['2'])
+})

@@ -1,10 +1,13 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { type Call, completed, type Outcome, type Waiting } from '../../../client/redis/call.ts'
 import { decodeOutcomes, encodeQuery, type Query } from '../../../client/redis/messages.ts'
 import { decodeAnswer } from '../../../client/redis/remote-call.ts'
 import { unknownOutcome } from '../../../client/routing/call.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
+import { REJECTION_MESSAGES } from '../../../core/replication/commands.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { CALL_OPTIONS, failureReply, groupBy } from './partition-client.ts'
 import type { Lease } from './session-pool.ts'
@@ -38,6 +41,8 @@ export class LeaderWait implements Wait {
   readonly #lease: Lease
   readonly #done: OnWaitEnded
   #isPolling = true
+  /** Whether a poll has failed, and so may have taken effect. */
+  #isInDoubt = false
   #cancelPoll: Cancel = () => {}
 
   constructor(deps: ExecutorDeps, blocked: BlockedCall, done: OnWaitEnded) {
@@ -64,10 +69,22 @@ export class LeaderWait implements Wait {
     const { group, call } = this.#blocked
     this.#cancelPoll = this.#deps.client.poll(group, this.#query([[call]]), (outcome) => {
       if (!this.#isPolling) return
-      if (!outcome.ok) this.#deps.context.timers.after(RETRY_MS, () => this.#poll())
+      if (!outcome.ok) this.#onPollFailed(outcome.failure)
       else if (outcome.body.length === 0) this.#poll()
       else this.#finish(outcome)
     })
+  }
+
+  #onPollFailed({ message }: Failure): void {
+    if (message === REJECTION_MESSAGES.session_expired && !this.#isInDoubt) {
+      probe('redis: a blocked call begins again because its session has expired')
+      this.#isPolling = false
+      this.#lease.release()
+      this.#done(undefined)
+      return
+    }
+    this.#isInDoubt = true
+    this.#deps.context.timers.after(RETRY_MS, () => this.#poll())
   }
 
   #query(runs: readonly (readonly Call[])[]): Query {
