@@ -33,6 +33,13 @@ function isNeededByReads({ kind, data }: Entry): boolean {
   )
 }
 
+function holdsForMajority(log: LogView, condition: (node: NodeId) => boolean): boolean {
+  const { configuration } = log.raft
+  return isQuorum(voterSetsOf(configuration), (voter) =>
+    configuration.members.some(({ replica, node }) => replica === voter && condition(node))
+  )
+}
+
 /**
  * Rejects a write unless the leader and a majority of the voters have disk space. If only the
  * leader lacks space, the reply is `not_leader`. Cluster changes are always accepted.
@@ -48,14 +55,12 @@ export function diskSpaceRejection(
     const level = diskSpace.levelOf(node)
     return level === 'ok' || (level === 'low' && space === 'frees')
   }
-  const { configuration } = log.raft
-  const voters = configuration.members.filter(({ voter }) => voter)
-  const withSpace = voters.filter(({ node }) => hasSpace(node)).map((member) => member.replica)
-  const isMajority = isQuorum(voterSetsOf(configuration), (voter) => withSpace.includes(voter))
+  const isMajority = holdsForMajority(log, hasSpace)
   const ownNode = log.nodeOf(log.id)
   if (isMajority && ownNode !== undefined && hasSpace(ownNode)) return undefined
   if (isMajority) return rejected('not_leader', 'the disk of this node is almost full')
-  const lacking = voters.length - withSpace.length
+  const voters = log.raft.configuration.members.filter(({ voter }) => voter)
+  const lacking = voters.filter(({ node }) => !hasSpace(node)).length
   const disks = `${lacking} of the ${voters.length} disks of this partition`
   const advice =
     space === 'frees'
@@ -66,8 +71,9 @@ export function diskSpaceRejection(
 
 /**
  * Whether a follower must drop an append because its disk is full or its store is backlogged. If
- * the leader's disk is full too, the follower catches up using its disk reserve, so that it can
- * become leader. This takes limited space, because a leader with a full disk accepts no writes.
+ * the leader's disk is full too, or no majority has space, the follower catches up using its disk
+ * reserve. It can then become leader, and no uncommitted entry blocks the ones that reads need.
+ * This takes limited space, because the leader accepts no writes in either case.
  */
 export function mustDropAppend(log: LogView, message: Message, diskSpace: DiskSpace): boolean {
   const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged
@@ -75,6 +81,7 @@ export function mustDropAppend(log: LogView, message: Message, diskSpace: DiskSp
   if (message.entries.every(isNeededByReads)) return false
   if (diskSpace.level !== 'full') return true
   const leader = log.nodeOf(message.from)
-  if (leader === undefined || diskSpace.levelOf(leader) !== 'full') return true
+  const hasSpace = (node: NodeId): boolean => diskSpace.levelOf(node) !== 'full'
+  if (leader === undefined || (hasSpace(leader) && holdsForMajority(log, hasSpace))) return true
   return message.entries.reduce((sum, { data }) => sum + data.length, 0) > diskSpace.spareBytes
 }

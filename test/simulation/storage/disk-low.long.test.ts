@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
@@ -187,7 +188,23 @@ test('a node with a low disk drops the entries kept for lagging followers', () =
   expect(cluster.runTo(3_000, () => Math.max(...logs()) < 3 * LIMITS.segmentBytes)).toBe(true)
 })
 
-test('many reads of expired keys in a shared log succeed although its followers are full', () => {
+/** Each gives the leader an entry that the time updates of later reads would have to wait for. */
+const PENDING: Readonly<Record<string, (cluster: SimulatedCluster) => void>> = {
+  nothing: () => {},
+  'a write': (cluster) => {
+    // The followers find their disks full before the leader hears of it.
+    for (const { server } of cluster.nodes) server?.diskMonitor.tick()
+    request(cluster, 'put', 'k100')
+  },
+  'a split': (cluster) => {
+    cluster.run(1_500)
+    const change = { type: 'set', settings: { logs: 4 } } as const
+    const operation = { type: 'change-cluster', change } as const
+    cluster.clients[0]?.call({ kind: 'mutate', group: SYSTEM_GROUP, operation }, 2_000, () => {})
+  }
+}
+
+test.each(Object.keys(PENDING))('expired keys are read with full followers, after %s', (name) => {
   const cluster = startCluster('expired', 3, 1)
   const client = cluster.clients[0] as SimulatedClient
   const keys = Array.from({ length: 12 }, (_, i) => utf8(`k${i}`))
@@ -200,6 +217,7 @@ test('many reads of expired keys in a shared log succeed although its followers 
   cluster.run(500)
   for (const node of cluster.nodes)
     if (!node.server?.host.get(1)?.isLeader) setFreeBytes(node, 20 * KIB)
+  PENDING[name]?.(cluster)
   cluster.run(4_000)
   const outcomes: boolean[] = []
   for (const key of keys)
