@@ -45,8 +45,13 @@ export interface Responder {
   /**
    * Call when the request may wait long for another transaction. It then stops counting
    * against the node's admission limits, or is rejected if too many wait, so check `isExpired`.
+   * With `mustRun`, it keeps counting instead of being rejected.
    */
-  park?(): void
+  park?(options?: ParkOptions): void
+}
+
+export interface ParkOptions {
+  readonly mustRun: boolean
 }
 
 /** Parks the request, and returns whether it still waits. */

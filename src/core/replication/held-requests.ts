@@ -20,6 +20,8 @@ interface Causes {
   readonly backup: undefined
   /** The last chunk of a large write. */
   readonly chunks: undefined
+  /** The end of a slow write, which may renew an expired key. */
+  readonly expiry: undefined
   /** The next command, with which a RESOLVE can share a log entry. */
   readonly entry: undefined
 }
@@ -43,7 +45,7 @@ export interface Blockage {
 
 /**
  * The requests that the leader of a partition holds back, in one queue for each cause. IntentWaits,
- * LockWaits, WritePause and ChunkWaits decide when a wait begins and ends.
+ * LockWaits, WritePause, ChunkWaits and ExpiryPause decide when a wait begins and ends.
  */
 export class HeldRequests {
   readonly #group: GroupId
@@ -54,9 +56,10 @@ export class HeldRequests {
     locks: new Map(),
     backup: new Map(),
     chunks: new Map(),
+    expiry: new Map(),
     entry: new Map()
   }
-  readonly #counts = { transactions: 0, locks: 0, backup: 0, chunks: 0, entry: 0 }
+  readonly #counts = { transactions: 0, locks: 0, backup: 0, chunks: 0, expiry: 0, entry: 0 }
 
   constructor(group: GroupId, now: () => number) {
     this.#group = group
@@ -113,7 +116,7 @@ export class HeldRequests {
 
   /** Drops the requests that have ended, and parks the others. Call it at each tick. */
   dropExpired(): void {
-    for (const reason of ['transactions', 'locks', 'backup', 'chunks'] as const) {
+    for (const reason of ['transactions', 'locks', 'backup', 'chunks', 'expiry'] as const) {
       if (this.#counts[reason] === 0) continue
       const now = this.#now()
       for (const [name, queue] of this.#queues[reason]) {

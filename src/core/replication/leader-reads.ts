@@ -79,11 +79,7 @@ export class LeaderReads {
     if (this.#waitsForChunks(responder, () => this.serve(key, responder))) return
     const { state, intentWaits, expiryPause } = this.#replica
     if (expiryPause.covers(key)) {
-      expiryPause.wait(() =>
-        this.#replica.mayServe
-          ? this.get(key, responder)
-          : responder.respond(this.#replica.notLeader())
-      )
+      expiryPause.wait(responder, () => this.get(key, responder))
       return
     }
     const old = state.read(key)

@@ -300,6 +300,7 @@ export class Scans {
         mark = markOf(record?.lease, request)
       },
       respond: (answer) => responder.respond(singleKeyPage(answer, { key, ...mark }, request)),
+      park: () => responder.park?.(),
       isExpired: (now) => responder.isExpired(now)
     })
   }

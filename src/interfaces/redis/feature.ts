@@ -65,7 +65,7 @@ export class RedisFeature implements Feature {
       isSubmitted = true
       this.#node.requestHandler.mutate(replica, body, active)
     }
-    if (!this.#service?.leader.postpones(replica, body, submit)) return false
+    if (!this.#service?.leader.postpones(replica, body, { responder: active, submit })) return false
     if (operationTypeOf(body) === 'renew') this.#node.deps.timers.after(RENEWAL_WAIT_MS_MAX, submit)
     return true
   }

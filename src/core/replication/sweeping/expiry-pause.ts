@@ -1,4 +1,5 @@
 import { sectionOfKey } from '../../../base/protocol/evaluation/databases.ts'
+import type { Responder } from '../commands.ts'
 import type { ReplicaView } from '../replica-view.ts'
 
 /**
@@ -8,7 +9,6 @@ import type { ReplicaView } from '../replica-view.ts'
 export class ExpiryPause {
   readonly #replica: ReplicaView
   #since: number | undefined
-  readonly #waiting: (() => void)[] = []
 
   constructor(replica: ReplicaView) {
     this.#replica = replica
@@ -25,7 +25,7 @@ export class ExpiryPause {
 
   end(): void {
     this.#since = undefined
-    for (const retry of this.#waiting.splice(0)) retry()
+    this.#replica.held.release('expiry')
   }
 
   /** Whether this is a Redis key that has expired during the pause. */
@@ -35,7 +35,10 @@ export class ExpiryPause {
     return (state.transactions.read(key, this.#since)?.expiresAt ?? Infinity) <= clock.peek()
   }
 
-  wait(retry: () => void): void {
-    this.#waiting.push(retry)
+  wait(responder: Responder, retry: () => void): void {
+    const replica = this.#replica
+    const resume = (): void => (replica.mayServe ? retry() : responder.respond(replica.notLeader()))
+    replica.held.hold('expiry', '', undefined, { responder, resume })
+    responder.park?.()
   }
 }

@@ -1,6 +1,11 @@
 import type { Request } from '../../../base/protocol/request.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
-import { type ReplyContent, type Responder, rejected } from '../../replication/commands.ts'
+import {
+  type ParkOptions,
+  type ReplyContent,
+  type Responder,
+  rejected
+} from '../../replication/commands.ts'
 
 /** Handling this many body bytes costs about as much as one small request. */
 const BYTES_PER_WEIGHT = 16 * 1024
@@ -12,7 +17,7 @@ export type Respond = (answer: ReplyContent) => void
 export interface RequestTracker {
   /** Called once per request, before its reply is sent. */
   onFinished(active: ActiveRequest, answer: ReplyContent): void
-  park(active: ActiveRequest): void
+  park(active: ActiveRequest, mustRun: boolean): void
 }
 
 interface Arrival {
@@ -74,8 +79,8 @@ export class ActiveRequest implements Responder {
     if (!this.#isCancelled) respond(answer)
   }
 
-  park(): void {
-    if (this.isAdmitted) this.#tracker.park(this)
+  park(options?: ParkOptions): void {
+    if (this.isAdmitted) this.#tracker.park(this, options?.mustRun ?? false)
   }
 
   shedIfLate(now: number): void {

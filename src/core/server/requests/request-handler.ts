@@ -229,9 +229,10 @@ export class RequestHandler implements RequestTracker {
     this.#releaseAdmission(active, hadWaited && code === '')
   }
 
-  park(active: ActiveRequest): void {
+  park(active: ActiveRequest, mustRun: boolean): void {
     if (this.#limiterOf(active.request) === undefined) return
     if (this.#parkedBytes >= PARKED_BYTES_MAX) {
+      if (mustRun) return
       // With `applied`, the client backs off from this partition only.
       const applied = this.#deps.host.get(active.request.group)?.state.applied.index ?? 0
       const details = { ...OVERLOAD_RETRY, applied }

@@ -39,6 +39,12 @@ export const REQUEST_BYTES_TARGET = 512 * 1024
  * Applying a write with such a reply, decoding it and delivering it each get a turn of their own.
  */
 const OWN_TURN_BYTES_MIN = 1024 * 1024
+/**
+ * While a partition owes this many answers, further calls gather until one arrives, for at most
+ * GATHER_MS_MAX. Otherwise a slow partition would take all of the router's 1,024 slots.
+ */
+const UNANSWERED_MAX = 128
+const GATHER_MS_MAX = 100
 const TEMPORARY_CODES = new Set(['unavailable', 'timeout', 'overloaded', 'contention', 'closed'])
 
 /** Consecutive calls of one connection for one partition. */
@@ -68,6 +74,7 @@ interface ClientDeps {
 }
 
 interface OpenRequest {
+  readonly slot: number
   readonly group: GroupId
   readonly isReadOnly: boolean
   readonly runs: Run[]
@@ -86,6 +93,9 @@ export class PartitionClient {
   readonly #options: RequestOptions
   /** The requests not yet sent, by the result of `#slotOf`. */
   #open = new Map<number, OpenRequest>()
+  /** The requests that wait because of UNANSWERED_MAX, and the unanswered counts, both by slot. */
+  readonly #gathering = new Map<number, OpenRequest>()
+  readonly #unanswered = new Map<number, number>()
   readonly #largeKeys: LargeKeys
 
   constructor(
@@ -109,20 +119,26 @@ export class PartitionClient {
 
   submit(run: Run): void {
     const { group, isReadOnly, bytes, calls } = run
+    const slot = this.#slotOf(run)
     // A leader looks for a ticket only in the first call of a request.
     if (bytes > REQUEST_BYTES_TARGET || calls[0]?.inputs?.has(TICKET)) {
-      this.#context.timers.nextTurn(() => this.#send({ group, isReadOnly, runs: [run], bytes }))
+      this.#context.timers.nextTurn(() =>
+        this.#send({ slot, group, isReadOnly, runs: [run], bytes })
+      )
       return
     }
-    if (this.#open.size === 0) this.#context.timers.soon(() => this.sendAll())
-    const slot = this.#slotOf(run)
-    const request = this.#open.get(slot)
+    const gathers = (this.#unanswered.get(slot) ?? 0) >= UNANSWERED_MAX
+    const open = gathers ? this.#gathering : this.#open
+    if (gathers && !open.has(slot))
+      this.#context.timers.after(GATHER_MS_MAX, () => this.#sendGathered(slot))
+    if (!gathers && open.size === 0) this.#context.timers.soon(() => this.sendAll())
+    const request = open.get(slot)
     if (request !== undefined && request.bytes + bytes <= REQUEST_BYTES_TARGET) {
       request.runs.push(run)
       request.bytes += bytes
       return
     }
-    this.#open.set(slot, { group, isReadOnly, runs: [run], bytes })
+    open.set(slot, { slot, group, isReadOnly, runs: [run], bytes })
     if (request !== undefined) this.#context.timers.soon(() => this.#send(request))
   }
 
@@ -182,7 +198,14 @@ export class PartitionClient {
     }
   }
 
-  #send({ group, isReadOnly, runs }: OpenRequest): void {
+  #sendGathered(slot: number): void {
+    const request = this.#gathering.get(slot)
+    if (request === undefined) return
+    this.#gathering.delete(slot)
+    this.#send(request)
+  }
+
+  #send({ slot, group, isReadOnly, runs }: OpenRequest): void {
     // The reply to a read needs no reservation, because it can be discarded.
     const reservedBytes = isReadOnly ? [] : runs.map((run) => run.reservedBytes)
     const program = {
@@ -193,7 +216,10 @@ export class PartitionClient {
     const local = this.#replicas.get(group)
     const confirmation = local && { replica: local.log.id, term: local.log.raft.currentTerm }
     const operation = programOperation(group, program, isReadOnly, confirmation)
+    this.#unanswered.set(slot, (this.#unanswered.get(slot) ?? 0) + 1)
     this.#context.call(operation, this.#options, (outcome) => {
+      this.#unanswered.set(slot, (this.#unanswered.get(slot) as number) - 1)
+      this.#sendGathered(slot)
       const bytes = 'body' in outcome ? outcome.body.length : 0
       const deliver = (answer: Fallible<Outcomes>): void => this.#deliver(runs, answer, bytes)
       if (isReadOnly || !outcome.ok || bytes < OWN_TURN_BYTES_MIN)

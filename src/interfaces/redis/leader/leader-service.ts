@@ -39,6 +39,7 @@ import { answerCount } from './partition-counts.ts'
 import { ReadQueue } from './read-queue.ts'
 import { evaluateReads, fetchRows } from './reads.ts'
 import { WriteQueue, type WriteQueueDeps } from './write-queue.ts'
+import type { PostponedWrite } from './write-request.ts'
 
 /** The maximum number of blocked commands per partition. */
 const BLOCKED_MAX = 50_000
@@ -124,12 +125,12 @@ export class LeaderService {
   }
 
   /** A transaction within a log reaches its other partitions without a command of their own. */
-  postpones(replica: Replica, command: Uint8Array, submit: () => void): boolean {
-    if (this.#partitions.get(replica)?.writes.postpones(submit)) return true
+  postpones(replica: Replica, command: Uint8Array, write: PostponedWrite): boolean {
+    if (this.#partitions.get(replica)?.writes.postpones(write)) return true
     if (operationTypeOf(command) !== 'transact') return false
     for (const [{ log, group }, { writes }] of this.#partitions) {
       if (writes.isPostponing && log === replica.log && hasPart(command, group))
-        return writes.postpones(submit)
+        return writes.postpones(write)
     }
     return false
   }
@@ -213,6 +214,7 @@ export class LeaderService {
       // Log the expiry before reporting it. The read keeps its time, or further fields could
       // become due for ever.
       probe('redis: a read waits for the expiry of hash fields')
+      if (this.#partition(replica).writes.isDelayed) responder.park?.()
       time = source.time
       expired = new Set([...(expired ?? []), ...due.map(nameOf)])
       forAll(
@@ -253,7 +255,8 @@ export class LeaderService {
         else if (!largeKeys.isEmpty) largeKeys.delete(key)
         responder.respond(reply)
       }
-      if (replica.isReadable) read({ respond, isExpired: (now) => responder.isExpired(now) })
+      const park = (): void => responder.park?.()
+      if (replica.isReadable) read({ respond, park, isExpired: (now) => responder.isExpired(now) })
       else responder.respond(replica.notLeader())
     }
     slices.run(run, () => !largeKeys.isEmpty && largeKeys.has(key))

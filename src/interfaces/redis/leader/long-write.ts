@@ -141,6 +141,7 @@ export class LongWrite {
   tick(now: number): void {
     if (this.#isFinishing) return
     const { replica, pause } = this.#owner
+    this.#request.responder.park?.({ mustRun: true })
     if (pause.since === undefined && now - this.#startedAt >= UNPAUSED_MS_MAX)
       pause.begin(replica.clock.now())
     if (!replica.mayServe || replica.damage || now >= (this.#ticket?.expiresAt ?? Infinity)) {

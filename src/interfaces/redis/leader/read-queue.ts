@@ -36,7 +36,11 @@ export class ReadQueue {
       for (const { responder } of reads) responder.respond(failure)
       end()
     }
-    this.#leader.confirm({ respond, isExpired: () => false }, () => {
+    const park = (): void => {
+      for (const { responder } of [...reads, ...(this.#rounds.waiting(this) ?? [])])
+        responder.park?.()
+    }
+    this.#leader.confirm({ respond, park, isExpired: () => false }, () => {
       for (const read of reads) read.run()
       end()
     })

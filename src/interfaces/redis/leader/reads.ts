@@ -52,8 +52,7 @@ export function fetchRows(
     if (bytes >= FETCH_BYTES_TARGET) break
     const key = toBytes(storedKey)
     const isValid = key.length <= KEY_BYTES_MAX
-    if (isValid && pause.covers(key))
-      return pause.wait(() => (replica.mayServe ? retry() : responder.respond(replica.notLeader())))
+    if (isValid && pause.covers(key)) return pause.wait(responder, retry)
     const fetched = isValid ? readKey(replica, key, time) : ABSENT_KEY
     if (fetched === undefined) return awaitKey(replica, key, responder, retry)
     if (query.mode === 'watch' && fetched.revision === 0) state.trackAbsence(key)

@@ -29,7 +29,7 @@ import {
 import { BlockedWrites } from './blocked-writes.ts'
 import { LocalRows } from './local-rows.ts'
 import { LongWrite, type LongWriteEnd } from './long-write.ts'
-import type { Queued, WriteRequest } from './write-request.ts'
+import type { PostponedWrite, Queued, WriteRequest } from './write-request.ts'
 import { endsWait } from './write-request.ts'
 
 export interface WriteQueueDeps extends LongCallDeps {
@@ -74,7 +74,7 @@ export class WriteQueue {
    * After a non-Redis write has invalidated a batch, further non-Redis writes wait here, so that
    * the retry of the batch cannot starve.
    */
-  #postponed: (() => void)[] | undefined
+  #postponed: PostponedWrite[] | undefined
   #callsMax = BATCH_CALLS_MAX
   /** Whether a batch is scheduled, or proposed and not yet applied. */
   #isBusy = false
@@ -97,6 +97,14 @@ export class WriteQueue {
     return !this.#isBusy && this.#blocked.size === 0
   }
 
+  /**
+   * Whether requests wait for a long write or its chunks. They are parked meanwhile, so that they
+   * leave the node's admission limits to the other partitions.
+   */
+  get isDelayed(): boolean {
+    return this.#long !== undefined || (this.#replica.mayServe && !this.#replica.isReadable)
+  }
+
   submit({ id, program, responder, waits, since, isLocal, timeoutMs }: WriteRequest): void {
     const request = {
       id,
@@ -114,6 +122,7 @@ export class WriteQueue {
       longAttempts: 0
     }
     if (waits ? this.#blocked.renews(request) : this.#long?.takes(request)) return
+    if (this.isDelayed) responder.park?.()
     this.#queue.push(request)
     this.#schedule()
   }
@@ -126,8 +135,8 @@ export class WriteQueue {
    * Holds back a non-Redis command while a batch is being retried, and calls `submit` afterwards.
    * Returns whether the command was held back.
    */
-  postpones(submit: () => void): boolean {
-    this.#postponed?.push(submit)
+  postpones(write: PostponedWrite): boolean {
+    this.#postponed?.push(write)
     return this.#postponed !== undefined
   }
 
@@ -138,11 +147,13 @@ export class WriteQueue {
   }
 
   tick(now: number): void {
-    const replica = this.#replica
     this.#long?.tick(now)
     this.#long?.endIfWithdrawn(this.#queue, now)
-    if (this.#long !== undefined || (replica.mayServe && !replica.isReadable))
+    if (this.isDelayed) {
+      for (const { responder } of this.#postponed ?? []) responder.park?.({ mustRun: true })
+      for (const { responder } of this.#queue) responder.park?.()
       this.#answerBehind(now)
+    }
     this.#blocked.tick(now)
   }
 
@@ -230,7 +241,7 @@ export class WriteQueue {
   #resumePostponed(): void {
     const postponed = this.#postponed
     this.#postponed = undefined
-    for (const propose of postponed ?? []) propose()
+    for (const write of postponed ?? []) write.submit()
   }
 
   /** Adopts the layout of the first queued request. */

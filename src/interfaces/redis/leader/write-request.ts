@@ -33,6 +33,12 @@ export interface Queued extends WriteRequest {
   longAttempts: number
 }
 
+/** A command of another interface that waits for a Redis write. */
+export interface PostponedWrite {
+  readonly responder: Responder
+  submit(): void
+}
+
 /** Whether the sender of a blocked call has stopped waiting. */
 export const endsWait = ({ waits, program }: WriteRequest): boolean =>
   waits && program.runs.length === 0

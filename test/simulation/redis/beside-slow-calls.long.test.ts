@@ -1,0 +1,108 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
+
+// A call that reads a key with the value LARGE is too slow for the event loop. Each row that it
+// changes is a chunk of its own.
+
+const LARGE = 'x'.repeat(60_000)
+const groupOf = (key: string): number => groupOfPartition(partitionOf(utf8(key), 2))
+/** A key outside the partition of database 0. */
+const OTHER = ['{a}', '{b}', '{c}', '{d}'].find(
+  (tag) => groupOf(tag) !== groupOf('{redis:0}')
+) as string
+
+const put = (key: string, value = 'x'): CallOperation => ({
+  kind: 'mutate',
+  operation: { type: 'put', key: utf8(key), value: utf8(value) }
+})
+const get = (key: string): CallOperation => ({ kind: 'get', key: utf8(key), consistency: 'strong' })
+const call = (cluster: SimulatedCluster, operation: CallOperation): CallOutcome =>
+  awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
+const slow = (script: string): string[] => ['eval', `redis.call('get', 'large') ${script}`, '0']
+
+function start(name: string, workerDelayMs: number, nodes = 1): [SimulatedCluster, Connection] {
+  const limits = { redisInlineUnitsMax: 50_000, redisChunkRowsMax: 1 }
+  const options = { partitions: 2, logs: 1, replicas: nodes, clients: 2, limits }
+  const cluster = startCluster(name, nodes, 0, options)
+  const redis = new Connection(cluster)
+  redis.run(['set', 'large', LARGE])
+  for (const node of cluster.nodes) node.workerDelayMs = workerDelayMs
+  return [cluster, redis]
+}
+
+function expectOtherPartitionToGoOn(cluster: SimulatedCluster, value = 'x'): void {
+  cluster.run(600)
+  const startedAt = cluster.sim.now
+  expect(call(cluster, put(OTHER, value))).toMatchObject({ ok: true })
+  expect(call(cluster, get(OTHER))).toMatchObject({ ok: true })
+  expect(new Connection(cluster).run(['incr', OTHER])).toBe(1)
+  expect(cluster.sim.now - startedAt).toBeLessThan(250)
+}
+
+/** Each command has a connection and a turn of its own. */
+function sendMany(cluster: SimulatedCluster, count: number, command: string): Pending[] {
+  return Array.from({ length: count }, (_, at) => {
+    cluster.run(1)
+    return new Connection(cluster, cluster.nodes[at % cluster.nodes.length]).send(command)
+  })
+}
+
+test.each([1, 3])(
+  'writes that %i nodes send behind a slow one delay no other partition',
+  (nodes) => {
+    const [cluster, redis] = start('many writers', 5_000, nodes)
+    redis.send(slow(''))
+    const writes = sendMany(cluster, 1_200, 'incr counter')
+    expectOtherPartitionToGoOn(cluster)
+    expect(new Set(writes.map((write) => write.wait())).size).toBe(1_200)
+    expect(redis.run('get counter')).toBe('1200')
+  }
+)
+
+test.each([500, 4_000])('after %i ms, large arguments delay no other partition', (waitMs) => {
+  const [cluster, redis] = start('large arguments', 6_000)
+  const pending = redis.send([...slow('return 1'), 'x'.repeat(5_000_000)])
+  cluster.run(waitMs)
+  expectOtherPartitionToGoOn(cluster, 'x'.repeat(300_000))
+  expect(pending.wait()).toBe(1)
+})
+
+test('writes that wait for a second attempt delay no other partition', () => {
+  const [cluster, redis] = start('postponed', 0)
+  const pending = redis.send(slow("for i = 1, 9 do redis.call('get', 'k' .. i) end return 1"))
+  cluster.run(80)
+  homeLeader(cluster).leader.workerDelayMs = 3_000
+  call(cluster, put('{redis:0}large', LARGE))
+  cluster.run(200)
+  for (const key of numbered('{redis:0}k', 600))
+    cluster.clients[1]?.call(put(key), 10_000, () => {})
+  expectOtherPartitionToGoOn(cluster)
+  expect([pending.reply, pending.wait()]).toEqual([undefined, 1])
+})
+
+test.each(['Redis', 'the client'])('reads by %s wait for an expiry on their own', (sender) => {
+  const [cluster, redis] = start('paused', 6_000)
+  redis.run('set cached x px 1500')
+  redis.send(slow(''))
+  cluster.run(1_600)
+  const reads = sender === 'Redis' ? sendMany(cluster, 600, 'get cached') : []
+  for (let i = reads.length; i < 600; i++)
+    cluster.clients[1]?.call(get('{redis:0}cached'), 10_000, () => {})
+  expectOtherPartitionToGoOn(cluster)
+  for (const read of reads) expect(read.wait()).toBeNull()
+})
+
+test('Redis reads that wait for chunks delay no other partition', () => {
+  const [cluster, redis] = start('chunks', 0, 3)
+  redis.run(slow("for i = 1, 1500 do redis.call('set', 'k' .. i, i) end"))
+  const reads = sendMany(cluster, 600, 'get k1500')
+  expectOtherPartitionToGoOn(cluster)
+  expect(homeLeader(cluster).replica.isReadable).toBe(false)
+  for (const read of reads) expect(read.wait()).toBe('1500')
+})
