@@ -117,6 +117,8 @@ export class Certificates {
   }
 
   #onFailedHandshake(error: NodeJS.ErrnoException, socket: TLSSocket): void {
+    // After a timeout, `tls.Server` leaves the connection open.
+    socket.destroy()
     this.#failedHandshakes++
     // For a refused certificate, `error` says only that the connection was closed.
     const refusal = socket.authorizationError

@@ -1,9 +1,10 @@
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, get, type RequestOptions } from 'node:https'
-import type { AddressInfo } from 'node:net'
+import { type AddressInfo, connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import tls from 'node:tls'
 import { afterAll, expect, onTestFinished, test } from 'vitest'
 import { Certificates } from '../../../../../src/base/transport/tls/certificates.ts'
 import type { ConnectionSettings } from '../../../../../src/cli/client-settings.ts'
@@ -61,4 +62,20 @@ test('--ca may be an intermediate', async () => {
 test('the expiry is that of the first certificate of the chain to expire', async () => {
   const { daysLeft, lifetimeMs } = (await serve()).certificates
   expect([daysLeft, lifetimeMs / 86_400_000].map(Math.round)).toEqual([3, 3])
+})
+
+test('a handshake that times out is closed, also by a server without HTTP', async () => {
+  const { certificates } = await serve()
+  const server = tls.createServer({ ...certificates.serverOptions, handshakeTimeout: 1 })
+  await once(certificates.attach(server, '').listen(0, '127.0.0.1'), 'listening')
+  const client = connect((server.address() as AddressInfo).port, '127.0.0.1')
+  onTestFinished(() => {
+    client.destroy()
+    server.close()
+  })
+  client.write(Uint8Array.of(22, 3, 1))
+  const [, socket] = await once(server, 'tlsClientError')
+  expect(socket.destroyed).toBe(true)
+  await once(client.resume(), 'close')
+  expect(certificates.failedHandshakes).toBe(1)
 })
