@@ -123,6 +123,11 @@ export class RetryLoop {
     this.#deadline += ms
   }
 
+  /** Keeps the current locks for longer. Requires: the attempt waits for no other transaction. */
+  holdLocks(ms: number): void {
+    if (this.isLocked) this.#startHoldTimer(ms)
+  }
+
   get isDone(): boolean {
     return this.#isDone
   }
@@ -448,9 +453,9 @@ export class RetryLoop {
     this.releaseKeys()
   }
 
-  #startHoldTimer(): void {
+  #startHoldTimer(ms = this.#holdMs): void {
     this.#stopHoldTimer()
-    this.#stopHoldTimer = this.context.timers.after(this.#holdMs, () => {
+    this.#stopHoldTimer = this.context.timers.after(ms, () => {
       probe('operations: a slow transaction releases its keys')
       // If the transaction is waiting for a pessimistic lock, it keeps the locks that it has, and
       // gives up only its place in this client's key queues.

@@ -106,3 +106,21 @@ test('Redis reads that wait for chunks delay no other partition', () => {
   expect(homeLeader(cluster).replica.isReadable).toBe(false)
   for (const read of reads) expect(read.wait()).toBe('1500')
 })
+
+test.each([
+  ['reads', 'eval_ro', ''],
+  ['spans partitions', 'eval', `redis.call('incr', '${OTHER}')`]
+])('a script of almost 5 s that %s ends although its key keeps changing', (name, command, rest) => {
+  const [cluster, redis] = start(name, 4_500)
+  const writer = new Connection(cluster)
+  const keys = rest === '' ? ['busy'] : ['busy', OTHER]
+  const script = `redis.call('mget', 'busy', 'large') ${rest} return 1`
+  const pending = redis.send([command, script, `${keys.length}`, ...keys])
+  const startedAt = cluster.sim.now
+  for (let count = 1; pending.reply === undefined; count++) {
+    expect(writer.run('incr busy')).toBe(count)
+    cluster.run(100)
+  }
+  expect(pending.reply).toBe(1)
+  expect(cluster.sim.now - startedAt).toBeLessThan(11_000)
+})

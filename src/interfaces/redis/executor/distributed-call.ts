@@ -44,6 +44,10 @@ const LISTED_PREFETCH_MAX = 4_096
 const SMALL_KEYS_MAX = 4_096
 /** The long work of this many attempts does not count towards the timeout. */
 const UNTIMED_ATTEMPTS_MAX = 4
+/** If an attempt of this duration fails, the next one locks its keys. */
+const COSTLY_ATTEMPT_MS = 1_000
+/** How long a worker may keep locks. The commands that wait for them time out after 10 s. */
+const LONG_HOLD_MS = 8_000
 
 interface Caller {
   /** If this refuses the rows, the call fails before it commits anything. */
@@ -69,6 +73,7 @@ export class DistributedCall {
   /** The first reading of `TIME` in this attempt. A key may be named after it. */
   #firstUs: number | undefined
   #attempts = 0
+  #attemptAt = 0
   #isSlow = false
 
   constructor(deps: ExecutorDeps, call: Call, caller: Caller, done: (outcome: Outcome) => void) {
@@ -130,6 +135,7 @@ export class DistributedCall {
 
   #attempt(storedKeys: readonly ByteString[]): void {
     this.#attempts++
+    this.#attemptAt = this.#deps.clock.monotonic()
     this.#firstUs = undefined
     this.#rows = new RemoteRows(this.#deps, this.#caller.mayHold)
     const endUntimed = storedKeys.length > SMALL_KEYS_MAX ? this.#beginUntimed() : undefined
@@ -195,6 +201,7 @@ export class DistributedCall {
       isResp3: this.#caller.isResp3
     }
     const endUntimed = this.#beginUntimed()
+    this.#loop.holdLocks(LONG_HOLD_MS)
     evaluateLong(this.#deps, long, (result) => {
       endUntimed()
       if (result === undefined) this.#onFetched(rows.failure)
@@ -213,7 +220,8 @@ export class DistributedCall {
     const messageBytes =
       outcome.type === 'completed' ? outcomeBytes({ ...outcome, reply: null }) : 0
     const mayConfirm = writes.length === 0 && messageBytes <= CHANGE_BYTES_MAX
-    if (mayConfirm && (this.#attempts <= UNLOGGED_ATTEMPTS_MAX || reads.length === 0))
+    // The rows of a single key are consistent, even if it has changed since.
+    if (mayConfirm && (this.#attempts <= UNLOGGED_ATTEMPTS_MAX || reads.length <= 1))
       return this.#confirm(outcome)
     const checks = [...reads, ...written].map(
       ({ key, revision }): Check => ({ type: 'revision', key, revision })
@@ -274,10 +282,12 @@ export class DistributedCall {
   #retry(why: AbortCause): void {
     probe('redis: a call over several partitions is repeated')
     const { storedKeys } = this.#rows
+    const tookMs = this.#deps.clock.monotonic() - this.#attemptAt
     this.#loop.retry(
       why,
       this.#modesOf(storedKeys),
-      this.#unlessFailed(() => this.#attempt(storedKeys))
+      this.#unlessFailed(() => this.#attempt(storedKeys)),
+      this.#isSlow && tookMs >= COSTLY_ATTEMPT_MS
     )
   }
 
