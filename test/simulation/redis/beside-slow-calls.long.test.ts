@@ -5,7 +5,7 @@ import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, startCluster } from '../harness/cluster.ts'
-import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
+import { Connection, homeLeader, numbered, type Pending, spread } from './connection.ts'
 
 // A call that reads a key with the value LARGE is too slow for the event loop. Each row that it
 // changes is a chunk of its own.
@@ -123,4 +123,37 @@ test.each([
   }
   expect(pending.reply).toBe(1)
   expect(cluster.sim.now - startedAt).toBeLessThan(11_000)
+})
+
+test.each([
+  ['at once', '', ['deleted', 'read']],
+  ['in chunks', "redis.call('del', 'deleted')", ['read']]
+])('a key that a slow script renews %s is not reported as expired', (name, rest, expired) => {
+  const [cluster, redis] = start(name, 3_000)
+  const events = redis.subscribe()
+  redis.start((done) => redis.service.setKeyspaceEvents('Ex', done)).wait()
+  redis.pipeline(['renewed', 'deleted', 'read'].map((key) => `set ${key} x px 1500`))
+  const script = `redis.call('get', 'read') redis.call('pexpire', 'renewed', 6000) ${rest}`
+  const pending = redis.send(slow(script))
+  cluster.run(2_000)
+  expect.soft(new Connection(cluster).run('dbsize')).toBe(4)
+  pending.wait()
+  const reported = (): string[] => events.map((event) => event.split(' ')[1] ?? '')
+  cluster.run(1_500)
+  expect(reported().sort()).toEqual(expired)
+  cluster.run(3_000)
+  expect(reported().slice(expired.length)).toEqual(['renewed'])
+})
+
+test('a slow script keeps its lock in a spread database', () => {
+  const [cluster, redis] = start('spread', 5_000)
+  spread(cluster, 1)
+  const reader = new Connection(cluster)
+  for (const connection of [redis, reader]) connection.database = 1
+  redis.run(['set', '{q}large', LARGE])
+  redis.run('set {q}lock mine px 2000')
+  const script = "redis.call('get', '{q}large') return redis.call('persist', KEYS[1])"
+  const pending = redis.send(['eval', script, '1', '{q}lock'])
+  cluster.run(4_000)
+  expect([reader.run('get {q}lock'), pending.wait()]).toEqual(['mine', 1])
 })

@@ -143,6 +143,11 @@ export class LeaderService {
     if (partition.polls.size > 0) partition.polls.onChange(toByteString(changedKey(change)))
   }
 
+  /** See `WriteQueue.isOverridden`. */
+  isOverridden(replica: Replica, expiry: KeyChange): boolean {
+    return this.#partitions.get(replica)?.writes.isOverridden(expiry) ?? false
+  }
+
   tick(now: number): void {
     this.#newKeys.tick()
     for (const [replica, { reads, writes, polls }] of this.#partitions) {

@@ -4,7 +4,6 @@ import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import type { Outcome } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
-import { redisKeyOf } from '../../../client/redis/key-layout.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { ExpiryPause } from '../../../core/replication/sweeping/expiry-pause.ts'
@@ -24,6 +23,8 @@ const ANSWER_BYTES_TARGET = 2 * 1024 * 1024
 export class LongWriteRows implements AsyncRows {
   readonly time: number
   readonly applied: number
+  /** The keys that the write has found alive and with a TTL. */
+  readonly expiring = new Set<ByteString>()
   readonly #replica: Replica
   readonly #layout: KeyLayout
   readonly #pause: ExpiryPause
@@ -33,8 +34,6 @@ export class LongWriteRows implements AsyncRows {
   /** The page set of each key that has been loaded. */
   readonly #loaded = new Map<ByteString, string>()
   #firstExpiryAt = Number.POSITIVE_INFINITY
-  /** In a spread database, `GET` is a plain read, which does not wait for the pause. */
-  #firstSpreadExpiryAt = Number.POSITIVE_INFINITY
   #hasChanged = false
 
   constructor(replica: Replica, layout: KeyLayout, pause: ExpiryPause) {
@@ -54,7 +53,6 @@ export class LongWriteRows implements AsyncRows {
     const wasFlushed = state.databases.flushCount !== this.#flushes
     this.#hasChanged ||= state.chunks.pending !== undefined
     if ((this.#pause.since ?? state.time) >= this.#firstExpiryAt) return true
-    if (state.time >= this.#firstSpreadExpiryAt) return true
     return this.#hasChanged || wasFlushed || !isLeader || raft.currentTerm !== this.#term
   }
 
@@ -112,8 +110,7 @@ export class LongWriteRows implements AsyncRows {
 
   #noteExpiry(storedKey: ByteString, expiresAt: number): void {
     this.#firstExpiryAt = Math.min(this.#firstExpiryAt, expiresAt)
-    if (this.#layout.isSpread(redisKeyOf(storedKey)?.database ?? -1))
-      this.#firstSpreadExpiryAt = Math.min(this.#firstSpreadExpiryAt, expiresAt)
+    this.expiring.add(storedKey)
   }
 
   #load(storedKey: ByteString): FetchedKey | Outcome {

@@ -5,7 +5,7 @@ import { CHUNKS_SINCE } from '../../../base/protocol/formats.ts'
 import type { Result } from '../../../base/protocol/result.ts'
 import { type Call, completed, TICKET } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
-import { errorReply } from '../../../client/redis/reply.ts'
+import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
 import type { ReplyContent } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { ExpiryPause } from '../../../core/replication/sweeping/expiry-pause.ts'
@@ -50,6 +50,8 @@ interface Owner {
   readonly pause: ExpiryPause
   /** Holds back the commands of other interfaces until the write has ended. */
   postponeOthers(): void
+  /** Called just before a write that has paused expiry is proposed. */
+  onPausedWrite(expiring: ReadonlySet<ByteString>): void
   onEnded(end: LongWriteEnd): void
 }
 
@@ -219,6 +221,7 @@ export class LongWrite {
       this.#deps.timers.soon(() => {
         if (attemptsLeft === 0 || !this.rows.isCurrent(result.changes)) return this.#onOutdated()
         const changes = { ...result.changes, reads: [ONLY_IF_UNCHANGED] }
+        if (this.#owner.pause.since !== undefined) this.#owner.onPausedWrite(this.rows.expiring)
         this.#store({ ...result, changes }, () => this.#storeUnlisted(result, attemptsLeft - 1))
       })
     })

@@ -25,7 +25,7 @@ export function answerCount(deps: CountDeps, replica: Replica, responder: Respon
     else responder.respond(ok(0, encodeCounts(countsOf(replica.state, now, due))))
   }
   const count = (): void => {
-    const now = replica.clock.peek()
+    const now = replica.expiryPause.since ?? replica.clock.peek()
     const counts = [...(replica.state.databases.counts?.values() ?? [])]
     const range = { gte: EXPIRY_SPAN.gte, lt: expiryKey(now + 1, new Uint8Array(0)) }
     if (!replica.isReadable || counts.every(({ expiring }) => expiring === 0)) respond(now, [])

@@ -80,6 +80,8 @@ export class WriteQueue {
   #isBusy = false
   /** The slow call, from the start of its evaluation until its batch has ended. */
   #long: LongWrite | undefined
+  /** The write that has paused expiry, until its last chunk is applied. */
+  #paused: { readonly position: number; readonly expiring: ReadonlySet<ByteString> } | undefined
 
   constructor(replica: Replica, deps: WriteQueueDeps, layout: KeyLayout, times: TimeSequence) {
     this.#replica = replica
@@ -146,6 +148,13 @@ export class WriteQueue {
       this.#schedule()
   }
 
+  /** Whether an expiry only means that a long write replaces a key that it had found alive. */
+  isOverridden(expiry: KeyChange): boolean {
+    const paused = this.#paused
+    if (paused?.position !== expiry.position) return false
+    return paused.expiring.has(toByteString(changedKey(expiry)))
+  }
+
   tick(now: number): void {
     this.#long?.tick(now)
     this.#long?.endIfWithdrawn(this.#queue, now)
@@ -153,7 +162,7 @@ export class WriteQueue {
       for (const { responder } of this.#postponed ?? []) responder.park?.({ mustRun: true })
       for (const { responder } of this.#queue) responder.park?.()
       this.#answerBehind(now)
-    }
+    } else this.#paused = undefined
     this.#blocked.tick(now)
   }
 
@@ -337,6 +346,9 @@ export class WriteQueue {
       times: this.#times,
       pause: this.#replica.expiryPause,
       postponeOthers: () => this.#postponeOthers(),
+      onPausedWrite: (expiring: ReadonlySet<ByteString>) => {
+        this.#paused = { position: this.#replica.state.counter + 1, expiring }
+      },
       onEnded: (end: LongWriteEnd) => this.#onLongEnded(end)
     }
     this.#long = new LongWrite(this.#deps, owner, request)
@@ -344,6 +356,7 @@ export class WriteQueue {
   }
 
   #onLongEnded(end: LongWriteEnd): void {
+    if (end.type !== 'logged' || end.result?.type !== 'written') this.#paused = undefined
     if (end.type === 'logged') return this.#onLogged(end.effect, end.reply, end.result)
     if (end.type === 'outdated') {
       this.#postponeOthers()
