@@ -18,10 +18,10 @@ export type LoadRedis = (onLoaded: (create: (deps: RedisDeps) => RedisService) =
 type Use = (service: RedisService) => void
 
 /**
- * Long enough for a batch that no command may precede. A renewal cannot wait until a slow write has
- * run again, because its lock would expire.
+ * A renewal cannot wait until a slow write has run again, because its lock would expire. At this
+ * interval it is let through, unless the write is about to be logged.
  */
-const RENEWAL_WAIT_MS_MAX = 50
+const RENEWAL_WAIT_MS = 20
 
 /** Runs Redis commands at the leaders of their partitions. Loads their code on first use. */
 export class RedisFeature implements Feature {
@@ -66,7 +66,13 @@ export class RedisFeature implements Feature {
       this.#node.requestHandler.mutate(replica, body, active)
     }
     if (!this.#service?.leader.postpones(replica, body, { responder: active, submit })) return false
-    if (operationTypeOf(body) === 'renew') this.#node.deps.timers.after(RENEWAL_WAIT_MS_MAX, submit)
+    const renewSoon = (): void => {
+      this.#node.deps.timers.after(RENEWAL_WAIT_MS, () => {
+        if (this.#service?.leader.isDraining(replica) && !this.#node.host.isStopped) renewSoon()
+        else submit()
+      })
+    }
+    if (operationTypeOf(body) === 'renew') renewSoon()
     return true
   }
 

@@ -157,3 +157,22 @@ test('a slow script keeps its lock in a spread database', () => {
   cluster.run(4_000)
   expect([reader.run('get {q}lock'), pending.wait()]).toEqual(['mine', 1])
 })
+
+test('constant renewals do not starve a large write where commits are slow', () => {
+  const [cluster, redis] = start('renewals', 0, 3)
+  const lock = { key: utf8('{redis:0}lock'), guard: false }
+  const mode = { shared: false, wait: false, owner: '', ttlMs: 1_000 }
+  const operation = { type: 'acquire', ...lock, ...mode } as const
+  const grant = call(cluster, { kind: 'mutate-lock', operation })
+  const result = grant.ok && grant.kind === 'mutate-lock' ? grant.result : undefined
+  const entries = [{ ...lock, number: result?.type === 'granted' ? result.token : 0 }]
+  const renew = { kind: 'mutate-lock', operation: { type: 'renew', entries } } as const
+  cluster.network.knobs.latencyMs = [40, 41]
+  const pending = redis.send(slow("return redis.call('mset', 'a', 1, 'b', 2)"))
+  while (pending.reply === undefined) {
+    cluster.clients[0]?.call(renew, 5_000, () => {})
+    cluster.run(20)
+  }
+  expect(pending.reply).toBe('OK')
+  expect(call(cluster, renew)).toMatchObject({ result: { statuses: [{ type: 'held' }] } })
+})

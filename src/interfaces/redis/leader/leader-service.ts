@@ -135,6 +135,11 @@ export class LeaderService {
     return false
   }
 
+  /** See `LongWrite.isDraining`. */
+  isDraining(replica: Replica): boolean {
+    return this.#partitions.get(replica)?.writes.isDraining ?? false
+  }
+
   onChange(replica: Replica, change: KeyChange): void {
     this.#newKeys.onChange(replica, change)
     const partition = this.#partitions.get(replica)

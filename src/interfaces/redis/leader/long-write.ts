@@ -90,6 +90,7 @@ export class LongWrite {
   /** Defined once the evaluation has ended. */
   #result: LongResult | 'outdated' | undefined
   #isFinishing = false
+  #isDraining = false
 
   constructor(deps: LongCallDeps, owner: Owner, request: Queued) {
     probe('redis: a write runs in a worker')
@@ -120,6 +121,11 @@ export class LongWrite {
       this.#result = result ?? 'outdated'
       this.#finish()
     })
+  }
+
+  /** Whether it waits for one commit, during which any new command would make it fail. */
+  get isDraining(): boolean {
+    return this.#isDraining
   }
 
   /** Whether another request may be answered early. A copy of the write's own request may not. */
@@ -217,8 +223,10 @@ export class LongWrite {
    */
   #storeUnlisted(result: LongResult, attemptsLeft = UNLISTED_ATTEMPTS_MAX): void {
     this.#owner.postponeOthers()
+    this.#isDraining = true
     logBatch(this.#owner.replica, NO_EFFECT, () => {
       this.#deps.timers.soon(() => {
+        this.#isDraining = false
         if (attemptsLeft === 0 || !this.rows.isCurrent(result.changes)) return this.#onOutdated()
         const changes = { ...result.changes, reads: [ONLY_IF_UNCHANGED] }
         if (this.#owner.pause.since !== undefined) this.#owner.onPausedWrite(this.rows.expiring)

@@ -129,6 +129,11 @@ export class WriteQueue {
     this.#schedule()
   }
 
+  /** See `LongWrite.isDraining`. */
+  get isDraining(): boolean {
+    return this.#long?.isDraining ?? false
+  }
+
   get isPostponing(): boolean {
     return this.#postponed !== undefined
   }
