@@ -6,7 +6,8 @@ import { errorMessage } from '../../platform/errors.ts'
 /** Large enough for the certificate bundle of an operating system. */
 const FILE_BYTES_MAX = 4 * 1024 * 1024
 
-const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g
+/** Also matches one that is cut off. As in OpenSSL, it must begin a line. */
+const PEM_CERTIFICATE = /^\ufeff?-----BEGIN CERTIFICATE-----[^-]*(-----END CERTIFICATE-----)?/gm
 /** The DER of OpenSSL's X509_CERT_AUX that trusts a certificate for client authentication. */
 const TRUSTED_FOR_CLIENTS = Buffer.from('300c300a06082b06010505070302', 'hex')
 
@@ -53,10 +54,14 @@ export async function readPemFile(option: string, file: string): Promise<string>
   }
 }
 
-/** A node's certificate, and the one of its chain that expires first. */
+/** The certificates in a node's files. */
 export interface Chain {
   readonly leaf: X509Certificate
+  readonly issuers: readonly X509Certificate[]
+  /** Among the leaf and its issuers. */
   readonly firstToExpire: X509Certificate
+  /** In the order of their file. A damaged one is undefined. */
+  readonly clientCas: readonly (X509Certificate | undefined)[]
 }
 
 /** Returns the node's chain if the files can serve TLS, or throws InvalidCertificate. */
@@ -74,20 +79,38 @@ export function checkPem(pem: Pem, files: TlsFiles): Chain {
   }
   if (files.clientCa !== undefined) parseCertificate('tls-client-ca', files.clientCa, pem.ca ?? '')
   orInvalid(`tls-cert: OpenSSL refuses ${files.cert}`, () => createSecureContext(pem))
-  const firstToExpire = (pem.cert.match(PEM_CERTIFICATE) ?? [])
+  const issuers = (pem.cert.match(PEM_CERTIFICATE) ?? [])
+    .slice(1)
     .map((text) => parseCertificate('tls-cert', files.cert, text))
-    .reduce((a, b) => (Date.parse(b.validTo) < Date.parse(a.validTo) ? b : a), certificate)
-  return { leaf: certificate, firstToExpire }
+  const firstToExpire = issuers.reduce(
+    (a, b) => (Date.parse(b.validTo) < Date.parse(a.validTo) ? b : a),
+    certificate
+  )
+  const clientCas = (pem.ca?.match(PEM_CERTIFICATE) ?? []).map(parseUnlessDamaged)
+  return { leaf: certificate, issuers, firstToExpire, clientCas }
 }
 
+function parseUnlessDamaged(text: string): X509Certificate | undefined {
+  try {
+    return new X509Certificate(text)
+  } catch {
+    return undefined
+  }
+}
+
+export const isValidAt = ({ validFrom, validTo }: X509Certificate, now: number): boolean =>
+  now >= Date.parse(validFrom) && now <= Date.parse(validTo)
+
 /**
- * Makes each certificate of `ca` a trust anchor for clients. OpenSSL otherwise accepts only a chain
- * that ends in a root, and `tls.Server` ignores the option `allowPartialTrustChain`.
+ * Makes each valid certificate of `ca` a trust anchor for clients. OpenSSL otherwise accepts only a
+ * chain that ends in a root, and `tls.Server` ignores the option `allowPartialTrustChain`. OpenSSL
+ * does not check the dates of such an anchor, so call this again when one expires.
  */
-export function asClientAnchors(ca: string): string {
+export function asClientAnchors(ca: string, now: number): string {
   return ca.replace(PEM_CERTIFICATE, (text) => {
-    const der = Buffer.from(text.replace(/-----[A-Z ]+-----/g, ''), 'base64')
-    const body = Buffer.concat([der, TRUSTED_FOR_CLIENTS]).toString('base64')
+    const certificate = parseUnlessDamaged(text)
+    if (certificate === undefined || !isValidAt(certificate, now)) return text
+    const body = Buffer.concat([certificate.raw, TRUSTED_FOR_CLIENTS]).toString('base64')
     const lines = body.replace(/.{1,64}/g, '$&\n')
     return `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}-----END TRUSTED CERTIFICATE-----`
   })

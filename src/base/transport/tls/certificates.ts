@@ -8,6 +8,7 @@ import {
   type Chain,
   checkPem,
   InvalidCertificate,
+  isValidAt,
   type Pem,
   readPem,
   type TlsFiles
@@ -29,9 +30,11 @@ const HANDSHAKE_RECORD = 22
 export class Certificates {
   readonly #files: TlsFiles
   readonly #logger: Logger
+  readonly #now: () => number
   readonly #servers = new Set<Server>()
   #pem: Pem
   #chain: Chain
+  #clientCaProblems: readonly string[] = []
   #failedHandshakes = 0
   /** By error code, of which there are few. */
   readonly #failureLoggedAt = new Map<string, number>()
@@ -40,25 +43,27 @@ export class Certificates {
   #loggedProblem: string | undefined
 
   /** Rejects with InvalidCertificate if the files cannot be read or used for TLS. */
-  static async open(files: TlsFiles, logger: Logger): Promise<Certificates> {
-    return new Certificates(files, await readPem(files), logger)
+  static async open(files: TlsFiles, logger: Logger, now = Date.now): Promise<Certificates> {
+    return new Certificates(files, await readPem(files), logger, now)
   }
 
-  private constructor(files: TlsFiles, pem: Pem, logger: Logger) {
+  private constructor(files: TlsFiles, pem: Pem, logger: Logger, now: () => number) {
     this.#files = files
     this.#logger = logger
+    this.#now = now
     this.#pem = pem
     this.#chain = checkPem(pem, files)
     // An expired certificate does not prevent the start: other nodes need this node's replicas.
-    const reason = this.#validityProblem(this.#chain.leaf)
+    const reason = this.#chainProblem(this.#chain) ?? this.#damageOf(this.#chain)
     if (reason !== undefined) logger.log('error', 'TLS certificate is not valid', { reason })
+    this.#checkClientCas()
   }
 
   /** The options with which to create a server for `attach`. */
   get serverOptions(): TlsOptions {
     return {
       ...this.#pem,
-      ca: this.#pem.ca && asClientAnchors(this.#pem.ca),
+      ca: this.#pem.ca && asClientAnchors(this.#pem.ca, this.#now()),
       minVersion: 'TLSv1.2',
       requestCert: this.#pem.ca !== undefined,
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS
@@ -66,7 +71,7 @@ export class Certificates {
   }
 
   get daysLeft(): number {
-    return (this.expiresAt - Date.now()) / MS_PER_DAY
+    return (this.expiresAt - this.#now()) / MS_PER_DAY
   }
 
   /** When the first certificate of the chain expires, in Unix ms. */
@@ -114,6 +119,19 @@ export class Certificates {
       if (!(error instanceof InvalidCertificate)) throw error
       this.#onProblem(error.message)
     }
+    this.#checkClientCas()
+  }
+
+  /** Renews the trust anchors when a client CA expires or becomes valid. */
+  #checkClientCas(): void {
+    const problems = this.#chain.clientCas.flatMap(
+      (ca) => (ca && this.#validityProblem('tls-client-ca', this.#files.clientCa ?? '', ca)) ?? []
+    )
+    if (isDeepStrictEqual(problems, this.#clientCaProblems)) return
+    this.#clientCaProblems = problems
+    for (const server of this.#servers) server.setSecureContext(this.serverOptions)
+    for (const reason of problems)
+      this.#logger.log('warn', 'TLS certificate is not valid', { reason })
   }
 
   #onFailedHandshake(error: NodeJS.ErrnoException, socket: TLSSocket): void {
@@ -141,7 +159,11 @@ export class Certificates {
 
   #replace(pem: Pem): void {
     const chain = checkPem(pem, this.#files)
-    const problem = this.#validityProblem(chain.leaf)
+    // A flaw that the files in use share must not block a renewal. For example, clients may ignore
+    // an expired cross-signature.
+    const issuers = this.#chainProblem(this.#chain) === undefined ? chain.issuers : []
+    const damage = pem.ca === this.#pem.ca ? undefined : this.#damageOf(chain)
+    const problem = this.#chainProblem({ ...chain, issuers }) ?? damage
     if (problem !== undefined) throw new InvalidCertificate(problem)
     this.#pem = pem
     this.#chain = chain
@@ -162,10 +184,25 @@ export class Certificates {
     this.#lastProblem = reason
   }
 
-  #validityProblem({ validFrom, validTo }: X509Certificate): string | undefined {
-    const now = Date.now()
-    if (now >= Date.parse(validFrom) && now <= Date.parse(validTo)) return undefined
-    return `tls-cert: ${this.#files.cert} is valid only from ${validFrom} to ${validTo}`
+  #chainProblem({ leaf, issuers }: Chain): string | undefined {
+    return [leaf, ...issuers]
+      .map((one) => this.#validityProblem('tls-cert', this.#files.cert, one))
+      .find(Boolean)
+  }
+
+  /** Node.js silently ignores a damaged CA, and all that follow it. */
+  #damageOf({ clientCas }: Chain): string | undefined {
+    const index = clientCas.indexOf(undefined)
+    if (index < 0) return undefined
+    return `tls-client-ca: certificate ${index + 1} in ${this.#files.clientCa} is damaged`
+  }
+
+  #validityProblem(option: string, file: string, certificate: X509Certificate): string | undefined {
+    if (isValidAt(certificate, this.#now())) return undefined
+    // Node.js gives undefined for an empty subject.
+    const { subject = 'the certificate', validFrom, validTo } = certificate
+    const name = subject.replaceAll('\n', ', ')
+    return `${option}: ${name} in ${file} is valid only from ${validFrom} to ${validTo}`
   }
 }
 

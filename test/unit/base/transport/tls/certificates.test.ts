@@ -21,11 +21,14 @@ const stranger = createCertificate(directory, 'stranger', 20, root)
 const chainFile = join(directory, 'chain.crt')
 writeFileSync(chainFile, own.cert + issuer.cert)
 
-async function serve(clientCa?: string) {
+let clockAheadMs = 0
+const now = () => Date.now() + clockAheadMs
+
+async function serve(clientCa?: string, cert = chainFile) {
   const lines: object[] = []
   const log = (_: string, event: string, fields = {}) => void lines.push({ event, ...fields })
-  const files = { cert: chainFile, key: own.keyFile, clientCa }
-  const certificates = await Certificates.open(files, { log, isEnabled: () => true })
+  const files = { cert, key: own.keyFile, clientCa }
+  const certificates = await Certificates.open(files, { log, isEnabled: () => true }, now)
   const server = createServer(certificates.serverOptions, (_, response) => response.end())
   await once(certificates.attach(server, '').listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => void server.close())
@@ -78,4 +81,66 @@ test('a handshake that times out is closed, also by a server without HTTP', asyn
   expect(socket.destroyed).toBe(true)
   await once(client.resume(), 'close')
   expect(certificates.failedHandshakes).toBe(1)
+})
+
+function write(name: string, text: string): string {
+  writeFileSync(join(directory, name), text)
+  return join(directory, name)
+}
+
+function expireIssuer(): void {
+  clockAheadMs = 4 * 86_400_000
+  onTestFinished(() => {
+    clockAheadMs = 0
+  })
+}
+
+test('an intermediate client CA admits nobody once it has expired', async () => {
+  const running = await serve(issuer.certFile)
+  expireIssuer()
+  await running.certificates.reload()
+  for (const { call, lines } of [running, await serve(issuer.certFile)]) {
+    await expect(call({ ca: root.cert, ...own })).rejects.toThrow(/hang up|RESET/)
+    expect(JSON.stringify(lines)).toMatch(/tls-client-ca: CN=issuer in .* is valid only/)
+  }
+})
+
+test.each([
+  ['cut off', issuer.cert.slice(0, 200)],
+  ['missing a line', root.cert.replace(/\n.*/, '') + issuer.cert]
+])('a list of client CAs that is %s does not replace a sound one', async (_, rest) => {
+  const { certificates, call } = await serve(write('cas.crt', issuer.cert))
+  const file = write('cas.crt', stranger.cert + rest)
+  await certificates.reload()
+  await certificates.reload()
+  expect(certificates.hasReloadFailed).toBe(true)
+  expect(await call({ ca: root.cert, ...own })).toBe(200)
+  expect(JSON.stringify((await serve(file)).lines)).toMatch(/certificate 2 in .* is damaged/)
+})
+
+test('a chain with an expired issuer does not replace a valid one', async () => {
+  const { certificates } = await serve(undefined, write('renewed.crt', own.cert))
+  expireIssuer()
+  const file = write('renewed.crt', own.cert + issuer.cert)
+  await certificates.reload()
+  await certificates.reload()
+  expect([certificates.hasReloadFailed, Math.round(certificates.daysLeft)]).toEqual([true, 16])
+
+  const restarted = await serve(undefined, file)
+  write('renewed.crt', own.cert + issuer.cert + root.cert)
+  await restarted.certificates.reload()
+  expect(restarted.lines).toMatchObject([
+    { event: 'TLS certificate is not valid', reason: expect.stringContaining('CN=issuer') },
+    { event: 'TLS certificate reloaded' }
+  ])
+})
+
+test('a certificate that is commented out is ignored', async () => {
+  const comment = root.cert.replace(/^(?=.)/gm, '# ')
+  const { call, lines } = await serve(
+    write('cas.crt', comment + issuer.cert),
+    write('renewed.crt', own.cert + comment + issuer.cert)
+  )
+  expect(await call({ ca: root.cert, ...own })).toBe(200)
+  expect(lines).toEqual([])
 })
