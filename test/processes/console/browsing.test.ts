@@ -117,6 +117,19 @@ test.each([
   expect((await get(path)).error?.code).toBe(code)
 })
 
+test('a search finds null, the empty string and bytes as the console shows them', async () => {
+  const schema = z.object({ id: z.number(), tag: z.any() })
+  const tagged = defineTable({ schema, key: ['id'], shards: 1, indexes: { byTag: ['tag'] } })
+  const kv = clientOf(createBackend(node.server))
+  const db = await openTables(kv, { orders: tagged }, { prefix: 'tagged/' })
+  await db.orders.insertMany([null, '', Uint8Array.of(1, 255)].map((tag, id) => ({ id, tag })))
+  for (const [id, text] of ['null', '""', '{"base64":"Af8="}'].entries()) {
+    const query = `prefix=tagged/&index=byTag&equals=${encodeURIComponent(text)}`
+    expect(await idsByPage(query)).toEqual([[id]])
+    expect(await idsByPage(`equals=${encodeURIComponent(text)}`)).toEqual([[]])
+  }
+})
+
 test('a page of large rows ends early', async () => {
   const table = await openOrders('large/')
   for (const i of numbers(3)) await table.insert(order(i, 'x'.repeat(600_000)))

@@ -77,7 +77,8 @@ export const BROWSING_API = {
       equals: text(
         'a value',
         'Only the rows with this value in the first column of the index or primary key. It ' +
-          'matches a string, and the number, boolean or ISO date that it spells.'
+          'matches a string, and the number, boolean, ISO date, `null`, `""` or ' +
+          '`{"base64":"…"}` that it spells.'
       ),
       reverse: { type: 'boolean', description: 'Sorts in descending order.' },
       after: text('a cursor', 'The `next` field of the previous page.'),

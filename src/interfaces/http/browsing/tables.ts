@@ -1,3 +1,4 @@
+import { Buffer } from 'node:buffer'
 import { utf8Text } from '../../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../../base/protocol/errors.ts'
 import type { TableList } from '../../../base/protocol/inspection/api.ts'
@@ -76,5 +77,8 @@ function valuesSpelled(text: string): unknown[] {
   if (text === 'true' || text === 'false') values.push(text === 'true')
   if (/^\d{4}-\d\d-\d\d(T.*(Z|[-+]\d\d:\d\d))?$/.test(text) && !Number.isNaN(Date.parse(text)))
     values.push(new Date(text))
+  if (text === 'null' || text === '""') values.push(JSON.parse(text))
+  const base64 = /^\{"base64": ?"([A-Za-z\d+/]*=*)"\}$/.exec(text)?.[1]
+  if (base64 !== undefined) values.push(Buffer.from(base64, 'base64'))
   return values
 }
