@@ -174,6 +174,9 @@ test.each([
   ['tables/r/orders/{orders.0}x', { name: 'tables', prefix: 'tables/' }],
   ['tables/', { name: 'tables', prefix: 'tables/' }],
   ['redis:0:{a}', { name: 'redis', prefix: 'redis:0:' }],
+  ['queue/{mail}/pending/1', { name: 'queue', prefix: 'queue/{mail}/' }],
+  ['é:queue/{a/b}/dead/', { name: 'queue', prefix: 'é:queue/{a/b}/' }],
+  ['queue/{mail}/mine', undefined],
   ['tables', undefined],
   ['redis:9:a', undefined]
 ])('the layer of %s is %j', async (key, layer) => {

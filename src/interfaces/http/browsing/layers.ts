@@ -1,5 +1,6 @@
 import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { Layer } from '../../../base/protocol/inspection/api.ts'
+import { JOB_KEYS } from '../../../base/protocol/queue.ts'
 import { layerNameOf, MARKER, possiblePrefixes } from '../../../client/claim-prefix.ts'
 import { bytes } from '../../../client/codecs.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
@@ -16,7 +17,15 @@ export async function findLayer(
 ): Promise<Layer | undefined> {
   if (key === undefined) throw new BadRequest('key is missing; add ?key= with a key or a prefix')
   const decoded = decodeBound(key, 'key', encoding)
-  return (await findDatabase(reading, toByteString(decoded))) ?? (await findStore(reading, decoded))
+  const database = await findDatabase(reading, toByteString(decoded))
+  return database ?? (await findStore(reading, decoded)) ?? findQueue(utf8Text(decoded) ?? '')
+}
+
+/** A queue has no marker, so only the form of its keys identifies it. */
+function findQueue(key: string): Layer | undefined {
+  const [, prefix = '', rest = ''] = /^(.*queue\/\{[^{}]+\}\/)(.*)/s.exec(key) ?? []
+  const isJob = Object.values(JOB_KEYS).some((kind) => rest.startsWith(kind))
+  return isJob ? { name: 'queue', prefix } : undefined
 }
 
 async function findDatabase(reading: Reading, storedKey: string): Promise<Layer | undefined> {
