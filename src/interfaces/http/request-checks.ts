@@ -33,12 +33,12 @@ export function createAccessCheck(
   if (token === undefined) return createOriginCheck(listenHost, trusted)
   const expected = [token].flat().map((one) => digest(one))
   return ({ authorization }) => {
-    if (authorization === undefined)
+    const bearerToken = /^Bearer +([^ ]+) *$/i.exec(authorization ?? '')?.[1]
+    if (bearerToken === undefined)
       return failure(
         'unauthenticated',
         'this node requires a token; send "Authorization: Bearer TOKEN"'
       )
-    const bearerToken = /^Bearer +([^ ]+) *$/i.exec(authorization)?.[1] ?? ''
     // Compare fixed-length digests, so that the timing does not reveal even the token's length.
     const given = digest(bearerToken)
     if (expected.some((one) => timingSafeEqual(given, one))) return undefined

@@ -333,6 +333,9 @@ test('a bad token gets 401 with WWW-Authenticate, except on probes', async () =>
     expect([response.status, codeOf(response)]).toEqual([401, 'unauthenticated'])
     expect(response.headers['www-authenticate']).toBe('Bearer')
   }
+  const basic = { authorization: `Basic ${btoa('any:secret')}` }
+  const refusal = await fetch(new URL('/v1/kv/a', secured.url), { headers: basic })
+  expect(await refusal.text()).toContain('Authorization: Bearer TOKEN')
   const headers = { authorization: 'bearer secret' }
   expect((await sendRequest(secured.url, 'GET /v1/kv/a', { headers })).status).toBe(404)
   for (const path of ['/livez', '/healthz', '/readyz']) {
