@@ -149,6 +149,20 @@ test('files have their real size, a download and a preview', async () => {
   await expectText(detail, 'does not exist')
 })
 
+test('a picture has a preview even if its type does not name its format', async () => {
+  const page = await open(`${url}/ui/#files`)
+  const picture = await page.screenshot()
+  const files = await openFiles(kv)
+  for (const [path, type] of [
+    ['upload.PNG', 'application/octet-stream'],
+    ['avatar', 'image/jpg']
+  ] as const) {
+    await files.write(path, picture, { type })
+    await page.goto(`${url}/ui/#files?file=${path}`)
+    await expectText(region(page, 'File'), new RegExp(`${type}.* 1,440 × 900 pixels`))
+  }
+})
+
 test.each([
   ['text/html', SCRIPT, {}],
   ['image/svg+xml', `<svg xmlns="http://www.w3.org/2000/svg">${SCRIPT}</svg>`, {}],

@@ -10,7 +10,9 @@ import { bytesOfBlob, readStart, type StoredFile } from './reading.ts'
 // A stored file never becomes a document, or the source of an element. A picture is decoded to
 // pixels, and everything else, including HTML and SVG, is shown as text or bytes.
 
-const PICTURE_TYPE = /^image\/(png|apng|jpeg|gif|webp|avif|bmp|x-icon|vnd\.microsoft\.icon)\b/i
+const PICTURE_TYPE = /^image\/(png|apng|jpe?g|gif|webp|avif|bmp|x-icon|vnd\.microsoft\.icon)\b/i
+/** S3 clients upload a file as `application/octet-stream` unless they are given its type. */
+const PICTURE_PATH = /\.(a?png|jpe?g|gif|webp|avif|bmp|ico)$/i
 const PICTURE_BYTES_MAX = 16 * 1024 * 1024
 const TEXT_BYTES_MAX = 256 * 1024
 const CANVAS_PIXELS_MAX = 1_600
@@ -20,7 +22,7 @@ type Content =
   | { readonly bytes: ByteString; readonly note: string | undefined }
 
 async function readContent(api: Api, file: StoredFile, signal: AbortSignal): Promise<Content> {
-  const isPicture = PICTURE_TYPE.test(file.type)
+  const isPicture = PICTURE_TYPE.test(file.type) || PICTURE_PATH.test(file.path)
   if (isPicture && file.size > PICTURE_BYTES_MAX)
     return { bytes: '', note: `Pictures above ${size(PICTURE_BYTES_MAX)} have no preview.` }
   const start = await readStart(
