@@ -46,6 +46,7 @@ export class MemoryEngine implements Rows {
   run(argv: Argv): Reply | Blocked {
     const command = DATA_COMMANDS.get(commandName(argv))
     assert(command, `there is no command ${argv[0]}`)
+    this.keyspace.deliveries = undefined
     return runCommand(this.keyspace, command, argv)
   }
 

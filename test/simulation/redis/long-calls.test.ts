@@ -328,3 +328,16 @@ longTest('a blocking pop that outlasts its wait loses no elements', () => {
   cluster.run(20_000)
   expect(popped.wait()).toEqual(['list', items])
 })
+
+longTest('the stream reads of one transaction or script share the size of a reply', () => {
+  const redis = new Connection(startCluster('deliveries', 1, 0, { partitions: 1, replicas: 1 }))
+  for (let i = 0; i < 12; i++) redis.run(['xadd', 's', '*', 'field', 'x'.repeat(500_000)])
+  const groups = numbered('g', 7)
+  redis.pipeline(groups.map((group) => `xgroup create s ${group} 0`))
+  const reads = groups.map((group) => `xreadgroup group ${group} c count 100 streams s >`)
+  redis.exec(...reads.slice(0, 4))
+  const inLua = reads.slice(4, 6).map((read) => `redis.call('${read.replaceAll(' ', "', '")}')`)
+  redis.pipeline([['eval', `return {${inLua.join()}}`, '0'], ...reads.slice(6)])
+  const delivered = groups.map((group) => (redis.run(`xpending s ${group}`) as PlainReply[])[0])
+  expect(delivered).toEqual([3, 4, 4, 3, 12, 2, 12])
+})

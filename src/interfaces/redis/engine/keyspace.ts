@@ -4,6 +4,7 @@ import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import { fail } from './arguments.ts'
+import type { Deliveries } from './reply-allowance.ts'
 import type { DatabaseRows, Head, Rows } from './rows.ts'
 import {
   EXPIRY_HEADER_BYTES_MAX,
@@ -83,6 +84,8 @@ export class Keyspace {
   /** The keys that reading commands have found, and not found. */
   hits = 0
   misses = 0
+  /** Those of the running call. Undefined until it has one. */
+  deliveries: Deliveries | undefined
   #isReading = false
   #lastReadKey: ByteString | undefined
   readonly #rows: Rows

@@ -42,6 +42,7 @@ import { type CommandSpec, commandKeys, hasValidArity, isBlocked } from '../engi
 import { resumeBlocked, runCommand } from '../engine/command-table.ts'
 import { matchesGlob } from '../engine/glob.ts'
 import type { Keyspace } from '../engine/keyspace.ts'
+import { DELIVERING_COMMANDS } from '../engine/reply-allowance.ts'
 import { type Budget, execution } from '../lua/execution.ts'
 import { CallScans, type ScanReply, type ScanRequest } from './call-scans.ts'
 import { CallSubscriptions } from './call-subscriptions.ts'
@@ -155,6 +156,7 @@ export class CallRunner implements DatabaseContext, Catalog {
     const { keyspace } = this.#shared
     keyspace.hits = 0
     keyspace.misses = 0
+    keyspace.deliveries = undefined
     const result = this.#runCall()
     this.#subscriptions?.verifyGuesses()
     if (isBlocked(result)) return this.#waiting(result)
@@ -181,6 +183,9 @@ export class CallRunner implements DatabaseContext, Catalog {
       this.onRead(key.database, key.key)
       if (shared.draft.isOutdated(key) || shared.hasChanged(key)) return NULL_ARRAY
     }
+    const delivers = ([name = '']: Argv): boolean =>
+      DELIVERING_COMMANDS.has(this.commandOf(name)?.name ?? '')
+    shared.keyspace.deliveries = { bytes: 0, begun: 0, expected: commands.filter(delivers).length }
     const { replyBytesMax } = shared.deps
     let bytes = 0
     return commands.map((argv, index) => {

@@ -287,7 +287,7 @@ function xautoclaim(db: Keyspace, args: Args): Reply {
     if (count > CLAIM_COUNT_MAX) fail(countError)
   }
   const open = openGroup(db, args[1], args[2])
-  const allowance = new ReplyAllowance(args[2], claim.consumer)
+  const allowance = new ReplyAllowance(db, args[2], claim.consumer)
   const attempts = Math.min(count * ATTEMPTS_PER_CLAIM, ENTRIES_MAX)
   // Fetch one extra entry. Its id becomes the cursor if all the others are examined.
   const pending = open.group.listPending({ firstId, count: attempts + 1 })

@@ -113,7 +113,7 @@ function xreadgroup(db: Keyspace, args: Args): Reply | Blocked {
     return { open, afterId: id === '>' ? undefined : parseId(id) }
   })
   const items: Reply[] = []
-  const allowance = new ReplyAllowance(name, read.consumer)
+  const allowance = new ReplyAllowance(db, name, read.consumer)
   for (const [at, { open, afterId }] of requests.entries()) {
     // Each stream leaves a share for the later ones.
     const admits = (entry: StreamEntry) => allowance.admits(entry, (at + 1) / requests.length)
