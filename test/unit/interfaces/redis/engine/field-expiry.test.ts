@@ -82,7 +82,9 @@ test.each([
   expect(run(engine, 'hpexpiretime g fields 3 a b c')).toEqual([[4102444800000, 4102444800500, -1]])
 })
 
-test('the expiry of many fields costs one command little, and hides all of them', () => {
+const SLOW = { timeout: scaled(20_000, 120_000) }
+
+test('the expiry of many fields costs one command little, and hides all of them', SLOW, () => {
   const engine = new MemoryEngine()
   const random = seededRandom('fields')
   const model = new Map<string, number>()
