@@ -22,6 +22,8 @@ export function layerViolations(sources: readonly Source[]): string[] {
     if (from === undefined) return undefined
     if (to === undefined) return `${target} is not in a folder of src`
     if (from === to) return undefined
+    if (to === 'client/browser')
+      return `${target} is a substitute: import the file that it replaces`
     const [fromFolder = '', fromSubfolder] = from.split('/')
     const [toFolder = '', toSubfolder] = to.split('/')
     const order = SUBFOLDERS[toFolder] ?? []

@@ -176,3 +176,25 @@ test('constant renewals do not starve a large write where commits are slow', () 
   expect(pending.reply).toBe('OK')
   expect(call(cluster, renew)).toMatchObject({ result: { statuses: [{ type: 'held' }] } })
 })
+
+test('large writes to many partitions enter their log a few at a time', () => {
+  const cluster = startCluster('large values', 3, 0, { partitions: 8, logs: 1 })
+  cluster.run(6_000)
+  const { leader, replica } = homeLeader(cluster)
+  const keys = numbered('', 12).map((tag) => `{${tag}}`)
+  for (const key of keys) new Connection(cluster, leader).run(['hset', key, 'field', ''])
+  for (const node of cluster.nodes) node.disk.syncDelayMs = 20
+  const value = 'x'.repeat(600_000)
+  const writes = keys.map((key) =>
+    new Connection(cluster, leader).send(['hset', key, 'field', value])
+  )
+  const log = [...(leader.server?.host.logs() ?? [])].find((one) => one === replica.log)
+  let bytesMax = 0
+  cluster.sim.runWhile(cluster.sim.now + 5_000, () => {
+    bytesMax = Math.max(bytesMax, log?.bytesInFlight ?? 0)
+    return writes.every(({ reply }) => reply !== undefined)
+  })
+  expect(writes.map(({ reply }) => reply)).toEqual(keys.map(() => 0))
+  expect(bytesMax).toBeGreaterThan(value.length)
+  expect(bytesMax).toBeLessThan(4 * value.length)
+})

@@ -20,6 +20,8 @@ export interface Effect {
   readonly changes: Omit<LongResult['changes'], 'bytes'>
   readonly answers: readonly Answer[]
   readonly requests: readonly Queued[]
+  /** Whether small writes to other partitions of the log may overtake it. */
+  readonly isLarge?: boolean
 }
 
 /** The result is undefined if the batch was rejected. */
@@ -45,7 +47,10 @@ export function logBatch(replica: Replica, effect: Effect, done: OnLogged): void
     counter,
     answers: effect.answers
   })
-  replica.mutate(command, { respond, isExpired: () => false })
+  const responder = { respond, isExpired: () => false }
+  const submit = (): void => replica.mutate(command, responder)
+  if (effect.isLarge) replica.log.largeWrites.add(responder, submit)
+  else submit()
 }
 
 export function answerOf({ id }: Queued, replies: Uint8Array): Answer {

@@ -5,6 +5,7 @@ import {
   outcomeBytes,
   type Program
 } from '../../../client/redis/messages.ts'
+import { LARGE_WRITE_BYTES } from '../../../core/replication/large-writes.ts'
 import type { Evaluation, Step } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 
@@ -26,6 +27,10 @@ export class Batch {
   constructor(evaluation: Evaluation, callsMax: number) {
     this.evaluation = evaluation
     this.#callsMax = callsMax
+  }
+
+  get hasLargeCalls(): boolean {
+    return this.#callBytes > this.calls * LARGE_WRITE_BYTES
   }
 
   /** Runs as much of the program as fits, and calls `onCompleted` after each completed call. */

@@ -1,6 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Result } from '../../../base/protocol/result.ts'
-import { toByteString } from '../../../client/browser/byte-string.ts'
+import { toByteString } from '../../../client/redis/byte-string.ts'
 import { type Call, completed } from '../../../client/redis/call.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { callBytes, encodeOutcomes } from '../../../client/redis/messages.ts'
@@ -432,7 +432,7 @@ export class WriteQueue {
     const answers = Array.from(members.values(), ({ request, steps }) =>
       answerOf(request, encodeOutcomes(outcomesOf(steps), wantsLookups(request.program)))
     )
-    const effect = { changes, answers, requests }
+    const effect = { changes, answers, requests, isLarge: batch.hasLargeCalls }
     logBatch(this.#replica, effect, (reply, result) => this.#onLogged(effect, reply, result))
     return true
   }
