@@ -135,7 +135,7 @@ test('the command can read from the terminal, and Ctrl-C terminates it', async (
     text += String(chunk)
   })
   const pid = await worker()
-  expect(text).toContain('got secret')
+  await expect.poll(() => text).toContain('got secret')
   child.stdin?.write('\x03')
   expect(await once(child, 'exit')).toEqual([130, null])
   expect(isAlive(pid)).toBe(false)
