@@ -1,4 +1,6 @@
-import { expect, test } from 'vitest'
+import { readFileSync } from 'node:fs'
+import { getCACertificates, setDefaultCACertificates } from 'node:tls'
+import { expect, onTestFinished, test } from 'vitest'
 import { createCertificate } from '../certificates.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
@@ -9,6 +11,10 @@ const open = useBrowser()
 test('over TLS, a user with one prefix saves a draft after the node was killed', async () => {
   await using sandbox = new NodeSandbox()
   const { certFile, keyFile } = createCertificate(sandbox.directory, 'node')
+  // `cluster.start` polls the nodes over HTTPS.
+  const trusted = getCACertificates()
+  setDefaultCACertificates([readFileSync(certFile, 'utf8')])
+  onTestFinished(() => setDefaultCACertificates(trusted))
   const cluster = sandbox.cluster({
     partitions: 2,
     args: ['--tls-cert', certFile, '--tls-key', keyFile]
