@@ -435,7 +435,7 @@ const set: ClientCommand = {
 
   replicas N           replicas of each partition
   replace-after TIME   downtime after which the replicas of a node are replaced
-  moves N              partitions that move at the same time
+  moves N              logs that move at the same time
   move-rate SIZE       bytes per second that each node sends for moves
   logs N               least number of Raft logs that the partitions share
   leader-zones ZONES   zones whose replicas lead, such as a,b; '' for all`,

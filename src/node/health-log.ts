@@ -1,6 +1,7 @@
 import type { Clock } from '../base/platform/clock.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import type { GroupId } from '../base/protocol/ids.ts'
+import { groupsByLog } from '../base/protocol/log-placement.ts'
 import type { NodeServer } from '../core/server/node.ts'
 
 export const HEALTH_CHECK_MS = 1_000
@@ -99,7 +100,9 @@ export class HealthLog {
     const { map } = this.#server.membership
     if (map === undefined || map.epoch === this.#epoch) return
     this.#epoch = map.epoch
-    this.#logger.log('info', 'cluster map updated', { epoch: map.epoch, nodes: map.nodes.length })
+    // As in the status, the log of the system group does not count.
+    const fields = { epoch: map.epoch, nodes: map.nodes.length, logs: groupsByLog(map).size - 1 }
+    this.#logger.log('info', 'cluster map updated', fields)
   }
 
   /**

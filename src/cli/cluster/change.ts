@@ -20,7 +20,7 @@ import { withRouter } from '../connection.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { pause } from './poll.ts'
-import { shortNodeNames } from './status.ts'
+import { describeLogChanges, shortNodeNames } from './status.ts'
 
 type NodeChange = 'drain' | 'undrain' | 'remove'
 
@@ -152,7 +152,7 @@ async function waitForMoves(
   while (!isDone(placement)) {
     const line =
       progress.describe(placement, router.clock.monotonic()) ||
-      (hasLogChanges(placement.view.map) ? 'logs are being split or merged' : '') ||
+      (hasLogChanges(placement.view.map) ? describeLogChanges(placement.view) : '') ||
       describeUnderReplicated(placement)
     if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
     previousLine = line

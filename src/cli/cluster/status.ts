@@ -29,6 +29,8 @@ export interface Summary {
     readonly withoutRoom: readonly string[]
     /** The nodes whose disk does not finish its writes; absent if there are none. */
     readonly stalled?: readonly string[]
+    /** The number of nodes that are drained or being removed; absent if there are none. */
+    readonly leaving?: number
   }
   /** The pairs of running nodes that have no link; absent if there are none. */
   readonly brokenLinks?: readonly (readonly [string, string])[]
@@ -66,7 +68,15 @@ export function obstacleToWait(view: ClusterView): string | undefined {
   if (summary.state !== 'healthy') return describeProblems(summary).join('; ')
   const isMoving = summary.moves.running + summary.moves.waiting > 0
   const isChanging = isMoving ? changingLogs(view.map).size > 0 : hasLogChanges(view.map)
-  return isChanging ? 'logs are being split or merged' : undefined
+  return isChanging ? describeLogChanges(view) : undefined
+}
+
+export function describeLogChanges(view: ClusterView): string {
+  const status = clusterStatus(view)
+  const { down, withoutRoom, stalled = [] } = summarize(status).nodes
+  const names = [...new Set([...down, ...withoutRoom, ...stalled])].map(shortNodeNames(status))
+  const cause = `; a merge needs all its nodes up and with disk space, so check ${names.join(', ')}`
+  return `logs are being split or merged${names.length > 0 ? cause : ''}`
 }
 
 /** The exit code is 1 if any partition has no leader, or if `needsHealthy` is not met. */
@@ -90,6 +100,7 @@ function formatSummary(summary: Summary): readonly string[] {
     .join('')
   const links = brokenLinks.slice(0, LISTED_LINKS_MAX).map((link) => link.map(name).join(' and '))
   if (brokenLinks.length > links.length) links.push(`${brokenLinks.length - links.length} more`)
+  const leaving = nodes.leaving === undefined ? '' : `, ${nodes.leaving} leaving`
   const tooFewNodes =
     nodes.total < replicas
       ? `, but the cluster has only ${pluralize(nodes.total, 'node', 'nodes')}`
@@ -97,7 +108,7 @@ function formatSummary(summary: Summary): readonly string[] {
   return [
     `${state}: ${describeProblems(summary).join('; ')}`,
     `cluster     ${clusterId}, epoch ${epoch}`,
-    `nodes       ${nodes.up} of ${nodes.total} up${nodeProblems}`,
+    `nodes       ${nodes.up} of ${nodes.total} up${leaving}${nodeProblems}`,
     ...(links.length === 0 ? [] : [`no link     ${links.join('; ')}`]),
     `partitions  ${partitions.withLeader} of ${partitions.total} have a leader`,
     ...(partitions.logs === undefined
@@ -233,11 +244,10 @@ export function summarize(status: ClusterStatus): Summary {
   )
   const laggingNodes = [...new Set(groups.flatMap((group) => group.lagging ?? []))]
   const lagging = partitions.filter((partition) => partition.lagging !== undefined).length
+  const leaving = nodes.filter(({ state }) => state === 'draining' || state === 'removing').length
   const logs = new Set(partitions.map(({ log }) => log)).size
   const withoutRoom = nodes.filter(({ disk }) => disk !== 'ok').map(({ id }) => id)
-  const withoutLeader = partitions
-    .filter(({ leader }) => leader === null)
-    .map(({ partition }) => partition)
+  const withoutLeader = partitions.flatMap((one) => (one.leader === null ? [one.partition] : []))
   const degraded = partitions.filter(({ state }) => state === 'degraded').length
   return {
     state: status.health,
@@ -251,7 +261,8 @@ export function summarize(status: ClusterStatus): Summary {
       up: nodes.filter(({ state }) => state === 'up').length,
       down,
       withoutRoom,
-      ...(stalled.length > 0 && { stalled })
+      ...(stalled.length > 0 && { stalled }),
+      ...(leaving > 0 && { leaving })
     },
     ...(brokenLinks.length > 0 && { brokenLinks }),
     partitions: {

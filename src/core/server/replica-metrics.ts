@@ -50,7 +50,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   replicaSum(
     'keymesh_logs',
-    'Raft logs with a replica on this node; partitions share them.',
+    'Raft logs with a replica on this node, including that of the system group.',
     perLog(() => 1)
   ),
   replicaSum('keymesh_groups_led', 'Groups that this node leads, which may be all.', ({ raft }) =>

@@ -44,7 +44,7 @@ test('a healthy node logs only its map and its leaderships', () => {
   expect(led.reduce((sum, { count }) => sum + Number(count), 0)).toBe(3)
   for (const log of fixture.logs) {
     expect(otherEvents(log)).toEqual(['cluster map updated'])
-    expect(log.of('cluster map updated')).toEqual([{ epoch: 1, nodes: 3 }])
+    expect(log.of('cluster map updated')).toEqual([{ epoch: 1, nodes: 3, logs: 2 }])
   }
 })
 

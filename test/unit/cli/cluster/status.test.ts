@@ -3,6 +3,7 @@ import type { ClusterView, NodeRecord } from '../../../../src/base/protocol/clus
 import { type HealthReport, NO_PROBLEMS } from '../../../../src/base/protocol/health/report.ts'
 import { canStopResult } from '../../../../src/cli/cluster/can-stop.ts'
 import {
+  describeLogChanges,
   nodesResult,
   obstacleToWait,
   partitionsResult,
@@ -191,6 +192,16 @@ test('a draining node may be off only once it has no replicas', () => {
   expect(statusText(draining)).toMatch(/^degraded: 1 node is down\n/)
   const { placements } = view([], [], nodes.slice(0, 2)).map
   expect(statusText({ ...draining, map: { ...draining.map, placements } })).toMatch(/^healthy/)
+})
+
+test('the count of nodes explains one that is draining', () => {
+  const nodes = [node(A, 1), node(B, 2), { ...node(C, 3), state: 'draining' } as const]
+  expect(statusText(view([A, B, B], [], nodes))).toContain('2 of 3 up, 1 leaving\n')
+})
+
+test('a wait for merges names the nodes that can block them', () => {
+  expect(describeLogChanges(view([A, B, B]))).toBe('logs are being split or merged')
+  expect(describeLogChanges(view([A, B, B], [C]))).toMatch(/so check CCCC3333$/)
 })
 
 const canStopText = (clusterView: ClusterView, name: string): string => {
