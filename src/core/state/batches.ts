@@ -61,7 +61,7 @@ function storeBatch(
     if (typeof result === 'string') return result
     admitted.push(result)
   }
-  if (batch.type === 'store-chunks') tables.chunks.begin(batch.chunks, context)
+  if (batch.type === 'store-chunks') tables.chunks.begin(batch, context.number)
   else for (const write of batch.writes) keys.applyEvaluated(write, context)
   for (const [at, { seq, replies }] of batch.answers.entries()) {
     const session = admitted[at] as Session

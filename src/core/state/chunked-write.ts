@@ -1,6 +1,7 @@
 import { type ByteReader, type ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import type { Operation } from '../../base/protocol/command.ts'
 import { decodeChunk } from '../../base/protocol/evaluation/chunks.ts'
+import type { StoreChunks } from '../../base/protocol/evaluation/operations.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { StateDamaged } from './damage.ts'
 import type { CommandContext, Keys } from './keys.ts'
@@ -13,7 +14,7 @@ import type { Table } from './rows.ts'
 export interface PendingChunks {
   /** The number of chunks that are left. Their rows are numbered down from this to 1. */
   readonly count: number
-  /** The time and the counter value of the write's command. All its changes get these. */
+  /** The time of the write's evaluation, and its counter value. All its changes get these. */
   readonly time: number
   readonly number: number
 }
@@ -44,7 +45,7 @@ export class ChunkedWrite {
   }
 
   /** Requires: no write is pending. */
-  begin(chunks: readonly Uint8Array[], { time, number }: CommandContext): void {
+  begin({ chunks, time }: StoreChunks, number: number): void {
     const { table, hash } = this.#tables
     for (const [at, chunk] of chunks.entries()) {
       const rowKey = chunkKey(chunks.length - at)

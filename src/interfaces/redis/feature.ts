@@ -68,7 +68,7 @@ export class RedisFeature implements Feature {
     if (!this.#service?.leader.postpones(replica, body, { responder: active, submit })) return false
     const renewSoon = (): void => {
       this.#node.deps.timers.after(RENEWAL_WAIT_MS, () => {
-        if (this.#service?.leader.isDraining(replica) && !this.#node.host.isStopped) renewSoon()
+        if (this.#service?.leader.awaitsCommit(replica) && !this.#node.host.isStopped) renewSoon()
         else submit()
       })
     }

@@ -221,7 +221,7 @@ export class RedisService implements RedisExecutor {
     this.leader.onChange(replica, change)
     const { events } = this.#deps.settings.settings
     const hasLostLastField = this.#fieldExpiries.onChange(replica, change)
-    if (!change.expired || events === '' || this.leader.isOverridden(replica, change)) return
+    if (!change.expired || events === '') return
     const key = redisKeyOf(toByteString(changedKey(change)))
     if (key === undefined) return
     const isScheduled = this.#expiredMessages.length > 0

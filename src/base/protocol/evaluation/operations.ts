@@ -51,6 +51,8 @@ export interface StoreBatch {
  */
 export interface StoreChunks extends Pick<StoreBatch, 'index' | 'counter' | 'answers'> {
   readonly type: 'store-chunks'
+  /** The group time of the evaluation. A key that was alive then does not count as expired. */
+  readonly time: number
   /** Encoded `Chunk`s, which the leader has checked. There is at most one write per key. */
   readonly chunks: readonly Uint8Array[]
   readonly onlyDeletes: boolean
@@ -86,10 +88,11 @@ export const EVALUATION_CODECS: Codecs<EvaluationOperation> = {
     tags: [70],
     size: ({ chunks, answers }) =>
       chunks.reduce((sum, { length }) => sum + length + 8, answersSize(answers)),
-    write(writer, { index, counter, onlyDeletes, chunks, answers }) {
+    write(writer, { index, counter, time, onlyDeletes, chunks, answers }) {
       writer
         .varint(index)
         .varint(counter)
+        .varint(time)
         .u8(onlyDeletes ? 1 : 0)
         .varint(chunks.length)
       for (const chunk of chunks) writer.bytes(chunk)
@@ -99,6 +102,7 @@ export const EVALUATION_CODECS: Codecs<EvaluationOperation> = {
       type: 'store-chunks',
       index: reader.varint(),
       counter: reader.varint(),
+      time: reader.varint(),
       onlyDeletes: reader.boolean(),
       chunks: reader.list(reader.remaining, () => reader.bytes()),
       answers: readAnswers(reader)

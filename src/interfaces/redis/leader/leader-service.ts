@@ -135,9 +135,9 @@ export class LeaderService {
     return false
   }
 
-  /** See `LongWrite.isDraining`. */
-  isDraining(replica: Replica): boolean {
-    return this.#partitions.get(replica)?.writes.isDraining ?? false
+  /** See `LongWrite.awaitsCommit`. */
+  awaitsCommit(replica: Replica): boolean {
+    return this.#partitions.get(replica)?.writes.awaitsCommit ?? false
   }
 
   onChange(replica: Replica, change: KeyChange): void {
@@ -146,11 +146,6 @@ export class LeaderService {
     if (partition === undefined) return
     partition.writes.onChange(change)
     if (partition.polls.size > 0) partition.polls.onChange(toByteString(changedKey(change)))
-  }
-
-  /** See `WriteQueue.isOverridden`. */
-  isOverridden(replica: Replica, expiry: KeyChange): boolean {
-    return this.#partitions.get(replica)?.writes.isOverridden(expiry) ?? false
   }
 
   tick(now: number): void {

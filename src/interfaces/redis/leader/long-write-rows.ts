@@ -23,8 +23,6 @@ const ANSWER_BYTES_TARGET = 2 * 1024 * 1024
 export class LongWriteRows implements AsyncRows {
   readonly time: number
   readonly applied: number
-  /** The keys that the write has found alive and with a TTL. */
-  readonly expiring = new Set<ByteString>()
   readonly #replica: Replica
   readonly #layout: KeyLayout
   readonly #pause: ExpiryPause
@@ -108,17 +106,12 @@ export class LongWriteRows implements AsyncRows {
     done(pages)
   }
 
-  #noteExpiry(storedKey: ByteString, expiresAt: number): void {
-    this.#firstExpiryAt = Math.min(this.#firstExpiryAt, expiresAt)
-    this.expiring.add(storedKey)
-  }
-
   #load(storedKey: ByteString): FetchedKey | Outcome {
     try {
       const committed = this.#rows.load(storedKey, this.#layout.groupOfStored(storedKey))
       const { revision, head, pageSet } = committed
       this.#loaded.set(storedKey, pageSet)
-      if (head?.expiresAtMs !== undefined) this.#noteExpiry(storedKey, head.expiresAtMs)
+      this.#firstExpiryAt = Math.min(this.#firstExpiryAt, head?.expiresAtMs ?? Infinity)
       const absentSince = revision === 0 ? this.#rows.absentSince(committed) : 0
       return { revision, head, pageSet, absentSince }
     } catch (error) {

@@ -5,7 +5,7 @@ import { CHUNKS_SINCE } from '../../../base/protocol/formats.ts'
 import type { Result } from '../../../base/protocol/result.ts'
 import { type Call, completed, TICKET } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
-import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
+import { errorReply } from '../../../client/redis/reply.ts'
 import type { ReplyContent } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { ExpiryPause } from '../../../core/replication/sweeping/expiry-pause.ts'
@@ -50,8 +50,6 @@ interface Owner {
   readonly pause: ExpiryPause
   /** Holds back the commands of other interfaces until the write has ended. */
   postponeOthers(): void
-  /** Called just before a write that has paused expiry is proposed. */
-  onPausedWrite(expiring: ReadonlySet<ByteString>): void
   onEnded(end: LongWriteEnd): void
 }
 
@@ -90,7 +88,7 @@ export class LongWrite {
   /** Defined once the evaluation has ended. */
   #result: LongResult | 'outdated' | undefined
   #isFinishing = false
-  #isDraining = false
+  #awaitsCommit = false
 
   constructor(deps: LongCallDeps, owner: Owner, request: Queued) {
     probe('redis: a write runs in a worker')
@@ -124,8 +122,8 @@ export class LongWrite {
   }
 
   /** Whether it waits for one commit, during which any new command would make it fail. */
-  get isDraining(): boolean {
-    return this.#isDraining
+  get awaitsCommit(): boolean {
+    return this.#awaitsCommit
   }
 
   /** Whether another request may be answered early. A copy of the write's own request may not. */
@@ -223,13 +221,12 @@ export class LongWrite {
    */
   #storeUnlisted(result: LongResult, attemptsLeft = UNLISTED_ATTEMPTS_MAX): void {
     this.#owner.postponeOthers()
-    this.#isDraining = true
+    this.#awaitsCommit = true
     logBatch(this.#owner.replica, NO_EFFECT, () => {
       this.#deps.timers.soon(() => {
-        this.#isDraining = false
+        this.#awaitsCommit = false
         if (attemptsLeft === 0 || !this.rows.isCurrent(result.changes)) return this.#onOutdated()
         const changes = { ...result.changes, reads: [ONLY_IF_UNCHANGED] }
-        if (this.#owner.pause.since !== undefined) this.#owner.onPausedWrite(this.rows.expiring)
         this.#store({ ...result, changes }, () => this.#storeUnlisted(result, attemptsLeft - 1))
       })
     })

@@ -80,8 +80,6 @@ export class WriteQueue {
   #isBusy = false
   /** The slow call, from the start of its evaluation until its batch has ended. */
   #long: LongWrite | undefined
-  /** The write that has paused expiry, until its last chunk is applied. */
-  #paused: { readonly position: number; readonly expiring: ReadonlySet<ByteString> } | undefined
 
   constructor(replica: Replica, deps: WriteQueueDeps, layout: KeyLayout, times: TimeSequence) {
     this.#replica = replica
@@ -129,9 +127,9 @@ export class WriteQueue {
     this.#schedule()
   }
 
-  /** See `LongWrite.isDraining`. */
-  get isDraining(): boolean {
-    return this.#long?.isDraining ?? false
+  /** See `LongWrite.awaitsCommit`. */
+  get awaitsCommit(): boolean {
+    return this.#long?.awaitsCommit ?? false
   }
 
   get isPostponing(): boolean {
@@ -153,13 +151,6 @@ export class WriteQueue {
       this.#schedule()
   }
 
-  /** Whether an expiry only means that a long write replaces a key that it had found alive. */
-  isOverridden(expiry: KeyChange): boolean {
-    const paused = this.#paused
-    if (paused?.position !== expiry.position) return false
-    return paused.expiring.has(toByteString(changedKey(expiry)))
-  }
-
   tick(now: number): void {
     this.#long?.tick(now)
     this.#long?.endIfWithdrawn(this.#queue, now)
@@ -167,7 +158,7 @@ export class WriteQueue {
       for (const { responder } of this.#postponed ?? []) responder.park?.({ mustRun: true })
       for (const { responder } of this.#queue) responder.park?.()
       this.#answerBehind(now)
-    } else this.#paused = undefined
+    }
     this.#blocked.tick(now)
   }
 
@@ -351,9 +342,6 @@ export class WriteQueue {
       times: this.#times,
       pause: this.#replica.expiryPause,
       postponeOthers: () => this.#postponeOthers(),
-      onPausedWrite: (expiring: ReadonlySet<ByteString>) => {
-        this.#paused = { position: this.#replica.state.counter + 1, expiring }
-      },
       onEnded: (end: LongWriteEnd) => this.#onLongEnded(end)
     }
     this.#long = new LongWrite(this.#deps, owner, request)
@@ -361,7 +349,6 @@ export class WriteQueue {
   }
 
   #onLongEnded(end: LongWriteEnd): void {
-    if (end.type !== 'logged' || end.result?.type !== 'written') this.#paused = undefined
     if (end.type === 'logged') return this.#onLogged(end.effect, end.reply, end.result)
     if (end.type === 'outdated') {
       this.#postponeOthers()

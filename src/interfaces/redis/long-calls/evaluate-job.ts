@@ -85,7 +85,7 @@ function resultOf(
   all: Changes | undefined
 ): Omit<JobResult, 'problem'> {
   if (all === undefined) return resultOf(job, INTERNAL_ERROR, NO_CHANGES)
-  const chunked = chunkedChanges(all, job.chunkRowsMax)
+  const chunked = chunkedChanges(all, job)
   const omitsReads = chunked !== undefined || all.reads.length > job.readsMax
   const changeBytes = all.bytes - (omitsReads ? all.readBytes : 0)
   const excess = excessText(changeBytes)
@@ -108,19 +108,23 @@ function resultOf(
   }
 }
 
-/** Returns undefined if the changes fit into one chunk. */
+/**
+ * Returns undefined if a batch is enough. It is not for a key with a TTL, which may run out before
+ * the write commits: only chunks are applied as of the time of their evaluation.
+ */
 function chunkedChanges(
   { writes, written }: Changes,
-  rowsMax: number | undefined
+  { chunkRowsMax: rowsMax, time }: Job
 ): StoreChunks | undefined {
   if (rowsMax === undefined) return undefined
   const parts = splitIntoChunks(writes, (at) => written[at]?.head?.bytes.length ?? 0, rowsMax)
-  if (parts.length < 2) return undefined
+  const hasTtl = written.some(({ head }) => head?.expiresAtMs !== undefined)
+  if (parts.length < 2 && !hasTtl) return undefined
   const chunks = parts.map(encodeChunk)
   // A chunk that cannot be decoded would stop every replica.
   for (const chunk of chunks) decodeChunk(chunk)
   const onlyDeletes = writes.every(({ type }) => type === 'delete')
-  return { type: 'store-chunks', index: 0, counter: 0, chunks, onlyDeletes, answers: [] }
+  return { type: 'store-chunks', index: 0, counter: 0, time, chunks, onlyDeletes, answers: [] }
 }
 
 /** The reply to a transaction remains an array, because the connection looks at its items. */

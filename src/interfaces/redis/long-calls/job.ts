@@ -23,7 +23,7 @@ export interface Job {
   readonly clusterVersion: number
   /** If the call has only read more keys than this, they are left out of its changes. */
   readonly readsMax: number
-  /** If defined, changes of more rows are returned in chunks, and without the reads. */
+  /** If defined, changes may be returned in chunks of this many rows, and without the reads. */
   readonly chunkRowsMax?: number | undefined
   /** See `encodeOutcomes`. */
   readonly withLookups: boolean

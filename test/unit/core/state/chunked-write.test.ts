@@ -10,10 +10,14 @@ import { drop, PartitionFixture, put } from './partition-fixture.ts'
 const NEXT = { type: 'apply-chunk' } as const
 const WRITES = [put('a', 'new', 500), drop('b'), put('c', 'new')]
 
-function store(partition: PartitionFixture, writes: readonly DataOperation[], lag = 0): unknown {
+function store(
+  partition: PartitionFixture,
+  writes: readonly DataOperation[],
+  { lag = 0, time = partition.time } = {}
+): unknown {
   const { applied, counter } = partition.machine
   const chunks = splitIntoChunks(writes, () => 0, 1).map(encodeChunk)
-  const basis = { index: applied.index - lag, counter }
+  const basis = { index: applied.index - lag, counter, time }
   return partition.result(0, {
     type: 'store-chunks',
     ...basis,
@@ -28,7 +32,7 @@ function begun(): PartitionFixture {
   const partition = new PartitionFixture()
   partition.clusterVersion = 3
   partition.run(1, put('b', 'old'))
-  expect(store(partition, WRITES, 1)).toMatchObject({ type: 'aborted' })
+  expect(store(partition, WRITES, { lag: 1 })).toMatchObject({ type: 'aborted' })
   expect(store(partition, WRITES)).toEqual({ type: 'written', revision: 3 })
   partition.time += 100
   partition.run(0, NEXT)
@@ -48,6 +52,17 @@ test('all chunks get the revision and the time of their command, also after a re
     { revision: 3 }
   ])
   expect(partition.table.get(chunkKey(1))).toBeUndefined()
+})
+
+test('a key whose TTL runs out after the evaluation is replaced, and does not expire', () => {
+  const partition = new PartitionFixture()
+  partition.clusterVersion = 3
+  partition.run(1, put('a', 'old', 50))
+  const { time } = partition
+  partition.time += 100
+  store(partition, [put('a', 'new')], { time })
+  partition.run(0, NEXT)
+  expect(partition.machine.read(utf8('a'))).toMatchObject({ created: 1, revision: 2 })
 })
 
 test('other commands are skipped until the last chunk', () => {

@@ -171,6 +171,7 @@ const STORE_CHUNKS: Operation = {
   type: 'store-chunks',
   index: 1,
   counter: 1,
+  time: 0,
   chunks: ['a', 'b'].map((key) => encodeChunk({ writes: put(key).writes, pages: [] })),
   onlyDeletes: false,
   answers: []
