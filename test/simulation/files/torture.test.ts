@@ -2,7 +2,6 @@ import { test } from 'vitest'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'
-import { MILD_FAULTS } from '../testing/mild-faults.ts'
 import { FileWorkload, recount } from './workload.ts'
 
 /** Faults outlast both times, so uploads lose their leases and commits have unknown outcomes. */
@@ -11,7 +10,7 @@ const SEEDS = seeds(scaled(1, 6), 0)
 
 test.each(SEEDS)('no file is torn or lost, and no chunk leaks: seed %i', async (seed) => {
   const shape = { partitions: 4, logs: seed % 2 === 0 ? 1 : 4, clients: 3 }
-  await simulate({ seed, ...shape, ...MILD_FAULTS }, async (simulation) => {
+  await simulate({ seed, ...shape }, async (simulation) => {
     const { clients, cluster } = simulation
     const workload = new FileWorkload()
     const runs = clients.map((kv) => workload.run(kv, OPTIONS))

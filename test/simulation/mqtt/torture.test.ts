@@ -5,14 +5,12 @@ import { accept, forward, type Reading, rollUp } from '../../../cluster/sensors/
 import { type KeyMesh, KeyMeshError } from '../../../src/client/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'
-import { MILD_FAULTS } from '../testing/mild-faults.ts'
 import { checkTraffic, closeBroker, startBroker } from './traffic.ts'
 
 const SEEDS = seeds(scaled(1, 6))
 const ROUNDS = scaled(2, 6)
 const OPTIONS = {
   partitions: 2,
-  ...MILD_FAULTS,
   timeLimit: 180_000
 } as const
 

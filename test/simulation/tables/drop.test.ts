@@ -9,7 +9,6 @@ import { longTest } from '../../long-test.ts'
 import { scaled, seeds } from '../../scale.ts'
 import { copyRawKeys, entriesOf, rawOf, restore, save } from '../backup/stores-fixture.ts'
 import { toArray } from '../files/workload.ts'
-import { MILD_FAULTS } from '../testing/mild-faults.ts'
 import { tolerate } from './bank.ts'
 import { recount } from './recount.ts'
 
@@ -146,7 +145,7 @@ async function runUntilKilled(sim: Simulation, step: (kv: KeyMesh) => Promise<un
 
 for (const seed of seeds(3)) {
   longTest(`drops, creations and writes race, and their clients die: seed ${seed}`, async () => {
-    await simulate({ seed, partitions: 4, logs: 4, ...MILD_FAULTS }, async (sim) => {
+    await simulate({ seed, partitions: 4, logs: 4 }, async (sim) => {
       const [kv] = sim.clients
       const counts = { rows: 0, refusals: 0, losses: 0 }
       // A row that was written is found until its own table is dropped.

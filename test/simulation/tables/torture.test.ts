@@ -3,7 +3,6 @@ import type { KeyMesh } from '../../../src/client/api.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled, seeds } from '../../scale.ts'
-import { MILD_FAULTS } from '../testing/mild-faults.ts'
 import { audit, type Bank, changeIndex, createBank, openBank, runStep, tolerate } from './bank.ts'
 
 const SEEDS = seeds(scaled(1, 3))
@@ -65,6 +64,6 @@ async function torture(sim: Simulation): Promise<void> {
 test.each(SEEDS)(
   'indexes equal a recount after writers, builders and nodes were killed: seed %i',
   async (seed) => {
-    await simulate({ seed, partitions: 4, logs: seed % 2 === 0 ? 1 : 4, ...MILD_FAULTS }, torture)
+    await simulate({ seed, partitions: 4, logs: seed % 2 === 0 ? 1 : 4 }, torture)
   }
 )
