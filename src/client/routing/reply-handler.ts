@@ -232,7 +232,7 @@ export class ReplyHandler {
         // result.
         if (mayApply(call) || call.copies.length > 0)
           this.#dispatcher.retryLater(call, now, reply.waitMs)
-        else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
+        else this.#dispatcher.complete(call, unavailableOutcome(call, reply), now)
         return
       case 'renumber':
         // A forwarded command belongs to another client's session, so it cannot be retried in a new
@@ -305,4 +305,14 @@ export class ReplyHandler {
       this.#dispatcher.retryLater(call, now, reply.waitMs)
     } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
   }
+}
+
+/**
+ * A leader reports the expired session of a blocked Redis command as `unavailable`. No other such
+ * rejection comes from the state machine, so no other has an applied index.
+ */
+function unavailableOutcome(call: Call, reply: Reply): CallOutcome {
+  const outcome = { ok: false, failure: rejectionFailure(call, reply) } as const
+  const isSessionExpired = call.operation.kind === 'await-keys' && reply.applied > 0
+  return isSessionExpired ? { ...outcome, isSessionExpired } : outcome
 }

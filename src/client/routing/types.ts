@@ -202,6 +202,8 @@ export interface CallFailure {
   readonly failure: Failure
   /** Identifies a transaction whose outcome is unknown. */
   readonly id?: TransactionRef
+  /** The session of a blocked Redis command, which is not the router's, has expired. */
+  readonly isSessionExpired?: true
 }
 
 export type CallOutcome<Kind extends CallKind = CallKind> = CallResults[Kind] | CallFailure

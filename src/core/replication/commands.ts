@@ -24,7 +24,7 @@ import { type Blocker, isLockCheck } from '../state/transactions.ts'
 
 const NO_SESSION = { session: '0'.repeat(32), seq: 0, ackedUpTo: 0, knownApplied: 0 } as const
 const NO_BODY = new Uint8Array(0)
-export const REJECTION_MESSAGES = {
+const REJECTION_MESSAGES = {
   session_expired: 'the partition no longer knows this session; the client must start a new one',
   stale_request: 'the client has already acknowledged this request, so its result is gone',
   overloaded: 'the partition has reached its limit of sessions or stored results'

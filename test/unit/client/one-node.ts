@@ -75,6 +75,10 @@ export class OneNode implements Transport {
     this.sim.runUntil(this.now + ms)
   }
 
+  respond(reply: Reply): void {
+    this.#handlers?.frame(NODE, concatBytes(encodeReply(reply, PROTOCOL_VERSION)), 'main')
+  }
+
   queuedBytes(): number {
     return 0
   }

@@ -1,13 +1,11 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { type Call, completed, type Outcome, type Waiting } from '../../../client/redis/call.ts'
 import { decodeOutcomes, encodeQuery, type Query } from '../../../client/redis/messages.ts'
 import { decodeAnswer } from '../../../client/redis/remote-call.ts'
 import { unknownOutcome } from '../../../client/routing/call.ts'
-import type { CallOutcome } from '../../../client/routing/types.ts'
-import { REJECTION_MESSAGES } from '../../../core/replication/commands.ts'
+import type { CallFailure, CallOutcome } from '../../../client/routing/types.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { CALL_OPTIONS, failureReply, groupBy } from './partition-client.ts'
 import type { Lease } from './session-pool.ts'
@@ -69,14 +67,14 @@ export class LeaderWait implements Wait {
     const { group, call } = this.#blocked
     this.#cancelPoll = this.#deps.client.poll(group, this.#query([[call]]), (outcome) => {
       if (!this.#isPolling) return
-      if (!outcome.ok) this.#onPollFailed(outcome.failure)
+      if (!outcome.ok) this.#onPollFailed(outcome)
       else if (outcome.body.length === 0) this.#poll()
       else this.#finish(outcome)
     })
   }
 
-  #onPollFailed({ message }: Failure): void {
-    if (message === REJECTION_MESSAGES.session_expired && !this.#isInDoubt) {
+  #onPollFailed({ isSessionExpired }: CallFailure): void {
+    if (isSessionExpired && !this.#isInDoubt) {
       probe('redis: a blocked call begins again because its session has expired')
       this.#isPolling = false
       this.#lease.release()

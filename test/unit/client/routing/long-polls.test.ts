@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import type { NodeId } from '../../../../src/base/protocol/ids.ts'
+import { localRejection } from '../../../../src/client/routing/call.ts'
 import { OneNode } from '../one-node.ts'
 import type { ModelCluster } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
@@ -56,4 +57,24 @@ test('a pending long poll does not close the link', () => {
   node.run(20_000)
   expect(node.requests.filter(({ kind }) => kind === 'await-grant')).toHaveLength(1)
   expect(node.closed).toEqual([])
+})
+
+test.each([
+  [7, true],
+  [0, false]
+])('a Redis poll is unavailable at index %i: session expired is %s', (applied, isExpired) => {
+  const node = new OneNode()
+  node.driver.start(() => {})
+  node.run(50)
+  node.driver.setLeader(1, node.hello.nodeId)
+  node.silent = true
+  let outcome = {}
+  node.driver.call({ kind: 'await-keys', group: 1, body: KEY }, { timeoutMs: 1_000 }, (result) => {
+    outcome = result
+  })
+  node.run(10)
+  const id = node.requests.find(({ kind }) => kind === 'await-keys')?.id ?? 0
+  node.respond({ ...localRejection('unavailable', 'any text', 0), id, applied })
+  expect(outcome).toMatchObject({ failure: { code: 'unavailable' } })
+  expect('isSessionExpired' in outcome).toBe(isExpired)
 })
