@@ -54,6 +54,13 @@ export class Semaphore {
     this.grantQueued()
   }
 
+  /** Grants a queued slot even beyond the capacity, without calling its `onGranted`. */
+  grantNow(slot: Slot): void {
+    this.#queue.delete(slot)
+    this.#holders++
+    slot.state = 'granted'
+  }
+
   /** Grants free slots to queued calls. Does not recurse if a callback releases its slot. */
   grantQueued(): void {
     // Avoid iterating needlessly: a Set is slow to iterate after many deletions.
@@ -61,9 +68,7 @@ export class Semaphore {
     this.#isGranting = true
     try {
       for (const slot of this.#queue) {
-        this.#queue.delete(slot)
-        this.#holders++
-        slot.state = 'granted'
+        this.grantNow(slot)
         slot.onGranted()
         if (this.#holders >= this.capacity) return
       }

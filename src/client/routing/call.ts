@@ -1,8 +1,8 @@
-import type { Slot } from '../../base/platform/semaphore.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { ObservedExpiry } from '../../base/protocol/read.ts'
 import type { Consistency, Reply, RequestKind } from '../../base/protocol/request.ts'
+import type { CallSlot } from './call-limiter.ts'
 import type { Ticket } from './session.ts'
 import type { TimerEntry } from './timer-queue.ts'
 import type { Plan } from './transaction-plan.ts'
@@ -44,7 +44,7 @@ export interface Call extends TimerEntry {
   readonly queues: boolean
   state: CallState
   /** The call's slot in the concurrency limiter. Used only if `queues` is true. */
-  limiterSlot: Slot | undefined
+  limiterSlot: CallSlot | undefined
   /**
    * Undefined until the cluster map is known. For a transaction, the route of the group that
    * coordinates it.

@@ -72,12 +72,20 @@ export class Dispatcher {
 
   submit(call: Call, now: number): void {
     this.calls.set(call, true)
-    if (call.queues) call.limiterSlot = this.#deps.limiter.acquire(() => this.#onDequeued(call))
-    if (call.limiterSlot?.state !== 'queued') this.#route(call, now)
+    if (call.queues) this.#acquireSlot(call)
+    if (call.limiterSlot?.slot.state !== 'queued') this.#route(call, now)
     else {
       probe('routing: a call waits for a slot')
       this.#deps.timerQueue.set(call, call.deadline)
     }
+  }
+
+  #acquireSlot(call: Call): void {
+    const { leaders, limiter } = this.#deps
+    // A transaction counts for no group, because it may wait for any of its groups.
+    if (leaders.map !== undefined && call.operation.kind !== 'transact')
+      call.route = leaders.routeOf(call, leaders.map)
+    call.limiterSlot = limiter.acquire(call.route?.group, () => this.#onDequeued(call))
   }
 
   #route(call: Call, now: number): void {
@@ -88,7 +96,7 @@ export class Dispatcher {
       this.#deps.timerQueue.set(call, call.deadline)
       return
     }
-    call.route = this.#deps.leaders.routeOf(call, map)
+    call.route ??= this.#deps.leaders.routeOf(call, map)
     this.send(call, call.route, now)
   }
 

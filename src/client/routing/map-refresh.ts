@@ -1,11 +1,11 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import type { Random } from '../../base/platform/random.ts'
-import type { Semaphore } from '../../base/platform/semaphore.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { type ClusterView, decodeClusterView } from '../../base/protocol/cluster-map.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import type { Call, Fetch, GroupRoute, SentRequest } from './call.ts'
+import type { CallLimiter } from './call-limiter.ts'
 import type { Connections } from './connections.ts'
 import type { InFlightRequests } from './in-flight.ts'
 import type { LatencyTracker } from './latency.ts'
@@ -28,7 +28,7 @@ export interface RouterDeps {
   readonly clock: Clock
   readonly random: Random
   readonly links: NodeLinks
-  readonly limiter: Semaphore
+  readonly limiter: CallLimiter
   readonly requests: InFlightRequests
   readonly connections: Connections
   readonly leaders: LeaderCache

@@ -1,6 +1,5 @@
 import type { Cancel, Clock, Timers } from '../../base/platform/clock.ts'
 import type { Random } from '../../base/platform/random.ts'
-import { Semaphore } from '../../base/platform/semaphore.ts'
 import type { ClusterView } from '../../base/protocol/cluster-map.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { CLOSE_SESSION_SINCE } from '../../base/protocol/formats.ts'
@@ -8,6 +7,7 @@ import type { GroupId, NodeId, SessionId } from '../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { type Call, deadlineFailure, mayApply, unknownOutcome } from './call.ts'
 import { CALLS, newCall } from './call-kinds.ts'
+import { CallLimiter } from './call-limiter.ts'
 import { Connections, REJECTIONS } from './connections.ts'
 import { Dispatcher } from './dispatch.ts'
 import { InFlightRequests } from './in-flight.ts'
@@ -100,7 +100,10 @@ export class RequestRouter {
       ),
       leaders: new LeaderCache(random),
       latencies: new LatencyTracker(),
-      limiter: new Semaphore(options.concurrencyMax ?? CONCURRENCY_MAX),
+      limiter: new CallLimiter(
+        options.concurrencyMax ?? CONCURRENCY_MAX,
+        options.groupConcurrencyMin
+      ),
       throttle: new Throttle(random),
       timerQueue: new TimerQueue(),
       defer: (task) => this.#deferred.push(task)

@@ -258,6 +258,8 @@ export interface RouterOptions {
   readonly inFlightMax?: number
   /** The concurrency limit for calls that set `queues`; further ones wait. Default 1,024. */
   readonly concurrencyMax?: number
+  /** Each group may run this many such calls even at that limit. Default 0. */
+  readonly groupConcurrencyMin?: number
   /**
    * The maximum number of unfinished calls that do not set the `queues` option. Further ones fail
    * with `overloaded`. Unlimited by default.

@@ -21,6 +21,8 @@ const SMALL_FILL_MAX = 1 / 4
  * `createNode().kv` do not count, because they wait in a queue as in any client.
  */
 const CALLS_MAX = 10_000
+/** All Redis connections share the router, so those that wait must leave room for the others. */
+const GROUP_CONCURRENCY_MIN = 16
 
 /** A large reply to these requests has a buffer of its own. */
 const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set(['get', 'scan', 'scans', 'merged-scan'])
@@ -151,7 +153,8 @@ export function openLocalClient(
   version: number
 ): RequestRouter {
   const random = platform.random.fork('gateway')
-  const options = { seeds: [], unqueuedMax: CALLS_MAX, transport, random, local: transport }
+  const limits = { unqueuedMax: CALLS_MAX, groupConcurrencyMin: GROUP_CONCURRENCY_MIN }
+  const options = { seeds: [], ...limits, transport, random, local: transport }
   return new RequestRouter({ ...platform, ...options, version })
 }
 

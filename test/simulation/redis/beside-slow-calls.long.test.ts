@@ -65,6 +65,45 @@ test.each([1, 3])(
   }
 )
 
+test('unbatched reads that wait delay no other partition', () => {
+  const [cluster, redis] = start('full router', 6_000)
+  spread(cluster, 1)
+  const tag = numbered('', 9).find((one) => groupOf(`{${one}}`) !== groupOf(OTHER))
+  const connections = Array.from({ length: 1_200 }, () => new Connection(cluster))
+  for (const connection of [redis, ...connections]) connection.database = 1
+  redis.run(['set', `{${tag}}large`, LARGE])
+  redis.run(`set {${tag}}key x px 1500`)
+  redis.send(['eval', "redis.call('get', KEYS[1])", '1', `{${tag}}large`])
+  cluster.run(1_600)
+  const reads = connections.map((connection) => {
+    cluster.run(1)
+    return connection.send(`get {${tag}}key`)
+  })
+  expect(cluster.nodes[0]?.server?.localClient.inFlight).toBeGreaterThan(1_024)
+  expectOtherPartitionToGoOn(cluster)
+  for (const read of reads) expect(read.wait()).toBeNull()
+})
+
+test('calls for a partition without a leader delay no other partition', () => {
+  const cluster = startCluster('no leader', 2, 0, { partitions: 8, logs: 8, replicas: 1 })
+  spread(cluster, 1)
+  const keys = numbered('k', 20)
+  const send = (command: string): Pending =>
+    Object.assign(new Connection(cluster), { database: 1 }).send(command)
+  for (const key of keys) send(`set ${key} 0`).wait()
+  cluster.nodes[1]?.kill()
+  const reads = keys.map((key) => send(`get ${key}`))
+  cluster.run(100)
+  const healthy = keys.find((_, at) => reads[at]?.reply === '0')
+  const stalled = keys.filter((_, at) => reads[at]?.reply === undefined)
+  for (let i = 0; i < 1_200; i++) send(`set ${stalled[i % stalled.length]} 1`)
+  cluster.run(100)
+  expect(cluster.nodes[0]?.server?.localClient.inFlight).toBeGreaterThan(1_024)
+  const writes = numbered('', 100).map((value) => send(`set ${healthy} ${value}`))
+  cluster.run(250)
+  expect(new Set(writes.map(({ reply }) => reply))).toEqual(new Set(['OK']))
+})
+
 test.each([500, 4_000])('after %i ms, large arguments delay no other partition', (waitMs) => {
   const [cluster, redis] = start('large arguments', 6_000)
   const pending = redis.send([...slow('return 1'), 'x'.repeat(5_000_000)])
