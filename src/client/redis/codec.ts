@@ -247,3 +247,13 @@ export function replyBytes(reply: Reply): number {
   if ('text' in reply) return reply.text.length + VALUE_BYTES_MAX
   return 'items' in reply ? 9 + replyBytes(reply.items) : 9
 }
+
+/** A lower bound of the encoded size, here and in RESP. */
+export function replyBytesMin(reply: Reply): number {
+  if (typeof reply === 'string') return reply.length + 2
+  if (reply === null || typeof reply !== 'object') return 1
+  if (!isArrayReply(reply)) return 'items' in reply ? replyBytesMin(reply.items) : 1
+  let bytes = 2
+  for (const item of reply) bytes += replyBytesMin(item)
+  return bytes
+}

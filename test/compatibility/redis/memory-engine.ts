@@ -14,6 +14,7 @@ export class MemoryEngine implements Rows {
   /** Each is `DATABASE EVENT KEY`. */
   readonly events: string[] = []
   clusterVersion = 3
+  workUnits = 0
   pagesRead = 0
   pagesWritten = 0
   bytesWritten = 0
@@ -62,7 +63,9 @@ export class MemoryEngine implements Rows {
       onChange: () => {},
       onExpectedWrite: () => {},
       onFieldsExpired: () => {},
-      onWork: () => {},
+      onWork: (units) => {
+        this.workUnits += units
+      },
       onEvent: (database, eventClass, event, key) => {
         if (eventClass !== 'm') this.events.push(`${database} ${event} ${key}`)
       }

@@ -113,3 +113,26 @@ test('a value that is too large to write is refused before it is built', () => {
   expect(redis.exec('sort list alpha store copy', 'del copy')).toEqual([9, 1])
   expect(redis.run('keys *')).toEqual(['list'])
 })
+
+longTest('a write is refused as soon as its reply or its result is too large', () => {
+  const cluster = startCluster('early refusals', 1, 0, { partitions: 1, replicas: 1 })
+  const redis = new Connection(cluster)
+  for (const name of numbered('', 90)) {
+    redis.run(['sadd', 'set', name.padEnd(100_000)])
+    redis.run(['geoadd', 'geo', '0', '0', name.padEnd(100_000)])
+  }
+  for (const command of ['spop set 90', 'georadius geo 0 0 1 km'])
+    expect.soft(redis.run(command)).toMatch(/have at least 9000\d{3} bytes/)
+  // A sorted set stores each member twice, so the 42nd exceeds the limit.
+  for (const command of [
+    'zinterstore copy 2 geo set',
+    'zunionstore copy 2 geo set',
+    'zdiffstore copy 1 geo',
+    'georadius geo 0 0 1 km store copy'
+  ])
+    expect.soft(redis.run(command)).toMatch(/have at least 8400\d{3} bytes/)
+  expect(redis.exec('zinterstore copy 2 geo set', 'del copy')).toEqual([90, 1])
+  expect(redis.run('georadius geo 0 0 1 km count 41 store copy')).toBe(41)
+  redis.run('spop set 80')
+  expect(redis.run('scard set')).toBe(10)
+})

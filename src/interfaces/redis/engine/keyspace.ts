@@ -196,14 +196,15 @@ export class Keyspace {
     return typeof value === 'object' && value.type === type ? value : fail(WRONG_TYPE)
   }
 
-  /**
-   * Call before building a value that stores each element `copies` times, so that one which cannot
-   * be stored is not built first.
-   */
-  expectElements(elements: readonly ByteString[], copies = 1): void {
+  /** Call before building a value, so that one which cannot be stored is not built first. */
+  expectBytes(bytesMin: number): void {
+    this.#hooks.onExpectedWrite(bytesMin, false)
+  }
+
+  expectElements(elements: readonly ByteString[]): void {
     let bytes = 0
-    for (const { length } of elements) bytes += copies * (length + 2)
-    this.#hooks.onExpectedWrite(bytes, false)
+    for (const { length } of elements) bytes += length + 2
+    this.expectBytes(bytes)
   }
 
   /** Replaces the key with an empty value. */

@@ -18,7 +18,7 @@ import {
   type Outcome,
   type Waiting
 } from '../../../client/redis/call.ts'
-import { replyBytes } from '../../../client/redis/codec.ts'
+import { replyBytes, replyBytesMin } from '../../../client/redis/codec.ts'
 import {
   CATALOG_DATABASE,
   channelName,
@@ -161,7 +161,11 @@ export class CallRunner implements DatabaseContext, Catalog {
     this.#subscriptions?.verifyGuesses()
     if (isBlocked(result)) return this.#waiting(result)
     const bytes = roomBytes === Number.POSITIVE_INFINITY ? 0 : replyBytes(result)
-    if (bytes > roomBytes) interrupt({ type: 'large-reply', bytes })
+    if (bytes > roomBytes) {
+      // Only writes have limited room. They run again with more, unless no room would be enough.
+      this.#requireRoom(replyBytesMin(result))
+      interrupt({ type: 'large-reply', bytes })
+    }
     const hasChangedCatalog = this.#hasChangedCatalog
     const { hits, misses } = keyspace
     const lookups = hits + misses === 0 ? undefined : { hits, misses }

@@ -29,7 +29,13 @@ import {
   toScore
 } from '../values/geohash.ts'
 import type { ScoredMember, SortedSet } from '../values/sorted-set.ts'
-import { addMembers, openSortedSet, parseAddFlags, storeSortedSet } from './sorted-sets.ts'
+import {
+  addMembers,
+  memberSizeCheck,
+  openSortedSet,
+  parseAddFlags,
+  storeSortedSet
+} from './sorted-sets.ts'
 
 const METERS_PER_UNIT = { m: 1, km: 1000, ft: 0.3048, mi: 1609.34 }
 const DETAILS = ['withdist', 'withhash', 'withcoord'] as const
@@ -217,7 +223,7 @@ function geosearch(db: Keyspace, args: Args, target: ByteString | undefined): Re
 function runSearch(db: Keyspace, search: Search, storeEvent: string): Reply {
   const { count, takesAny, order, target, storesDistance } = search
   if (takesAny && count === undefined) fail('ERR the ANY argument requires COUNT argument')
-  const found = findMatches(search)
+  const found = findMatches(db, search)
   if (order === 'desc') found.sort((a, b) => b.distance - a.distance)
   else if (order === 'asc' || (count && !takesAny)) found.sort((a, b) => a.distance - b.distance)
   const matches = found.slice(0, count)
@@ -228,7 +234,10 @@ function runSearch(db: Keyspace, search: Search, storeEvent: string): Reply {
   return storeSortedSet(db, target, members, storeEvent)
 }
 
-function findMatches({ set, center, shape, unitMeters, takesAny, count }: Search): Match[] {
+function findMatches(db: Keyspace, search: Search): Match[] {
+  const { set, center, shape, unitMeters, takesAny, count, target } = search
+  const storesAll = target !== undefined && (count === undefined || takesAny)
+  const expectMember = storesAll ? memberSizeCheck(db) : undefined
   const matches: Match[] = []
   if (!set || !center || !shape) return matches
   for (const [start, end] of coveringRanges(center, shape)) {
@@ -236,6 +245,7 @@ function findMatches({ set, center, shape, unitMeters, takesAny, count }: Search
       if (score >= end) break
       const position = toPosition(score)
       if (!contains(center, shape, position)) continue
+      expectMember?.(member)
       matches.push({ member, score, distance: distance(center, position) / unitMeters })
       if (takesAny && matches.length === count) return matches
     }

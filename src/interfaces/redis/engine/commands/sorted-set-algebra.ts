@@ -12,7 +12,7 @@ import { type Keyspace, WRONG_TYPE } from '../keyspace.ts'
 import { Dictionary } from '../values/dictionary.ts'
 import { type ScoredMember, SortedSet } from '../values/sorted-set.ts'
 import { parseCardinalityLimit } from './sets.ts'
-import { membersReply, storeSortedSet } from './sorted-sets.ts'
+import { memberSizeCheck, membersReply, storeSortedSet } from './sorted-sets.ts'
 
 /** A sorted set, or a set in which every member has the score 1. */
 interface Operand {
@@ -88,7 +88,12 @@ function combine(operation: Operation, output: 'reply' | 'store'): Implementatio
       } else if (output === 'reply' && reader.accept('withscores')) withScores = true
       else reader.end()
     }
-    const members = [...operation(operands, aggregate)]
+    const members: ScoredMember[] = []
+    const expectMember = output === 'store' ? memberSizeCheck(db) : undefined
+    for (const item of operation(operands, aggregate)) {
+      expectMember?.(item[1])
+      members.push(item)
+    }
     members.sort((a, b) => a[0] - b[0] || (a[1] < b[1] ? -1 : 1))
     if (output === 'reply') return membersReply(members, withScores)
     return storeSortedSet(db, args[1], members, commandName(args))
@@ -113,16 +118,21 @@ function zeroIfNaN(score: number): number {
   return Number.isNaN(score) ? 0 : score
 }
 
-function union(operands: Operand[], aggregate: Aggregate): ScoredMember[] {
-  const totals = new Map<ByteString, number>()
+/** Yields each member when it first occurs. The scores are final only when the iteration ends. */
+function* union(operands: Operand[], aggregate: Aggregate): Generator<ScoredMember> {
+  const totals = new Map<ByteString, [number, ByteString]>()
   for (const { members, weight } of smallestFirst(operands)) {
     for (const [score, member] of members) {
       const weighted = zeroIfNaN(score * weight)
-      const total = totals.get(member)
-      totals.set(member, total === undefined ? weighted : aggregate(total, weighted))
+      let total = totals.get(member)
+      if (total !== undefined) total[0] = aggregate(total[0], weighted)
+      else {
+        total = [weighted, member]
+        totals.set(member, total)
+        yield total
+      }
     }
   }
-  return Array.from(totals, ([member, score]) => [score, member])
 }
 
 function* intersection(operands: Operand[], aggregate: Aggregate): Generator<ScoredMember> {

@@ -70,6 +70,21 @@ export function openSortedSet(db: Keyspace, key: ByteString): SortedSet | undefi
 }
 
 /**
+ * Returns a function to call for each member of a new sorted set. It ends the command once they
+ * cannot be stored.
+ */
+export function memberSizeCheck(db: Keyspace): (member: ByteString) => void {
+  let bytes = 0
+  return ({ length }) => {
+    const isFirst = bytes === 0
+    // The sizes in the ordered tree and in the index; see `leafBytesMin`.
+    bytes += length + 4 + (length + 6)
+    // A single member has no index.
+    db.expectBytes(isFirst ? length : bytes)
+  }
+}
+
+/**
  * Stores `members`, which must be distinct, as the key's new value. Deletes the key if `members` is
  * empty. Returns the number of members.
  */
@@ -81,10 +96,8 @@ export function storeSortedSet(
 ): number {
   if (members.length === 0) db.remove(key)
   else {
-    db.expectElements(
-      members.map(([, member]) => member),
-      Math.min(2, members.length)
-    )
+    const expectMember = memberSizeCheck(db)
+    for (const [, member] of members) expectMember(member)
     const set = new SortedSet(db.create(key, 'zset'))
     for (const [score, member] of members) set.set(member, score, undefined)
     db.changed(key, 'zset', event)

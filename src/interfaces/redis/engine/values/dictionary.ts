@@ -97,13 +97,8 @@ export class Dictionary {
   }
 
   /** Returns the names that it removes. Requires: the positions exist, and ascend. */
-  removeAt(positions: Iterable<number>): ByteString[] {
-    const names: ByteString[] = []
-    for (const position of positions) {
-      const start = position - names.length
-      names.push((this.#tree.remove(start, start + 1)[0] as DictionaryEntry)[1])
-    }
-    return names
+  removeAt(positions: ArrayLike<number>): ByteString[] {
+    return this.#tree.removeAt(positions).map((entry) => entry[1])
   }
 
   scan(cursor: number, count: number): ScanPage<DictionaryEntry> {

@@ -25,17 +25,12 @@ export function toScore([longitude, latitude]: Position, latitudeMax = LATITUDE_
 
 /** Returns the center of the score's cell. */
 export function toPosition(score: number): Position {
-  let [column, row] = [0, 0]
   // Decode one extra bit per axis. Redis sets it for a coordinate that is exactly at the upper
   // limit.
-  for (
-    let bit = 0, rest = Math.floor(score);
-    bit <= AXIS_BITS;
-    bit++, rest = Math.floor(rest / 4)
-  ) {
-    row |= (rest & 1) << bit
-    column |= ((rest >> 1) & 1) << bit
-  }
+  const low = Math.floor(score) | 0
+  const high = Math.floor(score / 2 ** 32) & (4 ** (AXIS_BITS + 1 - 16) - 1)
+  const row = evenBits(low) | (evenBits(high) << 16)
+  const column = evenBits(low >>> 1) | (evenBits(high >>> 1) << 16)
   return [centerOf(column, LONGITUDE_MAX), centerOf(row, LATITUDE_MAX)]
 }
 
@@ -138,4 +133,13 @@ function interleave(column: number, row: number): number {
     score = score * 4 + ((column >> bit) & 1) * 2 + ((row >> bit) & 1)
   }
   return score
+}
+
+/** Packs the bits 0, 2, 4 and so on of a 32-bit number into 16 bits. */
+function evenBits(word: number): number {
+  let bits = word & 0x55555555
+  bits = (bits | (bits >>> 1)) & 0x33333333
+  bits = (bits | (bits >>> 2)) & 0x0f0f0f0f
+  bits = (bits | (bits >>> 4)) & 0x00ff00ff
+  return (bits | (bits >>> 8)) & 0xffff
 }

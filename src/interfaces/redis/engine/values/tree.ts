@@ -150,6 +150,28 @@ export class Tree<T extends Tuple> {
     return removed
   }
 
+  /** Changes each leaf once. Requires: the positions exist, and ascend. */
+  removeAt(positions: ArrayLike<number>): T[] {
+    const removed: T[] = []
+    while (removed.length < positions.length) {
+      const first = positions[removed.length] as number
+      const { path, leaf, index } = this.#seekPosition(first - removed.length)
+      const { items } = leaf
+      let kept = index
+      // Move the chosen items to the end of the leaf, and keep the order of the others.
+      for (let at = index; at < items.length; at++) {
+        const item = items[at] as T
+        if (positions[removed.length] === first + at - index) removed.push(item)
+        else {
+          items[at] = items[kept] as T
+          items[kept++] = item
+        }
+      }
+      this.#splice({ path, leaf, index: kept }, items.length - kept)
+    }
+    return removed
+  }
+
   /** Like `remove`, but reads only the branches and the leaves near both ends of the range. */
   discard(start: number, end: number): void {
     for (let left = Math.min(end, this.size) - start; left > 0; ) {

@@ -312,3 +312,14 @@ longTest('a pop from a large sorted set with a mostly stale index reads few page
   engine.call('zpopmin', 'z', 200)
   expect(engine.pagesRead).toBeLessThan(30)
 })
+
+test.each([1_500, 2_990])('popping %i members costs little more than picking them', (count) => {
+  const engine = new MemoryEngine()
+  engine.call('sadd', 'set', ...numbers(3_000))
+  engine.workUnits = 0
+  const popped = engine.call('spop', 'set', count) as { items: readonly string[] }
+  expect(engine.workUnits).toBeLessThan(400_000 + 150 * count)
+  const left = numbers(3_000).filter((member) => engine.run(['sismember', 'set', member]) === 1)
+  expect([...popped.items, ...left].sort()).toEqual(numbers(3_000).sort())
+  expect(engine.call('scard', 'set')).toBe(3_000 - count)
+})
