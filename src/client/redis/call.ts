@@ -134,7 +134,7 @@ export function completed(reply: Reply, lookups?: Lookups): Completed {
 
 export function inputName(input: Input): string {
   if (input.type === 'subscriptions') return input.type
-  if (input.type === 'command') return `command ${input.database} ${input.argv.join(' ')}`
+  if (input.type === 'command') return `command ${input.database} ${JSON.stringify(input.argv)}`
   if (input.type === 'scan')
     return `scan ${input.database} ${input.cursor} ${input.count} ${input.pattern}`
   return input.type === 'catalog' ? `catalog ${input.name}` : `${input.database} ${input.pattern}`

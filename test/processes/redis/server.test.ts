@@ -299,3 +299,42 @@ test('a long script runs in a thread, beside other commands, until its limit', a
     await limited.stop()
   }
 })
+
+const inScript = (command: string): Promise<unknown> =>
+  redis.eval(
+    "local r = redis.pcall(unpack(ARGV)) return type(r) == 'table' and r.err or r",
+    0,
+    ...command.split(' ')
+  )
+
+test.each([
+  'command count',
+  'command info get none',
+  'command getkeys get',
+  'slowlog get 0',
+  'slowlog none',
+  'cluster keyslot a',
+  'cluster keyslot',
+  'cluster slots'
+])('in a script, %s gets the usual reply', async (command) => {
+  const [name = '', ...args] = command.split(' ')
+  const usual = await redis.call(name, ...args).catch(({ message }: Error) => message)
+  expect(await inScript(command)).toEqual(usual)
+})
+
+test('in a script, each command is known, and a refusal names its cause', async () => {
+  expect(await inScript('lastsave')).toBeCloseTo(await redis.lastsave(), -2)
+  expect(await inScript('slowlog RESET')).toContain('cannot be undone')
+  expect(await inScript('config get x')).toContain('not allowed from script: CONFIG')
+  expect(await inScript('none')).toContain("KeyMesh does not support 'none'")
+  for (const name of allCommands([]).keys())
+    expect(String(await inScript(name)), name).not.toContain('Unknown Redis command')
+})
+
+test('in a script, questions to the node are distinguished and limited', async () => {
+  const keys = "redis.call('command', 'getkeys', 'del', "
+  const both = `return {${keys}'a b'), ${keys}'a', 'b')}`
+  expect(await redis.eval(both, 0)).toEqual([['a b'], ['a', 'b']])
+  expect(await redis.eval("for i = 1, 99 do redis.call('cluster', 'keyslot', i) end", 0)).toBeNull()
+  await expect(redis.eval(`for i = 1, 99 do ${keys}i) end`, 0)).rejects.toThrow('maximum of 32')
+})

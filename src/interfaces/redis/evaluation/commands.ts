@@ -11,6 +11,7 @@ import {
 import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../engine/arguments.ts'
 import type { CommandSpec, DataCommand } from '../engine/command.ts'
 import { DATA_COMMANDS } from '../engine/command-table.ts'
+import { slotOf } from '../key-slot.ts'
 import { subcommands } from '../subcommands.ts'
 import type { ScanReply, ScanRequest } from './call-scans.ts'
 import type { CallSubscriptions } from './call-subscriptions.ts'
@@ -78,6 +79,10 @@ const DATABASE_COMMANDS: readonly (readonly [
   ['spublish', 'pubsub', 3, PUBLISH, (context, argv) => publish(context, argv, true)],
   ['pubsub', 'server', -2, [], (context, argv) => pubsub(context.subscriptions, argv)],
   ['info', 'server', -1, [], (context, argv) => context.askNode(argv)],
+  ['command', 'server', -1, [], (context, argv) => context.askNode(argv)],
+  ['lastsave', 'server', 1, [], (context) => Math.floor(context.readTime() / 1e6)],
+  ['slowlog', 'server', -2, [], slowLog],
+  ['cluster', 'cluster', -2, [], cluster],
   ['select', 'connection', 2, ['fast'], select],
   ['ping', 'connection', -1, ['fast'], ping],
   ['echo', 'connection', 2, ['fast'], (_, argv) => argv[1] ?? null]
@@ -176,6 +181,21 @@ function flush(context: DatabaseContext, argv: Argv): Reply {
 function time(context: DatabaseContext): Reply {
   const nowUs = context.readTime()
   return [`${Math.floor(nowUs / 1e6)}`, `${nowUs % 1e6}`]
+}
+
+/** The node answers before the call commits, and without checking the permission `admin`. */
+function slowLog(context: DatabaseContext, argv: Argv): Reply {
+  if (argv[1]?.toLowerCase() !== 'reset') return context.askNode(argv)
+  return fail(
+    'ERR SLOWLOG RESET is not allowed from script, because it cannot be undone if the script is ' +
+      'stopped; send it on its own'
+  )
+}
+
+function cluster(context: DatabaseContext, argv: Argv): Reply {
+  const [, subcommand = '', key = ''] = argv
+  const isKeySlot = argv.length === 3 && subcommand.toLowerCase() === 'keyslot'
+  return isKeySlot ? slotOf(key) : context.askNode(argv)
 }
 
 const pubsub = subcommands<CallSubscriptions, Reply>({

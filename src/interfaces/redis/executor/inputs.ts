@@ -34,6 +34,10 @@ const UNSAMPLED_KEYS_MAX = 4_096
 const SAMPLE_KEYS = 1_024
 const NO_SERVER = errorReply('ERR the command needs a Redis connection')
 
+/** Whether `runLocally` supplies the input. An error is then a reply that a script can catch. */
+export const isServerCommand = (input: Input): boolean =>
+  input.type === 'command' && input.argv[0] !== 'dbsize' && input.argv[0] !== 'randomkey'
+
 /** Gets what a call needs from outside its partition, or an error. `done` is called later. */
 export function supplyInput(supplier: Supplier, call: Call, input: Input, done: OnReply): void {
   const { deps, runLocally } = supplier

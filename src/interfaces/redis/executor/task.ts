@@ -13,7 +13,12 @@ import {
   type Waiting
 } from '../../../client/redis/call.ts'
 import { callBytes } from '../../../client/redis/messages.ts'
-import { type ByteString, isArrayReply, type Reply } from '../../../client/redis/reply.ts'
+import {
+  type ByteString,
+  errorReply,
+  isArrayReply,
+  type Reply
+} from '../../../client/redis/reply.ts'
 import { withPlacement } from '../../../client/redis/settings.ts'
 import { runSteps } from '../../../client/redis/steps.ts'
 import { type BackOffPolicy, backOff } from '../../../client/routing/retry.ts'
@@ -22,7 +27,7 @@ import { encodeInSteps, hasManyItems } from '../server/reply-encoder.ts'
 import type { OnReply, RedisSession } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { supplyInput } from './inputs.ts'
+import { isServerCommand, supplyInput } from './inputs.ts'
 import { isErrorReply } from './node-commands.ts'
 import { failureReply } from './partition-client.ts'
 import { fetchKeys } from './remote-rows.ts'
@@ -39,6 +44,12 @@ const HELD_BACK_OFF: BackOffPolicy = { firstMs: 1, maxMs: 64, jitter: 'full' }
  * that it can queue for the keys.
  */
 const HELD_RETRIES_MAX = 16
+/** The script runs again after each, possibly with new arguments. */
+const SERVER_COMMANDS_MAX = 32
+const TOO_MANY_SERVER_COMMANDS = errorReply(
+  `ERR a script can make a maximum of ${SERVER_COMMANDS_MAX} different calls of CLUSTER, ` +
+    'COMMAND, INFO and SLOWLOG. Nothing was changed'
+)
 
 export interface TaskOwner {
   readonly deps: ExecutorDeps
@@ -84,6 +95,7 @@ export class Task {
   readonly #owner: TaskOwner
   #isDistributed = false
   #heldRetries = 0
+  #serverCommands = 0
   #blocking: Blocking | undefined
   #isAbandoned = false
 
@@ -282,8 +294,12 @@ export class Task {
   }
 
   #supply(input: Input): void {
+    if (isServerCommand(input) && ++this.#serverCommands > SERVER_COMMANDS_MAX) {
+      this.settle(TOO_MANY_SERVER_COMMANDS)
+      return
+    }
     supplyInput(this.#owner, this.call, input, (value) => {
-      if (isErrorReply(value)) this.settle(value)
+      if (isErrorReply(value) && !isServerCommand(input)) this.settle(value)
       else this.#retryWith(inputName(input), value)
     })
   }

@@ -29,6 +29,14 @@ export const LOAD_TIME_MEMBERS = {
   REDIS_VERSION_NUM: REDIS_VERSION_NUMBER
 }
 
+const ECHOED_BYTES_MAX = 128
+/** The commands that only a connection can send. */
+const CONNECTION_COMMANDS: ReadonlySet<string> = new Set(
+  `acl asking auth client config discard exec hello module multi psubscribe punsubscribe quit
+  readonly readwrite reset role save sentinel ssubscribe subscribe sunsubscribe unsubscribe unwatch
+  wait waitaof watch`.split(/\s+/)
+)
+
 const REPLICATION_MODES = { REPL_NONE: 0, REPL_AOF: 1, REPL_SLAVE: 2, REPL_REPLICA: 2, REPL_ALL: 3 }
 
 /** The table `redis`. `current` returns the call of the running script. */
@@ -120,9 +128,7 @@ function refusalOf({ context, isReadOnly }: ScriptCall, argv: Argv): string | un
   const name = argv[0]
   if (name === undefined) return 'ERR Please specify at least one argument for this redis lib call'
   const command = context.commandOf(name)
-  if (command === undefined) {
-    return 'ERR Unknown Redis command called from script, or the command is not allowed in scripts'
-  }
+  if (command === undefined) return missingCommandText(name)
   if (!hasValidArity(command, argv))
     return 'ERR Wrong number of args calling Redis command from script'
   if (command.flags.includes('noscript')) return 'ERR This Redis command is not allowed from script'
@@ -136,6 +142,16 @@ function refusalOf({ context, isReadOnly }: ScriptCall, argv: Argv): string | un
     return `ERR a script can use only the database of its connection (database ${context.database})`
   }
   return undefined
+}
+
+function missingCommandText(name: string): string {
+  const shown = name.slice(0, ECHOED_BYTES_MAX).replace(/[\r\n]/g, ' ')
+  if (!CONNECTION_COMMANDS.has(shown.toLowerCase()))
+    return `ERR Unknown Redis command called from script: KeyMesh does not support '${shown}'`
+  return (
+    `ERR This Redis command is not allowed from script: ${shown.toUpperCase()} concerns a ` +
+    'connection or its node; send it on its own'
+  )
 }
 
 function usesOtherDatabase(name: string, argv: Argv, database: number): boolean {

@@ -1,4 +1,5 @@
-import { type ByteString, OK, type Reply } from '../../../../client/redis/reply.ts'
+import { OK, type Reply } from '../../../../client/redis/reply.ts'
+import { SLOTS, slotOf } from '../../key-slot.ts'
 import { subcommands } from '../../subcommands.ts'
 import type { Client, LocalResult, ServerState } from '../client.ts'
 import { type Endpoint, findEndpoints } from '../endpoints.ts'
@@ -9,8 +10,6 @@ import { commandGroup, fieldsReply, type Queries, textReply } from './definition
 // addresses. Both report a single master: with several, clients would run `SCAN` and `DBSIZE` on
 // each and see every key repeatedly. The master is the longest-running reachable node, so all nodes
 // agree and clients do not switch back to a restarted node.
-
-const SLOTS = 16_384
 
 interface Topology {
   readonly master: Endpoint
@@ -155,15 +154,4 @@ function sentinelMaster({ master, replicas }: Topology, name: string): Reply {
 
 function sentinelFields([ip, port, runid]: Endpoint, flags: string): Record<string, Reply> {
   return { name: `${ip}:${port}`, ip, port: String(port), runid, flags }
-}
-
-/** The CRC-16/XMODEM of the key or its tag, as in Redis Cluster. It does not affect placement. */
-function slotOf(key: ByteString): number {
-  const hashed = /^[^{]*\{([^}]+)\}/.exec(key)?.[1] ?? key
-  let crc = 0
-  for (let at = 0; at < hashed.length; at++) {
-    crc ^= hashed.charCodeAt(at) << 8
-    for (let bit = 0; bit < 8; bit++) crc = ((crc << 1) ^ (crc & 0x8000 ? 0x1021 : 0)) & 0xffff
-  }
-  return crc % SLOTS
 }
