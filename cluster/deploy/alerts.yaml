@@ -127,9 +127,14 @@ groups:
         expr: >-
           keymesh_tls_certificate_expiry_timestamp_seconds - time()
           < clamp_max(keymesh_tls_certificate_lifetime_seconds / 4, 14 * 86400)
+          or label_replace(keymesh_tls_client_ca_expiry_timestamp_seconds - time()
+          < clamp_max(keymesh_tls_client_ca_lifetime_seconds / 4, 14 * 86400),
+          "certificate", "client CA", "", "")
         labels: { severity: warning }
         annotations:
-          summary: "the TLS certificate of {{ $labels.instance }} expires soon"
+          summary: >-
+            the TLS {{ or $labels.certificate "certificate" }} of {{ $labels.instance }}
+            expires soon
 
       - alert: KeyMeshCertificateFiles
         expr: keymesh_tls_reload_failed > 0

@@ -306,6 +306,16 @@ const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
     'The validity period of the certificate that expires first.',
     ({ certificates }) => certificates && certificates.lifetimeMs / MS_PER_SECOND
   ),
+  gauge(
+    'keymesh_tls_client_ca_expiry_timestamp_seconds',
+    'When the first client CA expires, in Unix time.',
+    ({ certificates }) => certificates?.clientCa && certificates.clientCa.expiresAt / MS_PER_SECOND
+  ),
+  gauge(
+    'keymesh_tls_client_ca_lifetime_seconds',
+    'The validity period of the client CA that expires first.',
+    ({ certificates }) => certificates?.clientCa && certificates.clientCa.lifetimeMs / MS_PER_SECOND
+  ),
   counter(
     'keymesh_tls_handshakes_failed_total',
     'TLS handshakes that failed, including refused certificates.',

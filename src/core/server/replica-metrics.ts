@@ -26,6 +26,7 @@ export interface MetricsSource {
         readonly daysLeft: number
         readonly expiresAt: number
         readonly lifetimeMs: number
+        readonly clientCa: { readonly expiresAt: number; readonly lifetimeMs: number } | undefined
         readonly failedHandshakes: number
         readonly hasReloadFailed: boolean
       }

@@ -226,6 +226,16 @@ const CASES: Readonly<Record<string, Case>> = {
   }
 }
 
+const EXPIRING_CLIENT_CA: Case = {
+  series: {
+    [`keymesh_tls_client_ca_expiry_timestamp_seconds{${OF}}`]: '259200x5 86400x80',
+    [`keymesh_tls_client_ca_lifetime_seconds{${OF}}`]: '518400x80'
+  },
+  labels: { ...NODE, certificate: 'client CA' },
+  summary: 'the TLS client CA of a expires soon',
+  at: '2m'
+}
+
 /** Expects no alert after one minute, and only the alert `name` at the time `at`. */
 function ruleTest(name: string, { series, labels, summary, at }: Case): object {
   const severity = new RegExp(`alert: ${name}\\n[^]*?severity: (\\w+)`).exec(TEXT)?.[1]
@@ -253,6 +263,7 @@ test('each problem fires its own alert and no other', (context) => {
   const tests = Object.entries(CASES).map(([name, one]) => ruleTest(name, one))
   const healthy = { series: machine('2x80'), labels: {}, summary: '', at: '15m' }
   tests.push(ruleTest('no alert for a healthy machine with two processes', healthy))
+  tests.push(ruleTest('KeyMeshCertificateExpiry', EXPIRING_CLIENT_CA))
   // JSON is YAML.
   writeFileSync(file, JSON.stringify({ rule_files: [resolve(FILE)], tests }))
   const { status, stdout, stderr } = spawnSync('promtool', ['test', 'rules', file], {

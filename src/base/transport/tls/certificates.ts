@@ -84,6 +84,19 @@ export class Certificates {
     return this.expiresAt - Date.parse(this.#chain.firstToExpire.validFrom)
   }
 
+  /**
+   * The client CA that expires first. A newer CA in the file does not hide it, because the node
+   * cannot know whether callers still depend on the older one.
+   */
+  get clientCa(): { readonly expiresAt: number; readonly lifetimeMs: number } | undefined {
+    const periods = this.#chain.clientCas.flatMap((ca) => {
+      if (ca === undefined) return []
+      const expiresAt = Date.parse(ca.validTo)
+      return { expiresAt, lifetimeMs: expiresAt - Date.parse(ca.validFrom) }
+    })
+    return periods.sort((a, b) => a.expiresAt - b.expiresAt)[0]
+  }
+
   get failedHandshakes(): number {
     return this.#failedHandshakes
   }

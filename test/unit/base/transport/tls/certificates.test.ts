@@ -144,3 +144,19 @@ test('a certificate that is commented out is ignored', async () => {
   expect(await call({ ca: root.cert, ...own })).toBe(200)
   expect(lines).toEqual([])
 })
+
+test('the expiry of the client CAs is that of the old one until it is removed', async () => {
+  const { certificates } = await serve(write('rotated.crt', root.cert + issuer.cert))
+  const days = () => {
+    const { expiresAt = 0, lifetimeMs = 0 } = certificates.clientCa ?? {}
+    return [expiresAt - now(), lifetimeMs].map((ms) => Math.round(ms / 86_400_000))
+  }
+  expect(days()).toEqual([3, 3])
+  expireIssuer()
+  await certificates.reload()
+  expect(days()).toEqual([-1, 3])
+  write('rotated.crt', root.cert)
+  await certificates.reload()
+  expect(days()).toEqual([26, 30])
+  expect((await serve()).certificates.clientCa).toBeUndefined()
+})
