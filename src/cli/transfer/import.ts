@@ -1,6 +1,7 @@
 import { concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import { loadHash } from '../../base/protocol/partitioning.ts'
 import { backendOf } from '../../client/keymesh.ts'
+import { toByteString } from '../../client/redis/byte-string.ts'
 import { RemoteRedis } from '../../client/redis/remote-call.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { RedisPlacements } from '../../layers/backup/redis-placements.ts'
@@ -60,7 +61,7 @@ export async function importFile(invocation: Invocation): Promise<CommandResult>
     ? 0
     : await withRouter(connection, signal, (router) => write(reader, router, invocation))
   const { expired } = reader
-  const keys = Math.max(0, reader.keys - replaced)
+  const keys = Math.max(0, reader.lines - replaced - expired)
   const facts = [
     `${dryRun ? 'would import' : 'imported'} ${formatCount(keys, 'key')}`,
     ...(replaced > 0 ? [`dropped ${formatCount(replaced, 'duplicate')}`] : []),
@@ -107,14 +108,24 @@ async function write(
   })
 }
 
+interface SelectedRecord extends CheckedRecord {
+  readonly isExpired: boolean
+}
+
 class RecordReader {
-  keys = 0
+  /** The selected lines that begin a value. */
+  lines = 0
   expired = 0
-  /** How many of `keys` a later line replaces. Set by `check`. */
+  /** How many of `lines` a later line replaces. Set by `check`. */
   replaced = 0
   readonly placements = new RedisPlacements()
   readonly stores = new ImportedStores()
   readonly ignoredFields = new Set<string>()
+  /**
+   * The position of the last value of each repeated key that has a line with an expiry. Its earlier
+   * values must be left out, because an expired line does not overwrite them.
+   */
+  readonly #lastPositions = new Map<string, number>()
   readonly #source: Source
   readonly #invocation: Invocation
   readonly #prefix: Uint8Array
@@ -132,7 +143,7 @@ class RecordReader {
   async check(progress: Progress): Promise<void> {
     const problems = new Map<string, number[]>()
     let refused = 0
-    const records = this.records(progress, (line, reason) => {
+    const records = this.#read(progress, (line, reason) => {
       refused++
       const lines = problems.get(reason) ?? []
       if (lines.length < LINES_PER_PROBLEM_MAX) lines.push(line)
@@ -140,13 +151,19 @@ class RecordReader {
     })
     await loadHash()
     const repeated = new RepeatedKeys()
+    let hasExpiry = false
     for await (const record of records) {
       if (!record.appends) repeated.add(record.key)
+      hasExpiry ||= record.expiresAt !== undefined
+      if (record.isExpired) continue
       this.placements.add(record)
       this.stores.add(record)
     }
     this.replaced = repeated.count()
-    if (refused === 0) return
+    if (refused === 0) {
+      if (hasExpiry && this.replaced > 0) await this.#findLastPositions(repeated, progress)
+      return
+    }
     const list = [...problems]
       .map(([reason, lines]) => `Line ${lines.join(', line ')}: ${reason}`)
       .join('. ')
@@ -154,23 +171,44 @@ class RecordReader {
     throw new InvalidOptions(`${summary}, so nothing was written. ${list}`)
   }
 
-  async *records(progress: Progress, onInvalid = failAsChanged): AsyncGenerator<CheckedRecord> {
-    this.keys = 0
+  /** Yields the records to write. */
+  async *records(progress: Progress): AsyncGenerator<CheckedRecord> {
+    const last = this.#lastPositions
+    for await (const record of this.#read(progress)) {
+      const isReplaced = last.size > 0 && this.lines < (last.get(toByteString(record.key)) ?? 0)
+      if (isReplaced && record.isExpired && !record.appends) this.expired--
+      if (!isReplaced && !record.isExpired) yield record
+    }
+  }
+
+  async #findLastPositions(repeated: RepeatedKeys, progress: Progress): Promise<void> {
+    const expiredKeys = new Set<string>()
+    for await (const { key, appends, expiresAt, isExpired } of this.#read(progress)) {
+      if (appends || !repeated.mayRepeat(key)) continue
+      const name = toByteString(key)
+      if (expiresAt !== undefined || this.#lastPositions.has(name))
+        this.#lastPositions.set(name, this.lines)
+      // An expired line that is replaced counts only as a duplicate.
+      if (expiredKeys.delete(name)) this.expired--
+      if (isExpired) expiredKeys.add(name)
+    }
+  }
+
+  /** Yields and counts all selected records. Those that have expired are not validated. */
+  async *#read(progress: Progress, onInvalid = failAsChanged): AsyncGenerator<SelectedRecord> {
+    this.lines = 0
     this.expired = 0
     const keyField = this.#text('key')
     const options = { format: this.#text('format'), encoding: this.#text('encoding'), keyField }
     for await (const line of await this.#source.lines(options)) {
       this.#invocation.signal.throwIfAborted()
-      progress.keys = this.keys
+      progress.keys = this.lines - this.expired
       progress.fraction = this.#source.fraction
       try {
         const row = line.parse()
         if (keyField === undefined) this.#findIgnored(row)
-        const record = this.#select(recordOf(row, keyField, Date.now()))
-        if (record === undefined) continue
-        const redis = redisWritesOf(record)
-        if (redis === undefined) checkSize('value', record.value)
-        yield { ...record, line: line.number, redis }
+        const record = this.#select(recordOf(row, keyField, Date.now()), line.number)
+        if (record !== undefined) yield record
       } catch (error) {
         if (!(error instanceof InvalidRecord)) throw error
         onInvalid(line.number, error.message)
@@ -185,16 +223,20 @@ class RecordReader {
     }
   }
 
-  #select(record: KeyRecord): KeyRecord | undefined {
+  #select(record: KeyRecord, line: number): SelectedRecord | undefined {
     const { key, expiresAt = Number.POSITIVE_INFINITY } = record
     const { length } = this.#prefix
     if (!equalBytes(key.subarray(0, length), this.#prefix)) return undefined
+    const moved = { ...record, line, key: concatBytes([this.#toPrefix, key.subarray(length)]) }
+    if (!record.appends) this.lines++
     if (expiresAt <= Date.now()) {
       if (!record.appends) this.expired++
-      return undefined
+      return { ...moved, redis: undefined, isExpired: true }
     }
-    if (!record.appends) this.keys++
-    return { ...record, key: checkSize('key', concatBytes([this.#toPrefix, key.subarray(length)])) }
+    checkSize('key', moved.key)
+    const redis = redisWritesOf(moved)
+    if (redis === undefined) checkSize('value', moved.value)
+    return { ...moved, redis, isExpired: false }
   }
 
   #text(name: string): string | undefined {

@@ -7,6 +7,7 @@ import { hash64 } from '../../base/protocol/partitioning.ts'
 export class RepeatedKeys {
   #hashes = new BigUint64Array(1_024)
   #length = 0
+  #repeats = new BigUint64Array(0)
 
   add(key: Uint8Array): void {
     if (this.#length === this.#hashes.length) {
@@ -17,8 +18,22 @@ export class RepeatedKeys {
     this.#hashes[this.#length++] = hash64(key)
   }
 
+  /** Call after the last `add`. */
   count(): number {
     const sorted = this.#hashes.subarray(0, this.#length).sort()
-    return sorted.reduce((count, hash, i) => count + Number(hash === sorted[i - 1]), 0)
+    this.#repeats = sorted.filter((hash, i) => hash === sorted[i - 1])
+    return this.#repeats.length
+  }
+
+  /** Call after `count`. Also true for a key that only shares its hash with another. */
+  mayRepeat(key: Uint8Array): boolean {
+    const hash = hash64(key)
+    let [low, high] = [0, this.#repeats.length]
+    while (low < high) {
+      const middle = (low + high) >>> 1
+      if ((this.#repeats[middle] as bigint) < hash) low = middle + 1
+      else high = middle
+    }
+    return this.#repeats[low] === hash
   }
 }

@@ -18,15 +18,16 @@ test('import writes all lines or none, and export returns them', async () => {
     { key: 'a/1', value: { name: 'Ada' } },
     { key: 'a/2', value: 5, type: 'counter', expiresAt: '2100-01-01T12:00:00Z' },
     { key: 'a/3', valueBase64: '/w==', contentEncoding: 'gzip' },
+    { key: 'a/4', value: 'replaced by an expired line' },
     { key: 'a/4', value: '', expiresAt: '2000-01-01T00:00:00Z' }
   ]
   const input = [...lines, ...repeated].map((line) => JSON.stringify(line)).join('\n')
 
-  expect(await keymesh(['import'], `${input}\n{}`, 2)).toContain('Line 3005: the key is missing')
+  expect(await keymesh(['import'], `${input}\n{}`, 2)).toContain('Line 3006: the key is missing')
   expect(await keymesh(['import', '--dry-run'], input)).toContain('would import 703 keys')
   expect(await keymesh(['export'])).toBe('')
   expect(await keymesh(['import'], input)).toBe(
-    'imported 703 keys; dropped 2,300 duplicates; skipped 1 expired key\n'
+    'imported 703 keys; dropped 2,301 duplicates; skipped 1 expired key\n'
   )
   expect(await keymesh(['get', 'r/0'])).toBe('2800')
 

@@ -103,6 +103,26 @@ test('a repeated key is counted once, and reported', async () => {
   expect(result.json()).toEqual({ keys: 1_500, expired: 0, dryRun: true, duplicates: 2 })
 })
 
+const LIVE = { key: 'a', value: 1 }
+const EXPIRED = { ...LIVE, expiresAt: '2000-01-01T00:00:00Z' }
+
+test.each([
+  { rows: [LIVE, EXPIRED], keys: 0, expired: 1, duplicates: 1 },
+  { rows: [EXPIRED, LIVE], keys: 1, expired: 0, duplicates: 1 },
+  { rows: [EXPIRED, LIVE, LIVE, EXPIRED], keys: 0, expired: 1, duplicates: 3 },
+  { rows: [LIVE, { ...EXPIRED, key: 'b' }, LIVE], keys: 1, expired: 1, duplicates: 1 }
+])('the last line of a key decides whether it has expired: %#', async ({ rows, ...counts }) => {
+  const file = join(directory, 'expired.json')
+  writeFileSync(file, JSON.stringify(rows))
+  const result = await importFile({
+    args: [file],
+    values: new Map([['dryRun', true]]),
+    connection: { isQuiet: true },
+    signal: new AbortController().signal
+  } as unknown as Invocation)
+  expect(result.json()).toEqual({ ...counts, dryRun: true })
+})
+
 test('whole rows keep all digits and leading zeros', async () => {
   const id = '12345678901234567890'
   expect(await read(`{"id": ${id}, "n": 1.10}`, { keyField: 'id' })).toEqual([
