@@ -1,9 +1,10 @@
 import type { ClusterStatus } from '../../base/protocol/inspection/api.ts'
 import { downNodes } from './cluster/nodes.ts'
 import { Icon } from './components/icon.tsx'
-import type { Session } from './connection/session.ts'
+import { type Session, useLoad } from './connection/session.ts'
 import { toggleTheme } from './preferences.ts'
-import { linkTo, type ViewName, viewsFor } from './route.ts'
+import { type CustomStores, linkTo, type ViewName, viewsFor } from './route.ts'
+import { findCustomStores } from './stores.ts'
 
 export const TITLES: Readonly<Record<ViewName, string>> = {
   overview: 'Overview',
@@ -29,19 +30,7 @@ export function Navigation({ view, session, onSignOut }: NavigationProps) {
         Skip to content
       </button>
       <Brand clusterId={session?.identity.clusterId} />
-      {session && (
-        <ul>
-          {viewsFor(session.identity).map((name) => (
-            <li>
-              <a href={linkTo(name)} aria-current={name === view && 'page'}>
-                <Icon name={name} />
-                {TITLES[name]}
-                {name === 'cluster' && <ClusterBadge cluster={session.live.cluster} />}
-              </a>
-            </li>
-          ))}
-        </ul>
-      )}
+      {session && <Menu view={view} session={session} />}
       <div class="side-end">
         {session && <LinkState session={session} />}
         {session?.api.hasToken && (
@@ -56,6 +45,28 @@ export function Navigation({ view, session, onSignOut }: NavigationProps) {
         </button>
       </div>
     </nav>
+  )
+}
+
+function Menu({ view, session }: { view: ViewName; session: Session }) {
+  const { identity } = session
+  const { value, isLoading } = useLoad<CustomStores>(
+    (api, signal, show) => findCustomStores(api, identity, signal, show),
+    [identity.read]
+  )
+  const stores = isLoading ? undefined : value
+  return (
+    <ul>
+      {viewsFor(identity, stores).map((name) => (
+        <li key={name}>
+          <a href={linkTo(name, { store: stores?.[name] })} aria-current={name === view && 'page'}>
+            <Icon name={name} />
+            {TITLES[name]}
+            {name === 'cluster' && <ClusterBadge cluster={session.live.cluster} />}
+          </a>
+        </li>
+      ))}
+    </ul>
   )
 }
 

@@ -21,6 +21,8 @@ const VIEW_NAMES = [
 export const STORES = { tables: 'tables/', files: 'files/' } as const
 
 export type ViewName = (typeof VIEW_NAMES)[number]
+/** The prefix of the store that a view opens instead of the default one. */
+export type CustomStores = Readonly<Partial<Record<ViewName, string>>>
 export type Parameters = Readonly<Record<string, string | undefined>>
 
 interface Route {
@@ -34,7 +36,10 @@ export function linkTo(view: ViewName, query: Query = {}): string {
 }
 
 /** The views that have something to show to this user. The first is the start page. */
-export function viewsFor({ monitor, read, write, lock }: Identity): ViewName[] {
+export function viewsFor(
+  { monitor, read, write, lock }: Identity,
+  stores: CustomStores = {}
+): ViewName[] {
   const readable = read.map(fromJson)
   const mayRead = (prefix: string): boolean => readable.some((own) => prefix.startsWith(own))
   const mayReadIn = (prefix: string): boolean =>
@@ -49,7 +54,7 @@ export function viewsFor({ monitor, read, write, lock }: Identity): ViewName[] {
     cluster: monitor,
     query: true
   }
-  return VIEW_NAMES.filter((view) => isOffered[view])
+  return VIEW_NAMES.filter((view) => isOffered[view] || view in stores)
 }
 
 export function useRoute(identity: Identity | undefined): Route {

@@ -2,6 +2,10 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
+import { z } from 'zod'
+import { connect } from '../../../src/client/index.ts'
+import { openFiles } from '../../../src/layers/files/index.ts'
+import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { runCommand } from '../command.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import { FOREIGN_HOST } from './chromium.ts'
@@ -18,21 +22,19 @@ import {
 const open = useBrowser()
 const SINGLE = ['--bootstrap', '--partitions', '1']
 
+const commandLine =
+  (seed: string) =>
+  async (line: string): Promise<string> => {
+    const run = await runCommand([...line.split(' '), '--timeout', '60s', '--seed', seed])
+    expect(run.code, run.stderr).toBe(0)
+    return run.stdout.toString()
+  }
+
 test('a user signs in, and is offered only what the role allows', async () => {
   await using sandbox = new NodeSandbox()
   const node = sandbox.start('node', SINGLE)
   const url = await node.ready(READY_MS_MAX)
-  const keymesh = async (line: string): Promise<string> => {
-    const run = await runCommand([
-      ...line.split(' '),
-      '--timeout',
-      '60s',
-      '--seed',
-      await node.listening()
-    ])
-    expect(run.code, run.stderr).toBe(0)
-    return run.stdout.toString()
-  }
+  const keymesh = commandLine(await node.listening())
   await put(url, 'cart:1', 'tea')
   await keymesh('role add admin --admin')
   await keymesh('user add root --role admin')
@@ -61,6 +63,32 @@ test('a user signs in, and is offered only what the role allows', async () => {
   await button(page, 'Sign out ada').click()
   await page.reload()
   await button(page, 'Sign in').waitFor()
+})
+
+test('the menu leads to the stores with a custom prefix that a user may read', async () => {
+  await using sandbox = new NodeSandbox()
+  const node = sandbox.start('node', SINGLE)
+  const url = await node.ready(READY_MS_MAX)
+  const keymesh = commandLine(await node.listening())
+  {
+    await using kv = await connect({ seeds: await node.listening(), timeout: READY_MS_MAX })
+    const orders = defineTable({ schema: z.object({ id: z.number() }), key: ['id'] })
+    await openTables(kv, { orders }, { prefix: 'café/' })
+    await (await openFiles(kv, { prefix: 'app/media/' })).write('menu.txt', 'tea')
+  }
+  await keymesh('role add admin --admin')
+  await keymesh('user add root --role admin')
+  await keymesh('role add staff --read cart: --read café/ --read app/')
+  const token = await keymesh('user add ada --role staff')
+  await keymesh('auth enable')
+  const page = await open(`${url}/ui/`)
+  await page.getByLabel('Token').fill(token)
+  await button(page, 'Sign in').click()
+  await expectText(page.getByRole('navigation').getByRole('listitem'), /^Keys Tables Files Query$/)
+  await link(page, 'Tables').click()
+  await expectText(region(page, 'Tables'), 'orders')
+  await link(page, 'Files').click()
+  await expectText(region(page, 'Files'), 'menu.txt')
 })
 
 test.each([{ flags: [] }, { flags: ['--insecure', '--http', '0.0.0.0:0'] }])(
