@@ -1,4 +1,5 @@
 import type { Replica } from '../../../core/replication/replica.ts'
+import { ALL_PAGES_SPAN } from '../../../core/state/pages.ts'
 import { dataSpan } from '../../../core/state/row-keys.ts'
 import type { RangePage } from '../../../core/storage/cache/range-read.ts'
 import type { Reports } from '../queries.ts'
@@ -10,6 +11,10 @@ const SAMPLE_ROWS = 16
 const SAMPLED_PARTITIONS_MAX = 4
 /** An estimate reads only the indexes of the store's files, so many can run at a time. */
 const ESTIMATES_MAX = 32
+/** A report reads the pages of large Redis values in this many partitions, up to a total size. */
+const PAGED_PARTITIONS_MAX = 64
+const PAGE_BYTES_MAX = 16 * 1024 * 1024
+const PAGES_PER_READ = 256
 const REFRESH_MS = 60_000
 /** A partition is measured again at once if its number of keys has changed by this share. */
 const CHANGE_SHARE = 0.1
@@ -24,6 +29,7 @@ interface Size {
 /**
  * Estimates the sizes of partitions. The store's own estimate can be too low, since it omits recent
  * writes and counts compressed bytes, so an estimate from sampled rows is used if it is larger.
+ * The row of a large Redis value does not show its size, so its pages are added to that estimate.
  */
 export class PartitionSizes {
   readonly #sizes = new WeakMap<Replica, Size>()
@@ -41,15 +47,19 @@ export class PartitionSizes {
       done(replicas.map((one) => [one.group, one.state.keyCount, this.#sizes.get(one)?.bytes ?? 0]))
     sampleRowBytes(reader, outdated.slice(0, SAMPLED_PARTITIONS_MAX), (rowBytes) => {
       const typical = medianOf([...rowBytes.values()])
+      const pageBytes = new Map<Replica, number>()
       const measure = (replica: Replica, finish: () => void): void =>
         reader.estimateBytes(replica, ALL_ROWS, (storedBytes) => {
           const { keyCount: keys, applied } = replica.state
           const sampled = Math.round(keys * (rowBytes.get(replica) ?? typical))
-          const bytes = keys === 0 ? 0 : Math.max(storedBytes, sampled)
+          const bytes =
+            keys === 0 ? 0 : Math.max(storedBytes, sampled + (pageBytes.get(replica) ?? 0))
           this.#sizes.set(replica, { at: now, applied: applied.index, keys, bytes })
           finish()
         })
-      runTasks(outdated, measure, respond, ESTIMATES_MAX)
+      addPageBytes(reader, outdated.slice(0, PAGED_PARTITIONS_MAX), pageBytes, () =>
+        runTasks(outdated, measure, respond, ESTIMATES_MAX)
+      )
     })
   }
 
@@ -77,6 +87,29 @@ function sampleRowBytes(
       finish()
     })
   runTasks(replicas, sample, () => done(rowBytes))
+}
+
+/** Adds the sizes of each replica's pages to `sums`, until PAGE_BYTES_MAX have been read. */
+function addPageBytes(
+  reader: StoreReader,
+  replicas: readonly Replica[],
+  sums: Map<Replica, number>,
+  done: () => void
+): void {
+  let total = 0
+  const read = (replica: Replica, gte: Uint8Array | undefined, finish: () => void): void => {
+    if (gte === undefined || total >= PAGE_BYTES_MAX) {
+      finish()
+      return
+    }
+    reader.read(replica, { range: { ...ALL_PAGES_SPAN, gte }, limit: PAGES_PER_READ }, (page) => {
+      const bytes = page.entries.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
+      total += bytes
+      sums.set(replica, (sums.get(replica) ?? 0) + bytes)
+      read(replica, page.next, finish)
+    })
+  }
+  runTasks(replicas, (replica, finish) => read(replica, ALL_PAGES_SPAN.gte, finish), done)
 }
 
 const medianOf = (values: readonly number[]): number =>
