@@ -52,6 +52,20 @@ async function download(page: Page): Promise<Buffer> {
   return readFileSync(await saved.path())
 }
 
+/** Expects a visible preview with exactly the pixels of `png`. */
+async function expectPicture(page: Page, png: Buffer): Promise<void> {
+  await page.getByRole('img', { name: 'Preview' }).locator('canvas').waitFor()
+  const hasSamePixels = `(async () => {
+    const bytes = Uint8Array.from(atob('${png.toString('base64')}'), (c) => c.charCodeAt(0))
+    const picture = await createImageBitmap(new Blob([bytes]))
+    const { width, height } = picture
+    const expected = Object.assign(document.createElement('canvas'), { width, height })
+    expected.getContext('2d').drawImage(picture, 0, 0)
+    return document.querySelector('canvas').toDataURL() === expected.toDataURL()
+  })()`
+  await expect.poll(() => page.evaluate(hasSamePixels)).toBe(true)
+}
+
 async function writeOrders(): Promise<void> {
   const orders = defineTable({
     schema: z.object({
@@ -131,8 +145,7 @@ test('files have their real size, a download and a preview', async () => {
   const detail = region(page, 'File')
   await expectText(detail, `${count(picture.length)} bytes Type image/png`)
   await expectText(detail, '1,440 × 900 pixels')
-  const alpha = "document.querySelector('canvas').getContext('2d').getImageData(9, 9, 1, 1).data[3]"
-  await expect.poll(() => page.evaluate(alpha)).toBe(255)
+  await expectPicture(page, picture)
   expect((await download(page)).equals(picture)).toBe(true)
   await expectAccessible(page)
   await link(page, 'broken.png').click()
@@ -160,6 +173,7 @@ test('a picture has a preview even if its type does not name its format', async 
     await files.write(path, picture, { type })
     await page.goto(`${url}/ui/#files?file=${path}`)
     await expectText(region(page, 'File'), new RegExp(`${type}.* 1,440 × 900 pixels`))
+    await expectPicture(page, picture)
   }
 })
 
