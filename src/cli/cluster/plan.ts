@@ -6,6 +6,7 @@ import {
   type PlacementStatusOutcome
 } from '../../client/operations/cluster-admin.ts'
 import { toPromise } from '../../client/promises.ts'
+import { hasLogChanges } from '../../core/placement/log-planner.ts'
 import { type ClusterPlan, computePlan } from '../../core/placement/preview.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
@@ -15,7 +16,7 @@ import type { Column } from '../table.ts'
 import { formatTable } from '../table.ts'
 import { resolveNodeName } from './change.ts'
 import { parseSetting } from './set.ts'
-import { shortNames } from './status.ts'
+import { LOGS_CHANGING, shortNames } from './status.ts'
 import { parseWeight } from './weight.ts'
 
 export async function plan({ values, connection, signal }: Invocation): Promise<CommandResult> {
@@ -63,7 +64,9 @@ function parseChanges(
   ]
 }
 
-export function planResult(planned: ClusterPlan, { settings }: ClusterMap): CommandResult {
+export function planResult(planned: ClusterPlan, map: ClusterMap): CommandResult {
+  const { settings } = map
+  const logsChanging = hasLogChanges(map)
   const { moves, nodes, leaders } = planned
   const name = shortNames(nodes.map(({ id }) => id))
   const partitionMoves = moves.filter(({ partition }) => partition !== null)
@@ -88,8 +91,9 @@ export function planResult(planned: ClusterPlan, { settings }: ClusterMap): Comm
     )
   }
   return {
-    json: () => planned,
-    plain: () => `${summary}\n${formatTable(columns, nodes)}`,
+    json: () => ({ ...planned, ...(logsChanging && { logsChanging }) }),
+    plain: () =>
+      [summary, ...(logsChanging ? [LOGS_CHANGING] : []), formatTable(columns, nodes)].join('\n'),
     exitCode: EXIT.done
   }
 }

@@ -93,9 +93,9 @@ export function parseSetting(name: string, value: string | undefined): NewSettin
     )
   }
   if (parsed === undefined || parsed < min || parsed > max) {
+    const limit = setting === 'logs' ? 'the number of partitions' : type.format(max)
     throw new InvalidOptions(
-      `VALUE: ${name} must be from ${type.format(min)} to ${type.format(max)}, not ` +
-        `${value ?? 'empty'}`
+      `VALUE: ${name} must be from ${type.format(min)} to ${limit}, not ${value ?? 'empty'}`
     )
   }
   return { [setting]: parsed }

@@ -37,14 +37,16 @@ export interface Summary {
   readonly partitions: {
     readonly total: number
     readonly withLeader: number
-    /** The number of Raft logs that they share; absent if each has its own. */
-    readonly logs?: number
+    /** The number of Raft logs that they use. */
+    readonly logs: number
     /** The number of under-replicated partitions. */
     readonly degraded: number
     /** The number of partitions with a replica that is not current; absent if there are none. */
     readonly lagging?: number
     readonly withoutLeader: readonly number[]
   }
+  /** Present while splits or merges of logs are due or running. */
+  readonly logsChanging?: true
   readonly moves: ClusterStatus['moves']
   /** The system group's state. If it is unavailable, keys are served but the map cannot change. */
   readonly system: ClusterStatus['system']['state']
@@ -52,14 +54,23 @@ export interface Summary {
   readonly lagging?: readonly string[]
 }
 
+export const LOGS_CHANGING = 'logs are being split or merged'
+
 const NAME_LENGTH = 8
 const LISTED_LINKS_MAX = 5
 
 export async function status(invocation: Invocation): Promise<CommandResult> {
   const view = await pollUntil(invocation, obstacleToWait)
   const waits = invocation.values.get('wait') === true
-  const result = statusResult(summarize(clusterStatus(view)), waits)
+  const result = statusResult(summarizeView(view), waits)
   return waits && obstacleToWait(view) !== undefined ? { ...result, exitCode: EXIT.no } : result
+}
+
+export function summarizeView(view: ClusterView): Summary {
+  return {
+    ...summarize(clusterStatus(view)),
+    ...(hasLogChanges(view.map) && { logsChanging: true })
+  }
 }
 
 /** `--wait` does not wait for moves, which can take hours, or for the merges that follow them. */
@@ -73,10 +84,14 @@ export function obstacleToWait(view: ClusterView): string | undefined {
 
 export function describeLogChanges(view: ClusterView): string {
   const status = clusterStatus(view)
-  const { down, withoutRoom, stalled = [] } = summarize(status).nodes
-  const names = [...new Set([...down, ...withoutRoom, ...stalled])].map(shortNodeNames(status))
+  return logChangesText(summarize(status).nodes, shortNodeNames(status))
+}
+
+function logChangesText(nodes: Summary['nodes'], name: (id: string) => string): string {
+  const { down, withoutRoom, stalled = [] } = nodes
+  const names = [...new Set([...down, ...withoutRoom, ...stalled])].map(name)
   const cause = `; a merge needs all its nodes up and with disk space, so check ${names.join(', ')}`
-  return `logs are being split or merged${names.length > 0 ? cause : ''}`
+  return `${LOGS_CHANGING}${names.length > 0 ? cause : ''}`
 }
 
 /** The exit code is 1 if any partition has no leader, or if `needsHealthy` is not met. */
@@ -111,9 +126,10 @@ function formatSummary(summary: Summary): readonly string[] {
     `nodes       ${nodes.up} of ${nodes.total} up${leaving}${nodeProblems}`,
     ...(links.length === 0 ? [] : [`no link     ${links.join('; ')}`]),
     `partitions  ${partitions.withLeader} of ${partitions.total} have a leader`,
-    ...(partitions.logs === undefined
-      ? []
-      : [`logs        ${partitions.logs}; the partitions of a log have the same leader`]),
+    partitions.logs === partitions.total
+      ? `logs        ${partitions.logs}, one for each partition`
+      : `logs        ${partitions.logs}; the partitions of a log have the same leader`,
+    ...(summary.logsChanging ? [`pending     ${logChangesText(nodes, name)}`] : []),
     `replicas    ${replicas} per partition${tooFewNodes}`,
     ...(upgradeTo === undefined
       ? []
@@ -268,7 +284,7 @@ export function summarize(status: ClusterStatus): Summary {
     partitions: {
       total: partitions.length,
       withLeader: partitions.length - withoutLeader.length,
-      ...(logs < partitions.length && { logs }),
+      logs,
       degraded,
       ...(lagging > 0 && { lagging }),
       withoutLeader

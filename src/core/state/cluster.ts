@@ -250,15 +250,16 @@ function changeNumbers(
   map: ClusterMap,
   requested: Pick<NewSettings, SettingName>
 ): ClusterMap | string {
+  const { partitions } = map.settings
+  const { logs = 1 } = requested
+  if (logs < 1 || logs > partitions)
+    return `bad_setting: logs is from 1 to ${partitions}, the number of partitions`
   const names = Object.keys(requested) as SettingName[]
   for (const name of names) {
     const [min, max] = SETTING_BOUNDS[name]
     const value = requested[name] ?? min
     if (value < min || value > max) return `bad_setting: ${name} is from ${min} to ${max}`
   }
-  const { partitions } = map.settings
-  if ((requested.logs ?? 1) > partitions)
-    return `bad_setting: logs is from 1 to ${partitions}, the number of partitions`
   if (names.every((name) => requested[name] === map.settings[name])) return map
   return { ...map, settings: { ...map.settings, ...requested } }
 }

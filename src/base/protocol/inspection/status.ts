@@ -40,7 +40,8 @@ export const MUTABLE_SETTINGS = {
 
 function setting(name: SettingName, description: string, unit?: string) {
   const [minimum, maximum] = SETTING_BOUNDS[name]
-  const title = `a whole number${unit ? ` of ${unit}` : ''} from ${minimum} to ${maximum}`
+  const limit = name === 'logs' ? 'the number of partitions' : maximum
+  const title = `a whole number${unit ? ` of ${unit}` : ''} from ${minimum} to ${limit}`
   const schema = { type: 'integer', minimum, maximum, title, description } as const
   return schema as typeof schema & Schema<number>
 }

@@ -4,7 +4,9 @@ import type {
   OperatorChange,
   PlacementStatus
 } from '../../../../src/base/protocol/cluster-operation.ts'
+import { MUTABLE_SETTINGS } from '../../../../src/base/protocol/inspection/status.ts'
 import { planResult } from '../../../../src/cli/cluster/plan.ts'
+import { parseSetting } from '../../../../src/cli/cluster/set.ts'
 import { computePlan } from '../../../../src/core/placement/preview.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../core/state/cluster-maps.ts'
 
@@ -76,4 +78,22 @@ b            2      2
 c            2      2
 d            0      2
 `)
+})
+
+test('the plan shows a pending merge', () => {
+  const at = placement({ map: { ...placement().view.map, clusterVersion: 3 } })
+  const plan = computePlan(at, [])
+  if ('code' in plan) throw new Error(plan.message)
+  const result = planResult(plan, at.view.map)
+  expect(result.plain()).toMatch(/^no partitions would move\nlogs are being split or merged\n/)
+  expect(result.json()).toMatchObject({ logsChanging: true })
+})
+
+test.each([0, 5_000])('the refusal of %i logs names the true maximum', (logs) => {
+  const range = 'from 1 to the number of partitions'
+  expect.soft(() => parseSetting('logs', String(logs))).toThrow(range)
+  expect.soft(MUTABLE_SETTINGS.logs.title).toContain(range)
+  expect(computePlan(placement(), [{ type: 'set', settings: { logs } }])).toMatchObject({
+    message: expect.stringContaining('from 1 to 2, the number of partitions')
+  })
 })

@@ -9,7 +9,8 @@ import {
   partitionsResult,
   shortNames,
   statusResult,
-  summarize
+  summarize,
+  summarizeView
 } from '../../../../src/cli/cluster/status.ts'
 import { clusterStatus } from '../../../../src/core/placement/cluster-status.ts'
 import { InvalidOptions } from '../../../../src/node/options.ts'
@@ -50,7 +51,7 @@ function view(
 }
 
 const statusText = (clusterView: ClusterView) => {
-  const result = statusResult(summarize(clusterStatus(clusterView)))
+  const result = statusResult(summarizeView(clusterView))
   return `${result.plain()}\nexit ${result.exitCode}`
 }
 
@@ -59,6 +60,7 @@ test('status of a healthy cluster', () => {
 cluster     ${CLUSTER}, epoch 7
 nodes       3 of 3 up
 partitions  2 of 2 have a leader
+logs        2, one for each partition
 replicas    3 per partition
 exit 0`)
 })
@@ -78,6 +80,13 @@ test('--wait also waits for the merges and splits that are due or running', () =
   expect([unmerged, splitting].map((map) => waits(map, 1))).toEqual([false, true])
 })
 
+test('the status shows a pending merge, and the nodes that can block it', () => {
+  const old = view([A, B, B])
+  const due = { ...old, map: { ...old.map, clusterVersion: 3 } }
+  expect(statusText(due)).toContain('\npending     logs are being split or merged\n')
+  expect(statusText({ ...due, unreachable: [C] })).toMatch(/^pending .* check CCCC3333$/m)
+})
+
 test('the status and the partitions show a shared log', () => {
   const own = view([A, B, B])
   const placements = own.map.placements.map((one) => (one.group === 2 ? { ...one, log: 1 } : one))
@@ -95,7 +104,7 @@ PARTITION  STATE    LEADER    REPLICAS                    LOG
 
 test('status of a cluster that can be upgraded', () => {
   const versions = new Map([A, B, C].map((id) => [id, 2]))
-  expect(statusText({ ...view([A, B, C]), versions }).split('\n')[5]).toBe(
+  expect(statusText({ ...view([A, B, C]), versions }).split('\n')[6]).toBe(
     'version     1; to enable 2, run keymesh cluster upgrade'
   )
 })
@@ -105,6 +114,7 @@ test('status with a node down is degraded and exits with 0', () => {
 cluster     ${CLUSTER}, epoch 7
 nodes       2 of 3 up; down: CCCC3333
 partitions  2 of 2 have a leader
+logs        2, one for each partition
 replicas    3 per partition
 exit 0`)
 })
@@ -121,6 +131,7 @@ test('status with full disks is degraded and exits with 0', () => {
 cluster     ${CLUSTER}, epoch 7
 nodes       3 of 3 up; low on disk space: AAAA1111, CCCC3333
 partitions  2 of 2 have a leader
+logs        2, one for each partition
 replicas    3 per partition
 exit 0`)
 })
@@ -131,6 +142,7 @@ test('status exits with 1 if a leader is missing or unreachable', () => {
     expect.anything(),
     'nodes       1 of 3 up; down: BBBB2222, CCCC3333',
     'partitions  0 of 2 have a leader',
+    'logs        2, one for each partition',
     expect.anything(),
     'exit 1'
   ])
@@ -157,7 +169,7 @@ test('the JSON summary lists node ids and partition numbers', () => {
     epoch: 7,
     replicas: 3,
     nodes: { total: 3, up: 2, down: [C], withoutRoom: [] },
-    partitions: { total: 2, withLeader: 1, degraded: 0, withoutLeader: [1] },
+    partitions: { total: 2, withLeader: 1, logs: 2, degraded: 0, withoutLeader: [1] },
     moves: { running: 0, waiting: 0 },
     system: 'serving'
   })
@@ -180,6 +192,7 @@ cluster     ${CLUSTER}, epoch 7
 nodes       3 of 3 up; disk stalled: CCCC3333; lagging: BBBB2222
 no link     BBBB2222 and CCCC3333
 partitions  2 of 2 have a leader
+logs        2, one for each partition
 replicas    3 per partition
 exit 0`
   )
