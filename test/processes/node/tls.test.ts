@@ -55,12 +55,16 @@ test('a node serves HTTPS, and refuses plain HTTP and TLS 1.1', async () => {
 test('with a client CA, only certificates of that CA are admitted', async () => {
   await using sandbox = new NodeSandbox()
   const own = createCertificate(sandbox.directory, 'node')
-  const client = createCertificate(sandbox.directory, 'client')
+  const client = createCertificate(sandbox.directory, 'client', 7)
   await using node = await start(sandbox, own, { tlsClientCa: client.certFile })
   const ca = own.cert
   expect(await send(node, '/livez', { ca, ...client })).toBe('{"live":true}')
   await expect(send(node, '/livez', { ca })).rejects.toThrow(/certificate required|hang up|RESET/)
   await expect(send(node, '/livez', { ca, ...own })).rejects.toThrow(/hang up|RESET/)
+  const metrics = parseMetrics(await send(node, '/metrics', { ca, ...client }))
+  const days = (name: string): number => total(metrics, `keymesh_tls_client_ca_${name}`) / 86_400
+  expect(days('lifetime_seconds')).toBeCloseTo(7, 0)
+  expect(days('expiry_timestamp_seconds') - Date.now() / 86_400_000).toBeCloseTo(7, 0)
 })
 
 test('unusable files are refused at startup with the cause', async () => {
