@@ -1,5 +1,5 @@
 import { defineConfig } from 'vitest/config'
-import { IS_LONG } from './test/scale.ts'
+import { IS_LONG, scaled } from './test/scale.ts'
 
 /** The suites that contain fast-check properties. */
 const WITH_PROPERTIES = ['unit', 'fuzz']
@@ -46,9 +46,9 @@ export default defineConfig({
     maxWorkers: 2,
     projects: [
       suite('tidy', 60_000, ['test/tidy.test.ts', 'test/tidy/*.test.ts']),
-      suite('unit', 20_000),
+      suite('unit', scaled(20_000, 120_000)),
       suite('scenario', 20_000),
-      suite('model', 60_000),
+      suite('model', scaled(60_000, 300_000)),
       suite('contract', 30_000),
       // KEYMESH_FUZZ multiplies the number of runs.
       suite('fuzz', 60_000 * Number(process.env.KEYMESH_FUZZ ?? 1)),
