@@ -1,4 +1,4 @@
-import type { ClusterView } from '../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../base/protocol/cluster-view.ts'
 import { errorOf } from '../base/protocol/errors.ts'
 import type { CallOptions, KeyMesh } from '../client/api.ts'
 import { bytes } from '../client/codecs.ts'

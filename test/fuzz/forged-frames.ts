@@ -1,12 +1,11 @@
 import fc from 'fast-check'
 import { ByteWriter, concatBytes } from '../../src/base/protocol/bytes.ts'
+import type { ClusterMap, Member } from '../../src/base/protocol/cluster-map.ts'
 import {
-  type ClusterMap,
   type ClusterView,
   decodeClusterView,
-  encodeClusterView,
-  type Member
-} from '../../src/base/protocol/cluster-map.ts'
+  encodeClusterView
+} from '../../src/base/protocol/cluster-view.ts'
 import { encodeCommand } from '../../src/base/protocol/command.ts'
 import { decodeFrame, encodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
 import type { DataOperation } from '../../src/base/protocol/key-operation.ts'

@@ -1,6 +1,7 @@
 import fc from 'fast-check'
 import { concatBytes } from '../../src/base/protocol/bytes.ts'
-import type { ClusterView, Member } from '../../src/base/protocol/cluster-map.ts'
+import type { Member } from '../../src/base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../src/base/protocol/cluster-view.ts'
 import { encodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
 import { encodeSnapshotChunk, encodeStatePage } from '../../src/base/protocol/node-messages.ts'
 import {

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { beforeAll, expect, test } from 'vitest'
-import type { ClusterView } from '../../src/base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../src/base/protocol/cluster-view.ts'
 import { decodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
 import { decodeHello, type Hello } from '../../src/base/protocol/handshake.ts'
 import { decodeReply } from '../../src/base/protocol/request.ts'

@@ -142,5 +142,17 @@ export const LOG_MUTANTS: readonly Mutant[] = [
         to: 'false'
       }
     ]
+  },
+  {
+    id: 'M1712',
+    detectedBy: REPAIRS,
+    description: 'a node that has missed a split opens only the replica of the latest placement',
+    edits: [
+      {
+        file: 'src/core/server/data/open-replicas.ts',
+        from: '...(placement.initialMembers ?? []), ',
+        to: ''
+      }
+    ]
   }
 ]

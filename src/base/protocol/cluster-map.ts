@@ -1,7 +1,5 @@
 import { assert } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
-import { type Failure, failure } from './errors.ts'
-import { decodeHealthReport, encodeHealthReport, type HealthReport } from './health/report.ts'
 import type { ClusterId, GroupId, NodeId, ReplicaId, StoreId } from './ids.ts'
 import type { SETTING_BOUNDS } from './limits.ts'
 import { asHexId } from './msgpack.ts'
@@ -68,6 +66,8 @@ export interface Placement {
    * members. Later, the actual members are in the group's Raft configuration.
    */
   readonly members: readonly Member[]
+  /** The first voters of the partition's own log, if a split has created it. */
+  readonly initialMembers?: readonly Member[] | undefined
   /** Set if the partition is a guest in the log of this group, whose members it then repeats. */
   readonly log?: GroupId | undefined
   /** Set while the partition's own log is being split from `log`, or merged into `log`. */
@@ -102,41 +102,6 @@ export interface ClusterMap {
   readonly policy?: Uint8Array | undefined
 }
 
-/** A group whose members are being changed to match the map. */
-export interface GroupMove {
-  readonly group: GroupId
-  readonly members: readonly Member[]
-  /** Snapshot bytes sent so far in transfers that are still in progress. */
-  readonly sentBytes: number
-}
-
-/** The cluster map and the cluster's status as one node sees it. The status may be outdated. */
-export interface ClusterView {
-  readonly map: ClusterMap
-  /** Indexed by group. An empty id means that no leader is known. */
-  readonly leaders: readonly NodeId[]
-  /** Nodes that the reporting node reaches neither directly nor through another, or that stop. */
-  readonly unreachable: readonly NodeId[]
-  /** Nodes that last reported the disk level `low` or `full`. */
-  readonly low: readonly NodeId[]
-  readonly full: readonly NodeId[]
-  /** The moves in progress, as last reported by the leaders of the groups. */
-  readonly moving: readonly GroupMove[]
-  /** The number of moves that have not started, as reported by the system group's leader. */
-  readonly waiting: number
-  /**
-   * The protocol version of each node that the reporting node is linked to. Absent if the reporting
-   * node runs version 1.
-   */
-  readonly versions?: ReadonlyMap<NodeId, number> | undefined
-  /** The latest report of each reachable node. Absent if the reporting node is below version 3. */
-  readonly reports?: ReadonlyMap<NodeId, HealthReport> | undefined
-  /**
-   * Set if the receiver lacks permission to see the status. The view then has only routing data.
-   */
-  readonly refusal?: Failure | undefined
-}
-
 export const NODES_MAX = 10_000
 export const GROUPS_MAX = 100_001
 export const MEMBERS_MAX = 32
@@ -155,8 +120,8 @@ const LOGS_MAP_VERSION = 4
 /** The format of a map with leader zones or weights. It needs cluster version 3. */
 const PREFERENCES_MAP_VERSION = 5
 const CHANGE_TYPES = [undefined, 'split', 'merge'] as const
-const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
-const VIEW_VERSION = 4
+/** A flag in the byte of the change type. */
+const HAS_INITIAL_MEMBERS = 4
 const HASH = { 'xxh64-0': 1 } as const
 /** The longest zone name that leaves room for a machine id, which is encoded in the same field. */
 export const MACHINE_ZONE_BYTES_MAX = 200
@@ -220,103 +185,6 @@ export function decodeClusterMap(bytes: Uint8Array): ClusterMap {
   return map
 }
 
-/**
- * Layout: version u8 · map · count, leaders (node index + 1, or 0) · three counted lists of node
- * indexes (unreachable, low, full) · count, moves (placement, sentBytes) · waiting.
- * `reader` is the receiver's protocol version. From version 2 on, the version of each node follows
- * (0 if unknown), then optionally a refusal (code u8, message). From version 3 on, the code 0 and
- * each node's report (empty if unknown) take its place. The receiver ignores any further bytes.
- */
-export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
-  const writer = new ByteWriter(1024)
-  writer.u8(VIEW_VERSION)
-  const nodeIndexes = writeMap(writer, mapFor(reader, view.map))
-  assert(view.leaders.length <= GROUPS_MAX, `the view lists more than ${GROUPS_MAX} leaders`)
-  writer.varint(view.leaders.length)
-  for (const leader of view.leaders) {
-    // A leader that is not in the map has no known address, so it is sent as unknown.
-    const index = leader === '' ? undefined : nodeIndexes.get(leader)
-    writer.varint(index === undefined ? 0 : index + 1)
-  }
-  for (const nodes of [view.unreachable, view.low, view.full]) {
-    const known = nodes.flatMap((node) => nodeIndexes.get(node) ?? [])
-    assert(
-      known.length <= NODES_MAX,
-      `the view lists ${known.length} nodes; the maximum is ${NODES_MAX}`
-    )
-    writer.varint(known.length)
-    for (const index of known) writer.varint(index)
-  }
-  // Omit moves to nodes that this map does not list. The group leader that reported such a move may
-  // have a newer map.
-  const moving = view.moving.filter(({ members }) =>
-    members.every(({ node }) => nodeIndexes.has(node))
-  )
-  writer.varint(moving.length)
-  for (const move of moving) {
-    writePlacement(writer, move, nodeIndexes)
-    writer.varint(move.sentBytes)
-  }
-  writer.varint(view.waiting)
-  if (reader >= 2) {
-    for (const { id } of view.map.nodes) writer.varint(view.versions?.get(id) ?? 0)
-    const { refusal, reports } = view
-    if (refusal !== undefined)
-      writer.u8(refusal.code === 'unauthenticated' ? 1 : 2).text(refusal.message)
-    else if (reader >= 3 && reports !== undefined) writeReports(writer.u8(0), view.map, reports)
-  }
-  return writer.finish()
-}
-
-export function decodeClusterView(bytes: Uint8Array): ClusterView {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== VIEW_VERSION) throw new Malformed('unknown cluster view version')
-  const { map, names } = readMap(reader)
-  const leaders = reader.list(GROUPS_MAX, () => {
-    const index = reader.varint()
-    return index === 0 ? '' : nameAt(names, index - 1)
-  })
-  const nodes = (): NodeId[] => reader.list(NODES_MAX, () => nameAt(names, reader.varint()))
-  const levels = { unreachable: nodes(), low: nodes(), full: nodes() }
-  const moving: GroupMove[] = []
-  for (let left = reader.count(GROUPS_MAX); left > 0; left--) {
-    moving.push({ ...readPlacement(reader, names), sentBytes: reader.varint() })
-  }
-  const view = { map, leaders, ...levels, moving, waiting: reader.varint() }
-  if (reader.remaining === 0) return view
-  const versions = readVersions(reader, map)
-  if (reader.remaining === 0) return { ...view, versions }
-  const tag = reader.u8()
-  if (tag === 0) return { ...view, versions, reports: readReports(reader, map) }
-  const code = REFUSAL_CODES[tag]
-  return { ...view, versions, ...(code && { refusal: failure(code, reader.text()) }) }
-}
-
-function writeReports(
-  writer: ByteWriter,
-  map: ClusterMap,
-  reports: ReadonlyMap<NodeId, HealthReport>
-): void {
-  for (const { id } of map.nodes) {
-    const report = reports.get(id)
-    writer.bytes(report === undefined ? new Uint8Array(0) : encodeHealthReport(report))
-  }
-}
-
-function readReports(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, HealthReport> {
-  const reports = new Map<NodeId, HealthReport>()
-  for (const { id } of map.nodes) {
-    const bytes = reader.bytes()
-    if (bytes.length > 0) reports.set(id, decodeHealthReport(bytes))
-  }
-  return reports
-}
-
-function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, number> {
-  const versions = map.nodes.map(({ id }) => [id, reader.varint()] as const)
-  return new Map(versions.filter(([, version]) => version > 0))
-}
-
 function writeNode(writer: ByteWriter, node: NodeRecord): void {
   assert(
     node.addresses.length <= ADDRESSES_MAX,
@@ -346,8 +214,10 @@ function readNode(reader: ByteReader): NodeRecord {
   return { id, storeId, addresses, http, zone, ...machine, state }
 }
 
-/** Returns the index of each node id in the encoded map. */
-function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, number> {
+/** The index of each node id in an encoded map. */
+type NodeIndexes = ReadonlyMap<NodeId, number>
+
+export function writeMap(writer: ByteWriter, map: ClusterMap): NodeIndexes {
   const { nodes, placements, settings } = map
   assert(
     nodes.length <= NODES_MAX && placements.length <= GROUPS_MAX,
@@ -374,13 +244,13 @@ function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, numb
   writer.varint(placements.length)
   for (const placement of placements) writePlacement(writer, placement, nodeIndexes)
   if (map.policy !== undefined || hasLogs) writer.bytes(map.policy ?? new Uint8Array(0))
-  if (hasLogs) writeLogs(writer, map)
+  if (hasLogs) writeLogs(writer, map, nodeIndexes)
   if (isWithPreferences) writePreferences(writer, map)
   return nodeIndexes
 }
 
-const hasLogFields = ({ log, change, size }: Placement): boolean =>
-  (log ?? change ?? size) !== undefined
+const hasLogFields = ({ log, change, size, initialMembers }: Placement): boolean =>
+  (log ?? change ?? size ?? initialMembers) !== undefined
 
 /** Omits what a receiver of protocol `version` cannot read. It sees one log per partition. */
 export function mapFor(version: number, map: ClusterMap): ClusterMap {
@@ -391,24 +261,35 @@ export function mapFor(version: number, map: ClusterMap): ClusterMap {
   return { ...map, settings, nodes, placements }
 }
 
-/** Layout: `logs` or 0 · for each placement: log or 0, size or 0, change type u8 (log, epoch). */
-function writeLogs(writer: ByteWriter, { settings, placements }: ClusterMap): void {
+/**
+ * Layout: `logs` or 0 · for each placement: log or 0, size or 0, change type u8 (log, epoch),
+ * (count, initial members).
+ */
+function writeLogs(
+  writer: ByteWriter,
+  { settings, placements }: ClusterMap,
+  nodes: NodeIndexes
+): void {
   writer.varint(settings.logs ?? 0)
-  for (const { log = 0, size = 0, change } of placements) {
-    writer.varint(log).varint(size).u8(CHANGE_TYPES.indexOf(change?.type))
+  for (const { log = 0, size = 0, change, initialMembers } of placements) {
+    const tag = CHANGE_TYPES.indexOf(change?.type) | (initialMembers ? HAS_INITIAL_MEMBERS : 0)
+    writer.varint(log).varint(size).u8(tag)
     if (change !== undefined) writer.varint(change.log).varint(change.epoch)
+    if (initialMembers !== undefined) writeMembers(writer, initialMembers, nodes)
   }
 }
 
-function readLogs(reader: ByteReader, map: ClusterMap): ClusterMap {
+function readLogs(reader: ByteReader, map: ClusterMap, names: readonly NodeId[]): ClusterMap {
   const logs = reader.varint()
   const placements = map.placements.map((placement): Placement => {
     const [log, size, tag] = [reader.varint(), reader.varint(), reader.u8()]
-    if (tag >= CHANGE_TYPES.length) throw new Malformed('unknown type of log change')
-    const type = CHANGE_TYPES[tag]
+    const typeIndex = tag & ~HAS_INITIAL_MEMBERS
+    if (typeIndex >= CHANGE_TYPES.length) throw new Malformed('unknown type of log change')
+    const type = CHANGE_TYPES[typeIndex]
     const change = type && { type, log: reader.varint(), epoch: reader.varint() }
     return {
       ...placement,
+      ...(tag !== typeIndex && { initialMembers: readMembers(reader, names) }),
       ...(log > 0 && { log }),
       ...(change && { change }),
       ...(size > 0 && { size })
@@ -437,15 +318,19 @@ function readPreferences(reader: ByteReader, map: ClusterMap): ClusterMap {
   return { ...map, nodes, settings }
 }
 
-function writePlacement(
+export function writePlacement(
   writer: ByteWriter,
   { group, members }: Placement,
-  nodeIndexes: ReadonlyMap<NodeId, number>
+  nodes: NodeIndexes
 ): void {
   assert(members.length <= MEMBERS_MAX, `group ${group} has more than ${MEMBERS_MAX} members`)
-  writer.varint(group).varint(members.length)
+  writeMembers(writer.varint(group), members, nodes)
+}
+
+function writeMembers(writer: ByteWriter, members: readonly Member[], nodes: NodeIndexes): void {
+  writer.varint(members.length)
   for (const { replica, node, voter } of members) {
-    writer.varint(replica).varint((nodeIndexes.get(node) ?? 0) * 2 + (voter ? 1 : 0))
+    writer.varint(replica).varint((nodes.get(node) ?? 0) * 2 + (voter ? 1 : 0))
   }
 }
 
@@ -454,8 +339,8 @@ function indexUnlistedNodes(
   placements: readonly Placement[]
 ): readonly NodeId[] {
   const unlisted: NodeId[] = []
-  for (const { members } of placements) {
-    for (const { node } of members) {
+  for (const { members, initialMembers = [] } of placements) {
+    for (const { node } of [...members, ...initialMembers]) {
       if (nodeIndexes.has(node)) continue
       nodeIndexes.set(node, nodeIndexes.size)
       unlisted.push(node)
@@ -464,7 +349,7 @@ function indexUnlistedNodes(
   return unlisted
 }
 
-function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
+export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
   const version = reader.u8()
   if (version < MAP_VERSION || version > PREFERENCES_MAP_VERSION)
     throw new Malformed('unknown cluster map version')
@@ -502,7 +387,7 @@ function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[
     ...(hasPolicy && { policy: new Uint8Array(policy) })
   }
   if (version < LOGS_MAP_VERSION) return { map, names }
-  const withLogs = readLogs(reader, map)
+  const withLogs = readLogs(reader, map, names)
   return { map: version === LOGS_MAP_VERSION ? withLogs : readPreferences(reader, withLogs), names }
 }
 
@@ -535,9 +420,13 @@ function readNodes(reader: ByteReader): readonly NodeRecord[] {
   return nodes
 }
 
-function readPlacement(reader: ByteReader, names: readonly NodeId[]): Placement {
+export function readPlacement(reader: ByteReader, names: readonly NodeId[]): Placement {
   const group = reader.varint()
   if (group >= GROUPS_MAX) throw new Malformed(`group id ${group} is too large`)
+  return { group, members: readMembers(reader, names) }
+}
+
+function readMembers(reader: ByteReader, names: readonly NodeId[]): readonly Member[] {
   const count = reader.count(MEMBERS_MAX)
   const members: Member[] = []
   for (let i = 0; i < count; i++) {
@@ -547,7 +436,7 @@ function readPlacement(reader: ByteReader, names: readonly NodeId[]): Placement 
     members.push({ replica, node: nameAt(names, Math.floor(index / 2)), voter: index % 2 === 1 })
   }
   checkMembers(members)
-  return { group, members }
+  return members
 }
 
 /** Throws Malformed unless `members` form a valid Raft configuration. */
@@ -571,7 +460,7 @@ function readName(reader: ByteReader): string {
   return name
 }
 
-function nameAt(names: readonly NodeId[], index: number): NodeId {
+export function nameAt(names: readonly NodeId[], index: number): NodeId {
   const name = names[index]
   if (name === undefined) throw new Malformed(`the cluster map has no node at index ${index}`)
   return name

@@ -1,14 +1,7 @@
 import { unreachable } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
-import {
-  type ClusterView,
-  decodeClusterView,
-  encodeClusterView,
-  GROUPS_MAX,
-  ID_BYTES_MAX,
-  MEMBERS_MAX,
-  type SettingName
-} from './cluster-map.ts'
+import { GROUPS_MAX, ID_BYTES_MAX, MEMBERS_MAX, type SettingName } from './cluster-map.ts'
+import { type ClusterView, decodeClusterView, encodeClusterView } from './cluster-view.ts'
 import type { GroupId, NodeId } from './ids.ts'
 import { readGroups, writeGroups } from './log-change.ts'
 import type { Codec } from './operation-codec.ts'

@@ -1,11 +1,6 @@
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
-import {
-  ADDRESSES_MAX,
-  checkMembers,
-  type GroupMove,
-  MEMBERS_MAX,
-  type Member
-} from './cluster-map.ts'
+import { ADDRESSES_MAX, checkMembers, MEMBERS_MAX, type Member } from './cluster-map.ts'
+import type { GroupMove } from './cluster-view.ts'
 import { encodeFrame, FRAME } from './frame.ts'
 import type { GroupId, NodeId, ReplicaId } from './ids.ts'
 import { DISK_LEVELS, type DiskLevel, LOG_NUMBER_MAX } from './limits.ts'

@@ -1,4 +1,5 @@
-import type { ClusterView, NodeRecord } from '../../base/protocol/cluster-map.ts'
+import type { NodeRecord } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { clusterStatus } from '../../core/placement/cluster-status.ts'
 import { type BrokenLink, linksThatNeed } from '../../core/placement/last-relays.ts'

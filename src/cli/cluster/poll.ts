@@ -1,6 +1,6 @@
 import type { Timers } from '../../base/platform/clock.ts'
 import { realClock, realTimers } from '../../base/platform/system.ts'
-import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { type PollOutcome, pollCluster } from '../../client/operations/cluster-poll.ts'

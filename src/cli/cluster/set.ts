@@ -1,6 +1,7 @@
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../base/platform/units.ts'
-import type { ClusterView, SettingName } from '../../base/protocol/cluster-map.ts'
+import type { SettingName } from '../../base/protocol/cluster-map.ts'
 import type { NewSettings } from '../../base/protocol/cluster-operation.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
 import { logsWanted } from '../../base/protocol/log-placement.ts'
 import { zonesProblem } from '../../base/protocol/preferences.ts'

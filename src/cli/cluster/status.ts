@@ -1,4 +1,4 @@
-import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { ClusterStatus } from '../../base/protocol/inspection/api.ts'
 import { changingLogs } from '../../base/protocol/log-placement.ts'
 import { withoutPeerId } from '../../base/transport/transport.ts'

@@ -1,5 +1,5 @@
 import { Semaphore } from '../../base/platform/semaphore.ts'
-import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import { ContendedKeys, KeyQueues } from './key-queues.ts'
 import { LockManager } from './lock-manager.ts'

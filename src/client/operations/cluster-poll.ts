@@ -1,6 +1,6 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
-import { type ClusterView, decodeClusterView } from '../../base/protocol/cluster-map.ts'
+import { type ClusterView, decodeClusterView } from '../../base/protocol/cluster-view.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { type HealthReport, NO_PROBLEMS } from '../../base/protocol/health/report.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'

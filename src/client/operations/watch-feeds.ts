@@ -1,5 +1,5 @@
 import type { Random } from '../../base/platform/random.ts'
-import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { WatchVerdict } from '../../base/protocol/watch.ts'
 import { formatPosition, type WatchPosition } from './watch-cursor.ts'

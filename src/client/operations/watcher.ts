@@ -1,6 +1,6 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { BACKUPS_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'

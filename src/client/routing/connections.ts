@@ -1,6 +1,6 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Random } from '../../base/platform/random.ts'
-import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { DialFailure } from '../../base/transport/transport.ts'
 import { Relays } from './forwarding.ts'

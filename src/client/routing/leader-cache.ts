@@ -1,5 +1,6 @@
 import type { Random } from '../../base/platform/random.ts'
-import type { ClusterMap, ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type GroupId, groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
 import type { Reply } from '../../base/protocol/request.ts'

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import type { Random } from '../../base/platform/random.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
-import { type ClusterView, decodeClusterView } from '../../base/protocol/cluster-map.ts'
+import { type ClusterView, decodeClusterView } from '../../base/protocol/cluster-view.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import type { Call, Fetch, GroupRoute, SentRequest } from './call.ts'

@@ -1,6 +1,6 @@
 import type { Cancel, Clock, Timers } from '../../base/platform/clock.ts'
 import type { Random } from '../../base/platform/random.ts'
-import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { CLOSE_SESSION_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId, NodeId, SessionId } from '../../base/protocol/ids.ts'

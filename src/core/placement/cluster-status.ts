@@ -1,4 +1,5 @@
-import type { ClusterView, Placement } from '../../base/protocol/cluster-map.ts'
+import type { Placement } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ClusterStatus, GroupStatus, NodeStatus } from '../../base/protocol/inspection/api.ts'
 import { logOf, logsWanted } from '../../base/protocol/log-placement.ts'

@@ -1,5 +1,5 @@
-import type { ClusterView } from '../../base/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../base/protocol/cluster-operation.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { HEALTH_REPORTS_SINCE } from '../../base/protocol/formats.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { Majorities } from './majorities.ts'

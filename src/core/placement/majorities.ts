@@ -1,4 +1,5 @@
-import type { ClusterView, NodeRecord, Placement } from '../../base/protocol/cluster-map.ts'
+import type { NodeRecord, Placement } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { VotingNodes } from '../../base/protocol/health/report.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import { majority } from '../raft/quorum.ts'

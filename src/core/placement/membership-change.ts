@@ -2,6 +2,7 @@ import { probe } from '../../base/platform/code-probe.ts'
 import type { ClusterMap, Member, Placement } from '../../base/protocol/cluster-map.ts'
 import { JOINT_CONSENSUS_SINCE, REPAIR_IN_PLACE_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
+import { placementOf } from '../../base/protocol/log-placement.ts'
 import { encodeConfiguration } from '../raft/codec.ts'
 import { voterSetsOf, votersOf } from '../raft/configuration.ts'
 import { isQuorum } from '../raft/quorum.ts'
@@ -227,4 +228,18 @@ export function mayRemoveReplica(
     known.term < excludedAt.term ||
     (known.term === excludedAt.term && known.index <= excludedAt.index)
   )
+}
+
+/**
+ * Whether replica `self` may tell another that it is no member. It may not if it could be left over
+ * from a log that was merged before a split created the other's. That one may be an empty voter,
+ * which has no configuration to compare with.
+ */
+export function mayConfirmRemoval(
+  self: ReplicaId,
+  other: { readonly group: GroupId; readonly replica: ReplicaId },
+  map: ClusterMap
+): boolean {
+  const firstId = placementOf(map, other.group)?.initialMembers?.[0]?.replica ?? 0
+  return other.replica < (self < firstId ? firstId : map.nextReplica)
 }

@@ -1,6 +1,6 @@
 import type { Clock, Timers } from '../../base/platform/clock.ts'
 import type { Random } from '../../base/platform/random.ts'
-import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { encodeHello, type Hello } from '../../base/protocol/handshake.ts'
 import type { Reply, Request } from '../../base/protocol/request.ts'
 import type { Link, PeerId, Transport, TransportHandlers } from '../../base/transport/transport.ts'

@@ -2,7 +2,7 @@ import { probe } from '../../base/platform/code-probe.ts'
 import type { OutputBudget } from '../../base/platform/output-budget.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import { decodeClusterView, encodeClusterView } from '../../base/protocol/cluster-map.ts'
+import { decodeClusterView, encodeClusterView } from '../../base/protocol/cluster-view.ts'
 import {
   frameSince,
   isOlderVersion,

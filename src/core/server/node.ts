@@ -1,5 +1,6 @@
 import { OutputBudget } from '../../base/platform/output-budget.ts'
-import type { ClusterMap, ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
 import { isYounger, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { Link, PeerId } from '../../base/transport/transport.ts'

@@ -50,10 +50,12 @@ export function beginLogChanges(
       if (host === undefined || !part.every((group) => guests.delete(group))) return BAD_CHANGE
       const members = at(log).members.map((member) => ({ ...member, replica: nextReplica++ }))
       const change = { type: 'split', log, epoch } as const
-      placements.set(host, { group: host, members, change, ...sizeOf(part.length) })
+      const created = { group: host, members, initialMembers: members, change }
+      placements.set(host, { ...created, ...sizeOf(part.length) })
       for (const group of others) placements.set(group, { group, members, log: host })
     }
-    placements.set(log, { group: log, members: at(log).members, ...sizeOf(guests.size + 1) })
+    const { size: _, ...parent } = at(log)
+    placements.set(log, { ...parent, ...sizeOf(guests.size + 1) })
   }
   for (const { log, into } of merges) {
     if (nodeSetOf(at(log).members) !== nodeSetOf(at(into).members)) return BAD_CHANGE

@@ -1,6 +1,7 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { OutputBudget } from '../../base/platform/output-budget.ts'
-import type { ClusterMap, ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { failure } from '../../base/protocol/errors.ts'
 import type { ClusterId, NodeId } from '../../base/protocol/ids.ts'
 import type { FencedChange, FencedOutcome } from '../../client/operations/fenced-write.ts'

@@ -1,6 +1,7 @@
 import type { Clock, Timers } from '../../base/platform/clock.ts'
 import type { DiskSpace } from '../../base/platform/disk.ts'
-import type { ClusterMap, ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { NodeStats } from '../../base/protocol/inspection/api.ts'
 import type { DatabaseSize } from '../../client/redis/messages.ts'

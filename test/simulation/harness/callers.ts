@@ -1,6 +1,6 @@
 import type { Cancel } from '../../../src/base/platform/clock.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
-import type { ClusterView } from '../../../src/base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../../src/base/protocol/cluster-view.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
 import { mergeExpiries } from '../../../src/base/protocol/read.ts'
 import { type CallContext, createCallContext } from '../../../src/client/operations/call-context.ts'

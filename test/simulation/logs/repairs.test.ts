@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { equalBytes, utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { GroupId } from '../../../src/base/protocol/ids.ts'
+import { type GroupId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { decodeRead } from '../../../src/base/protocol/read.ts'
 import type { ReplyContent } from '../../../src/core/replication/commands.ts'
 import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
@@ -203,4 +203,40 @@ test('a deferred read is redirected once a snapshot has dropped its partition', 
     codes.push(code || `ok: ${utf8Text(decodeRead(body).record?.value ?? utf8('absent'))}`)
   host.followerReads.readEventual(replica, keyIn(4), { respond, isExpired: () => false })
   expect(codes).toEqual(['not_leader'])
+})
+
+/** Splits the log twice while a follower is away for so long that it needs snapshots. */
+function missSplits(seed: string) {
+  const fixture = new LogsFixture(seed, 1, SHORT_LOG)
+  const { follower, cluster } = fixture
+  follower.kill()
+  fixture.setLogs(2)
+  fixture.outrun()
+  const group = fixture.logs[1]?.[0] as GroupId
+  fixture.setLogs(4)
+  fixture.outrun()
+  expect(fixture.logs).toHaveLength(4)
+  const driver = fixture.leaderOf(SYSTEM_GROUP)
+  const third = cluster.nodes.find((node) => node !== follower && node !== driver) as SimulatedNode
+  return { fixture, follower, driver, third, group }
+}
+
+test('a voter that has missed a split still votes after the map has dropped it', () => {
+  const { fixture, follower, driver, third, group } = missSplits('dropped voter')
+  // The move cannot finish, so the follower stays one of three voters.
+  const log = serverOf(third).host.getLog(group) as LogReplica
+  log.receive = () => {}
+  fixture.decide({ type: 'place', targets: [{ group, nodes: [driver.name, third.name] }] })
+  third.kill()
+  follower.boot()
+  expect(missingKeys(fixture.cluster, KEYS)).toEqual([])
+})
+
+test('a voter that has missed a split keeps its id after the map has given it another', () => {
+  const { fixture, follower, third, group } = missSplits('renewed voter')
+  fixture.decide({ type: 'renew', node: follower.name, group })
+  follower.boot()
+  fixture.cluster.run(5_000)
+  third.kill()
+  expect(missingKeys(fixture.cluster, KEYS)).toEqual([])
 })

@@ -1,5 +1,5 @@
 import { ByteWriter, concatBytes, utf8 } from '../../../src/base/protocol/bytes.ts'
-import { encodeClusterView } from '../../../src/base/protocol/cluster-map.ts'
+import { encodeClusterView } from '../../../src/base/protocol/cluster-view.ts'
 import { decodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import { decodeFrame, FRAME } from '../../../src/base/protocol/frame.ts'
 import {

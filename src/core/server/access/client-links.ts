@@ -2,7 +2,7 @@ import {
   encodeClientReport,
   type TokenlessClient
 } from '../../../base/protocol/access/client-report.ts'
-import type { ClusterView } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import type { Channel, PeerId, TransportHandlers } from '../../../base/transport/transport.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'

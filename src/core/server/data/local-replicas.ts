@@ -12,7 +12,7 @@ import {
   type RemovalQuery,
   type RemovalReply
 } from '../../../base/protocol/node-messages.ts'
-import { mayRemoveReplica } from '../../placement/membership-change.ts'
+import { mayConfirmRemoval, mayRemoveReplica } from '../../placement/membership-change.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Index } from '../../raft/types.ts'
 import type { LogReplica } from '../../replication/log-replica.ts'
@@ -312,10 +312,11 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   #answerRemovalQueries(peer: NodeId, queries: readonly RemovalQuery[]): void {
     const confirmations: RemovalReply[] = []
     for (const { group, replica } of queries) {
-      const { states, damage } = this.#host.getLog(group) ?? {}
+      const { id = 0, states, damage } = this.#host.getLog(group) ?? {}
       if (states === undefined || states.applied.index === 0 || damage !== undefined) continue
       // A released log may have ended, and a split may have given its id to a new one.
       if (states.release !== undefined) continue
+      if (this.#map === undefined || !mayConfirmRemoval(id, { group, replica }, this.#map)) continue
       const { members } = decodeConfiguration(states.host.configuration)
       if (members.some((member) => member.replica === replica)) continue
       confirmations.push({ group, replica, ...states.applied })

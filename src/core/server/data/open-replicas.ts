@@ -340,7 +340,8 @@ function createReplica(deps: ReplicaFactoryDeps, { start, ...parts }: ReplicaPar
 
 /**
  * The replicas that this node must run. One found in the log is included even if `map` omits it,
- * because its group may still need it for a quorum.
+ * because its group may still need it for a quorum. So is an initial member of a log that this node
+ * has never opened: unlike later members, it became a voter without the node's help.
  */
 export function replicasToOpen(
   map: ClusterMap,
@@ -359,9 +360,11 @@ export function replicasToOpen(
     }
     const firstId = known === undefined ? localReplicaId(first.get(placement.group)) : 0
     if (firstId !== 0) return [{ placement, id: firstId, origin: 'bootstrap' }]
-    const id = localReplicaId(placement)
-    // An id below `minReplica` comes from an outdated map: that replica was already removed.
-    if (id === 0 || id < (known?.minReplica ?? 0)) return []
-    return [{ placement, id, origin: 'joining' }]
+    if (placement.log !== undefined) return []
+    // A replica with an id below `minReplica` was already removed.
+    const member = [...(placement.initialMembers ?? []), ...placement.members].find(
+      ({ node, replica }) => node === self && replica >= (known?.minReplica ?? 0)
+    )
+    return member === undefined ? [] : [{ placement, id: member.replica, origin: 'joining' }]
   })
 }

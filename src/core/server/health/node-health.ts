@@ -1,5 +1,6 @@
-import type { ClusterMap, ClusterView } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
+import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
 import { HEALTH_REPORTS_SINCE } from '../../../base/protocol/formats.ts'
 import { encodeHealth } from '../../../base/protocol/health/frames.ts'
 import {

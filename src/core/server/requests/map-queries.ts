@@ -1,12 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
-import {
-  type ClusterMap,
-  type ClusterView,
-  encodeClusterMap,
-  encodeClusterView,
-  mapFor
-} from '../../../base/protocol/cluster-map.ts'
+import { type ClusterMap, encodeClusterMap, mapFor } from '../../../base/protocol/cluster-map.ts'
 import { encodePlacementStatus } from '../../../base/protocol/cluster-operation.ts'
+import { type ClusterView, encodeClusterView } from '../../../base/protocol/cluster-view.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'

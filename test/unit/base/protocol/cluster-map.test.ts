@@ -3,15 +3,17 @@ import { expect, test } from 'vitest'
 import { ByteWriter, Malformed } from '../../../../src/base/protocol/bytes.ts'
 import {
   type ClusterMap,
-  type ClusterView,
   decodeClusterMap,
-  decodeClusterView,
   decodeNodeRecord,
   encodeClusterMap,
-  encodeClusterView,
   encodeNodeRecord,
   type NodeRecord
 } from '../../../../src/base/protocol/cluster-map.ts'
+import {
+  type ClusterView,
+  decodeClusterView,
+  encodeClusterView
+} from '../../../../src/base/protocol/cluster-view.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord, SETTINGS } from '../../core/state/cluster-maps.ts'
 
 const text = fc.string({ unit: 'grapheme', maxLength: 20 })

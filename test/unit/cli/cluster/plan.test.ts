@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import type { ClusterView } from '../../../../src/base/protocol/cluster-map.ts'
 import type {
   OperatorChange,
   PlacementStatus
 } from '../../../../src/base/protocol/cluster-operation.ts'
+import type { ClusterView } from '../../../../src/base/protocol/cluster-view.ts'
 import { MUTABLE_SETTINGS } from '../../../../src/base/protocol/inspection/status.ts'
 import { planResult } from '../../../../src/cli/cluster/plan.ts'
 import { parseSetting } from '../../../../src/cli/cluster/set.ts'

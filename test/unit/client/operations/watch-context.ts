@@ -1,6 +1,6 @@
 import { realClock, realTimers, systemRandom } from '../../../../src/base/platform/system.ts'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
-import type { ClusterView } from '../../../../src/base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../../../src/base/protocol/cluster-view.ts'
 import {
   decodeWatchQuery,
   type WatchedChange,

@@ -1,7 +1,7 @@
 import type { Cancel, Timers } from '../../../../src/base/platform/clock.ts'
 import type { Random } from '../../../../src/base/platform/random.ts'
 import { ByteWriter, concatBytes, utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
-import { type ClusterView, encodeClusterView } from '../../../../src/base/protocol/cluster-map.ts'
+import { type ClusterView, encodeClusterView } from '../../../../src/base/protocol/cluster-view.ts'
 import { type Command, decodeCommand } from '../../../../src/base/protocol/command.ts'
 import { decodeFrame, FRAME } from '../../../../src/base/protocol/frame.ts'
 import {

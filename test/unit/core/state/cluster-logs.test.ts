@@ -2,12 +2,12 @@ import { expect, test } from 'vitest'
 import {
   type ClusterMap,
   decodeClusterMap,
-  decodeClusterView,
-  encodeClusterMap,
-  encodeClusterView
+  encodeClusterMap
 } from '../../../../src/base/protocol/cluster-map.ts'
 import type { Merge, Split } from '../../../../src/base/protocol/cluster-operation.ts'
+import { decodeClusterView, encodeClusterView } from '../../../../src/base/protocol/cluster-view.ts'
 import { changingLogs, groupsByLog } from '../../../../src/base/protocol/log-placement.ts'
+import { mayConfirmRemoval } from '../../../../src/core/placement/membership-change.ts'
 import {
   beginLogChanges,
   endLogChanges,
@@ -57,14 +57,31 @@ test('a refused merge restores the map, and a report of another epoch changes no
 test('a split appears at once, with unused replica ids on the same nodes', () => {
   const map = begin(SHARED, [{ log: 1, parts: [[2, 3]] }])
   expect(logsOf(map)).toEqual([[1], [2, 3], [4]])
+  const members = [...'abc'].map((node, i) => ({
+    node,
+    replica: SHARED.nextReplica + i,
+    voter: true
+  }))
   expect(map.placements[2]).toEqual({
     group: 2,
-    members: [...'abc'].map((node, i) => ({ node, replica: SHARED.nextReplica + i, voter: true })),
+    members,
+    initialMembers: members,
     change: { type: 'split', log: 1, epoch: 2 },
     size: 20
   })
   expect(map.nextReplica).toBe(SHARED.nextReplica + 3)
   expect(changingLogs(end(map, [2], false)).size).toBe(0)
+})
+
+test('a replica of a merged log cannot confirm a removal from a later log of its partition', () => {
+  const map = begin(SHARED, [{ log: 1, parts: [[2]] }])
+  const old = SEPARATE.placements[2]?.members[0]?.replica as number
+  const first = SHARED.nextReplica
+  const voter = { group: 2, replica: first + 1 }
+  expect(mayConfirmRemoval(old, voter, SEPARATE)).toBe(false)
+  expect(mayConfirmRemoval(old, voter, map)).toBe(false)
+  expect(mayConfirmRemoval(first, voter, map)).toBe(true)
+  expect(mayConfirmRemoval(first, { group: 2, replica: old }, map)).toBe(true)
 })
 
 test.each<[string, ClusterMap, Split[], Merge[]]>([

@@ -1,10 +1,10 @@
 import type {
   ClusterMap,
   ClusterSettings,
-  ClusterView,
   NodeRecord,
   Placement
 } from '../../../../src/base/protocol/cluster-map.ts'
+import type { ClusterView } from '../../../../src/base/protocol/cluster-view.ts'
 import type { NodeId } from '../../../../src/base/protocol/ids.ts'
 
 export const SETTINGS: ClusterSettings = {

@@ -1,0 +1,152 @@
+import { assert } from '../platform/assert.ts'
+import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import {
+  type ClusterMap,
+  GROUPS_MAX,
+  type Member,
+  mapFor,
+  NODES_MAX,
+  nameAt,
+  readMap,
+  readPlacement,
+  writeMap,
+  writePlacement
+} from './cluster-map.ts'
+import { type Failure, failure } from './errors.ts'
+import { decodeHealthReport, encodeHealthReport, type HealthReport } from './health/report.ts'
+import type { GroupId, NodeId } from './ids.ts'
+
+/** A group whose members are being changed to match the map. */
+export interface GroupMove {
+  readonly group: GroupId
+  readonly members: readonly Member[]
+  /** Snapshot bytes sent so far in transfers that are still in progress. */
+  readonly sentBytes: number
+}
+
+/** The cluster map and the cluster's status as one node sees it. The status may be outdated. */
+export interface ClusterView {
+  readonly map: ClusterMap
+  /** Indexed by group. An empty id means that no leader is known. */
+  readonly leaders: readonly NodeId[]
+  /** Nodes that the reporting node reaches neither directly nor through another, or that stop. */
+  readonly unreachable: readonly NodeId[]
+  /** Nodes that last reported the disk level `low` or `full`. */
+  readonly low: readonly NodeId[]
+  readonly full: readonly NodeId[]
+  /** The moves in progress, as last reported by the leaders of the groups. */
+  readonly moving: readonly GroupMove[]
+  /** The number of moves that have not started, as reported by the system group's leader. */
+  readonly waiting: number
+  /**
+   * The protocol version of each node that the reporting node is linked to. Absent if the reporting
+   * node runs version 1.
+   */
+  readonly versions?: ReadonlyMap<NodeId, number> | undefined
+  /** The latest report of each reachable node. Absent if the reporting node is below version 3. */
+  readonly reports?: ReadonlyMap<NodeId, HealthReport> | undefined
+  /**
+   * Set if the receiver lacks permission to see the status. The view then has only routing data.
+   */
+  readonly refusal?: Failure | undefined
+}
+
+const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
+const VIEW_VERSION = 4
+
+/**
+ * Layout: version u8 · map · count, leaders (node index + 1, or 0) · three counted lists of node
+ * indexes (unreachable, low, full) · count, moves (placement, sentBytes) · waiting.
+ * `reader` is the receiver's protocol version. From version 2 on, the version of each node follows
+ * (0 if unknown), then optionally a refusal (code u8, message). From version 3 on, the code 0 and
+ * each node's report (empty if unknown) take its place. The receiver ignores any further bytes.
+ */
+export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
+  const writer = new ByteWriter(1024)
+  writer.u8(VIEW_VERSION)
+  const nodeIndexes = writeMap(writer, mapFor(reader, view.map))
+  assert(view.leaders.length <= GROUPS_MAX, `the view lists more than ${GROUPS_MAX} leaders`)
+  writer.varint(view.leaders.length)
+  for (const leader of view.leaders) {
+    // A leader that is not in the map has no known address, so it is sent as unknown.
+    const index = leader === '' ? undefined : nodeIndexes.get(leader)
+    writer.varint(index === undefined ? 0 : index + 1)
+  }
+  for (const nodes of [view.unreachable, view.low, view.full]) {
+    const known = nodes.flatMap((node) => nodeIndexes.get(node) ?? [])
+    assert(
+      known.length <= NODES_MAX,
+      `the view lists ${known.length} nodes; the maximum is ${NODES_MAX}`
+    )
+    writer.varint(known.length)
+    for (const index of known) writer.varint(index)
+  }
+  // Omit moves to nodes that this map does not list. The group leader that reported such a move may
+  // have a newer map.
+  const moving = view.moving.filter(({ members }) =>
+    members.every(({ node }) => nodeIndexes.has(node))
+  )
+  writer.varint(moving.length)
+  for (const move of moving) {
+    writePlacement(writer, move, nodeIndexes)
+    writer.varint(move.sentBytes)
+  }
+  writer.varint(view.waiting)
+  if (reader >= 2) {
+    for (const { id } of view.map.nodes) writer.varint(view.versions?.get(id) ?? 0)
+    const { refusal, reports } = view
+    if (refusal !== undefined)
+      writer.u8(refusal.code === 'unauthenticated' ? 1 : 2).text(refusal.message)
+    else if (reader >= 3 && reports !== undefined) writeReports(writer.u8(0), view.map, reports)
+  }
+  return writer.finish()
+}
+
+export function decodeClusterView(bytes: Uint8Array): ClusterView {
+  const reader = new ByteReader(bytes)
+  if (reader.u8() !== VIEW_VERSION) throw new Malformed('unknown cluster view version')
+  const { map, names } = readMap(reader)
+  const leaders = reader.list(GROUPS_MAX, () => {
+    const index = reader.varint()
+    return index === 0 ? '' : nameAt(names, index - 1)
+  })
+  const nodes = (): NodeId[] => reader.list(NODES_MAX, () => nameAt(names, reader.varint()))
+  const levels = { unreachable: nodes(), low: nodes(), full: nodes() }
+  const moving: GroupMove[] = []
+  for (let left = reader.count(GROUPS_MAX); left > 0; left--) {
+    moving.push({ ...readPlacement(reader, names), sentBytes: reader.varint() })
+  }
+  const view = { map, leaders, ...levels, moving, waiting: reader.varint() }
+  if (reader.remaining === 0) return view
+  const versions = readVersions(reader, map)
+  if (reader.remaining === 0) return { ...view, versions }
+  const tag = reader.u8()
+  if (tag === 0) return { ...view, versions, reports: readReports(reader, map) }
+  const code = REFUSAL_CODES[tag]
+  return { ...view, versions, ...(code && { refusal: failure(code, reader.text()) }) }
+}
+
+function writeReports(
+  writer: ByteWriter,
+  map: ClusterMap,
+  reports: ReadonlyMap<NodeId, HealthReport>
+): void {
+  for (const { id } of map.nodes) {
+    const report = reports.get(id)
+    writer.bytes(report === undefined ? new Uint8Array(0) : encodeHealthReport(report))
+  }
+}
+
+function readReports(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, HealthReport> {
+  const reports = new Map<NodeId, HealthReport>()
+  for (const { id } of map.nodes) {
+    const bytes = reader.bytes()
+    if (bytes.length > 0) reports.set(id, decodeHealthReport(bytes))
+  }
+  return reports
+}
+
+function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, number> {
+  const versions = map.nodes.map(({ id }) => [id, reader.varint()] as const)
+  return new Map(versions.filter(([, version]) => version > 0))
+}
