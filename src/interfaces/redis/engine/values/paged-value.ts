@@ -2,7 +2,15 @@ import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { hasExpiryHeader } from '../../../../base/protocol/evaluation/databases.ts'
 import { VALUE_BYTES_MAX } from '../../../../base/protocol/limits.ts'
 import { toByteString } from '../../../../client/redis/byte-string.ts'
-import { type Field, leafBytesMin, leafOf, type Page, PageReader, PageWriter } from './page.ts'
+import {
+  type Field,
+  itemCount,
+  leafBytesMin,
+  leafOf,
+  type Page,
+  PageReader,
+  PageWriter
+} from './page.ts'
 
 /** A value's type is stored as its index in this list, so never reorder it. */
 export const VALUE_TYPES = ['string', 'list', 'set', 'zset', 'hash', 'stream'] as const
@@ -21,6 +29,7 @@ const ROW_READ_UNITS = 4096
 const FREED_PAGES_MIN = 512
 const REWRITTEN_BYTES_MAX = 2 * 1024 * 1024
 const REWRITTEN_PAGES_MAX = 2_048
+const REWRITTEN_ITEMS_MAX = 32_768
 /** No type has more trees. A further root in the head names the first list of unused pages. */
 const TREES_MAX = 5
 const UNUSED_PAGES_PER_LIST = 128
@@ -249,11 +258,10 @@ export class PagedValue {
     for (const number of freed) this.#rows.deletePage(number)
   }
 
-  /**
-   * Returns false if the value has more than `pagesMax` pages, or more than REWRITTEN_BYTES_MAX.
-   */
+  /** Returns false if the value has more than `pagesMax` pages, or too many items or bytes. */
   #loadAll(pagesMax: number): boolean {
     const pages = [...this.#roots]
+    if (pages.reduce((sum, root) => sum + itemCount(root), 0) > REWRITTEN_ITEMS_MAX) return false
     let bytes = 0
     for (const page of pages) {
       if (page.kind === 'leaf') continue

@@ -323,3 +323,13 @@ test.each([1_500, 2_990])('popping %i members costs little more than picking the
   expect([...popped.items, ...left].sort()).toEqual(numbers(3_000).sort())
   expect(engine.call('scard', 'set')).toBe(3_000 - count)
 })
+
+longTest('a rest of many small items is not read in order to write it anew', () => {
+  const engine = new MemoryEngine()
+  engine.run(['rpush', 'list', ...numbers(14_000).map((i) => i.padEnd(200)), ...numbers(100_000)])
+  engine.endBatch()
+  engine.pagesRead = 0
+  engine.call('ltrim', 'list', 14_000, -1)
+  expect(engine.pagesRead).toBeLessThan(100)
+  expect(engine.call('lindex', 'list', 0)).toBe('0')
+})
