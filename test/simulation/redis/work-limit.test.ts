@@ -136,3 +136,15 @@ longTest('a write is refused as soon as its reply or its result is too large', (
   redis.run('spop set 80')
   expect(redis.run('scard set')).toBe(10)
 })
+
+longTest('a long write whose changes and reply are too large together runs only once', () => {
+  const limits = { redisInlineUnitsMax: 0 }
+  const cluster = startCluster('one refusal', 1, 0, { partitions: 1, replicas: 1, limits })
+  const redis = new Connection(cluster)
+  redis.run(['set', 'k', 'x'.repeat(5_000_000)])
+  for (const node of cluster.nodes) node.workerDelayMs = 1_000
+  const startedAt = cluster.sim.now
+  expect(redis.run(['getset', 'k', 'y'.repeat(4_000_000)])).toContain('changes and reply together')
+  expect(cluster.sim.now - startedAt).toBeLessThan(2_000)
+  expect(redis.run('getset k z')).toHaveLength(5_000_000)
+})

@@ -54,7 +54,7 @@ import { type InlineLimit, TOO_SLOW } from './inline-limit.ts'
 import { eventMessages, keyOfEvent } from './keyspace-events.ts'
 import type { TimeSequence } from './time-sequence.ts'
 import type { TimeSlices } from './time-slices.ts'
-import { excessText } from './write-limits.ts'
+import { CHANGE_BYTES_MAX, excessText } from './write-limits.ts'
 
 /**
  * Limits the work of a call, and thereby its memory, relative to `replyBytesMax`. By default that
@@ -161,11 +161,9 @@ export class CallRunner implements DatabaseContext, Catalog {
     this.#subscriptions?.verifyGuesses()
     if (isBlocked(result)) return this.#waiting(result)
     const bytes = roomBytes === Number.POSITIVE_INFINITY ? 0 : replyBytes(result)
-    if (bytes > roomBytes) {
-      // Only writes have limited room. They run again with more, unless no room would be enough.
-      this.#requireRoom(replyBytesMin(result))
-      interrupt({ type: 'large-reply', bytes })
-    }
+    // Only writes have limited room. They run again with more, unless no room would be enough.
+    if (bytes > CHANGE_BYTES_MAX) this.#requireRoom(replyBytesMin(result))
+    if (bytes > roomBytes) interrupt({ type: 'large-reply', bytes })
     const hasChangedCatalog = this.#hasChangedCatalog
     const { hits, misses } = keyspace
     const lookups = hits + misses === 0 ? undefined : { hits, misses }

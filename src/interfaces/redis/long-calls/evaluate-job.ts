@@ -18,7 +18,7 @@ import type { CommandTable } from '../evaluation/commands.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
 import { Evaluation, INTERNAL_ERROR } from '../evaluation/evaluation.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
-import { excessText } from '../evaluation/write-limits.ts'
+import { CHANGE_BYTES_MAX, excessText } from '../evaluation/write-limits.ts'
 import { encodeReply } from '../server/reply-encoder.ts'
 import type { Job, JobResult } from './job.ts'
 import { type Ask, JobRows } from './job-rows.ts'
@@ -51,6 +51,8 @@ export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {
       principal === '' ? undefined : source.denial(permission, storedKey)
   }
   const layout = new KeyLayout(settings.placements, job.partitions)
+  // `resultOf` applies the job's limit, once the size of the changes is known too.
+  const roomBytes = Math.max(job.roomBytes, Number.MAX_SAFE_INTEGER)
   for (;;) {
     const times = new TimeSequence(job.lastUs)
     const evaluation = new Evaluation(deps, {
@@ -60,7 +62,7 @@ export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {
       isReadOnly: false,
       seed: job.seed
     })
-    const { outcome } = evaluation.run(call, settings.events, job.roomBytes)
+    const { outcome } = evaluation.run(call, settings.events, roomBytes)
     // Encoding the changed pages reads no key, so it need not precede this.
     if (!source.verifyGuesses()) continue
     const changes = evaluation.finish()
@@ -91,6 +93,11 @@ function resultOf(
   const excess = excessText(changeBytes)
   if (excess !== undefined && all.writes.length > 0)
     return resultOf(job, completed(errorReply(excess)), NO_CHANGES)
+  const encoded = encodeOutcomes([[outcome]], job.withLookups)
+  const bytes = outcome.type === 'completed' ? replyBytes(outcome.reply) : 0
+  // The sender need not reserve more for a write that the leader is going to refuse.
+  if (bytes > job.roomBytes && changeBytes + encoded.length <= CHANGE_BYTES_MAX)
+    return resultOf(job, { type: 'large-reply', bytes }, NO_CHANGES)
   const batch = {
     index: 0,
     counter: 0,
@@ -100,7 +107,7 @@ function resultOf(
     answers: []
   }
   return {
-    outcome: encodeOutcomes([[outcome]], job.withLookups),
+    outcome: encoded,
     isWaiting: outcome.type === 'waiting',
     changes: leaderCommand(chunked ?? { type: 'store-batch', ...batch }).slice(),
     changeBytes,
@@ -109,8 +116,8 @@ function resultOf(
 }
 
 /**
- * Returns undefined if a batch is enough. It is not for a key with a TTL, which may run out before
- * the write commits: only chunks are applied as of the time of their evaluation.
+ * Returns undefined if a batch is enough. A key with a TTL always needs chunks: it may expire
+ * before the write commits, and only chunks are applied as of the time of their evaluation.
  */
 function chunkedChanges(
   { writes, written }: Changes,
