@@ -1,4 +1,4 @@
-import { parseArgs } from 'node:util'
+import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { reportFacts } from '../report/facts.ts'
 import { spreadLines, spreadOf } from '../report/spread.ts'
@@ -8,21 +8,32 @@ import { SeedPool, type SeedRun } from './harness/seed-pool.ts'
 
 await loadHash()
 
-// `npm run simulate -- --seeds N [--from K]` runs seeds K, K+1, …; `--seed NAME` replays one. With
-// --all-probes, the run fails if a code probe was not reached by any seed.
-
+const HELP = `npm run simulate -- [options]
+  --seeds 100     the number of seeds to run
+  --from 1        the first of them
+  --workers 2     the number of processes
+  --all-probes    fail if no seed has reached some code probe
+  --seed NAME     replay only this seed, and print its report`
+const FLAGS = {
+  seeds: { type: 'string', default: '100' },
+  from: { type: 'string', default: '1' },
+  seed: { type: 'string' },
+  workers: { type: 'string', default: '2' },
+  'all-probes': { type: 'boolean', default: false },
+  help: { type: 'boolean', default: false }
+} as const
 const REPLAY_EVERY = 20
 
-async function main(): Promise<number> {
-  const { values } = parseArgs({
-    options: {
-      seeds: { type: 'string', default: '100' },
-      from: { type: 'string', default: '1' },
-      seed: { type: 'string' },
-      workers: { type: 'string', default: '2' },
-      'all-probes': { type: 'boolean', default: false }
-    }
-  })
+function parseOptions(args: readonly string[]) {
+  const values = parseFlags(args, FLAGS, HELP)
+  for (const flag of ['seeds', 'from', 'workers'] as const) {
+    if (!/^\d+$/.test(values[flag]))
+      throw new UserError(`--${flag} must be a whole number; got ${values[flag]}`)
+  }
+  return values.help ? undefined : values
+}
+
+async function main(values: NonNullable<ReturnType<typeof parseOptions>>): Promise<number> {
   if (values.seed !== undefined) return replay(values.seed)
   const campaign = new Campaign(values['all-probes'])
   const seeds = { from: Number(values.from), count: Number(values.seeds) }
@@ -103,4 +114,5 @@ class Campaign {
   }
 }
 
-process.exitCode = await main()
+const options = parseCommandLine(parseOptions, HELP)
+if (options !== undefined) process.exitCode = await main(options)
