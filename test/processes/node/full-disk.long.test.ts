@@ -115,7 +115,8 @@ test('deleted keys are compacted when another program fills the disk', async ({ 
   if (typeof fixture === 'string') return skip(fixture)
   const node = fixture.sandbox.start('node', ['--bootstrap', '--partitions', '2'])
   const url = await node.ready(READY_MS_MAX)
-  const keys = Array.from({ length: 940 }, (_, i) => `k${i}`)
+  // 6 MiB of deleted values are too few for a compaction while the disk has enough space.
+  const keys = Array.from({ length: 400 }, (_, i) => `k${i}`)
   // These values stay in LevelDB. The files of larger ones would be deleted before the disk
   // fills.
   const body = randomBytes(8_000).toString('hex')
@@ -126,10 +127,13 @@ test('deleted keys are compacted when another program fills the disk', async ({ 
     expect((await request(url, `/v1/kv/${key}`, { method: 'DELETE' })).status).toBe(200)
   }
   await until('the write-back cache is flushed', async () => (await unflushed(url)) === 0)
-  // The low level may be too brief to observe, so check the freed space. Log truncation frees at
-  // most 8 MiB; more can only come from the 15 MB of deleted values.
-  fixture.disk.fill(fixture.disk.freeBytes - 26 * MIB)
-  await until('the deleted values are compacted', async () => fixture.disk.freeBytes > 36 * MIB)
+  const { disk } = fixture
+  const otherBytes = disk.freeBytes - 26 * MIB
+  const removeOther = disk.fill(otherBytes)
+  // The node keeps its reserve of 2 MiB and a log segment of at most 1 MiB.
+  const nodeBytes = (): number => 64 * MIB - otherBytes - disk.freeBytes
+  await until('the deleted values are compacted', async () => nodeBytes() < 4 * MIB)
+  removeOther()
   await until('the disk has enough free space', async () => (await levels([url]))[0] === 0)
   expect(node.exitStatus).toBeUndefined()
 }, 120_000)
