@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { getPriority, setPriority, tmpdir } from 'node:os'
@@ -155,12 +155,7 @@ function runCommand(
   env: NodeJS.ProcessEnv
 ): Promise<CommandResult> {
   const [program = '', ...args] = [...step.command, ...extraArgs]
-  const child = spawn(program, args, {
-    env,
-    stdio: ['ignore', 'pipe', 'pipe'],
-    timeout: STEP_MINUTES_MAX * 60_000,
-    killSignal: 'SIGKILL'
-  })
+  const child = spawn(program, args, { env, stdio: ['ignore', 'pipe', 'pipe'] })
   if (step.lane === 'background' && child.pid !== undefined) {
     // A higher number is a lower priority, and only root may raise a priority.
     setPriority(child.pid, Math.max(getPriority(), BACKGROUND_NICE))
@@ -168,13 +163,30 @@ function runCommand(
   const chunks: Buffer[] = []
   child.stdout.on('data', (chunk: Buffer) => chunks.push(chunk))
   child.stderr.on('data', (chunk: Buffer) => chunks.push(chunk))
+  const limit = setTimeout(() => {
+    chunks.push(Buffer.from(`\nthe step took more than ${STEP_MINUTES_MAX} minutes`))
+    if (child.pid !== undefined) killTree(child.pid)
+  }, STEP_MINUTES_MAX * 60_000)
   return new Promise((resolve, reject) => {
     child.on('error', reject)
     child.on('close', (code, signal) => {
+      clearTimeout(limit)
       const note = signal === null ? '' : `\nterminated by ${signal}\n`
       resolve({ code: code ?? 1, output: Buffer.concat(chunks).toString() + note })
     })
   })
+}
+
+/** A surviving descendant would keep the step's output open and slow down the following steps. */
+function killTree(pid: number): void {
+  const children = spawnSync('pgrep', ['-P', String(pid)], { encoding: 'utf8' }).stdout ?? ''
+  try {
+    process.kill(pid, 'SIGKILL')
+  } catch (error) {
+    // The process may have exited together with its parent.
+    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
+  }
+  for (const child of children.match(/\d+/g) ?? []) killTree(Number(child))
 }
 
 /** Runs one suite, with its output on the terminal. */
