@@ -3,7 +3,7 @@ import { utf8 } from '../../src/base/protocol/bytes.ts'
 import type { OperatorChange } from '../../src/base/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../src/base/protocol/ids.ts'
 import { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
-import { Simulator } from '../../src/testing/simulation/simulator.ts'
+import { LIVELOCK_STEPS, Simulator } from '../../src/testing/simulation/simulator.ts'
 import { rounded } from '../rig/figures.ts'
 
 /** What one node sends per second. Frames to one peer in one event-loop turn share a write. */
@@ -28,13 +28,17 @@ const STEP_MS = 100
 const GIVE_UP_MS = 10_000
 const FORM_MS_MAX = 120_000
 const HEAL_MS_MAX = 900_000
+/** While the cluster forms, each node connects to all others and checks their boots, at once. */
+const STEPS_PER_PEER = 30
 
 /** A simulated cluster: clocks, network and disks all run in one thread. */
 export class LargeCluster {
   readonly #cluster: SimulatedCluster
 
   constructor(nodes: number, partitions: number) {
-    this.#cluster = new SimulatedCluster(new Simulator(`scale ${nodes} ${partitions}`), {
+    const livelockSteps = LIVELOCK_STEPS + STEPS_PER_PEER * nodes * (nodes - 1)
+    const sim = new Simulator(`scale ${nodes} ${partitions}`, livelockSteps)
+    this.#cluster = new SimulatedCluster(sim, {
       nodes,
       partitions,
       replicas: 3,
