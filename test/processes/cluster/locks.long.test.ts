@@ -7,8 +7,6 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
-import { longTest } from '../../long-test.ts'
-import { scaled } from '../../scale.ts'
 import { runCommand, spawnCommand, WAITING_NOTICE } from '../command.ts'
 import { NodeSandbox } from '../harness.ts'
 
@@ -18,7 +16,7 @@ const dist = new URL('../../../dist/client/index.js', import.meta.url).href
 const { connect } = (await import(dist)) as typeof ClientModule
 const WORKER = fileURLToPath(new URL('./lock-worker.ts', import.meta.url))
 const TEST_MS_MAX = 120_000
-const WAITERS = scaled(50, 500)
+const WAITERS = 500
 /** Short, so that paused holders lose the lock. */
 const TTL_MS = 1_000
 const STOPS = 8
@@ -146,7 +144,7 @@ class Worker {
 
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
-longTest(
+test(
   'a fenced counter loses no update when holders pause and nodes crash',
   async () => {
     const random = seededRandom('locks')
