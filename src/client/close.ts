@@ -1,6 +1,6 @@
 import type { WaitGroup } from '../base/platform/wait-group.ts'
 import type { Failure } from '../base/protocol/errors.ts'
-import type { LockManager } from './operations/lock-manager.ts'
+import type { LockManager } from './operations/locks/lock-manager.ts'
 import type { RequestRouter } from './routing/request-router.ts'
 
 /** Operations still running this long after `close` are cancelled. */

@@ -11,9 +11,9 @@ import type { LockView } from '../base/protocol/lock.ts'
 import { type LockCheck, leaseProblem } from '../base/protocol/transaction.ts'
 import type { Fence, Key, KeyMesh, Lock, LockOptions, LockStatus } from './api.ts'
 import { checkInteger, checkNames, checkSignal, checkTimeout, keyPart } from './arguments.ts'
-import type { HeldLock } from './operations/lock-manager.ts'
-import { LOCK_LOST, type LockSpec } from './operations/lock-renewal.ts'
-import { distinct } from './operations/transaction-steps.ts'
+import type { HeldLock } from './operations/locks/lock-manager.ts'
+import { LOCK_LOST, type LockSpec } from './operations/locks/lock-renewal.ts'
+import { distinct } from './operations/transactions/transaction-steps.ts'
 
 export const LOCK_TTL_MS_DEFAULT = 10_000
 export const LOCK_WAIT_MS_DEFAULT = 5_000

@@ -3,7 +3,7 @@ import { utf8 } from '../base/protocol/bytes.ts'
 import { CODES, errorOf, failure } from '../base/protocol/errors.ts'
 import { hasBounds, type Increment } from '../base/protocol/key-operation.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
-import { nameOfKey, type TransactionStep } from './operations/transaction-steps.ts'
+import { nameOfKey, type TransactionStep } from './operations/transactions/transaction-steps.ts'
 
 type Write = Extract<TransactionStep, { type: 'put' | 'delete' | 'increment' }>
 

@@ -1,5 +1,5 @@
 import { errorOf, failure } from '../base/protocol/errors.ts'
-import { DATABASES } from '../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../base/protocol/redis/databases.ts'
 import type { CallOptions, Key, RedisDatabase } from './api.ts'
 import { type CheckedOptions, checkInteger } from './arguments.ts'
 import type { CallContext } from './operations/call-context.ts'

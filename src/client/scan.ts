@@ -20,7 +20,7 @@ import {
   type StreamEntry,
   type StreamOptions,
   type StreamQuery
-} from './operations/scan.ts'
+} from './operations/scans/scan.ts'
 import { toPromise } from './promises.ts'
 
 export async function* iterateScan<E>(

@@ -13,7 +13,11 @@ import {
 } from './arguments.ts'
 import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
-import type { Condition, StepResult, TransactionStep } from './operations/transaction-steps.ts'
+import type {
+  Condition,
+  StepResult,
+  TransactionStep
+} from './operations/transactions/transaction-steps.ts'
 import { unexpectedReply } from './promises.ts'
 
 /** A transaction step, with the function that converts its result to the public form. */

@@ -23,9 +23,9 @@ import {
 } from './arguments.ts'
 import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
-import type { RetryLoop } from './operations/retry-loop.ts'
-import type { StreamEntry, StreamQuery } from './operations/scan.ts'
-import { readAll } from './operations/snapshot-read.ts'
+import type { StreamEntry, StreamQuery } from './operations/scans/scan.ts'
+import { readAll } from './operations/transactions/snapshot-read.ts'
+import type { TransactionRetries } from './operations/transactions/transaction-retries.ts'
 import {
   type Condition,
   distinct,
@@ -33,7 +33,7 @@ import {
   nameOfKey,
   type ReadKey,
   type ReadSet
-} from './operations/transaction-steps.ts'
+} from './operations/transactions/transaction-steps.ts'
 import { PendingWrites } from './pending-writes.ts'
 import {
   checkScan,
@@ -49,7 +49,7 @@ import { TransactionScan } from './transaction-scan.ts'
 export class Attempt {
   readonly number: number
   readonly signal: AbortSignal
-  readonly #retryLoop: RetryLoop
+  readonly #retryLoop: TransactionRetries
   readonly #reads = new Map<string, Promise<ReadKey>>()
   readonly #readSet = new Map<string, ReadKey>()
   readonly #writes = new PendingWrites()
@@ -60,7 +60,7 @@ export class Attempt {
   #isEnded = false
   #isRolledBack = false
 
-  constructor(retryLoop: RetryLoop, signal: AbortSignal, number: number) {
+  constructor(retryLoop: TransactionRetries, signal: AbortSignal, number: number) {
     this.#retryLoop = retryLoop
     this.signal = signal
     this.number = number

@@ -11,17 +11,17 @@ import {
 import type { Tx } from './api.ts'
 import type { Namespace } from './namespace.ts'
 import type { CallContext } from './operations/call-context.ts'
-import type { KeyModes, LockMode } from './operations/key-queues.ts'
-import { verifyRanges } from './operations/range-verification.ts'
-import { type OnReady, RetryLoop } from './operations/retry-loop.ts'
+import type { KeyModes, LockMode } from './operations/transactions/key-queues.ts'
+import { verifyRanges } from './operations/transactions/range-verification.ts'
 import {
   asReadFailure,
   hasSameRevisions,
   isUnchanged,
   readAll,
   toReadSet
-} from './operations/snapshot-read.ts'
-import { permanentFailureOf, rejectionOf } from './operations/transaction.ts'
+} from './operations/transactions/snapshot-read.ts'
+import { permanentFailureOf, rejectionOf } from './operations/transactions/transaction.ts'
+import { type OnReady, TransactionRetries } from './operations/transactions/transaction-retries.ts'
 import {
   checkRequestSize,
   distinct,
@@ -31,7 +31,7 @@ import {
   nameOfKey,
   type ReadSet,
   revisionChecks
-} from './operations/transaction-steps.ts'
+} from './operations/transactions/transaction-steps.ts'
 import { PendingWrites } from './pending-writes.ts'
 import { abortError } from './promises.ts'
 import { planOf } from './routing/transaction-plan.ts'
@@ -80,7 +80,7 @@ export async function runCallback<V, R>(
 class CallbackRunner {
   readonly #context: CallContext
   readonly #options: CallbackOptions
-  readonly #retryLoop: RetryLoop
+  readonly #retryLoop: TransactionRetries
   readonly #controller = new AbortController()
   /** Rejects when the caller aborts, or when the timeout passes while the callback is running. */
   readonly #stopped: Promise<never>
@@ -92,7 +92,7 @@ class CallbackRunner {
   constructor(context: CallContext, options: CallbackOptions) {
     this.#context = context
     this.#options = options
-    this.#retryLoop = new RetryLoop(context, { timeoutMs: options.timeoutMs })
+    this.#retryLoop = new TransactionRetries(context, { timeoutMs: options.timeoutMs })
     this.#stopped = new Promise((_, reject) => {
       this.#stop = (reason) => {
         // Reject first, so that this reason wins over an error that the callback throws on abort.

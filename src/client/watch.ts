@@ -10,8 +10,8 @@ import {
   type OpenWatchItem,
   type OpenWatchSpec,
   openWatch
-} from './operations/initial-watcher.ts'
-import type { WatchContext, WatchSpec } from './operations/watcher.ts'
+} from './operations/watches/initial-watcher.ts'
+import type { WatchContext, WatchSpec } from './operations/watches/watcher.ts'
 
 const WATCH_OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'initial', 'signal'] as const
 

@@ -2,7 +2,7 @@ import type { Edit, Mutant } from './mutant.ts'
 
 const COUNTERS = 'test/simulation/client/counters.test.ts'
 const MIRROR = 'test/simulation/client/mirror.test.ts'
-const LOAD = 'src/client/operations/watch-load.ts'
+const LOAD = 'src/client/operations/watches/watch-load.ts'
 
 const mutant = (id: string, description: string, detectedBy: string, edit: Edit): Mutant => ({
   id,
@@ -34,7 +34,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'why'
   }),
   mutant('M1854', 'a bound rejects a branch whose conditions are outdated', COUNTERS, {
-    file: 'src/client/operations/transaction.ts',
+    file: 'src/client/operations/transactions/transaction.ts',
     from: "isSame ? aborted : 'moved'",
     to: 'aborted'
   }),
@@ -54,7 +54,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'return true'
   }),
   mutant('M1857', 'a watch drops changes while a page is in flight', MIRROR, {
-    file: 'src/client/operations/initial-watcher.ts',
+    file: 'src/client/operations/watches/initial-watcher.ts',
     from: '    if (load.isScanning) return undefined\n',
     to: `    if (load.isScanning) while (watcher.take() !== undefined);
     if (load.isScanning) return undefined
@@ -76,7 +76,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'iterator.add(name, before, after), iterator.deliver()'
   }),
   mutant('M1861', 'a forbidden watch starts', 'test/simulation/access/users.test.ts', {
-    file: 'src/client/operations/watcher.ts',
+    file: 'src/client/operations/watches/watcher.ts',
     from: 'if (this.#spec.checksPermission)',
     to: 'if (false)'
   })

@@ -55,7 +55,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     to: 'undefined'
   }),
   mutant('M1808', 'a scan does not mark a leased key that it reads alone', SCAN_TEST, {
-    file: 'src/core/replication/scans.ts',
+    file: 'src/core/replication/reads/scans.ts',
     from: 'mark = markOf(record?.lease, request)',
     to: ''
   }),

@@ -44,7 +44,7 @@ const MUTANTS: readonly Mutant[] = [
     description: 'a new leader reverses the queue of each lock',
     edits: [
       {
-        file: 'src/core/replication/lock-waits.ts',
+        file: 'src/core/replication/writes/lock-waits.ts',
         from: `      this.#timers.resume(lock, entry, now)
     }
 `,
@@ -95,7 +95,7 @@ const MUTANTS: readonly Mutant[] = [
         to: 'if (transactions.blockerOfLock({ ...entry, guard: true }) === undefined) locks'
       },
       {
-        file: 'src/core/replication/commands.ts',
+        file: 'src/core/replication/replies.ts',
         from: 'return transactions.blockerOfLock(operation)',
         to: 'return transactions.blockerOfLock({ ...operation, guard: true })'
       }
@@ -106,7 +106,7 @@ const MUTANTS: readonly Mutant[] = [
     description: 'lock entries expire after a quarter of their TTL',
     edits: [
       {
-        file: 'src/core/replication/lock-timers.ts',
+        file: 'src/core/replication/writes/lock-timers.ts',
         from: 'const dueAt = now + entry.ttlMs\n',
         to: 'const dueAt = now + entry.ttlMs / 4\n'
       }
@@ -114,7 +114,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M750',
-    detectedBy: 'test/unit/core/replication/lock-waits.test.ts',
+    detectedBy: 'test/unit/core/replication/writes/lock-waits.test.ts',
     description: 'a checkpoint shortens a lock that was renewed in the meantime',
     edits: [
       {
@@ -126,7 +126,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M751',
-    detectedBy: 'test/unit/core/replication/lock-waits.test.ts',
+    detectedBy: 'test/unit/core/replication/writes/lock-waits.test.ts',
     description: 'a new leader uses a checkpoint from before the last renewal',
     edits: [
       {
@@ -144,7 +144,7 @@ const MUTANTS: readonly Mutant[] = [
       {
         file: 'src/core/state/transactions.ts',
         from: 'one.guard && locks.isHeld(one, one.token)',
-        to: 'one.guard && locks.hasPessimisticLocks'
+        to: 'one.guard && locks.hasLoggedLocks'
       }
     ]
   },

@@ -47,7 +47,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a strong read is served after its partition has left the log',
     edits: [
       {
-        file: 'src/core/replication/read-index.ts',
+        file: 'src/core/replication/reads/read-index.ts',
         from: 'this.#replica.moves === this.#moves',
         to: 'this.#replica.moves >= this.#moves'
       }
@@ -59,7 +59,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a new log takes part in Raft before its split is flushed',
     edits: [
       {
-        file: 'src/core/replication/log-replica.ts',
+        file: 'src/core/replication/log/log-replica.ts',
         from: 'if (message.to !== this.id || this.#isDormant) return',
         to: 'if (message.to !== this.id) return'
       }
@@ -89,7 +89,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a released replica is kept although its target has refused it',
     edits: [
       {
-        file: 'src/core/server/data/local-replicas.ts',
+        file: 'src/core/server/data/replicas/local-replicas.ts',
         from: 'target.states.layout?.refused.includes(log.group)',
         to: 'false'
       }
@@ -101,7 +101,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a snapshot deletes a log because of an outdated release',
     edits: [
       {
-        file: 'src/core/server/data/local-replicas.ts',
+        file: 'src/core/server/data/replicas/local-replicas.ts',
         from: 'if (this.#isMerged(log) || this.#confirmedRemovals.has(log)) this.#remove(log)',
         to: 'this.#remove(log)'
       }
@@ -113,7 +113,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a restart takes a damaged new log for a merged one',
     edits: [
       {
-        file: 'src/core/server/data/log-handover.ts',
+        file: 'src/core/server/data/replicas/log-handover.ts',
         from: "(role === 'guest' && guests.has(group))",
         to: "role === 'guest'"
       }
@@ -125,7 +125,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a read outlives the snapshot that takes its partition away',
     edits: [
       {
-        file: 'src/core/replication/log-replica.ts',
+        file: 'src/core/replication/log/log-replica.ts',
         from: '      replica.moves++\n      this.#replicas.delete(group)',
         to: '      this.#replicas.delete(group)'
       }
@@ -137,7 +137,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a log from a late split does not learn its placement',
     edits: [
       {
-        file: 'src/core/server/data/local-replicas.ts',
+        file: 'src/core/server/data/replicas/local-replicas.ts',
         from: '(this.#map?.epoch ?? 0) > states.epoch',
         to: 'false'
       }
@@ -149,7 +149,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     description: 'a node that has missed a split opens only the replica of the latest placement',
     edits: [
       {
-        file: 'src/core/server/data/open-replicas.ts',
+        file: 'src/core/server/data/replicas/open-replicas.ts',
         from: '...(placement.initialMembers ?? []), ',
         to: ''
       }

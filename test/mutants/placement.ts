@@ -47,7 +47,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'the tombstone of a removed replica is ignored at startup',
     edits: [
       {
-        file: 'src/core/server/data/open-replicas.ts',
+        file: 'src/core/server/data/replicas/open-replicas.ts',
         from: 'groups.map((group) => [group.group, group])',
         to: 'groups.filter(({ replica }) => replica !== 0).map((group) => [group.group, group])'
       }
@@ -89,7 +89,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M34',
-    detectedBy: 'test/unit/core/replication/snapshot-receiver.test.ts',
+    detectedBy: 'test/unit/core/replication/snapshots/snapshot-receiver.test.ts',
     description: 'duplicate and out-of-order snapshot chunks are accepted',
     edits: [
       {

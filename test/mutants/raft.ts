@@ -28,7 +28,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'a new leader serves reads before it has committed in its term',
     edits: [
       {
-        file: 'src/core/replication/read-index.ts',
+        file: 'src/core/replication/reads/read-index.ts',
         from: 'else if (log.raft.committedInTerm) this.#enqueue(log, read)',
         to: 'else if (log.isLeader) this.#enqueue(log, read)'
       }
@@ -39,7 +39,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'a leader serves reads without confirmation by a quorum',
     edits: [
       {
-        file: 'src/core/replication/read-index.ts',
+        file: 'src/core/replication/reads/read-index.ts',
         from: 'this.#nextBatchOf(log).reads.push(read)',
         to:
           'if (log.states.applied.index >= read.index) runRead(read)\n' +
@@ -52,7 +52,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'read rounds restart at 1 whenever no round is in flight',
     edits: [
       {
-        file: 'src/core/replication/read-index.ts',
+        file: 'src/core/replication/reads/read-index.ts',
         from: 'const number = ++this.#round',
         to: 'const number = this.#inFlight.size === 0 ? (this.#round = 1) : ++this.#round'
       }
@@ -84,16 +84,16 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M163',
-    detectedBy: 'test/unit/core/replication/read-index.test.ts',
+    detectedBy: 'test/unit/core/replication/reads/read-index.test.ts',
     description: 'learners and removed voters count toward a read quorum',
     edits: [
       {
-        file: 'src/core/replication/read-index.ts',
+        file: 'src/core/replication/reads/read-index.ts',
         from: 'voter && replica !== id',
         to: 'replica !== id'
       },
       {
-        file: 'src/core/replication/read-index.ts',
+        file: 'src/core/replication/reads/read-index.ts',
         from: 'log.raft.isQuorum((replica) => acks.includes(replica))',
         to:
           '2 * (new Set(acks).size + 1) > ' +

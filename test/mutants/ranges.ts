@@ -92,7 +92,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'pessimistic locks delay no command',
     edits: [
       {
-        file: 'src/core/replication/lock-sets.ts',
+        file: 'src/core/replication/writes/lock-sets.ts',
         from: 'if (blocker === undefined) return false',
         to: 'if (blocker !== null) return false'
       }
@@ -104,7 +104,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'an attempt with locks does not lock the keys that are new to it',
     edits: [
       {
-        file: 'src/client/operations/retry-loop.ts',
+        file: 'src/client/operations/transactions/transaction-retries.ts',
         from: 'modes: sharedModes(keys), spans',
         to: 'modes: sharedModes([]), spans'
       }
@@ -116,7 +116,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'locks are granted before earlier writes are applied',
     edits: [
       {
-        file: 'src/core/replication/lock-sets.ts',
+        file: 'src/core/replication/writes/lock-sets.ts',
         from: '!log.isCurrent || set.barrier?.isDone === false',
         to: 'false'
       }

@@ -3,13 +3,13 @@ import { JOIN_BEGUN_ROUND } from './rounds.ts'
 
 const FAULTS = 'test/simulation/redis/faults.long.test.ts'
 const COMMANDS = 'test/simulation/redis/commands.test.ts'
-const DATABASES = 'test/unit/core/state/redis-databases.test.ts'
+const DATABASES = 'test/unit/core/state/redis/databases.test.ts'
 const FIELDS = 'test/simulation/redis/field-expiry.test.ts'
 const CACHE = 'test/unit/core/storage/cache/write-back-cache.test.ts'
 const ROUND_TRIPS = 'test/simulation/redis/round-trips.test.ts'
 const PIPELINES = 'test/simulation/redis/pipelines.test.ts'
 const CHUNKS = 'test/simulation/redis/chunked-writes.test.ts'
-const CHUNK_STATE = 'test/unit/core/state/chunked-write.test.ts'
+const CHUNK_STATE = 'test/unit/core/state/redis/chunked-write.test.ts'
 const READS = 'test/unit/interfaces/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
@@ -18,17 +18,17 @@ function mutant(id: string, description: string, detectedBy: string, edit: Edit)
 
 export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('M400', 'a batch applies although its keys have changed', FAULTS, {
-    file: 'src/core/state/batches.ts',
+    file: 'src/core/state/redis/batches.ts',
     from: '!isSameState && !isCurrent(tables, batch, context.time)',
     to: 'false'
   }),
   mutant('M401', 'a batch applies although one of its commands has run', FAULTS, {
-    file: 'src/core/state/batches.ts',
+    file: 'src/core/state/redis/batches.ts',
     from: 'session !== undefined && storedResult(session, answer.seq) !== undefined',
     to: 'false'
   }),
   mutant('M402', 'the answers of a batch are not stored', FAULTS, {
-    file: 'src/core/state/batches.ts',
+    file: 'src/core/state/redis/batches.ts',
     from: 'if (storedResult(session, seq) !== undefined) continue',
     to: 'continue'
   }),
@@ -53,12 +53,12 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     to: ''
   }),
   mutant('M407', 'the pages of a renamed key are swept', COMMANDS, {
-    file: 'src/core/state/pages.ts',
+    file: 'src/core/state/redis/pages.ts',
     from: 'this.#write(setKey(UNREFERENCED_PREFIX, next), undefined)',
     to: ''
   }),
   mutant('M408', 'WATCH misses a key that is created and deleted again', COMMANDS, {
-    file: 'src/core/state/key-creations.ts',
+    file: 'src/core/state/redis/key-creations.ts',
     from: 'if (this.#byHash.has(hash)) this.#byHash.set(hash, index)',
     to: ''
   }),
@@ -79,7 +79,7 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     to: 'false'
   }),
   mutant('M413', 'the sweep of a flush does not wait for older transactions', DATABASES, {
-    file: 'src/core/replication/sweeping/database-passes.ts',
+    file: 'src/core/replication/redis/database-passes.ts',
     from: '!hasOlderIntents(state, pass)',
     to: 'true'
   }),
@@ -89,22 +89,22 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     to: 'true'
   }),
   mutant('M420', 'a sender in a newer term confirms a deposed leader', ROUND_TRIPS, {
-    file: 'src/core/replication/read-index.ts',
+    file: 'src/core/replication/reads/read-index.ts',
     from: 'sender.term === raft.currentTerm',
     to: 'true'
   }),
   mutant('M421', 'a sender confirms a leader without a majority', ROUND_TRIPS, {
-    file: 'src/core/replication/read-index.ts',
+    file: 'src/core/replication/reads/read-index.ts',
     from: 'replica === sender.replica',
     to: 'true'
   }),
   mutant('M422', 'a sender confirms a leader before its first commit', ROUND_TRIPS, {
-    file: 'src/core/replication/read-index.ts',
+    file: 'src/core/replication/reads/read-index.ts',
     from: 'raft.committedInTerm &&',
     to: ''
   }),
   mutant('M423', 'a confirmed read ignores unapplied entries', ROUND_TRIPS, {
-    file: 'src/core/replication/read-index.ts',
+    file: 'src/core/replication/reads/read-index.ts',
     from: 'states.applied.index >= raft.commit',
     to: 'true'
   }),
@@ -124,17 +124,17 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     to: 'this.hasState'
   }),
   mutant('M1903', 'a strong read does not wait for the last chunk', CHUNKS, {
-    file: 'src/core/replication/leader-reads.ts',
+    file: 'src/core/replication/reads/leader-reads.ts',
     from: 'if (this.#replica.state.chunks.pending === undefined) return false',
     to: 'if (responder) return false'
   }),
   mutant('M1904', 'a watch gets the first chunks alone', CHUNKS, {
-    file: 'src/core/replication/watches.ts',
+    file: 'src/core/replication/watches/watches.ts',
     from: 'const upTo = state.completeUpTo',
     to: 'const upTo = state.counter'
   }),
   mutant('M1905', 'a waiting watch skips the later chunks', CHUNKS, {
-    file: 'src/core/replication/watches.ts',
+    file: 'src/core/replication/watches/watches.ts',
     from: 'current.state.completeUpTo',
     to: 'current.state.counter'
   }),

@@ -17,7 +17,7 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     description: 'a leader that steps down rejects proposals that it has already appended',
     edits: [
       {
-        file: 'src/core/replication/log-replica.ts',
+        file: 'src/core/replication/log/log-replica.ts',
         from: 'proposal.respondAll(replyFor)',
         to: 'proposal.respondAll((group) => this.get(group)?.notLeader() ?? replyFor(group))'
       }

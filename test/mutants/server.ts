@@ -42,7 +42,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'a leader serves before its node has learned the cluster time',
     edits: [
       {
-        file: 'src/core/replication/log-replica.ts',
+        file: 'src/core/replication/log/log-replica.ts',
         from: '!this.#deps.trusted.isWaiting && ',
         to: ''
       }
@@ -54,7 +54,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'a node ignores the earlier boots of a peer',
     edits: [
       {
-        file: 'src/core/server/data/rollback-detection.ts',
+        file: 'src/core/server/data/identity/rollback-detection.ts',
         from: 'const history = [...(peer.boots ?? []), peer]',
         to: 'const history = [peer]'
       }
@@ -89,7 +89,11 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/storage/old-copy.test.ts',
     description: 'the log of an idle node does not grow',
     edits: [
-      { file: 'src/core/server/data/rollback-detection.ts', from: '    node.log.touch()\n', to: '' }
+      {
+        file: 'src/core/server/data/identity/rollback-detection.ts',
+        from: '    node.log.touch()\n',
+        to: ''
+      }
     ]
   }
 ]

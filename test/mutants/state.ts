@@ -20,7 +20,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
     description: 'the state machine reads the local clock when it applies an entry',
     edits: [
       {
-        file: 'src/core/replication/log-replica.ts',
+        file: 'src/core/replication/log/log-replica.ts',
         from: 'this.states.apply(entry, this.#findLog)',
         to: 'this.states.apply(entry, this.#findLog, this.#deps.clock.wall())'
       },

@@ -23,7 +23,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the log is truncated to the applied index instead of the durable index',
     edits: [
       {
-        file: 'src/core/replication/log-truncation.ts',
+        file: 'src/core/replication/log/log-truncation.ts',
         from: 'const durable = this.#durableIndex(replica)',
         to: 'const durable = replica.states.applied.index'
       }
@@ -104,7 +104,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a failed flush of the state is ignored',
     edits: [
       {
-        file: 'src/core/replication/flusher.ts',
+        file: 'src/core/replication/log/flusher.ts',
         from: `      if (fault !== undefined) {
         this.#options.fatal(fault)
         return
@@ -204,7 +204,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a damaged replica does not hand over its log',
     edits: [
       {
-        file: 'src/core/server/data/damaged-replicas.ts',
+        file: 'src/core/server/data/integrity/damaged-replicas.ts',
         from: '      replica.campaign()\n',
         to: ''
       }
@@ -336,7 +336,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the rows of a store with intact files are never verified',
     edits: [
       {
-        file: 'src/core/server/data/state-verifier.ts',
+        file: 'src/core/server/data/integrity/state-verifier.ts',
         from: '      this.#deferred.push(group)\n',
         to: ''
       }

@@ -46,7 +46,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a strong read ignores intents',
     edits: [
       {
-        file: 'src/core/replication/leader-reads.ts',
+        file: 'src/core/replication/reads/leader-reads.ts',
         from: 'const intent = state.transactions.intentOn(key)',
         to: 'const intent = undefined as ReturnType<typeof state.transactions.intentOn>'
       }
@@ -110,7 +110,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a snapshot read skips its validation round',
     edits: [
       {
-        file: 'src/client/operations/snapshot-read.ts',
+        file: 'src/client/operations/transactions/snapshot-read.ts',
         from: 'if (reads.size <= 1) done(',
         to: 'if (reads.size >= 0) done('
       }
@@ -118,11 +118,11 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M20b',
-    detectedBy: 'test/unit/client/operations/snapshot-read.test.ts',
+    detectedBy: 'test/unit/client/operations/transactions/snapshot-read.test.ts',
     description: 'a key created and deleted between two reads counts as unchanged',
     edits: [
       {
-        file: 'src/client/operations/snapshot-read.ts',
+        file: 'src/client/operations/transactions/snapshot-read.ts',
         from: 'record === undefined && absentSince > applied',
         to: 'record === undefined && absentSince < 0 && applied < 0'
       }
@@ -204,7 +204,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a session read at a follower ignores intents',
     edits: [
       {
-        file: 'src/core/replication/follower-reads.ts',
+        file: 'src/core/replication/reads/follower-reads.ts',
         from: 'if (state.transactions.intentOn(key) !== undefined) {',
         to: 'if (replica.isLeader && state.transactions.intentOn(key) !== undefined) {'
       }
@@ -216,7 +216,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'the staleness of an eventual read ignores the age of an intent',
     edits: [
       {
-        file: 'src/core/replication/follower-reads.ts',
+        file: 'src/core/replication/reads/follower-reads.ts',
         from: 'this.#pendingAgeMs(replica, key)',
         to: 'Math.min(0, this.#pendingAgeMs(replica, key))'
       }
@@ -266,7 +266,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a read that finds the record pending takes the new value',
     edits: [
       {
-        file: 'src/core/replication/intent-waits.ts',
+        file: 'src/core/replication/writes/intent-waits.ts',
         from: 'callbacks.answer(conflict.old)',
         to: "callbacks.answer(status === 'pending' ? intent.next : conflict.old)"
       }
@@ -346,7 +346,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a read returns the old value while the RESOLVE of a commit is deferred',
     edits: [
       {
-        file: 'src/core/replication/intent-waits.ts',
+        file: 'src/core/replication/writes/intent-waits.ts',
         from: "operation.committed ? 'committed' : 'aborted'",
         to: "'aborted'"
       }
@@ -354,11 +354,11 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M118',
-    detectedBy: 'test/unit/client/operations/key-queues.test.ts',
+    detectedBy: 'test/unit/client/operations/transactions/key-queues.test.ts',
     description: 'a queued transaction reads a write that was sent before it began',
     edits: [
       {
-        file: 'src/client/operations/key-queues.ts',
+        file: 'src/client/operations/transactions/key-queues.ts',
         from: 'slot.ticket <= lastWrite.sentAfter ? lastWrite : undefined',
         to: 'lastWrite'
       }

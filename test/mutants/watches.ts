@@ -20,7 +20,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'the watch history continues across a snapshot and hides the gap',
     edits: [
       {
-        file: 'src/core/replication/watches.ts',
+        file: 'src/core/replication/watches/watches.ts',
         from: `      tracked.state.listener = undefined
       this.onOpened(replica)
 `,
@@ -37,7 +37,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a watch from a compacted position is served from the remaining history',
     edits: [
       {
-        file: 'src/core/replication/watches.ts',
+        file: 'src/core/replication/watches/watches.ts',
         from: 'if (after < history.compactedUpTo) {',
         to: 'if (after < 0) {'
       }
@@ -49,7 +49,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a watch that resumes within a transaction repeats its first changes',
     edits: [
       {
-        file: 'src/client/operations/watcher.ts',
+        file: 'src/client/operations/watches/watcher.ts',
         from: 'if (position === feed.after + 1 && ordinal < feed.skip) continue',
         to: 'if (position === feed.after + 1 && ordinal < 0) continue'
       }
@@ -60,7 +60,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'the cursor of the first change of a reply covers the whole reply',
     edits: [
       {
-        file: 'src/client/operations/watcher.ts',
+        file: 'src/client/operations/watches/watcher.ts',
         from: '? { position: next === undefined ? upTo : position }',
         to: '? { position: upTo }'
       }
@@ -78,7 +78,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a poll that is answered in a later turn skips the changes that ended its wait',
     edits: [
       {
-        file: 'src/core/replication/watches.ts',
+        file: 'src/core/replication/watches/watches.ts',
         from: 'this.#pages(request, skipTo)',
         to: 'this.#pages(request, request.positions.map((p) => this.#matchedUpTo.get(p.group)))'
       }
@@ -90,7 +90,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a long poll keeps its position until no other replica can resume from it',
     edits: [
       {
-        file: 'src/core/replication/watches.ts',
+        file: 'src/core/replication/watches/watches.ts',
         from: 'if (requestedAt <= this.#refreshedAt) return true',
         to: ''
       }
@@ -102,7 +102,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a new watch starts before the writes of a committed transaction',
     edits: [
       {
-        file: 'src/core/replication/intent-waits.ts',
+        file: 'src/core/replication/writes/intent-waits.ts',
         from: "if (status === 'committed') committed.push(part.ref)",
         to: ''
       }
@@ -114,7 +114,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a saved history is restored although later changes are missing from it',
     edits: [
       {
-        file: 'src/core/replication/watch-history.ts',
+        file: 'src/core/replication/watches/watch-history.ts',
         from: 'if (after >= start || upTo < start) return',
         to: 'if (after >= start) return'
       }

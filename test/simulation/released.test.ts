@@ -4,7 +4,7 @@ import { SYSTEM_GROUP } from '../../src/base/protocol/ids.ts'
 import {
   changeCluster,
   type PlacementStatusOutcome
-} from '../../src/client/operations/cluster-admin.ts'
+} from '../../src/client/operations/cluster/cluster-admin.ts'
 import type { RequestRouter } from '../../src/client/routing/request-router.ts'
 import type { ReplicaObserver } from '../../src/core/replication/ports.ts'
 import type { LogView } from '../../src/core/replication/replica-view.ts'

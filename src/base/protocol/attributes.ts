@@ -1,6 +1,6 @@
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
-import { type PageSet, readPageSet, writePageSet } from './evaluation/pages.ts'
 import { CONTENT_ENCODING_LENGTH_MAX } from './limits.ts'
+import { type PageSet, readPageSet, writePageSet } from './redis/pages.ts'
 
 /** Optional metadata of a value. A put replaces the attributes along with the value. */
 export interface Attributes {

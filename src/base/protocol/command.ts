@@ -1,9 +1,6 @@
 import { BACKUP_CODECS, type BackupOperation } from './backup/operation.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { CLUSTER_CODEC, type ClusterOperation } from './cluster-operation.ts'
-import type { FlushSections, SweepSections } from './evaluation/databases.ts'
-import { SECTION_CODECS } from './evaluation/databases.ts'
-import { EVALUATION_CODECS, type EvaluationOperation } from './evaluation/operations.ts'
 import {
   IDEMPOTENT_REQUEST_BYTES_MAX,
   type IdempotentRequest,
@@ -23,6 +20,9 @@ import { LOCK_CODECS, type LockOperation } from './lock.ts'
 import type { LogOperation } from './log-change.ts'
 import { LOG_CODEC } from './log-change.ts'
 import { UnionCodec } from './operation-codec.ts'
+import type { FlushSections, SweepSections } from './redis/databases.ts'
+import { SECTION_CODECS } from './redis/databases.ts'
+import { EVALUATION_CODECS, type EvaluationOperation } from './redis/operations.ts'
 import { TRANSACTION_CODECS, type TransactionOperation } from './transaction.ts'
 
 /**

@@ -1,13 +1,13 @@
 import { readContentEncoding } from './attributes.ts'
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import { KEY_BYTES_MAX, SWEEP_BATCH_MAX, VALUE_BYTES_MAX } from './limits.ts'
+import { type Codec, type Codecs, UnionCodec } from './operation-codec.ts'
 import {
   type PagedFields,
   pageChangesSize,
   readPagedFields,
   writePagedFields
-} from './evaluation/pages.ts'
-import { KEY_BYTES_MAX, SWEEP_BATCH_MAX, VALUE_BYTES_MAX } from './limits.ts'
-import { type Codec, type Codecs, UnionCodec } from './operation-codec.ts'
+} from './redis/pages.ts'
 
 /** A write to one key. An `ifRevision` of 0 requires that the key does not exist. */
 export type DataOperation =

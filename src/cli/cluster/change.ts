@@ -11,7 +11,7 @@ import {
   changeCluster,
   fetchPlacementStatus,
   type PlacementStatusOutcome
-} from '../../client/operations/cluster-admin.ts'
+} from '../../client/operations/cluster/cluster-admin.ts'
 import { toPromise } from '../../client/promises.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { clusterStatus, settingsStatus } from '../../core/placement/cluster-status.ts'

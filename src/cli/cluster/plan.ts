@@ -4,7 +4,7 @@ import { errorOf } from '../../base/protocol/errors.ts'
 import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
-} from '../../client/operations/cluster-admin.ts'
+} from '../../client/operations/cluster/cluster-admin.ts'
 import { toPromise } from '../../client/promises.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
 import { type ClusterPlan, computePlan } from '../../core/placement/preview.ts'

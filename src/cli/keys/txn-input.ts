@@ -6,7 +6,7 @@ import type { Check } from '../../base/protocol/transaction.ts'
 import type {
   TransactionRequest,
   TransactionStep
-} from '../../client/operations/transaction-steps.ts'
+} from '../../client/operations/transactions/transaction-steps.ts'
 import { checkSize } from '../../interfaces/http/json-bytes.ts'
 import { decodeBase64url } from '../../interfaces/http/url-keys.ts'
 import { InvalidOptions } from '../../node/options.ts'

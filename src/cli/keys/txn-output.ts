@@ -6,7 +6,7 @@ import type {
   TransactionOutcome,
   TransactionRequest,
   TransactionStep
-} from '../../client/operations/transaction-steps.ts'
+} from '../../client/operations/transactions/transaction-steps.ts'
 import { jsonOutcome, type TransactionState } from '../../interfaces/http/transaction-json.ts'
 import { type CommandResult, EXIT } from '../result.ts'
 import { type Column, formatCell, formatTable } from '../table.ts'

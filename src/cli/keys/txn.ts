@@ -10,7 +10,7 @@ import { createCallContext } from '../../client/operations/call-context.ts'
 import type {
   TransactionOutcome,
   TransactionRequest
-} from '../../client/operations/transaction-steps.ts'
+} from '../../client/operations/transactions/transaction-steps.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
 import { BadRequest } from '../../interfaces/http/bad-request.ts'
 import {
@@ -80,7 +80,7 @@ async function run(
   { connection, signal }: Invocation,
   request: TransactionRequest
 ): Promise<TransactionOutcome & { ok: true }> {
-  const { runTransaction } = await import('../../client/operations/transaction.ts')
+  const { runTransaction } = await import('../../client/operations/transactions/transaction.ts')
   const { timeoutMs } = connection
   return await withRouter(connection, signal, async (router) => {
     const outcome = await awaitOutcome<TransactionOutcome>(signal, (done) =>

@@ -1,5 +1,5 @@
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { DATABASES } from '../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../base/protocol/redis/databases.ts'
 import { keyPart } from '../../client/arguments.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
 import type { RedisEntry } from '../../client/redis/value-types.ts'

@@ -1,6 +1,6 @@
 import process from 'node:process'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { DATABASES } from '../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../base/protocol/redis/databases.ts'
 import { toByteString, toBytes } from '../../client/redis/byte-string.ts'
 import type { RedisKey } from '../../client/redis/key-layout.ts'
 import { RemoteRedis } from '../../client/redis/remote-call.ts'

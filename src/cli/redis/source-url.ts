@@ -1,5 +1,5 @@
 import { unescape as percentDecode } from 'node:querystring'
-import { DATABASES } from '../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../base/protocol/redis/databases.ts'
 import { InvalidOptions } from '../../node/options.ts'
 
 const PORT_DEFAULT = 6379

@@ -4,7 +4,7 @@ import { encodePolicyChange, type PolicyChange } from '../../base/protocol/acces
 import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf, type Failure } from '../../base/protocol/errors.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import { parseRejection } from '../operations/cluster-admin.ts'
+import { parseRejection } from '../operations/cluster/cluster-admin.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import type { CallKind, CallOf, CallOutcome } from '../routing/types.ts'
 

@@ -1,9 +1,9 @@
 import { Semaphore } from '../../base/platform/semaphore.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
-import { ContendedKeys, KeyQueues } from './key-queues.ts'
-import { LockManager } from './lock-manager.ts'
+import { LockManager } from './locks/lock-manager.ts'
 import type { BaseContext } from './queued-call.ts'
+import { ContendedKeys, KeyQueues } from './transactions/key-queues.ts'
 
 /**
  * Limits the concurrent calls of all transactions. Limiting transactions instead would not work: a

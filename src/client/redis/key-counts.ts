@@ -1,4 +1,4 @@
-import type { Section } from '../../base/protocol/evaluation/databases.ts'
+import type { Section } from '../../base/protocol/redis/databases.ts'
 import { Decoder, Encoder } from './codec.ts'
 
 /** `ttlSumMs` is the sum of the remaining TTLs of the `expiring` keys. */

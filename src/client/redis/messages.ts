@@ -1,8 +1,8 @@
 import { unreachable } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
-import type { Answer } from '../../base/protocol/evaluation/operations.ts'
 import { readSession, writeSession } from '../../base/protocol/ids.ts'
 import type { Confirmation } from '../../base/protocol/read.ts'
+import type { Answer } from '../../base/protocol/redis/operations.ts'
 import type { Completed, Lookups } from './call.ts'
 import { type Call, ELSEWHERE, type Message, type Outcome, type WatchedKey } from './call.ts'
 import {

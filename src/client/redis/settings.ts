@@ -1,5 +1,5 @@
 import { type Failure, failure } from '../../base/protocol/errors.ts'
-import { DATABASES } from '../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../base/protocol/redis/databases.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import type { RequestOptions } from '../routing/types.ts'
 import { toByteString, toBytes } from './byte-string.ts'

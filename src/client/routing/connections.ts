@@ -3,7 +3,7 @@ import type { Random } from '../../base/platform/random.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { DialFailure } from '../../base/transport/transport.ts'
-import { Relays } from './forwarding.ts'
+import { RelayPicker } from './forwarding.ts'
 import type { LeaderCache } from './leader-cache.ts'
 import { backOff } from './retry.ts'
 import type { LocalNode } from './types.ts'
@@ -70,7 +70,7 @@ export class Connections {
   readonly #links = new Set<NodeId>()
   readonly #histories = new Map<NodeId, LinkHistory>()
   readonly #dials = new Map<string, Dial>()
-  readonly relays: Relays
+  readonly relays: RelayPicker
   /** Whether a dial has failed for one of the REJECTIONS since a link last came up. */
   #isRejected = false
   /**
@@ -84,7 +84,7 @@ export class Connections {
   /** Undefined inside a node, which manages the links itself. */
   readonly #dial: ((address: string) => void) | undefined
   /** A client tries one relay after another, but a node knows which links the others have. */
-  readonly #relaySource: Pick<Relays, 'relayFor'>
+  readonly #relaySource: Pick<RelayPicker, 'relayFor'>
 
   constructor(
     seeds: readonly string[],
@@ -95,7 +95,7 @@ export class Connections {
     this.#seeds = seeds
     this.#random = random
     this.#hasSingleLink = hasSingleLink
-    this.relays = new Relays(random, !hasSingleLink)
+    this.relays = new RelayPicker(random, !hasSingleLink)
     const isClient = typeof dialOrNode === 'function'
     this.#dial = isClient ? dialOrNode : undefined
     this.#relaySource = isClient ? this.relays : dialOrNode

@@ -26,7 +26,7 @@ interface UnlinkedNode {
  * Chooses the linked node that forwards requests to a node that this client cannot dial, for
  * example because of a firewall, a tunnel or an unpublished container port.
  */
-export class Relays {
+export class RelayPicker {
   readonly #random: Random
   /** The linked nodes that support relaying. */
   #linked: readonly NodeId[] = []

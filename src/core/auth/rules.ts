@@ -17,11 +17,11 @@ import { decodeScan, type KeySpan, spanOfPrefix } from '../../base/protocol/scan
 import { decodePageRequests } from '../../base/protocol/scan-batch.ts'
 import type { WorkCheck } from '../../base/protocol/transaction.ts'
 import { decodeWatchQuery } from '../../base/protocol/watch.ts'
-import type { FencedChange } from '../../client/operations/fenced-write.ts'
+import type { FencedChange } from '../../client/operations/transactions/fenced-write.ts'
 import type {
   TransactionRequest,
   TransactionStep
-} from '../../client/operations/transaction-steps.ts'
+} from '../../client/operations/transactions/transaction-steps.ts'
 import type { CallOperation } from '../../client/routing/types.ts'
 import { backupAction } from './backup-rules.ts'
 import type { Action, Need } from './permissions.ts'

@@ -2,7 +2,7 @@ import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { LOG_SIZE_MAX, logsWanted } from '../../base/protocol/log-placement.ts'
 import type { Index } from '../raft/types.ts'
-import type { LogReplica } from '../replication/log-replica.ts'
+import type { LogReplica } from '../replication/log/log-replica.ts'
 import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
 import type { LogChangerDeps } from './log-changer.ts'
 

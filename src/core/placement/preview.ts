@@ -7,7 +7,7 @@ import {
   partitionOfGroup,
   SYSTEM_GROUP
 } from '../../base/protocol/ids.ts'
-import { parseRejection } from '../../client/operations/cluster-admin.ts'
+import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
 import { applyClusterChange, candidateNodes } from '../state/cluster.ts'
 import { relayRefusal } from './last-relays.ts'
 import { leadersAt } from './log-planner.ts'

@@ -3,9 +3,9 @@ import type { GroupId } from '../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../base/protocol/node-messages.ts'
 import type { Entry, Message, Ready } from '../raft/types.ts'
 import type { AppliedEntry } from '../state/log-state.ts'
-import type { PendingRead } from './apply-waits.ts'
-import type { IntentResolver } from './intent-waits.ts'
+import type { PendingRead } from './reads/apply-waits.ts'
 import type { LogView, ReplicaView } from './replica-view.ts'
+import type { IntentResolver } from './writes/intent-waits.ts'
 
 /**
  * A snapshot starts to arrive, a snapshot is installed, the replica leaves the node, or its log is

@@ -2,10 +2,10 @@ import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { LogState } from '../state/log-state.ts'
 import type { StateMachine } from '../state/state-machine.ts'
-import type { ApplyWaits } from './apply-waits.ts'
-import type { ReplyContent, Responder } from './commands.ts'
-import type { GroupClock } from './group-clock.ts'
-import type { HeldRequests } from './held-requests.ts'
+import type { GroupClock } from './log/group-clock.ts'
+import type { ApplyWaits } from './reads/apply-waits.ts'
+import type { ReplyContent, Responder } from './replies.ts'
+import type { HeldRequests } from './writes/held-requests.ts'
 
 /** The members of LogReplica that its components and observers use. */
 export interface LogView {

@@ -14,7 +14,15 @@ import type { Index, Term } from '../raft/types.ts'
 import type { ApplyResult, StateMachine } from '../state/state-machine.ts'
 import type { Blocker } from '../state/transactions.ts'
 import { WritePause } from './backup/write-pause.ts'
-import { ChunkWaits } from './chunk-waits.ts'
+import type { GroupClock } from './log/group-clock.ts'
+import type { Proposal, Proposer } from './log/proposals.ts'
+import type { HostCounts } from './ports.ts'
+import { LeaderReads } from './reads/leader-reads.ts'
+import type { ReadIndex } from './reads/read-index.ts'
+import { StalenessTracker } from './reads/staleness-tracker.ts'
+import { ChunkWaits } from './redis/chunk-waits.ts'
+import { ExpiryPause } from './redis/expiry-pause.ts'
+import type { LogView, ReplicaView } from './replica-view.ts'
 import {
   blockerOf,
   commandReply,
@@ -24,22 +32,14 @@ import {
   type Responder,
   rejected,
   type Transact
-} from './commands.ts'
-import { type DiskSpace, diskSpaceRejection } from './disk-space.ts'
-import type { GroupClock } from './group-clock.ts'
-import { HeldRequests } from './held-requests.ts'
-import { type IntentResolver, IntentWaits } from './intent-waits.ts'
-import type { LargeWrites } from './large-writes.ts'
-import { LeaderReads } from './leader-reads.ts'
-import { LockSets } from './lock-sets.ts'
-import { LockWaits } from './lock-waits.ts'
-import type { HostCounts } from './ports.ts'
-import type { Proposal, Proposer } from './proposals.ts'
-import type { ReadIndex } from './read-index.ts'
-import type { LogView, ReplicaView } from './replica-view.ts'
-import { StalenessTracker } from './staleness-tracker.ts'
-import { ExpiryPause } from './sweeping/expiry-pause.ts'
-import type { Write } from './write.ts'
+} from './replies.ts'
+import { type DiskSpace, diskSpaceRejection } from './writes/disk-space.ts'
+import { HeldRequests } from './writes/held-requests.ts'
+import { type IntentResolver, IntentWaits } from './writes/intent-waits.ts'
+import type { LargeWrites } from './writes/large-writes.ts'
+import { LockSets } from './writes/lock-sets.ts'
+import { LockWaits } from './writes/lock-waits.ts'
+import type { Write } from './writes/write.ts'
 
 /** The number of entries between saved digests. All replicas save them at the same indexes. */
 const CHECKPOINT_ENTRIES = 1_000
@@ -319,7 +319,7 @@ export class Replica implements ReplicaView, Proposer {
     if (participants.some(({ chunkWaits }) => chunkWaits.holds(write))) return true
     if (
       participants.some(
-        ({ writePause, state }) => writePause.isActive || state.locks.hasPessimisticLocks
+        ({ writePause, state }) => writePause.isActive || state.locks.hasLoggedLocks
       )
     )
       return false

@@ -4,7 +4,7 @@ import type { StateStore } from '../../base/platform/state-store.ts'
 import type { TransportHandlers } from '../../base/transport/transport.ts'
 import { StateDamaged } from '../state/damage.ts'
 import { LogCorrupt, StoreNewer, StoreUnsupported } from '../storage/errors.ts'
-import { UnusableData } from './data/identity.ts'
+import { UnusableData } from './data/identity/identity.ts'
 import type { NodeDeps } from './ports.ts'
 
 const PERMANENT_FAULTS = [UnusableData, LogCorrupt, StoreNewer, StoreUnsupported]

@@ -29,7 +29,6 @@ import { PeerLinks } from './cluster/peer-links.ts'
 import { MoveTracker, PlacementLoop } from './cluster/placement-loop.ts'
 import type { Relays } from './cluster/relays.ts'
 import { Versions } from './cluster/versions.ts'
-import { ClockRecord } from './data/clock-record.ts'
 import { type DiskMonitor, openDiskMonitor } from './data/disk-monitor.ts'
 import {
   type Identity,
@@ -37,10 +36,11 @@ import {
   otherClusterError,
   readMap,
   UnusableData
-} from './data/identity.ts'
-import { LocalReplicas } from './data/local-replicas.ts'
+} from './data/identity/identity.ts'
+import { RollbackDetector } from './data/identity/rollback-detection.ts'
+import { ClockRecord } from './data/records/clock-record.ts'
 import { openReplicaServices, type ReplicaServices } from './data/replica-services.ts'
-import { RollbackDetector } from './data/rollback-detection.ts'
+import { LocalReplicas } from './data/replicas/local-replicas.ts'
 import { FaultGuard, isPermanentFault } from './fault-guard.ts'
 import type { Feature } from './feature.ts'
 import { FailureDetector } from './health/failure-detector.ts'

@@ -3,7 +3,6 @@ import { decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { SessionId } from '../../base/protocol/ids.ts'
 import type { TransactionId } from '../../base/protocol/transaction.ts'
 import { checkBackupRow } from './backup/rows.ts'
-import { checkChunkRow } from './chunked-write.ts'
 import { decodeBounds, decodeIdempotencyRecord, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
 import { loadParts } from './intents.ts'
 import { checkExpiryRow, decodeRecord } from './keys.ts'
@@ -11,8 +10,9 @@ import { checkLeaseRow } from './lease-index.ts'
 import { decodeLock } from './locks.ts'
 import { decodeMeta, type Meta } from './meta.ts'
 import { hashItem, MultisetHash } from './multiset-hash.ts'
-import { checkPageRow } from './pages.ts'
 import { hasValidHash, recordHash } from './record-hash.ts'
+import { checkChunkRow } from './redis/chunked-write.ts'
+import { checkPageRow } from './redis/pages.ts'
 import {
   BACKUP_PREFIX,
   CHUNK_PREFIX,

@@ -173,7 +173,7 @@ export class Locks {
     return (this.#find(lock)?.holders.length ?? 0) > 0
   }
 
-  get hasPessimisticLocks(): boolean {
+  get hasLoggedLocks(): boolean {
     return this.#pessimisticLocks > 0
   }
 

@@ -4,8 +4,8 @@ import {
   isDecisionType,
   type Operation
 } from '../../base/protocol/command.ts'
-import type { EvaluationOperation } from '../../base/protocol/evaluation/operations.ts'
 import type { LogOperation } from '../../base/protocol/log-change.ts'
+import type { EvaluationOperation } from '../../base/protocol/redis/operations.ts'
 import type { TransactionOperation } from '../../base/protocol/transaction.ts'
 import type { ExpiryOperation } from './partition-commands.ts'
 

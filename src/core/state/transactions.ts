@@ -121,7 +121,7 @@ export class Transactions {
 
   /** Whether there is any prepared transaction or pessimistic lock that could block a write. */
   get holdsAny(): boolean {
-    return this.#prepared.count > 0 || this.#locks.hasPessimisticLocks
+    return this.#prepared.count > 0 || this.#locks.hasLoggedLocks
   }
 
   parts(): Iterable<PreparedPart> {
@@ -543,7 +543,7 @@ export const isLockCheck = (check: WorkCheck): check is LockCheck => check.type 
 
 /** The pessimistic locks that the transaction still holds. Losing one does not cause an abort. */
 function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
-  if (!locks.hasPessimisticLocks) return NONE
+  if (!locks.hasLoggedLocks) return NONE
   return checks.filter(isLockCheck).filter((one) => one.guard && locks.isHeld(one, one.token))
 }
 
@@ -553,7 +553,7 @@ function isLockedByOthers(
   { checks, writes, priority }: Work,
   own: readonly LockCheck[]
 ): boolean {
-  if (!locks.hasPessimisticLocks || priority !== undefined) return false
+  if (!locks.hasLoggedLocks || priority !== undefined) return false
   const ownKeys = new Set(own.map(({ key }) => keyText(key)))
   return [...checks.filter(isKeyCheck), ...writes].some(({ key }) => {
     return locks.pessimisticLockOn(key) !== undefined && !ownKeys.has(keyText(key))

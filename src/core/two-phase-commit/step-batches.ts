@@ -9,8 +9,8 @@ import { REQUESTS } from '../../base/protocol/request.ts'
 import type { Step, StepReply } from '../../base/protocol/step-batch.ts'
 import { decodeSteps, encodeStepReplies, STEPS_MAX } from '../../base/protocol/step-batch.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
-import type { Responder } from '../replication/commands.ts'
-import { decodeOrReject, ok } from '../replication/commands.ts'
+import type { Responder } from '../replication/replies.ts'
+import { decodeOrReject, ok } from '../replication/replies.ts'
 import type { CommandSender, OutcomeCallback } from './coordinator.ts'
 
 /** A larger command gains nothing from a batch. */

@@ -10,9 +10,11 @@ import type {
   TransactionId,
   TransactionRef
 } from '../../base/protocol/transaction.ts'
-import { verifyRanges } from '../../client/operations/range-verification.ts'
+import { verifyRanges } from '../../client/operations/transactions/range-verification.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
+import type { Replica } from '../replication/replica.ts'
+import type { ReplicaHost, TransactionDeps } from '../replication/replica-host.ts'
 import {
   ok,
   type ReplyContent,
@@ -20,11 +22,9 @@ import {
   rejected,
   type Transact,
   unknown
-} from '../replication/commands.ts'
-import type { TransactionStatus } from '../replication/intent-waits.ts'
-import type { Replica } from '../replication/replica.ts'
-import type { ReplicaHost, TransactionDeps } from '../replication/replica-host.ts'
-import type { Write } from '../replication/write.ts'
+} from '../replication/replies.ts'
+import type { TransactionStatus } from '../replication/writes/intent-waits.ts'
+import type { Write } from '../replication/writes/write.ts'
 import {
   type Anchor,
   type CommandOutcome,

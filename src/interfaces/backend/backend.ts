@@ -4,13 +4,16 @@ import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { failure } from '../../base/protocol/errors.ts'
 import type { ClusterId, NodeId } from '../../base/protocol/ids.ts'
-import type { FencedChange, FencedOutcome } from '../../client/operations/fenced-write.ts'
-import type { OpenWatch, OpenWatchSpec } from '../../client/operations/initial-watcher.ts'
-import type { LockOutcome, LockSpec } from '../../client/operations/lock-renewal.ts'
+import type { LockOutcome, LockSpec } from '../../client/operations/locks/lock-renewal.ts'
+import type {
+  FencedChange,
+  FencedOutcome
+} from '../../client/operations/transactions/fenced-write.ts'
 import type {
   TransactionOutcome,
   TransactionRequest
-} from '../../client/operations/transaction-steps.ts'
+} from '../../client/operations/transactions/transaction-steps.ts'
+import type { OpenWatch, OpenWatchSpec } from '../../client/operations/watches/initial-watcher.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { RequestOptions } from '../../client/routing/types.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'

@@ -7,12 +7,12 @@ import type { IdempotentRequest } from '../../base/protocol/idempotency.ts'
 import { type DataOperation, encodeOperation } from '../../base/protocol/key-operation.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../base/protocol/limits.ts'
 import { type Check, writeCheck } from '../../base/protocol/transaction.ts'
-import { notRunFailure } from '../../client/operations/transaction.ts'
+import { notRunFailure } from '../../client/operations/transactions/transaction.ts'
 import type {
   TransactionOutcome,
   TransactionRequest,
   TransactionStep
-} from '../../client/operations/transaction-steps.ts'
+} from '../../client/operations/transactions/transaction-steps.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
 import type { Backend, OperationOptions } from '../backend/backend.ts'
 import { scopedIdempotencyKey } from './access/credentials.ts'

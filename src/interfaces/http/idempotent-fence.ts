@@ -6,7 +6,7 @@ import {
   type FencedOutcome,
   fencedOutcome,
   fencedTransaction
-} from '../../client/operations/fenced-write.ts'
+} from '../../client/operations/transactions/fenced-write.ts'
 import type { Backend, OperationOptions } from '../backend/backend.ts'
 import {
   digestOfTransaction,

@@ -2,7 +2,7 @@ import { PARTIAL_SESSION_SINCE } from '../../base/protocol/formats.ts'
 import { type ClusterId, type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
 import { isKnownExpired, mergeExpiries, type ObservedExpiry } from '../../base/protocol/read.ts'
-import type { ScanQuery } from '../../client/operations/scan.ts'
+import type { ScanQuery } from '../../client/operations/scans/scan.ts'
 import type { CallOf, CallOutcome, MinApplied } from '../../client/routing/types.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
 

@@ -7,7 +7,7 @@ import type {
   TransactionOutcome,
   TransactionRequest,
   TransactionStep
-} from '../../client/operations/transaction-steps.ts'
+} from '../../client/operations/transactions/transaction-steps.ts'
 import { TRANSACTION_BODY } from './api/transactions.ts'
 import { BadRequest } from './bad-request.ts'
 import { jsonReader } from './json-body.ts'

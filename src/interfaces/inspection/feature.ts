@@ -1,4 +1,4 @@
-import { ok, type Responder } from '../../core/replication/commands.ts'
+import { ok, type Responder } from '../../core/replication/replies.ts'
 import type { Feature } from '../../core/server/feature.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import { EventLog } from '../../core/server/recording/events.ts'

@@ -1,7 +1,7 @@
 import { concatBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
 import { encodeJobIds, JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
 import { type ScanPage, type ScanRequest, spanOfPrefix } from '../../base/protocol/scan.ts'
-import { ok, type Responder } from '../../core/replication/commands.ts'
+import { ok, type Responder } from '../../core/replication/replies.ts'
 import { changedKey, type KeyChange } from '../../core/state/keys.ts'
 import { keyText } from '../../core/state/row-keys.ts'
 import type { StateMachine } from '../../core/state/state-machine.ts'

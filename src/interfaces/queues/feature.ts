@@ -1,6 +1,6 @@
 import { decodeJobRequest } from '../../base/protocol/queue.ts'
-import { decodeOrReject, rejected } from '../../core/replication/commands.ts'
 import type { Replica } from '../../core/replication/replica.ts'
+import { decodeOrReject, rejected } from '../../core/replication/replies.ts'
 import type { Feature } from '../../core/server/feature.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import type { ActiveRequest } from '../../core/server/requests/active-request.ts'

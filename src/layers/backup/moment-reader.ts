@@ -14,7 +14,7 @@ import {
   type ScanPage,
   type ScanRequest
 } from '../../base/protocol/scan.ts'
-import { type ScanContext, ScanStream } from '../../client/operations/scan.ts'
+import { type ScanContext, ScanStream } from '../../client/operations/scans/scan.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
 import type { BackupContext, Moment } from './cut.ts'
 

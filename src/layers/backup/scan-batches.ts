@@ -1,7 +1,7 @@
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { failure } from '../../base/protocol/errors.ts'
 import type { ScanEntry } from '../../base/protocol/scan.ts'
-import type { ScanBatch, ScanStream } from '../../client/operations/scan.ts'
+import type { ScanBatch, ScanStream } from '../../client/operations/scans/scan.ts'
 import { toPromise } from '../../client/promises.ts'
 import { type Batches, mapBatches } from './merge.ts'
 

@@ -1,7 +1,7 @@
 import { compareBytes, concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { Entry } from '../../client/api.ts'
-import { nameOfKey } from '../../client/operations/transaction-steps.ts'
+import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import type { Index } from './catalogue.ts'
 import { tupleOfKey } from './layout.ts'
 import { choosePlan, noPlanError, type Part, type Plan } from './planner.ts'

@@ -1,6 +1,6 @@
 import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
 import type { Change, WatchEvent } from '../../client/api.ts'
-import { nameOfKey } from '../../client/operations/transaction-steps.ts'
+import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import type { StoredTable } from './stored-table.ts'
 
 export type RowEvent = Exclude<Change<Uint8Array>, { type: 'progress' }>

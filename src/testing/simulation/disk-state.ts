@@ -1,6 +1,6 @@
 import { Malformed, utf8Text } from '../../base/protocol/bytes.ts'
 import type { StoreId } from '../../base/protocol/ids.ts'
-import { LOG_END_KEY, readRecord } from '../../core/server/data/node-records.ts'
+import { LOG_END_KEY, readRecord } from '../../core/server/data/records/node-records.ts'
 import { IntegrityCheck } from '../../core/state/integrity-check.ts'
 import { decodeRecord } from '../../core/state/keys.ts'
 import { logPositionOf } from '../../core/state/meta.ts'

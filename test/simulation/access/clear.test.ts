@@ -4,7 +4,7 @@ import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import {
   type DeleteRangeOutcome,
   deleteRange
-} from '../../../src/client/operations/delete-range.ts'
+} from '../../../src/client/operations/scans/delete-range.ts'
 import { IDENTITY_KEY, roleOf, userOf } from '../../unit/core/auth/users.ts'
 import { awaitResult } from '../harness/cluster.ts'
 import { SecuredCluster } from './secured-cluster.ts'

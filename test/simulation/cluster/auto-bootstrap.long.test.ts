@@ -1,5 +1,9 @@
 import { expect, test } from 'vitest'
-import { readBootstrapMap, readIdentity, readMap } from '../../../src/core/server/data/identity.ts'
+import {
+  readBootstrapMap,
+  readIdentity,
+  readMap
+} from '../../../src/core/server/data/identity/identity.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
 import { clusterOf, FormationFixture, type Options, reasons } from '../harness/formation-fixture.ts'

@@ -11,7 +11,7 @@ import { decodeReply, encodeRequest, type Request } from '../../../src/base/prot
 import {
   changeCluster,
   type PlacementStatusOutcome
-} from '../../../src/client/operations/cluster-admin.ts'
+} from '../../../src/client/operations/cluster/cluster-admin.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { encodeBody } from '../../../src/core/state/log-entry.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
-import { type WatchContext, Watcher } from '../../../src/client/operations/watcher.ts'
+import { type WatchContext, Watcher } from '../../../src/client/operations/watches/watcher.ts'
 import type { NodeLimits } from '../../../src/core/server/limits.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'

@@ -4,7 +4,10 @@ import type { ClusterView } from '../../../src/base/protocol/cluster-view.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
 import { mergeExpiries } from '../../../src/base/protocol/read.ts'
 import { type CallContext, createCallContext } from '../../../src/client/operations/call-context.ts'
-import { readSnapshot, type SnapshotOutcome } from '../../../src/client/operations/snapshot-read.ts'
+import {
+  readSnapshot,
+  type SnapshotOutcome
+} from '../../../src/client/operations/transactions/snapshot-read.ts'
 import { consistencyOf } from '../../../src/client/routing/call.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type {

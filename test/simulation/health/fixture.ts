@@ -1,7 +1,10 @@
 import { expect } from 'vitest'
 import type { ClusterView } from '../../../src/base/protocol/cluster-view.ts'
 import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
-import { type PollOutcome, pollCluster } from '../../../src/client/operations/cluster-poll.ts'
+import {
+  type PollOutcome,
+  pollCluster
+} from '../../../src/client/operations/cluster/cluster-poll.ts'
 import { clusterStatus } from '../../../src/core/placement/cluster-status.ts'
 import { Majorities } from '../../../src/core/placement/majorities.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'

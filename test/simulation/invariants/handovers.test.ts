@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
+import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import { longTest } from '../../long-test.ts'
 import { fill } from '../harness/cluster.ts'
 import { KEYS, LogsFixture, logsOn, serverOf } from '../logs/fixture.ts'

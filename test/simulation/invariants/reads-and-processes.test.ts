@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
+import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
+import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { fill, missingKeys } from '../harness/cluster.ts'
 import { DAMAGE, hasFlushedRelease, LogsFixture, logsOn, releasedOn, serverOf } from './fixture.ts'

@@ -6,7 +6,7 @@ import type { PlacementChange } from '../../../src/base/protocol/cluster-operati
 import { type GroupId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { changingLogs, groupsByLog } from '../../../src/base/protocol/log-placement.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
-import type { LogReplica } from '../../../src/core/replication/log-replica.ts'
+import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

@@ -1,5 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import { DATABASES } from '../../../src/base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../../src/base/protocol/redis/databases.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'

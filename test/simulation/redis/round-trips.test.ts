@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { isConfirmedBy } from '../../../src/core/replication/read-index.ts'
+import { isConfirmedBy } from '../../../src/core/replication/reads/read-index.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

@@ -1,6 +1,6 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { DATABASES } from '../../../src/base/protocol/evaluation/databases.ts'
 import { SECTIONS_SINCE } from '../../../src/base/protocol/formats.ts'
+import { DATABASES } from '../../../src/base/protocol/redis/databases.ts'
 import type { Reply } from '../../../src/client/redis/reply.ts'
 import { updateSettings, withPlacement } from '../../../src/client/redis/settings.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
-import { runTransaction } from '../../../src/client/operations/transaction.ts'
+import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type {
   TransactionOutcome,
   TransactionStep
-} from '../../../src/client/operations/transaction-steps.ts'
+} from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

@@ -7,10 +7,10 @@ import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import {
   changeCluster,
   fetchPlacementStatus
-} from '../../../src/client/operations/cluster-admin.ts'
-import { runTransaction } from '../../../src/client/operations/transaction.ts'
-import type { TransactionOutcome } from '../../../src/client/operations/transaction-steps.ts'
-import { Watcher, type WatchItem } from '../../../src/client/operations/watcher.ts'
+} from '../../../src/client/operations/cluster/cluster-admin.ts'
+import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
+import type { TransactionOutcome } from '../../../src/client/operations/transactions/transaction-steps.ts'
+import { Watcher, type WatchItem } from '../../../src/client/operations/watches/watcher.ts'
 import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'

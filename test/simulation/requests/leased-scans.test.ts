@@ -3,7 +3,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { requestSince } from '../../../src/base/protocol/formats.ts'
 import { encodeScan, spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
-import { ScanStream } from '../../../src/client/operations/scan.ts'
+import { ScanStream } from '../../../src/client/operations/scans/scan.ts'
 import { batchesOf } from '../../../src/layers/backup/scan-batches.ts'
 import { simulate } from '../../../src/testing/index.ts'
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { releaseGrant } from '../../../src/client/operations/lock-acquire.ts'
+import { releaseGrant } from '../../../src/client/operations/locks/lock-acquire.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { routerContext } from '../harness/callers.ts'

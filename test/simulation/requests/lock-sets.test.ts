@@ -4,8 +4,8 @@ import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from '../../../src/base/protocol/limi
 import type { LockSet, Priority } from '../../../src/base/protocol/lock-set.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
-import { runTransaction } from '../../../src/client/operations/transaction.ts'
-import type { TransactionStep } from '../../../src/client/operations/transaction-steps.ts'
+import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
+import type { TransactionStep } from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import {
   PARKED_BYTES_MAX,

@@ -6,7 +6,7 @@ import {
   type ScanBatch,
   ScanStream,
   type StreamQuery
-} from '../../../src/client/operations/scan.ts'
+} from '../../../src/client/operations/scans/scan.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { simulate } from '../../../src/testing/simulate.ts'

@@ -3,7 +3,11 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
-import { Watcher, type WatchItem, type WatchSpec } from '../../../src/client/operations/watcher.ts'
+import {
+  Watcher,
+  type WatchItem,
+  type WatchSpec
+} from '../../../src/client/operations/watches/watcher.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { NodeLimits } from '../../../src/core/server/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'

@@ -1,10 +1,10 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { KeyCheck } from '../../../src/base/protocol/transaction.ts'
-import { runTransaction } from '../../../src/client/operations/transaction.ts'
+import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type {
   TransactionRequest,
   TransactionStep
-} from '../../../src/client/operations/transaction-steps.ts'
+} from '../../../src/client/operations/transactions/transaction-steps.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { type CoinEvent, checkCoin } from '../checkers/coin.ts'
 import { type Caller, contextOf, readCheckedSnapshot } from '../harness/callers.ts'

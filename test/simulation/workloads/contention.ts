@@ -2,11 +2,11 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { Failure } from '../../../src/base/protocol/errors.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
-import { runTransaction } from '../../../src/client/operations/transaction.ts'
+import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type {
   StepResult,
   TransactionStep
-} from '../../../src/client/operations/transaction-steps.ts'
+} from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'

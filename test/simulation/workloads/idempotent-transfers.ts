@@ -1,11 +1,11 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { runTransaction } from '../../../src/client/operations/transaction.ts'
+import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type {
   StepResult,
   TransactionOutcome,
   TransactionRequest,
   TransactionStep
-} from '../../../src/client/operations/transaction-steps.ts'
+} from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { type Caller, contextOf } from '../harness/callers.ts'

@@ -7,7 +7,7 @@ import {
   type ScanBatch,
   type ScanContext,
   ScanStream
-} from '../../../src/client/operations/scan.ts'
+} from '../../../src/client/operations/scans/scan.ts'
 import type {
   CallOf,
   CallOperation,

@@ -7,13 +7,13 @@ import {
   parseCursor,
   type WatchPosition,
   type WatchScope
-} from '../../../src/client/operations/watch-cursor.ts'
+} from '../../../src/client/operations/watches/watch-cursor.ts'
 import {
   type WatchContext,
   Watcher,
   type WatchItem,
   type WatchSpec
-} from '../../../src/client/operations/watcher.ts'
+} from '../../../src/client/operations/watches/watcher.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { ChangeInvariants } from '../../../src/testing/simulation/invariants/changes.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { KeyMeshError, LockedError } from '../../../src/base/protocol/errors.ts'
 import { lockAll } from '../../../src/client/locks.ts'
-import type { LockOutcome } from '../../../src/client/operations/lock-renewal.ts'
+import type { LockOutcome } from '../../../src/client/operations/locks/lock-renewal.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
 import { type Fixture, open } from './open-model.ts'
 

@@ -10,7 +10,7 @@ import type {
   RenewalStatus
 } from '../../../src/base/protocol/lock.ts'
 import type { LockCheck } from '../../../src/base/protocol/transaction.ts'
-import { nameOfKey } from '../../../src/client/operations/transaction-steps.ts'
+import { nameOfKey } from '../../../src/client/operations/transactions/transaction-steps.ts'
 
 interface QueueEntry {
   readonly ticket: number

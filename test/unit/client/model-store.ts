@@ -8,7 +8,7 @@ import type { KeyResult } from '../../../src/base/protocol/result.ts'
 import type { TransactionRef } from '../../../src/base/protocol/transaction.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
-import { holds, nameOfKey } from '../../../src/client/operations/transaction-steps.ts'
+import { holds, nameOfKey } from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type {
   AbortCause,
   CallOperation,

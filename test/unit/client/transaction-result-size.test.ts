@@ -2,11 +2,11 @@ import { expect, test } from 'vitest'
 import { realClock, realTimers, systemRandom } from '../../../src/base/platform/system.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
-import { runTransaction } from '../../../src/client/operations/transaction.ts'
+import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type {
   TransactionOutcome,
   TransactionStep
-} from '../../../src/client/operations/transaction-steps.ts'
+} from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { CallOperation, CallOutcome, OnOutcome } from '../../../src/client/routing/types.ts'
 
 const MIB = 1024 * 1024

@@ -8,8 +8,8 @@ import {
   type Version
 } from '../../../base/protocol/backup/query.ts'
 import { compareBytes, concatBytes, startsWith } from '../../../base/protocol/bytes.ts'
-import { pageSetBytes } from '../../../base/protocol/evaluation/pages.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
+import { pageSetBytes } from '../../../base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import {
   decodeSavedRow,
@@ -19,15 +19,15 @@ import {
   savedKey
 } from '../../state/backup/rows.ts'
 import { decodeRecord } from '../../state/keys.ts'
-import { pageSpan } from '../../state/pages.ts'
 import { HASH_BYTES } from '../../state/record-hash.ts'
-import type { FlushedKeys } from '../../state/redis-databases.ts'
+import type { FlushedKeys } from '../../state/redis/databases.ts'
+import { pageSpan } from '../../state/redis/pages.ts'
 import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX, userKeyOf } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
-import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../commands.ts'
 import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
+import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
 
 /** The rows that a query covers. The reply omits the first `headBytes` bytes of each row key. */
 interface RowRange {

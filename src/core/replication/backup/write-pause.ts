@@ -1,6 +1,6 @@
 import type { Operation } from '../../../base/protocol/command.ts'
-import type { HeldRequests } from '../held-requests.ts'
-import type { Write } from '../write.ts'
+import type { HeldRequests } from '../writes/held-requests.ts'
+import type { Write } from '../writes/write.ts'
 
 /** The longest pause. It is below the default timeout of a call. */
 const BUDGET_MS_MAX = 3_000

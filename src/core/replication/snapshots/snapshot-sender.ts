@@ -11,7 +11,7 @@ import {
 import type { Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { GroupView } from '../../storage/cache/write-back-cache.ts'
-import type { LogReplica } from '../log-replica.ts'
+import type { LogReplica } from '../log/log-replica.ts'
 import type { Manifest } from './manifest.ts'
 import { encodeManifest, SnapshotCheck } from './manifest.ts'
 

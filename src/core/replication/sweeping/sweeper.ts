@@ -2,9 +2,9 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { Operation } from '../../../base/protocol/command.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
-import { leaderCommand, type ReplyContent } from '../commands.ts'
 import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
+import { leaderCommand, type ReplyContent } from '../replies.ts'
 
 /** The pause after a sweep that failed, or that asks for one. */
 const BACKOFF_MS = 500

@@ -12,7 +12,7 @@ import type { Caller } from '../../auth/caller.ts'
 import { checkHttpRights } from '../../auth/http-rights.ts'
 import type { Action } from '../../auth/permissions.ts'
 import { actionOfRequest } from '../../auth/rules.ts'
-import { type ReplyContent, rejected } from '../../replication/commands.ts'
+import { type ReplyContent, rejected } from '../../replication/replies.ts'
 import { requestIdOf } from './token-listener.ts'
 
 const CONNECT: Action = { call: 'connect', category: 'other', needs: [] }

@@ -8,7 +8,7 @@ import type { Channel, PeerId, TransportHandlers } from '../../../base/transport
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import { AccessControl, isAnonymous, tokenRequired } from '../../auth/access-control.ts'
 import { AuditLog } from '../../auth/audit-log.ts'
-import type { ReplyContent } from '../../replication/commands.ts'
+import type { ReplyContent } from '../../replication/replies.ts'
 import type { NodeDeps } from '../ports.ts'
 import { ClientGuard, type Refuse } from './client-guard.ts'
 import { isSocketPeer, SocketClients } from './socket-clients.ts'

@@ -2,7 +2,7 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { ClockReply, ReportedTime } from '../../../base/protocol/node-messages.ts'
-import type { TrustedClock } from '../../replication/group-clock.ts'
+import type { TrustedClock } from '../../replication/log/group-clock.ts'
 import {
   agree,
   agreedMedianOf,

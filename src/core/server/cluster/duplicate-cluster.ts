@@ -2,7 +2,7 @@ import type { Disk } from '../../../base/platform/disk.ts'
 import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { type ClusterId, isYounger } from '../../../base/protocol/ids.ts'
-import { UnusableData } from '../data/identity.ts'
+import { UnusableData } from '../data/identity/identity.ts'
 
 /*
  * A member that loses its disk and restarts with --bootstrap may form a second, empty cluster: a

@@ -11,7 +11,7 @@ import {
   saveIdentity,
   saveMap,
   UnusableData
-} from '../data/identity.ts'
+} from '../data/identity/identity.ts'
 import {
   isDuplicateOf,
   markSuperseded,

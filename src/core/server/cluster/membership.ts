@@ -29,8 +29,8 @@ import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import { withSharedLogs } from '../../placement/log-planner.ts'
 import { initialPlacement } from '../../placement/planner.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
-import type { Identity } from '../data/identity.ts'
-import type { RollbackDetector } from '../data/rollback-detection.ts'
+import type { Identity } from '../data/identity/identity.ts'
+import type { RollbackDetector } from '../data/identity/rollback-detection.ts'
 import { MOVE_DEFAULTS } from '../limits.ts'
 
 /**

@@ -15,8 +15,8 @@ import { LogSizes } from '../../placement/log-sizes.ts'
 import { MembershipChanger } from '../../placement/membership-change.ts'
 import { PlacementDriver } from '../../placement/placement-driver.ts'
 import type { Configuration, Term } from '../../raft/types.ts'
-import { leaderCommand } from '../../replication/commands.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
+import { leaderCommand } from '../../replication/replies.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
 
 const DECIDE_MS = 1_000

@@ -1,4 +1,4 @@
-import type { LogReplica } from '../../replication/log-replica.ts'
+import type { LogReplica } from '../../replication/log/log-replica.ts'
 
 /** How long readiness waits for the first elections, which are slow if many nodes start at once. */
 const ELECTIONS_MS_MAX = 30_000

@@ -5,7 +5,7 @@ import {
   type ReplyContent,
   type Responder,
   rejected
-} from '../../replication/commands.ts'
+} from '../../replication/replies.ts'
 
 /** Handling this many body bytes costs about as much as one small request. */
 const BYTES_PER_WEIGHT = 16 * 1024

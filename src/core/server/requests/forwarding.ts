@@ -16,7 +16,7 @@ import {
   waitsIdly
 } from '../../../base/protocol/request.ts'
 import type { PeerId, Transport } from '../../../base/transport/transport.ts'
-import { type ReplyContent, rejected, unknown } from '../../replication/commands.ts'
+import { type ReplyContent, rejected, unknown } from '../../replication/replies.ts'
 import { mayForward } from '../local-client.ts'
 import { AdmissionLimiter, BYTE_BOUNDS, REQUEST_BOUNDS } from './admission-control.ts'
 

@@ -14,7 +14,7 @@ import {
   QUEUE_FULL,
   type Transport
 } from '../../../base/transport/transport.ts'
-import { type ReplyContent, rejected, unknown } from '../../replication/commands.ts'
+import { type ReplyContent, rejected, unknown } from '../../replication/replies.ts'
 import { isSocketPeer } from '../access/socket-clients.ts'
 
 const MIB = 1024 * 1024

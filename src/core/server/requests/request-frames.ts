@@ -22,8 +22,8 @@ import {
   type Request
 } from '../../../base/protocol/request.ts'
 import type { Link, PeerId } from '../../../base/transport/transport.ts'
-import { type ReplyContent, rejected } from '../../replication/commands.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
+import { type ReplyContent, rejected } from '../../replication/replies.ts'
 import type { ClientLinks } from '../access/client-links.ts'
 import type { Membership } from '../cluster/membership.ts'
 import type { PeerLinks } from '../cluster/peer-links.ts'

@@ -12,6 +12,9 @@ import { REQUESTS, type RequestKindWith } from '../../../base/protocol/request.t
 import { isScanOfMany, pageCountOf } from '../../../base/protocol/scan-batch.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { BackupReads } from '../../replication/backup/reads.ts'
+import type { Scans } from '../../replication/reads/scans.ts'
+import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaHost } from '../../replication/replica-host.ts'
 import {
   decodeOrReject,
   isTwoPhase,
@@ -23,11 +26,8 @@ import {
   rejected,
   resultReply,
   unknown
-} from '../../replication/commands.ts'
-import { isLargeWrite } from '../../replication/large-writes.ts'
-import type { Replica } from '../../replication/replica.ts'
-import type { ReplicaHost } from '../../replication/replica-host.ts'
-import type { Scans } from '../../replication/scans.ts'
+} from '../../replication/replies.ts'
+import { isLargeWrite } from '../../replication/writes/large-writes.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
 import { serveSteps } from '../../two-phase-commit/step-batches.ts'
 import type { TransactionService } from '../../two-phase-commit/transaction-service.ts'

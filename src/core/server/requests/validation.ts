@@ -7,8 +7,8 @@ import {
 } from '../../../base/protocol/formats.ts'
 import { TIMEOUT_MS_MAX } from '../../../base/protocol/limits.ts'
 import type { Request } from '../../../base/protocol/request.ts'
-import { type ReplyContent, rejected } from '../../replication/commands.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
+import { type ReplyContent, rejected } from '../../replication/replies.ts'
 
 interface ValidationDeps {
   readonly host: Pick<ReplicaHost, 'get'>

@@ -15,9 +15,9 @@ import type { TransactionId } from '../../../base/protocol/transaction.ts'
 import type { Intent } from '../intents.ts'
 import { type CommandPosition, encodeRecord, type Keys } from '../keys.ts'
 import { MultisetHash } from '../multiset-hash.ts'
-import { Pages } from '../pages.ts'
 import { HASH_BYTES } from '../record-hash.ts'
-import { decodeFlushed, encodeFlushed, FlushedKeys } from '../redis-databases.ts'
+import { decodeFlushed, encodeFlushed, FlushedKeys } from '../redis/databases.ts'
+import { Pages } from '../redis/pages.ts'
 import {
   DATA_PREFIX,
   dataKey,

@@ -10,14 +10,14 @@ import {
   writeVersions
 } from '../../../base/protocol/backup/query.ts'
 import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
-import type { PageSet } from '../../../base/protocol/evaluation/pages.ts'
 import { type ClusterId, readSession, writeSession } from '../../../base/protocol/ids.ts'
+import type { PageSet } from '../../../base/protocol/redis/pages.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import { decodeRecord } from '../keys.ts'
 import type { MultisetHash } from '../multiset-hash.ts'
-import { checkPageRow } from '../pages.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
-import { decodeFlushed } from '../redis-databases.ts'
+import { decodeFlushed } from '../redis/databases.ts'
+import { checkPageRow } from '../redis/pages.ts'
 import { BACKUP_PREFIX, DATA_PREFIX } from '../row-keys.ts'
 import type { Table } from '../rows.ts'
 

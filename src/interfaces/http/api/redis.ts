@@ -1,4 +1,4 @@
-import { DATABASES } from '../../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../../base/protocol/redis/databases.ts'
 import { KEY_QUERY } from './schemas.ts'
 import type { Endpoint } from './types.ts'
 

@@ -2,7 +2,7 @@ import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import { hex } from '../../../base/protocol/ids.ts'
 import type { WatchPage } from '../../../base/protocol/watch.ts'
-import type { PollSender } from '../../../client/operations/watch-polls.ts'
+import type { PollSender } from '../../../client/operations/watches/watch-polls.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
 
 /** The polls of one range and node that others can join. Watches that lag make further ones. */

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realTimers } from '../../../base/platform/system.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
-import type { OpenWatchItem } from '../../../client/operations/initial-watcher.ts'
+import type { OpenWatchItem } from '../../../client/operations/watches/initial-watcher.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import type { Encoding } from '../url-keys.ts'
 

@@ -5,7 +5,10 @@ import { realClock } from '../../../base/platform/system.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import type { LockCheck } from '../../../base/protocol/transaction.ts'
-import type { FencedChange, FencedOutcome } from '../../../client/operations/fenced-write.ts'
+import type {
+  FencedChange,
+  FencedOutcome
+} from '../../../client/operations/transactions/fenced-write.ts'
 import type { CallOf, CallOutcome, ObservedGroup } from '../../../client/routing/types.ts'
 import type { Backend } from '../../backend/backend.ts'
 import { API } from '../api/table.ts'

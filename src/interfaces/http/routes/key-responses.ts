@@ -4,7 +4,7 @@ import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { outOfBounds, refusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
 import type { ReadRecord } from '../../../base/protocol/read.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
-import { notRunFailure } from '../../../client/operations/transaction.ts'
+import { notRunFailure } from '../../../client/operations/transactions/transaction.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
 import { conflict, failureResponse, type ResponseParts, revisionHeaders } from '../response.ts'
 

@@ -8,7 +8,7 @@ import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts
 import { JOB_KEYS } from '../../../base/protocol/queue.ts'
 import type { CallOptions } from '../../../client/api.ts'
 import { bytes } from '../../../client/codecs.ts'
-import type { TransactionOutcome } from '../../../client/operations/transaction-steps.ts'
+import type { TransactionOutcome } from '../../../client/operations/transactions/transaction-steps.ts'
 import type { Queue } from '../../../layers/queue/api.ts'
 import { checkOnePartition, newJobId, prefixOfQueue } from '../../../layers/queue/names.ts'
 import { queue } from '../../../layers/queue/queue.ts'

@@ -1,7 +1,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { realClock, realTimers, systemRandom } from '../../../base/platform/system.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
-import { DATABASES } from '../../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../../base/protocol/redis/databases.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import type { RemoteRedis } from '../../../client/redis/remote-call.ts'
 import type { ValuePage } from '../../../client/redis/value-reader.ts'

@@ -8,7 +8,7 @@ import {
   parseTransactionId,
   type TransactionRef
 } from '../../../base/protocol/transaction.ts'
-import type { TransactionOutcome } from '../../../client/operations/transaction-steps.ts'
+import type { TransactionOutcome } from '../../../client/operations/transactions/transaction-steps.ts'
 import type { CallOutcome, MayHold, ObservedGroup } from '../../../client/routing/types.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'

@@ -12,7 +12,7 @@ import type { KeyLocation, MovePlan } from '../../../base/protocol/inspection/ap
 import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
-} from '../../../client/operations/cluster-admin.ts'
+} from '../../../client/operations/cluster/cluster-admin.ts'
 import { toPromise } from '../../../client/promises.ts'
 import { computePlan } from '../../../core/placement/preview.ts'
 import { readSizes } from './figures.ts'

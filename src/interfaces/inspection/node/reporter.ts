@@ -1,8 +1,8 @@
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { RELEASE } from '../../../base/protocol/inspection/release.ts'
-import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { LogView } from '../../../core/replication/replica-view.ts'
+import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/replies.ts'
 import type { ReporterDeps } from '../ports.ts'
 import {
   decodeJson,

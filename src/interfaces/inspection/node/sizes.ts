@@ -1,5 +1,5 @@
 import type { Replica } from '../../../core/replication/replica.ts'
-import { ALL_PAGES_SPAN } from '../../../core/state/pages.ts'
+import { ALL_PAGES_SPAN } from '../../../core/state/redis/pages.ts'
 import { dataSpan } from '../../../core/state/row-keys.ts'
 import type { RangePage } from '../../../core/storage/cache/range-read.ts'
 import type { Reports } from '../queries.ts'

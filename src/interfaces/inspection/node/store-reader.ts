@@ -1,7 +1,7 @@
 import type { KeyRange } from '../../../base/platform/state-store.ts'
 import { type GroupId, groupName } from '../../../base/protocol/ids.ts'
-import { type ReplyContent, type Responder, rejected } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import { type ReplyContent, type Responder, rejected } from '../../../core/replication/replies.ts'
 import { StateDamaged } from '../../../core/state/damage.ts'
 import type { RangeOptions, RangePage } from '../../../core/storage/cache/range-read.ts'
 import type { ReporterDeps } from '../ports.ts'

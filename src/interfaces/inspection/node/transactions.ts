@@ -80,7 +80,7 @@ function* lockSets({ group, lockSets: sets }: Replica): Iterable<TransactionRow>
  * transaction, because a transaction has no id until it commits.
  */
 function* pessimisticLocks({ group, state, clock, lockWaits }: Replica): Iterable<TransactionRow> {
-  if (!state.locks.hasPessimisticLocks) return
+  if (!state.locks.hasLoggedLocks) return
   const now = clock.peek()
   const partition = partitionOfGroup(group)
   for (const { guard, key, holders, queue } of state.locks.all()) {

@@ -1,6 +1,6 @@
-import { hasExpiryHeader } from '../../../base/protocol/evaluation/databases.ts'
 import { UNUSED_PAGES_SINCE, upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
 import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { hasExpiryHeader } from '../../../base/protocol/redis/databases.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import { fail } from './arguments.ts'

@@ -1,4 +1,4 @@
-import { DATABASES } from '../../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../../base/protocol/redis/databases.ts'
 import {
   type Argv,
   type Blocked,

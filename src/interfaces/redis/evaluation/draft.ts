@@ -1,14 +1,14 @@
 import type { Random } from '../../../base/platform/random.ts'
-import type { KeyRevision } from '../../../base/protocol/evaluation/operations.ts'
+import { type GroupId, hex } from '../../../base/protocol/ids.ts'
+import { DATA_CODEC, type DataOperation } from '../../../base/protocol/key-operation.ts'
+import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import type { KeyRevision } from '../../../base/protocol/redis/operations.ts'
 import {
   NO_PAGES,
   type PageChange,
   type PageSet,
   pageDifference
-} from '../../../base/protocol/evaluation/pages.ts'
-import { type GroupId, hex } from '../../../base/protocol/ids.ts'
-import { DATA_CODEC, type DataOperation } from '../../../base/protocol/key-operation.ts'
-import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
+} from '../../../base/protocol/redis/pages.ts'
 import { completed, type WatchedKey } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { type ByteString, errorReply } from '../../../client/redis/reply.ts'

@@ -1,4 +1,4 @@
-import { type PageSet, readPageSet, writePageSet } from '../../../base/protocol/evaluation/pages.ts'
+import { type PageSet, readPageSet, writePageSet } from '../../../base/protocol/redis/pages.ts'
 import { Decoder, Encoder, readNumber, writeNumber } from '../../../client/redis/codec.ts'
 import type { Head } from '../engine/rows.ts'
 

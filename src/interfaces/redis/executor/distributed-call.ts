@@ -8,8 +8,11 @@ import {
   TRANSACTION_OPERATIONS_MAX
 } from '../../../base/protocol/limits.ts'
 import type { Check, Work } from '../../../base/protocol/transaction.ts'
-import type { KeyModes } from '../../../client/operations/key-queues.ts'
-import { type OnReady, RetryLoop } from '../../../client/operations/retry-loop.ts'
+import type { KeyModes } from '../../../client/operations/transactions/key-queues.ts'
+import {
+  type OnReady,
+  TransactionRetries
+} from '../../../client/operations/transactions/transaction-retries.ts'
 import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import { homePrefix } from '../../../client/redis/key-layout.ts'
 import { decodeOutcomes, outcomeBytes } from '../../../client/redis/messages.ts'
@@ -67,7 +70,7 @@ export class DistributedCall {
   readonly #call: Call
   readonly #caller: Caller
   readonly #done: (outcome: Outcome) => void
-  readonly #loop: RetryLoop
+  readonly #loop: TransactionRetries
   readonly #seed: number
   #rows: RemoteRows
   /** The first reading of `TIME` in this attempt. A key may be named after it. */
@@ -81,7 +84,7 @@ export class DistributedCall {
     this.#deps = deps
     this.#call = call
     this.#done = done
-    this.#loop = new RetryLoop(deps.context, { timeoutMs: deps.client.timeoutMs })
+    this.#loop = new TransactionRetries(deps.context, { timeoutMs: deps.client.timeoutMs })
     this.#seed = newSeed(deps.random)
     this.#rows = new RemoteRows(deps, caller.mayHold)
   }

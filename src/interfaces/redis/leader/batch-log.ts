@@ -1,7 +1,8 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Answer } from '../../../base/protocol/evaluation/operations.ts'
+import type { Answer } from '../../../base/protocol/redis/operations.ts'
 import { type Result, readResult } from '../../../base/protocol/result.ts'
 import { encodeOutcomes, type Outcomes } from '../../../client/redis/messages.ts'
+import type { Replica } from '../../../core/replication/replica.ts'
 import {
   commandReply,
   leaderCommand,
@@ -9,8 +10,7 @@ import {
   type ReplyContent,
   readWhole,
   rejected
-} from '../../../core/replication/commands.ts'
-import type { Replica } from '../../../core/replication/replica.ts'
+} from '../../../core/replication/replies.ts'
 import { NO_CHANGES } from '../evaluation/draft.ts'
 import type { LongResult } from '../long-calls/long-call.ts'
 import type { Queued } from './write-request.ts'

@@ -5,7 +5,7 @@ import {
   outcomeBytes,
   type Program
 } from '../../../client/redis/messages.ts'
-import { LARGE_WRITE_BYTES } from '../../../core/replication/large-writes.ts'
+import { LARGE_WRITE_BYTES } from '../../../core/replication/writes/large-writes.ts'
 import type { Evaluation, Step } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 

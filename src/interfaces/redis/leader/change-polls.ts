@@ -1,8 +1,8 @@
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { POLL_MS, type StoredRevision } from '../../../client/redis/messages.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
-import { ok, type Responder } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import { ok, type Responder } from '../../../core/replication/replies.ts'
 import { WaitLists } from './wait-lists.ts'
 
 interface Poll {

@@ -1,13 +1,13 @@
 import type { Logger } from '../../../base/platform/logger.ts'
 import type { KeyRange } from '../../../base/platform/state-store.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
-import { DATABASES } from '../../../base/protocol/evaluation/databases.ts'
 import { type GroupId, partitionOfGroup } from '../../../base/protocol/ids.ts'
+import { DATABASES } from '../../../base/protocol/redis/databases.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { homePrefix, type KeyLayout, OVERSIZED_ADVICE } from '../../../client/redis/key-layout.ts'
 import type { DatabaseSize } from '../../../client/redis/messages.ts'
 import type { ReplicaHost } from '../../../core/replication/replica-host.ts'
-import { ALL_PAGES_SPAN } from '../../../core/state/pages.ts'
+import { ALL_PAGES_SPAN } from '../../../core/state/redis/pages.ts'
 import { dataSpan } from '../../../core/state/row-keys.ts'
 
 export interface SizeDeps {

@@ -1,6 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { hasExpiryHeader, sectionOfKey } from '../../../base/protocol/evaluation/databases.ts'
+import { hasExpiryHeader, sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import type { RedisKey } from '../../../client/redis/key-layout.ts'
 import { redisKeyOf } from '../../../client/redis/key-layout.ts'

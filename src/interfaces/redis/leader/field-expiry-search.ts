@@ -1,5 +1,5 @@
 import type { Timers } from '../../../base/platform/clock.ts'
-import { hasExpiryHeader, prefixOfSection } from '../../../base/protocol/evaluation/databases.ts'
+import { hasExpiryHeader, prefixOfSection } from '../../../base/protocol/redis/databases.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { ReplicaHost } from '../../../core/replication/replica-host.ts'

@@ -3,13 +3,13 @@ import {
   SECTIONS,
   type Section,
   sectionOfKey
-} from '../../../base/protocol/evaluation/databases.ts'
+} from '../../../base/protocol/redis/databases.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import type { Query } from '../../../client/redis/messages.ts'
 import { encodeNewKeys, type NewKeysPage } from '../../../client/redis/new-keys.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
-import { ok, type Responder } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
+import { ok, type Responder } from '../../../core/replication/replies.ts'
 import { runUnlessDamaged } from '../../../core/state/damage.ts'
 import { changedKey, type KeyChange, unlessExpired } from '../../../core/state/keys.ts'
 

@@ -1,7 +1,7 @@
 import type { Timers } from '../../../base/platform/clock.ts'
 import { type BeginRound, Rounds } from '../../../base/platform/rounds.ts'
-import type { Responder } from '../../../core/replication/commands.ts'
-import type { LeaderReads } from '../../../core/replication/leader-reads.ts'
+import type { LeaderReads } from '../../../core/replication/reads/leader-reads.ts'
+import type { Responder } from '../../../core/replication/replies.ts'
 
 interface Read {
   readonly responder: Responder

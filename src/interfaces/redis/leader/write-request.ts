@@ -1,5 +1,5 @@
 import type { CommandId, Program } from '../../../client/redis/messages.ts'
-import type { Responder } from '../../../core/replication/commands.ts'
+import type { Responder } from '../../../core/replication/replies.ts'
 
 export interface WriteRequest {
   readonly id: CommandId

@@ -1,18 +1,14 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
-import {
-  decodeChunk,
-  encodeChunk,
-  splitIntoChunks
-} from '../../../base/protocol/evaluation/chunks.ts'
-import type { StoreChunks } from '../../../base/protocol/evaluation/operations.ts'
+import { decodeChunk, encodeChunk, splitIntoChunks } from '../../../base/protocol/redis/chunks.ts'
+import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
 import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import { replyBytes } from '../../../client/redis/codec.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { decodeProgram, encodeOutcomes } from '../../../client/redis/messages.ts'
 import { errorReply, isArrayReply, isTagged, type Reply } from '../../../client/redis/reply.ts'
-import { leaderCommand } from '../../../core/replication/commands.ts'
+import { leaderCommand } from '../../../core/replication/replies.ts'
 import type { RunnerDeps } from '../evaluation/call-runner.ts'
 import type { CommandTable } from '../evaluation/commands.ts'
 import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'

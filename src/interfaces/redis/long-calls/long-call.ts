@@ -1,7 +1,7 @@
 import { assert, unreachable } from '../../../base/platform/assert.ts'
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import { decodeCommand } from '../../../base/protocol/command.ts'
-import type { StoreChunks } from '../../../base/protocol/evaluation/operations.ts'
+import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
 import type { Call, Outcome } from '../../../client/redis/call.ts'
 import { encodeOutcomes, encodeProgram } from '../../../client/redis/messages.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'

@@ -1,7 +1,7 @@
 import { concatBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import { KeyMeshError } from '../../../base/protocol/errors.ts'
 import type { Entry } from '../../../client/api.ts'
-import { nameOfKey } from '../../../client/operations/transaction-steps.ts'
+import { nameOfKey } from '../../../client/operations/transactions/transaction-steps.ts'
 import type { Descriptor, Index } from '../catalogue.ts'
 import {
   type Address,

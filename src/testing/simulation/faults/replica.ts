@@ -1,5 +1,5 @@
 import { unreachable } from '../../../base/platform/assert.ts'
-import type { LogReplica } from '../../../core/replication/log-replica.ts'
+import type { LogReplica } from '../../../core/replication/log/log-replica.ts'
 import type { NodeServer } from '../../../core/server/node.ts'
 import { pick } from '../draws.ts'
 import type { SimulatedNode } from '../node.ts'

@@ -1,7 +1,7 @@
 import type { ReplicaId } from '../../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../../base/protocol/node-messages.ts'
 import type { Configuration, Term } from '../../../core/raft/types.ts'
-import type { PendingRead } from '../../../core/replication/apply-waits.ts'
+import type { PendingRead } from '../../../core/replication/reads/apply-waits.ts'
 import type { LogView } from '../../../core/replication/replica-view.ts'
 import { Violation } from '../violation.ts'
 import type { CommitInvariants } from './commits.ts'

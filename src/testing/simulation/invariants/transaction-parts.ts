@@ -1,6 +1,6 @@
-import { type Section, sectionOfKey } from '../../../base/protocol/evaluation/databases.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import { type Section, sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import type { Check, Work } from '../../../base/protocol/transaction.ts'
 import type { Index } from '../../../core/raft/types.ts'

@@ -1,16 +1,16 @@
 import type { BackupOperation } from '../../../base/protocol/backup/operation.ts'
 import { type Command, decodeCommand, sessionOf } from '../../../base/protocol/command.ts'
-import { decodeChunk } from '../../../base/protocol/evaluation/chunks.ts'
-import type { FlushSections } from '../../../base/protocol/evaluation/databases.ts'
-import {
-  ONLY_IF_UNCHANGED,
-  type StoreBatch,
-  type StoreChunks
-} from '../../../base/protocol/evaluation/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { isDataOperation } from '../../../base/protocol/key-operation.ts'
 import type { LockOperation } from '../../../base/protocol/lock.ts'
+import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import type { FlushSections } from '../../../base/protocol/redis/databases.ts'
+import {
+  ONLY_IF_UNCHANGED,
+  type StoreBatch,
+  type StoreChunks
+} from '../../../base/protocol/redis/operations.ts'
 import type { KeyResult, Result, Vote } from '../../../base/protocol/result.ts'
 import type {
   Check,
@@ -19,7 +19,10 @@ import type {
   Work
 } from '../../../base/protocol/transaction.ts'
 import type { Entry } from '../../../core/raft/types.ts'
-import type { IntentResolver, TransactionStatus } from '../../../core/replication/intent-waits.ts'
+import type {
+  IntentResolver,
+  TransactionStatus
+} from '../../../core/replication/writes/intent-waits.ts'
 import { decodeBody } from '../../../core/state/log-entry.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'

@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { parseTransaction } from '../../../../src/cli/keys/txn.ts'
 import { parseLines } from '../../../../src/cli/keys/txn-input.ts'
-import type { TransactionRequest } from '../../../../src/client/operations/transaction-steps.ts'
+import type { TransactionRequest } from '../../../../src/client/operations/transactions/transaction-steps.ts'
 
 const read = (text: string, isBase64url = false): TransactionRequest =>
   parseLines(text, isBase64url)

@@ -7,7 +7,7 @@ import { EXIT, toCommandFailure } from '../../../../src/cli/result.ts'
 import type {
   TransactionOutcome,
   TransactionRequest
-} from '../../../../src/client/operations/transaction-steps.ts'
+} from '../../../../src/client/operations/transactions/transaction-steps.ts'
 
 const REF = { session: '000102030405060708090a0b0c0d0e0f', seq: 7, anchor: 3 }
 const ID = '000102030405060708090a0b0c0d0e0f-7-3'

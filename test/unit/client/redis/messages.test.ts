@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { concatBytes, Malformed } from '../../../../src/base/protocol/bytes.ts'
-import { pageDifference, splicedParts } from '../../../../src/base/protocol/evaluation/pages.ts'
+import { pageDifference, splicedParts } from '../../../../src/base/protocol/redis/pages.ts'
 import { completed, ELSEWHERE, newCall } from '../../../../src/client/redis/call.ts'
 import {
   decodeOutcomes,

@@ -4,7 +4,7 @@ import {
   encodeNodeRecord,
   type NodeRecord
 } from '../../../../src/base/protocol/cluster-map.ts'
-import { parseRejection } from '../../../../src/client/operations/cluster-admin.ts'
+import { parseRejection } from '../../../../src/client/operations/cluster/cluster-admin.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
 import { SETTINGS } from './cluster-maps.ts'
 import { Runner } from './fixture.ts'

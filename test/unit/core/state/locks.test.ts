@@ -394,6 +394,6 @@ test('an expired pessimistic lock no longer blocks writes', () => {
   const [holder] = [...fixture.partition.machine.locks.entries()].map(([, entry]) => entry.token)
   expect(holder).toBeGreaterThan(next)
   fixture.do({ type: 'expire', entries: [{ ...guard, number: holder as number, renewals: 0 }] })
-  expect(fixture.partition.machine.locks.hasPessimisticLocks).toBe(false)
+  expect(fixture.partition.machine.locks.hasLoggedLocks).toBe(false)
   expect(fixture.do(put('k', 'x'))).toMatchObject({ type: 'written' })
 })

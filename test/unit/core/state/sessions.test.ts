@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../../src/base/protocol/command.ts'
-import { leaderCommand } from '../../../../src/core/replication/commands.ts'
+import { leaderCommand } from '../../../../src/core/replication/replies.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import { CLOSED_MS_MIN, type SessionLimits } from '../../../../src/core/state/sessions.ts'

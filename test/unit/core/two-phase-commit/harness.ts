@@ -6,7 +6,7 @@ import {
 } from '../../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { Check, Part, TransactionRef } from '../../../../src/base/protocol/transaction.ts'
-import { lookupResult } from '../../../../src/core/replication/commands.ts'
+import { lookupResult } from '../../../../src/core/replication/replies.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'

@@ -13,7 +13,7 @@ import {
   type ReplyContent,
   rejected,
   resultReply
-} from '../../../../src/core/replication/commands.ts'
+} from '../../../../src/core/replication/replies.ts'
 import {
   type CommandOutcome,
   decisionCommand

@@ -19,15 +19,18 @@ import type {
 } from '../../../../src/base/protocol/result.ts'
 import { keyAfter, type ScanEntry, type ScanPage } from '../../../../src/base/protocol/scan.ts'
 import type { Check, LockCheck, TransactionRef } from '../../../../src/base/protocol/transaction.ts'
-import type { FencedChange, FencedOutcome } from '../../../../src/client/operations/fenced-write.ts'
-import type { LockOutcome, LockSpec } from '../../../../src/client/operations/lock-renewal.ts'
-import { FENCED } from '../../../../src/client/operations/transaction.ts'
+import type { LockOutcome, LockSpec } from '../../../../src/client/operations/locks/lock-renewal.ts'
+import type {
+  FencedChange,
+  FencedOutcome
+} from '../../../../src/client/operations/transactions/fenced-write.ts'
+import { FENCED } from '../../../../src/client/operations/transactions/transaction.ts'
 import type {
   StepResult,
   TransactionOutcome,
   TransactionRequest,
   TransactionStep
-} from '../../../../src/client/operations/transaction-steps.ts'
+} from '../../../../src/client/operations/transactions/transaction-steps.ts'
 import type {
   CallOperation,
   CallOutcome,

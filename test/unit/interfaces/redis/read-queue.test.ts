@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type Responder, rejected } from '../../../../src/core/replication/commands.ts'
+import { type Responder, rejected } from '../../../../src/core/replication/replies.ts'
 import { ReadQueue } from '../../../../src/interfaces/redis/leader/read-queue.ts'
 
 test('reads that arrive during a round share the next one, also after a failure', () => {

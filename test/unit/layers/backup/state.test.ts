@@ -9,14 +9,14 @@ import type { BackupRecord } from '../../../../src/base/protocol/backup/records.
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../src/base/protocol/command.ts'
 import { decodeCommand } from '../../../../src/base/protocol/command.ts'
-import { pageDifference } from '../../../../src/base/protocol/evaluation/pages.ts'
+import { pageDifference } from '../../../../src/base/protocol/redis/pages.ts'
 import { spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
 import { WritePause } from '../../../../src/core/replication/backup/write-pause.ts'
-import { leaderCommand } from '../../../../src/core/replication/commands.ts'
-import { HeldRequests } from '../../../../src/core/replication/held-requests.ts'
+import { leaderCommand } from '../../../../src/core/replication/replies.ts'
+import { HeldRequests } from '../../../../src/core/replication/writes/held-requests.ts'
 import type { OpenBackup } from '../../../../src/core/state/backup/rows.ts'
-import { pageSpan } from '../../../../src/core/state/pages.ts'
 import { HASH_BYTES } from '../../../../src/core/state/record-hash.ts'
+import { pageSpan } from '../../../../src/core/state/redis/pages.ts'
 import {
   A,
   B,

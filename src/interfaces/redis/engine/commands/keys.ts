@@ -1,4 +1,4 @@
-import { DATABASES } from '../../../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../../../base/protocol/redis/databases.ts'
 import { type ByteString, OK, type Reply, statusReply } from '../../../../client/redis/reply.ts'
 import { ArgumentReader, fail, integer, NO_SUCH_KEY, SYNTAX_ERROR } from '../arguments.ts'
 import {

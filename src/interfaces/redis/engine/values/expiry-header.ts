@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../../../../base/protocol/bytes.ts'
-import { EXPIRY_HEADER_MARKER } from '../../../../base/protocol/evaluation/databases.ts'
+import { EXPIRY_HEADER_MARKER } from '../../../../base/protocol/redis/databases.ts'
 
 /**
  * Precedes the head of a hash with expiring fields, so that it can be read without any page. Times

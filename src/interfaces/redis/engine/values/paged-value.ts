@@ -1,6 +1,6 @@
 import { Malformed } from '../../../../base/protocol/bytes.ts'
-import { hasExpiryHeader } from '../../../../base/protocol/evaluation/databases.ts'
 import { VALUE_BYTES_MAX } from '../../../../base/protocol/limits.ts'
+import { hasExpiryHeader } from '../../../../base/protocol/redis/databases.ts'
 import { toByteString } from '../../../../client/redis/byte-string.ts'
 import {
   type Field,

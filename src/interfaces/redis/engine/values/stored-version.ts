@@ -1,11 +1,11 @@
 import { Malformed } from '../../../../base/protocol/bytes.ts'
-import { hasExpiryHeader } from '../../../../base/protocol/evaluation/databases.ts'
 import {
   FIELD_EXPIRY_SINCE,
   PAGES_SINCE,
   STALE_INDEXES_SINCE,
   UNUSED_PAGES_SINCE
 } from '../../../../base/protocol/formats.ts'
+import { hasExpiryHeader } from '../../../../base/protocol/redis/databases.ts'
 import { PagedValue, type PageRows } from './paged-value.ts'
 import { SortedSet } from './sorted-set.ts'
 

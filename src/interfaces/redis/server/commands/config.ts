@@ -1,4 +1,4 @@
-import { DATABASES } from '../../../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../../../base/protocol/redis/databases.ts'
 import { pairsOf } from '../../../../client/redis/pairs.ts'
 import { type Argv, isTagged, mapReply, OK, type Reply } from '../../../../client/redis/reply.ts'
 import { SLOW_REQUESTS_MAX } from '../../../../core/server/recording/requests.ts'

@@ -1,4 +1,4 @@
-import { DATABASES } from '../../../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../../../base/protocol/redis/databases.ts'
 import { TOKEN_PREFIX } from '../../../../client/auth/token.ts'
 import { type Argv, OK, type Reply, statusReply } from '../../../../client/redis/reply.ts'
 import type { LoginResult } from '../../../../core/auth/access-control.ts'

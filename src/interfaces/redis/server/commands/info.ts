@@ -1,4 +1,4 @@
-import { DATABASES } from '../../../../base/protocol/evaluation/databases.ts'
+import { DATABASES } from '../../../../base/protocol/redis/databases.ts'
 import type { SectionCount } from '../../../../client/redis/key-counts.ts'
 import type { Argv, Reply } from '../../../../client/redis/reply.ts'
 import type { KeyspaceStats } from '../../executor/key-counts.ts'

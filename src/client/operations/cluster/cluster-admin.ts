@@ -1,0 +1,98 @@
+import type { Cancel, Clock } from '../../../base/platform/clock.ts'
+import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
+import { type Code, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
+import type { RequestOptions } from '../../routing/types.ts'
+
+const STATUS_UNKNOWN = markRepeatable(
+  failure(
+    'unknown_outcome',
+    'the change was applied, but the cluster status could not be read afterwards',
+    'unknown'
+  )
+)
+
+const TOO_FEW_NODES =
+  'the number of nodes ($1) would be below the number of replicas ($2); ' +
+  'add a node first, or use fewer replicas with "keymesh cluster set replicas N"'
+
+/** Rejection codes of the system group that are also public error codes. */
+const PUBLIC_CODES: readonly Code[] = [
+  'unknown_node',
+  'too_few_nodes',
+  'not_found',
+  'conflict',
+  'too_large'
+]
+
+export type PlacementStatusOutcome =
+  | { readonly ok: true; readonly placement: PlacementStatus }
+  | { readonly ok: false; readonly failure: Failure }
+
+interface AdminContext {
+  readonly call: RequestRouter['call']
+  readonly clock: Clock
+}
+
+/**
+ * Applies an operator's change, which is idempotent, and returns the new placement status. An
+ * `upgrade` first finds the leader with a status request, which every version supports, so that the
+ * error can name the leader if it is too old for the upgrade.
+ */
+export function changeCluster(
+  context: AdminContext,
+  change: OperatorChange,
+  options: RequestOptions,
+  done: (outcome: PlacementStatusOutcome) => void
+): Cancel {
+  const operation = { type: 'change-cluster', change } as const
+  const mutation = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
+  const deadline = context.clock.monotonic() + options.timeoutMs
+  const remainingOptions = (): RequestOptions => {
+    return { ...options, timeoutMs: Math.max(1, deadline - context.clock.monotonic()) }
+  }
+  let cancel: Cancel = () => {}
+  const fetchStatus = (): void => {
+    cancel = fetchPlacementStatus(context, remainingOptions(), (outcome) => {
+      done(outcome.ok ? outcome : { ok: false, failure: STATUS_UNKNOWN })
+    })
+  }
+  const sendChange = (): void => {
+    cancel = context.call(mutation, remainingOptions(), (outcome) => {
+      if (!outcome.ok) done({ ok: false, failure: markRepeatable(outcome.failure) })
+      else if (outcome.result.type === 'refused') {
+        done({ ok: false, failure: parseRejection(outcome.result.reason) })
+      } else fetchStatus()
+    })
+  }
+  if (change.type === 'upgrade') {
+    cancel = fetchPlacementStatus(context, options, (outcome) =>
+      outcome.ok ? sendChange() : done(outcome)
+    )
+  } else sendChange()
+  return () => cancel()
+}
+
+export function fetchPlacementStatus(
+  context: Pick<AdminContext, 'call'>,
+  options: RequestOptions,
+  done: (outcome: PlacementStatusOutcome) => void
+): Cancel {
+  return context.call({ kind: 'prospect' }, options, done)
+}
+
+function markRepeatable(failed: Failure): Failure {
+  return failed.outcome === 'unknown' ? { ...failed, repeatable: true } : failed
+}
+
+/** Parses a rejection by the system group, which has the form `code: message`. */
+export function parseRejection(reason: string): Failure {
+  const [name = '', ...sentence] = reason.split(': ')
+  // Reword the message for the user. The state machine's own wording cannot change, because it is
+  // part of the replicated state.
+  const message = sentence
+    .join(': ')
+    .replace(/there are (\d+) to keep (\d+) replicas.*/, TOO_FEW_NODES)
+  return failure(PUBLIC_CODES.find((code) => code === name) ?? 'invalid_argument', message)
+}

@@ -1,0 +1,110 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import { type ClusterView, decodeClusterView } from '../../../base/protocol/cluster-view.ts'
+import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { type HealthReport, NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
+import type { CallOutcome } from '../../routing/types.ts'
+
+/** A node that does not answer within this time, plus the client's round trips, is unreachable. */
+const ANSWER_MS = 2_000
+/** More handshakes at once could keep the client too busy to read the answers in time. */
+const CONCURRENCY_MAX = 12
+
+const NO_ANSWER = failure('unavailable', `no node answered. ${CODES.unavailable.advice}`)
+
+type Context = Pick<RequestRouter, 'call' | 'roundTripMs'>
+type Views = ReadonlyMap<NodeId, ClusterView>
+
+export type PollOutcome =
+  | { readonly ok: true; readonly view: ClusterView }
+  | { readonly ok: false; readonly failure: Failure }
+
+/**
+ * Asks `nodes` for their views, and combines what each one says about itself. One node's view can
+ * be seconds old, but this one shows a failure that has just happened. It needs no majority, and
+ * works with nodes of every version.
+ */
+export function pollCluster(
+  context: Context,
+  nodes: readonly NodeId[],
+  done: (outcome: PollOutcome) => void
+): Cancel {
+  const views = new Map<NodeId, ClusterView>()
+  const options = { timeoutMs: ANSWER_MS + 2 * context.roundTripMs, admitted: true }
+  const waiting = [...nodes]
+  const cancels: Cancel[] = []
+  let remaining = nodes.length
+  const queryNext = (): void => {
+    const node = waiting.shift()
+    if (node === undefined) return
+    const onOutcome = (outcome: CallOutcome<'view'>): void => {
+      const view = viewIn(outcome)
+      if (view !== undefined) views.set(node, view)
+      if (--remaining === 0) done(combine(views))
+      else queryNext()
+    }
+    cancels.push(context.call({ kind: 'view', node }, options, onOutcome))
+  }
+  for (let i = 0; i < CONCURRENCY_MAX; i++) queryNext()
+  return () => {
+    remaining -= waiting.splice(0).length
+    for (const cancel of cancels) cancel()
+  }
+}
+
+function viewIn(outcome: CallOutcome<'view'>): ClusterView | undefined {
+  try {
+    return outcome.ok ? decodeClusterView(outcome.body) : undefined
+  } catch (error) {
+    if (error instanceof Malformed) return undefined
+    throw error
+  }
+}
+
+function combine(views: Views): PollOutcome {
+  const all = [...views.values()]
+  const [newest] = all.toSorted((a, b) => b.map.epoch - a.map.epoch)
+  if (newest === undefined) return { ok: false, failure: NO_ANSWER }
+  const refusal = all.find((view) => view.refusal !== undefined)?.refusal
+  if (refusal !== undefined) return { ok: false, failure: refusal }
+  const { map } = newest
+  const nodes = map.nodes.map(({ id }) => id)
+  const leaders = map.placements.map(({ group }) => {
+    const claimants = [...views].filter(([node, view]) => view.leaders[group] === node)
+    const support = ([node]: [NodeId, ClusterView]): number =>
+      all.filter((view) => view.leaders[group] === node).length
+    return claimants.sort((a, b) => support(b) - support(a))[0]?.[0] ?? ''
+  })
+  const view = {
+    map,
+    leaders,
+    unreachable: nodes.filter((node) => views.get(node)?.unreachable.includes(node) ?? true),
+    low: nodes.filter((node) => views.get(node)?.low.includes(node)),
+    full: nodes.filter((node) => views.get(node)?.full.includes(node)),
+    moving: [...views].flatMap(([node, { moving }]) =>
+      moving.filter(({ group }) => leaders[group] === node)
+    ),
+    waiting: (views.get(leaders[0] ?? '') ?? newest).waiting,
+    versions: new Map([...views.keys()].map((node) => [node, versionOf(node, all)])),
+    reports: new Map([...views].map(([node, each]) => [node, ownReport(node, each)]))
+  }
+  return { ok: true, view }
+}
+
+const versionOf = (node: NodeId, views: readonly ClusterView[]): number =>
+  Math.max(...views.map(({ versions }) => versions?.get(node) ?? 1))
+
+/** An older node has no report, but its view shows its links and whether it knows its leaders. */
+function ownReport(node: NodeId, view: ClusterView): HealthReport {
+  const { map, leaders, versions, unreachable, reports } = view
+  const isLinked = (id: NodeId): boolean => versions?.has(id) ?? !unreachable.includes(id)
+  return (
+    reports?.get(node) ?? {
+      ...NO_PROBLEMS,
+      unlinked: map.nodes.map(({ id }) => id).filter((id) => !isLinked(id)),
+      lagging: map.placements.map(({ group }) => group).filter((group) => leaders[group] === '')
+    }
+  )
+}

@@ -1,0 +1,135 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { isDenial } from '../../../base/protocol/errors.ts'
+import { TIMEOUT_MS_MAX } from '../../../base/protocol/limits.ts'
+import type { Granted, LockEntryId, Lost } from '../../../base/protocol/lock.ts'
+import type { CallOutcome } from '../../routing/types.ts'
+import type { BaseContext } from '../queued-call.ts'
+import { nameOfKey } from '../transactions/transaction-steps.ts'
+
+/**
+ * How many waiters for one shared lock may long-poll. The others learn that they hold the lock when
+ * they next renew their queue entry.
+ */
+const WATCHED_MAX = 64
+/**
+ * The maximum number of long polls in flight per client. The limit leaves capacity for other calls.
+ */
+const POLLS_MAX = 256
+const POLL_RETRY_MS = 200
+
+interface QueuedEntry extends LockEntryId {
+  readonly shared: boolean
+}
+
+/** `applied` is the applied index of the lock's group at the time of the reply. */
+type OnWaitEnd = (end: Granted | Lost, applied: number) => void
+
+class WatchedEntry {
+  readonly entry: QueuedEntry
+  readonly onEnd: OnWaitEnd
+  /** Cancels the poll in flight, or the retry timer. */
+  stop: Cancel | undefined
+
+  constructor(entry: QueuedEntry, onEnd: OnWaitEnd) {
+    this.entry = entry
+    this.onEnd = onEnd
+  }
+}
+
+/**
+ * Long-polls until queued lock requests are granted. A lock is granted in queue order, so only this
+ * client's first waiter for it polls. A failed poll is harmless: renewals also report grants.
+ */
+export class GrantWatch {
+  readonly #context: BaseContext
+  /** The waiters of each lock, in ticket order. */
+  readonly #queues = new Map<string, WatchedEntry[]>()
+  #polls = 0
+
+  constructor(context: BaseContext) {
+    this.#context = context
+  }
+
+  get size(): number {
+    return this.#queues.size
+  }
+
+  watch(entry: QueuedEntry, onEnd: OnWaitEnd): Cancel {
+    const name = nameOf(entry)
+    const queue = this.#queues.get(name) ?? []
+    const watched = new WatchedEntry(entry, onEnd)
+    // Tickets arrive almost in order, so search from the end.
+    let index = queue.length
+    while (index > 0 && (queue[index - 1]?.entry.number ?? 0) > entry.number) index--
+    queue.splice(index, 0, watched)
+    this.#queues.set(name, queue)
+    this.#pollHead(queue)
+    return () => this.#remove(name, watched)
+  }
+
+  #remove(name: string, watched: WatchedEntry): void {
+    const queue = this.#queues.get(name)
+    const index = queue?.indexOf(watched) ?? -1
+    if (queue === undefined || index < 0) return
+    queue.splice(index, 1)
+    watched.stop?.()
+    if (queue.length === 0) this.#queues.delete(name)
+    else this.#pollHead(queue)
+  }
+
+  /**
+   * Polls for the first waiter's grant. If that waiter wants a shared lock, also polls for the
+   * shared waiters directly behind it, because they all get the lock together.
+   */
+  #pollHead(queue: readonly WatchedEntry[]): void {
+    for (let i = 0; i < Math.min(queue.length, WATCHED_MAX); i++) {
+      const watched = queue[i] as WatchedEntry
+      if (i > 0 && !watched.entry.shared) return
+      if (watched.stop === undefined) this.#poll(watched)
+      if (!watched.entry.shared) return
+    }
+  }
+
+  #poll(watched: WatchedEntry): void {
+    if (this.#polls >= POLLS_MAX) {
+      watched.stop = this.#context.timers.after(POLL_RETRY_MS, () => this.#poll(watched))
+      return
+    }
+    const { key, guard, number } = watched.entry
+    let isDone = false
+    this.#polls++
+    const options = { timeoutMs: TIMEOUT_MS_MAX, admitted: true }
+    const operation = { kind: 'await-grant', key, guard, number } as const
+    const cancel = this.#context.call(operation, options, (outcome) => {
+      if (isDone) return
+      isDone = true
+      this.#polls--
+      this.#onOutcome(watched, outcome)
+    })
+    if (isDone) return
+    watched.stop = () => {
+      if (isDone) return
+      isDone = true
+      this.#polls--
+      cancel()
+    }
+  }
+
+  #onOutcome(watched: WatchedEntry, outcome: CallOutcome<'await-grant'>): void {
+    if (outcome.ok) this.#end(watched, outcome.result, outcome.applied)
+    // Treat denied access as `lost`. The waiter then tries to acquire the lock again, and that
+    // attempt reports the denial.
+    else if (isDenial(outcome.failure)) this.#end(watched, { type: 'lost' }, 0)
+    else watched.stop = this.#context.timers.after(POLL_RETRY_MS, () => this.#poll(watched))
+  }
+
+  #end(watched: WatchedEntry, end: Granted | Lost, applied: number): void {
+    watched.stop = undefined
+    this.#remove(nameOf(watched.entry), watched)
+    watched.onEnd(end, applied)
+  }
+}
+
+function nameOf({ key, guard }: LockEntryId): string {
+  return (guard ? 'g' : 'l') + nameOfKey(key)
+}

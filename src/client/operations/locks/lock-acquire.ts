@@ -1,0 +1,328 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { WaitGroup } from '../../../base/platform/wait-group.ts'
+import { CODES, type Failure, failure, isRetryable } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type {
+  LockHolder,
+  LockOperation,
+  LockResult,
+  RenewalStatus
+} from '../../../base/protocol/lock.ts'
+import type { CallOutcome, ObservedGroup, RequestOptions } from '../../routing/types.ts'
+import type { BaseContext } from '../queued-call.ts'
+import { QueuedCall } from '../queued-call.ts'
+import type { GrantWatch } from './grant-watch.ts'
+import {
+  expiryTime,
+  type Grant,
+  type LockOutcome,
+  type LockSpec,
+  NOT_RENEWED,
+  type Renewals,
+  type ReplyInfo
+} from './lock-renewal.ts'
+
+const ACQUIRE_RETRY_MS = 250
+/** A newly granted lock is renewed before use if this fraction of its TTL has already passed. */
+const FRESH_SHARE = 1 / 2
+
+export interface LockDeps {
+  readonly context: BaseContext
+  readonly renewals: Renewals
+  readonly watch: GrantWatch
+  /** Cancelled requests whose queue entry or lock has not been released yet. */
+  readonly cleanups: WaitGroup
+}
+
+interface LockReply extends ReplyInfo {
+  readonly result: LockResult
+  readonly group: GroupId
+}
+
+/**
+ * Acquires one lock. A cancelled request fails immediately; its queue entry, or a lock granted in
+ * the meantime, is released in the background.
+ */
+export class LockRequest {
+  readonly #deps: LockDeps
+  readonly #spec: LockSpec
+  /** The timeout applies to each network request, not to the whole wait for the lock. */
+  readonly #options: RequestOptions
+  readonly #done: (outcome: LockOutcome) => void
+  /** When the wait for the lock ends, on the monotonic clock. */
+  readonly #waitDeadline: number
+  #isCancelled = false
+  /** Identifies the entry in the lock's queue; undefined while not queued. */
+  #ticket: number | undefined
+  /** When the lease of the queue entry began. */
+  #since = 0
+  #group: GroupId = 0
+  /** The highest applied index in the group's replies; 0 before the first reply. */
+  #applied = 0
+  #holder: LockHolder | undefined
+  #acquireCall: QueuedCall<'mutate-lock'> | undefined
+  #stops: Cancel[] = []
+  #inFlight = 0
+
+  constructor(
+    deps: LockDeps,
+    spec: LockSpec,
+    options: RequestOptions,
+    done: (outcome: LockOutcome) => void
+  ) {
+    this.#deps = deps
+    this.#spec = spec
+    this.#options = options
+    this.#done = done
+    this.#waitDeadline = deps.context.clock.monotonic() + spec.waitMs
+  }
+
+  start(): void {
+    this.#acquire()
+  }
+
+  cancel(why: Failure): void {
+    if (this.#isCancelled) return
+    this.#isCancelled = true
+    this.#deps.cleanups.begin()
+    this.#inFlight++
+    this.#stop()
+    // Let an acquire request in flight finish: its reply tells whether there is a lock to release
+    // or a queue to leave.
+    if (this.#acquireCall?.isInFlight === false) this.#acquireCall.cancel()
+    else if (this.#ticket !== undefined) this.#leave(this.#ticket)
+    this.#done({ ok: false, failure: why, groups: this.#groups })
+    this.#onCallEnd()
+  }
+
+  #onCallEnd(): void {
+    if (--this.#inFlight === 0 && this.#isCancelled) this.#deps.cleanups.end()
+  }
+
+  get #groups(): readonly ObservedGroup[] {
+    return this.#applied === 0 ? [] : [{ group: this.#group, applied: this.#applied }]
+  }
+
+  get #remainingWaitMs(): number {
+    return this.#isCancelled ? 0 : this.#waitDeadline - this.#deps.context.clock.monotonic()
+  }
+
+  #acquire(): void {
+    const { key, guard, shared, ttlMs, owner, limit } = this.#spec
+    const mode = limit === undefined ? { shared } : { shared, limit }
+    const wait = this.#remainingWaitMs > 0
+    const operation = { type: 'acquire', key, guard, ...mode, wait, ttlMs, owner } as const
+    let isDone = false
+    const call = this.#send(operation, (reply) => {
+      isDone = true
+      this.#acquireCall = undefined
+      if (!('failure' in reply)) this.#onAcquireReply(reply)
+      else if (!this.#scheduleRetry(reply.failure)) this.#fail(reply.failure)
+    })
+    if (!isDone) this.#acquireCall = call
+  }
+
+  /**
+   * Schedules another attempt after a temporary failure, if the request has been in the lock's
+   * queue and has wait time left. Returns whether an attempt was scheduled.
+   */
+  #scheduleRetry(failed: Failure): boolean {
+    if (this.#holder === undefined || this.#remainingWaitMs <= ACQUIRE_RETRY_MS) return false
+    if (!isRetryable(failed) && failed.outcome !== 'unknown') return false
+    this.#stops.push(this.#deps.context.timers.after(ACQUIRE_RETRY_MS, () => this.#reacquire()))
+    return true
+  }
+
+  #onAcquireReply({ result, since }: LockReply): void {
+    this.#since = since
+    switch (result.type) {
+      case 'granted':
+        this.#onGranted(result.token, since)
+        return
+      case 'waiting':
+        this.#holder = result.holder
+        this.#wait(result.ticket)
+        return
+      case 'locked':
+        this.#fail(this.#lockedFailure(result.holder))
+        return
+      case 'full':
+        this.#fail(
+          failure('overloaded', `the queue of this lock is full. ${CODES.overloaded.advice}`)
+        )
+        return
+      default:
+        this.#fail(failure('internal', `unexpected reply to a lock request: ${result.type}`))
+    }
+  }
+
+  #wait(ticket: number): void {
+    this.#ticket = ticket
+    if (this.#remainingWaitMs <= 0) {
+      this.#leave(ticket)
+      return
+    }
+    const { context, renewals, watch } = this.#deps
+    const { key, guard, shared, ttlMs } = this.#spec
+    const entry = { key, guard, number: ticket }
+    const lease = { group: this.#group, ttlMs, since: this.#since, isHeld: false }
+    const listener = {
+      onStatus: (status: RenewalStatus, info: ReplyInfo) => this.#onStatus(status, info),
+      onExpired: () => {}
+    }
+    const renewal = renewals.add({ ...entry, ...lease }, listener)
+    this.#stops = [
+      () => renewal.stop(),
+      watch.watch({ ...entry, shared }, (end, applied) => {
+        this.#onStatus(end, { since: this.#since, applied })
+      })
+    ]
+    if (Number.isFinite(this.#waitDeadline)) {
+      this.#stops.push(context.timers.after(this.#remainingWaitMs, () => this.#leave(ticket)))
+    }
+  }
+
+  #onStatus(status: RenewalStatus, { since, applied }: ReplyInfo): void {
+    this.#since = Math.max(this.#since, since)
+    this.#applied = Math.max(this.#applied, applied)
+    if (status.type === 'granted') this.#onGranted(status.token, this.#since)
+    else if (status.type === 'lost') this.#reacquire()
+  }
+
+  /** Starts over after the queue entry or lock has expired, or an acquire has failed. */
+  #reacquire(): void {
+    probe('operations: an entry in a lock queue is lost')
+    this.#stop()
+    this.#ticket = undefined
+    if (this.#remainingWaitMs > 0) this.#acquire()
+    else this.#fail(this.#lockedFailure(this.#holder))
+  }
+
+  #leave(ticket: number): void {
+    this.#stop()
+    this.#ticket = undefined
+    const { key, guard } = this.#spec
+    this.#send({ type: 'leave', key, guard, ticket }, (reply) => {
+      if ('failure' in reply) {
+        this.#fail(reply.failure)
+        return
+      }
+      const { result } = reply
+      if (result.type === 'granted') {
+        probe('operations: a lock is granted just as the wait ends')
+        this.#onGranted(result.token, this.#since)
+      } else this.#fail(this.#lockedFailure(result.type === 'left' ? result.holder : this.#holder))
+    })
+  }
+
+  #onGranted(token: number, since: number): void {
+    this.#stop()
+    this.#ticket = undefined
+    const { key, guard, ttlMs } = this.#spec
+    const grant = { key, guard, token, group: this.#group, ttlMs, since }
+    const isFresh = this.#deps.context.clock.monotonic() < since + ttlMs * FRESH_SHARE
+    if (isFresh) this.#end(grant)
+    else this.#confirm(grant)
+  }
+
+  #end(grant: Grant): void {
+    const { context } = this.#deps
+    if (this.#isCancelled) {
+      this.#inFlight++
+      releaseGrant(context, grant, this.#options, () => this.#onCallEnd())
+    } else if (context.clock.monotonic() < expiryTime(grant)) {
+      const waited = this.#holder !== undefined
+      this.#done({ ok: true, grant, waited, groups: this.#groups })
+    } else {
+      releaseGrant(context, grant, this.#options)
+      this.#fail(NOT_RENEWED)
+    }
+  }
+
+  /** Renews a lock whose grant arrived late, to check that the lock has not expired meanwhile. */
+  #confirm(grant: Grant): void {
+    probe('operations: a grant arrives late')
+    const { key, guard, token } = grant
+    const entries = [{ key, guard, number: token }]
+    this.#send({ type: 'renew', entries }, (reply) => {
+      if ('failure' in reply) this.#fail(reply.failure)
+      else if (isHeld(reply.result)) this.#end({ ...grant, since: reply.since })
+      else this.#reacquire()
+    })
+  }
+
+  #send(
+    operation: LockOperation,
+    onReply: (reply: LockReply | { readonly failure: Failure }) => void
+  ): QueuedCall<'mutate-lock'> {
+    const { context } = this.#deps
+    const { timeoutMs } = this.#options
+    const since = context.clock.monotonic()
+    const isNeeded = (): boolean => operation.type !== 'acquire' || !this.#isCancelled
+    const caller = {
+      context,
+      // Only `acquire` is throttled. Even under overload, a client must be able to renew or to
+      // leave the lock's queue.
+      options: { ...this.#options, admitted: operation.type !== 'acquire' },
+      get remainingMs(): number {
+        return since + timeoutMs - context.clock.monotonic()
+      },
+      get isDone(): boolean {
+        return !isNeeded()
+      }
+    }
+    this.#inFlight++
+    const call = new QueuedCall(caller, { kind: 'mutate-lock', operation }, (outcome) => {
+      const reply = toLockReply(outcome, since)
+      if (!('failure' in reply)) {
+        this.#group = reply.group
+        this.#applied = Math.max(this.#applied, reply.applied)
+      }
+      onReply(reply)
+      this.#onCallEnd()
+    })
+    call.start()
+    return call
+  }
+
+  #lockedFailure(holder: LockHolder | undefined): Failure {
+    const { owner = '', heldMs = 0 } = holder ?? {}
+    const name = owner === '' ? 'another client' : JSON.stringify(owner)
+    const message = `the lock has been held by ${name} for ${heldMs} ms. ${CODES.locked.advice}`
+    const holderInfo = { owner, since: Math.round(this.#deps.context.clock.wall() - heldMs) }
+    return { ...failure('locked', message), holder: holderInfo }
+  }
+
+  /** Reports the failure, unless `cancel` has already called `done`. */
+  #fail(failed: Failure): void {
+    this.#stop()
+    if (!this.#isCancelled) this.#done({ ok: false, failure: failed, groups: this.#groups })
+  }
+
+  #stop(): void {
+    for (const stop of this.#stops.splice(0)) stop()
+  }
+}
+
+/** Best effort: if the release fails, the lock expires after its TTL. */
+export function releaseGrant(
+  context: Pick<BaseContext, 'call'>,
+  { key, guard, token }: Grant,
+  options: RequestOptions,
+  done: () => void = () => {}
+): void {
+  const operation = { type: 'release', key, guard, token } as const
+  context.call({ kind: 'mutate-lock', operation }, { ...options, admitted: true }, () => done())
+}
+
+function toLockReply(
+  outcome: CallOutcome<'mutate-lock'>,
+  since: number
+): LockReply | { readonly failure: Failure } {
+  return outcome.ok ? { ...outcome, since } : { failure: outcome.failure }
+}
+
+export function isHeld(result: LockResult): boolean {
+  return result.type === 'renewed' && result.statuses[0]?.type === 'held'
+}

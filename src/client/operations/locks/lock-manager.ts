@@ -1,0 +1,249 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { WaitGroup } from '../../../base/platform/wait-group.ts'
+import { errorOf, type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { RenewalStatus } from '../../../base/protocol/lock.ts'
+import type { RequestOptions } from '../../routing/types.ts'
+import type { BaseContext } from '../queued-call.ts'
+import { GrantWatch } from './grant-watch.ts'
+import { type LockDeps, LockRequest, releaseGrant } from './lock-acquire.ts'
+import {
+  type Grant,
+  LOCK_LOST,
+  type LockOutcome,
+  type LockSpec,
+  NOT_RENEWED,
+  type Renewal,
+  type RenewalListener,
+  Renewals
+} from './lock-renewal.ts'
+
+const CANCELLED = failure('unavailable', 'the call was cancelled')
+
+type OnReleased = (failed: Failure | undefined) => void
+
+/** After a failed release the lock is no longer renewed, and the release can be retried. */
+type LockState = 'held' | 'releasing' | 'release-failed' | 'released' | 'lost'
+
+interface HeldLockDeps {
+  readonly options: RequestOptions
+  /** If set, a lock that was not renewed in time is not released, because it may still be held. */
+  readonly isResumable: boolean
+  readonly startRenewal: (listener: RenewalListener) => Renewal
+  readonly onEnd: () => void
+}
+
+export class LockManager {
+  readonly #deps: LockDeps
+  readonly #held = new Set<HeldLock>()
+  readonly #requests = new Set<LockRequest>()
+  #closeReason: Failure | undefined
+
+  constructor(context: BaseContext) {
+    const renewals = new Renewals(context)
+    this.#deps = { context, renewals, watch: new GrantWatch(context), cleanups: new WaitGroup() }
+  }
+
+  /**
+   * Calls `done` once, possibly synchronously. Cancelling calls it immediately, with a failure. A
+   * granted lock is not renewed until it is passed to `hold`.
+   */
+  acquire(spec: LockSpec, options: RequestOptions, done: (outcome: LockOutcome) => void): Cancel {
+    if (this.#closeReason !== undefined) {
+      done({ ok: false, failure: this.#closeReason })
+      return () => {}
+    }
+    const request: LockRequest = new LockRequest(this.#deps, spec, options, (outcome) => {
+      this.#requests.delete(request)
+      done(outcome)
+    })
+    this.#requests.add(request)
+    request.start()
+    return () => {
+      if (this.#requests.has(request)) request.cancel(CANCELLED)
+    }
+  }
+
+  /** Renews the lock until it is released or lost. */
+  hold(grant: Grant, options: RequestOptions, isResumable = false): HeldLock {
+    const { context, renewals } = this.#deps
+    const lock = new HeldLock(context, grant, {
+      options,
+      isResumable,
+      startRenewal: (listener) => {
+        return renewals.add({ ...grant, number: grant.token, isHeld: true }, listener)
+      },
+      onEnd: () => this.#held.delete(lock)
+    })
+    this.#held.add(lock)
+    return lock
+  }
+
+  /** Fails all pending and future acquires with `reason`. */
+  rejectRequests(reason: Failure): void {
+    this.#closeReason = reason
+    for (const request of [...this.#requests]) request.cancel(reason)
+  }
+
+  /** Fails all acquires and releases all locks; their signals abort with `reason`. */
+  end(reason: Failure, done: () => void): void {
+    this.rejectRequests(reason)
+    const { cleanups } = this.#deps
+    for (const lock of [...this.#held]) {
+      cleanups.begin()
+      lock.end(reason, () => cleanups.end())
+    }
+    cleanups.wait(done)
+  }
+}
+
+export class HeldLock implements RenewalListener {
+  readonly grant: Grant
+  readonly #context: BaseContext
+  readonly #deps: HeldLockDeps
+  readonly #renewal: Renewal
+  #controller: AbortController | undefined
+  #handles = 0
+  #state: LockState = 'held'
+  #abortReason: Failure | undefined
+  #onReleased: OnReleased[] = []
+  #onKeyUnleased: (() => void) | undefined
+
+  constructor(context: BaseContext, grant: Grant, deps: HeldLockDeps) {
+    this.grant = grant
+    this.#context = context
+    this.#deps = deps
+    this.#renewal = deps.startRenewal(this)
+  }
+
+  addHandle(): void {
+    this.#handles++
+  }
+
+  get isHeld(): boolean {
+    this.#checkExpiry()
+    return this.#state === 'held'
+  }
+
+  /**
+   * Aborts with `lock_lost` before the lease can expire on the server, or with `closed` before a
+   * closing client releases the lock. A normal release does not abort the signal.
+   */
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController()
+    this.#checkExpiry()
+    if (this.#abortReason !== undefined) this.#controller.abort(errorOf(this.#abortReason))
+    return this.#controller.signal
+  }
+
+  /** Whether the lock was lost, as opposed to being held or released. */
+  get isLost(): boolean {
+    this.#checkExpiry()
+    return this.#state === 'lost'
+  }
+
+  /** Stops renewing the lock and treats it as lost, without releasing it. */
+  abandon(): void {
+    if (this.#state !== 'held') return
+    this.#renewal.stop()
+    this.#lose(LOCK_LOST)
+  }
+
+  /** Aborts `signal`, and keeps the lock. */
+  interrupt(reason: unknown): void {
+    if (!this.signal.aborted) this.#controller?.abort(reason)
+  }
+
+  /** Records that a commit has released the lock on the server. */
+  markReleased(): void {
+    if (this.#state !== 'held') return
+    this.#renewal.stop()
+    this.#end('released')
+  }
+
+  /** Aborts the signal, then releases the lock. Called when the client closes. */
+  end(reason: Failure, done: OnReleased): void {
+    this.#checkExpiry()
+    if (this.#state === 'held') this.#abort(reason)
+    this.release(done)
+  }
+
+  /** Releases one handle, and the lock itself if no handles remain. */
+  releaseHandle(done: OnReleased): void {
+    if (--this.#handles > 0) done(this.isHeld ? undefined : LOCK_LOST)
+    else this.release(done)
+  }
+
+  release(done: OnReleased): void {
+    this.#checkExpiry()
+    if (this.#state === 'released') done(undefined)
+    else if (this.#state === 'lost') done(LOCK_LOST)
+    else {
+      this.#onReleased.push(done)
+      if (this.#state !== 'releasing') this.#sendRelease()
+    }
+  }
+
+  /** Calls `listener` once a renewal finds that the lock's own key is not leased to this grant. */
+  onceKeyUnleased(listener: () => void): void {
+    this.#onKeyUnleased = listener
+  }
+
+  get checksKey(): boolean {
+    return this.#onKeyUnleased !== undefined
+  }
+
+  onStatus(status: RenewalStatus): void {
+    if (status.type === 'lost' && this.#state === 'held') this.#lose(LOCK_LOST)
+    if (status.type !== 'held' || !status.isKeyUnleased) return
+    const listener = this.#onKeyUnleased
+    this.#onKeyUnleased = undefined
+    listener?.()
+  }
+
+  onExpired(): void {
+    if (this.#state !== 'held') return
+    this.#lose(NOT_RENEWED)
+    if (!this.#deps.isResumable) releaseGrant(this.#context, this.grant, this.#deps.options)
+  }
+
+  /** Checks the lease against the clock: after a process pause, the expiry timer may be late. */
+  #checkExpiry(): void {
+    if (this.#state !== 'held' || this.#context.clock.monotonic() < this.#renewal.expiresAt) return
+    this.#renewal.stop()
+    this.onExpired()
+  }
+
+  #lose(reason: Failure): void {
+    this.#end('lost')
+    this.#abort(reason)
+  }
+
+  #abort(reason: Failure): void {
+    this.#abortReason = reason
+    this.#controller?.abort(errorOf(reason))
+  }
+
+  #sendRelease(): void {
+    this.#state = 'releasing'
+    this.#renewal.stop()
+    const { key, guard, token } = this.grant
+    const operation = { type: 'release', key, guard, token } as const
+    const options = { ...this.#deps.options, admitted: true }
+    this.#context.call({ kind: 'mutate-lock', operation }, options, (outcome) => {
+      if (!outcome.ok) this.#finishRelease('release-failed', outcome.failure)
+      else if (outcome.result.type === 'released') {
+        this.#finishRelease('released', undefined)
+      } else this.#finishRelease('lost', LOCK_LOST)
+    })
+  }
+
+  #finishRelease(state: LockState, failed: Failure | undefined): void {
+    this.#end(state)
+    for (const done of this.#onReleased.splice(0)) done(failed)
+  }
+
+  #end(state: LockState): void {
+    this.#state = state
+    this.#deps.onEnd()
+  }
+}

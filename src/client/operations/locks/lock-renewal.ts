@@ -1,0 +1,352 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import { CODES, type Failure, failure, isDenial } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { LOCK_BATCH_MAX } from '../../../base/protocol/limits.ts'
+import type {
+  LockEntryId,
+  LockName,
+  Renewal as RenewalRequest,
+  RenewalStatus
+} from '../../../base/protocol/lock.ts'
+import { type TimerEntry, TimerQueue } from '../../routing/timer-queue.ts'
+import type { CallOutcome, ObservedGroup } from '../../routing/types.ts'
+import type { BaseContext } from '../queued-call.ts'
+
+/**
+ * A renewal's retry delay (RETRY_SHARE) and timeout (TIMEOUT_SHARE) are fractions of the shortest
+ * TTL among the locks that are renewed together.
+ */
+const RETRY_SHARE = 1 / 20
+const RETRY_MS_MIN = 20
+const TIMEOUT_SHARE = 1 / 3
+/** How often leases are checked against the clock, because timers stop on a suspended host. */
+const CLOCK_CHECK_MS = 200
+/**
+ * Leases are renewed when the wall clock jumps forward by more than this, because the machine may
+ * have been paused.
+ */
+const CLOCK_JUMP_MS = 500
+
+/** A lease is renewed after this fraction of its TTL, which leaves time for retries. */
+const RENEW_SHARE = 1 / 3
+/**
+ * Once this fraction of its TTL has passed, a lease may be renewed early, in one batch with another
+ * lease of the same group.
+ */
+const BATCH_SHARE = 1 / 6
+/**
+ * A safety margin for clock drift, as a fraction of the TTL. The client treats a lease as expired
+ * this much earlier.
+ */
+const MARGIN_SHARE = 1 / 10
+const MARGIN_MS_MAX = 500
+
+export const LOCK_LOST = failure(
+  'lock_lost',
+  `the lock is no longer held. ${CODES.lock_lost.advice}`
+)
+
+export const NOT_RENEWED = failure(
+  'lock_lost',
+  `the lock could not be renewed in time. ${CODES.lock_lost.advice}`
+)
+
+export interface RenewalListener {
+  /** Whether the next renewal asks if the key with the lock's name is leased to the holder. */
+  readonly checksKey?: boolean
+  onStatus(status: RenewalStatus, info: ReplyInfo): void
+  /** A held lock was not renewed in time and must be treated as lost. */
+  onExpired(): void
+}
+
+/** A holder or waiter of a lock. */
+interface LeasedEntry extends LockEntryId, Lease {
+  readonly group: GroupId
+  /** True for a holder, false for a waiter. The client tracks expiry only for holders. */
+  readonly isHeld: boolean
+}
+
+export interface Renewal {
+  /** When the lease expires, on the monotonic clock. Each successful renewal extends it. */
+  readonly expiresAt: number
+  stop(): void
+}
+
+interface Lease {
+  readonly ttlMs: number
+  /** When the last successful request was sent, on the monotonic clock. */
+  readonly since: number
+}
+
+export interface LockSpec extends LockName {
+  readonly shared: boolean
+  /** Makes a shared lock a semaphore. */
+  readonly limit?: number | undefined
+  readonly ttlMs: number
+  /** How long to wait in the queue; may be 0 or Infinity. */
+  readonly waitMs: number
+  /** Shown to other clients; may be empty. */
+  readonly owner: string
+}
+
+export interface Grant extends LockName {
+  readonly token: number
+  readonly group: GroupId
+  readonly ttlMs: number
+  /** When the request was sent, on the monotonic clock. The server's lease began later. */
+  readonly since: number
+}
+
+/** The result of an acquire. `groups` has an entry only if the lock's group replied. */
+export type LockOutcome =
+  | {
+      readonly ok: true
+      readonly grant: Grant
+      /** Whether the request was queued behind another holder. */
+      readonly waited: boolean
+      readonly groups: readonly ObservedGroup[]
+    }
+  | { readonly ok: false; readonly failure: Failure; readonly groups?: readonly ObservedGroup[] }
+
+export interface ReplyInfo {
+  /** When the request was sent, on the monotonic clock. */
+  readonly since: number
+  readonly applied: number
+}
+
+class RenewedEntry implements LeasedEntry, Renewal, TimerEntry {
+  readonly key: Uint8Array
+  readonly guard: boolean
+  readonly number: number
+  readonly group: GroupId
+  readonly ttlMs: number
+  readonly isHeld: boolean
+  readonly listener: RenewalListener
+  readonly #drop: (entry: RenewedEntry) => void
+  since: number
+  at = 0
+  slot = -1
+
+  constructor(leased: LeasedEntry, listener: RenewalListener, drop: (entry: RenewedEntry) => void) {
+    this.key = leased.key
+    this.guard = leased.guard
+    this.number = leased.number
+    this.group = leased.group
+    this.ttlMs = leased.ttlMs
+    this.isHeld = leased.isHeld
+    this.since = leased.since
+    this.listener = listener
+    this.#drop = drop
+  }
+
+  get expiresAt(): number {
+    return expiryTime(this)
+  }
+
+  stop(): void {
+    this.#drop(this)
+  }
+}
+
+/** Renews the leases of one client's lock holders and waiters, in one command per group. */
+export class Renewals {
+  readonly #context: BaseContext
+  readonly #timerQueue = new TimerQueue<RenewedEntry>()
+  readonly #byGroup = new Map<GroupId, Set<RenewedEntry>>()
+  readonly #renewing = new Set<GroupId>()
+  #timerAt = Number.POSITIVE_INFINITY
+  #stopTimer: Cancel = () => {}
+  /** Wall clock minus monotonic clock at the last check. */
+  #wallOffset: number
+
+  constructor(context: BaseContext) {
+    this.#context = context
+    this.#wallOffset = context.clock.wall() - context.clock.monotonic()
+  }
+
+  get size(): number {
+    let size = 0
+    for (const entries of this.#byGroup.values()) size += entries.size
+    return size
+  }
+
+  add(leased: LeasedEntry, listener: RenewalListener): Renewal {
+    const entry = new RenewedEntry(leased, listener, (stopped) => this.#drop(stopped))
+    const entries = this.#byGroup.get(entry.group)
+    if (entries === undefined) this.#byGroup.set(entry.group, new Set([entry]))
+    else entries.add(entry)
+    this.#timerQueue.set(entry, renewalTime(entry))
+    this.#armTimer()
+    return entry
+  }
+
+  #drop(entry: RenewedEntry): void {
+    this.#timerQueue.remove(entry)
+    const entries = this.#byGroup.get(entry.group)
+    if (entries?.delete(entry) !== true || entries.size > 0) return
+    this.#byGroup.delete(entry.group)
+    if (this.#byGroup.size > 0) return
+    // Nothing is left to renew. Stop the timer so that the process can exit.
+    this.#stopTimer()
+    this.#timerAt = Number.POSITIVE_INFINITY
+  }
+
+  /** Sets the timer for the next renewal or clock check, unless it is already due earlier. */
+  #armTimer(): void {
+    if (this.#byGroup.size === 0 || this.#timerQueue.next >= this.#timerAt) return
+    const now = this.#context.clock.monotonic()
+    const next = Math.min(this.#timerQueue.next, now + CLOCK_CHECK_MS)
+    if (next >= this.#timerAt) return
+    this.#stopTimer()
+    this.#timerAt = next
+    this.#stopTimer = this.#context.timers.after(Math.max(0, next - now), () => this.#onTimer())
+  }
+
+  #onTimer(): void {
+    this.#timerAt = Number.POSITIVE_INFINITY
+    const now = this.#context.clock.monotonic()
+    const groups = new Set<GroupId>()
+    for (
+      let due = this.#timerQueue.take(now);
+      due !== undefined;
+      due = this.#timerQueue.take(now)
+    ) {
+      if (due.isHeld && now >= expiryTime(due)) this.#expire(due)
+      else groups.add(due.group)
+    }
+    const hasJumped = this.#hasClockJumped(now)
+    if (hasJumped) for (const group of this.#byGroup.keys()) groups.add(group)
+    for (const group of groups) this.#renew(group, now, hasJumped)
+    this.#armTimer()
+  }
+
+  #hasClockJumped(now: number): boolean {
+    const wall = this.#context.clock.wall() - now
+    const step = wall - this.#wallOffset
+    this.#wallOffset = wall
+    if (step <= CLOCK_JUMP_MS) return false
+    probe('operations: locks are renewed after a clock jump')
+    return true
+  }
+
+  #expire(entry: RenewedEntry): void {
+    probe('operations: a lock is not renewed in time')
+    this.#drop(entry)
+    entry.listener.onExpired()
+  }
+
+  #renew(group: GroupId, now: number, all = false): void {
+    const due = [...(this.#byGroup.get(group) ?? [])].filter(
+      (entry) => all || canJoinBatch(entry, now)
+    )
+    if (this.#renewing.has(group)) {
+      this.#scheduleRetry(due, now)
+      return
+    }
+    // Oldest leases first; the rest go into the next command.
+    due.sort((a, b) => a.since - b.since)
+    const entries = due.slice(0, LOCK_BATCH_MAX)
+    this.#scheduleRetry(due, now)
+    if (entries.length > 0) this.#send(group, entries, now)
+  }
+
+  #send(group: GroupId, entries: readonly RenewedEntry[], now: number): void {
+    this.#renewing.add(group)
+    const operation = { type: 'renew', entries: entries.map(requestOf) } as const
+    const timeoutMs = Math.max(1, shortestTtl(entries) * TIMEOUT_SHARE)
+    // Renewals bypass the throttle: otherwise overload would make holders lose their locks.
+    const call = { timeoutMs, admitted: true }
+    this.#context.call({ kind: 'mutate-lock', operation }, call, (outcome) => {
+      this.#renewing.delete(group)
+      // After a permission error, renew each lock separately, because the caller may still be
+      // allowed to hold some of them.
+      if (!outcome.ok && isDenial(outcome.failure) && entries.length > 1) {
+        for (const entry of entries) this.#send(group, [entry], now)
+      } else if (this.#onOutcome(entries, outcome, now)) this.#renewMore(group)
+    })
+  }
+
+  #renewMore(group: GroupId): void {
+    const now = this.#context.clock.monotonic()
+    for (const entry of this.#byGroup.get(group) ?? []) {
+      if (renewalTime(entry) > now) continue
+      this.#renew(group, now)
+      return
+    }
+  }
+
+  #scheduleRetry(all: readonly RenewedEntry[], now: number): void {
+    if (all.length === 0) return
+    const bound = Math.max(RETRY_MS_MIN, shortestTtl(all) * RETRY_SHARE)
+    const at = now + bound / 2 + this.#context.random.below(Math.ceil(bound / 2) + 1)
+    for (const entry of all) {
+      if (!this.#has(entry)) continue
+      this.#timerQueue.set(entry, entry.isHeld ? Math.min(at, expiryTime(entry)) : at)
+    }
+    this.#armTimer()
+  }
+
+  /** Returns false if the renewal failed. */
+  #onOutcome(
+    entries: readonly RenewedEntry[],
+    outcome: CallOutcome<'mutate-lock'>,
+    since: number
+  ): boolean {
+    const now = this.#context.clock.monotonic()
+    const reply = statusesOf(outcome, entries.length)
+    if (reply === undefined) {
+      probe('operations: a lock renewal fails')
+      this.#scheduleRetry(entries, now)
+      return false
+    }
+    for (const [i, entry] of entries.entries()) {
+      const status = reply.statuses[i]
+      // Skip an entry that was stopped or has expired while the request was in flight.
+      if (status === undefined || !this.#has(entry)) continue
+      if (status.type === 'lost' || status.type === 'granted') this.#drop(entry)
+      else {
+        entry.since = since
+        this.#timerQueue.set(entry, renewalTime(entry))
+      }
+      entry.listener.onStatus(status, { since, applied: reply.applied })
+    }
+    this.#armTimer()
+    return true
+  }
+
+  #has(entry: RenewedEntry): boolean {
+    return this.#byGroup.get(entry.group)?.has(entry) === true
+  }
+}
+
+function requestOf({ key, guard, number, listener }: RenewedEntry): RenewalRequest {
+  return listener.checksKey ? { key, guard, number, checksKey: true } : { key, guard, number }
+}
+
+function shortestTtl(all: readonly RenewedEntry[]): number {
+  return all.reduce((ms, { ttlMs }) => Math.min(ms, ttlMs), Number.POSITIVE_INFINITY)
+}
+
+function statusesOf(
+  outcome: CallOutcome<'mutate-lock'>,
+  count: number
+): { readonly statuses: readonly RenewalStatus[]; readonly applied: number } | undefined {
+  if (!outcome.ok && isDenial(outcome.failure)) return { statuses: [{ type: 'lost' }], applied: 0 }
+  if (!outcome.ok || outcome.result.type !== 'renewed') return undefined
+  const { statuses } = outcome.result
+  return statuses.length === count ? { statuses, applied: outcome.applied } : undefined
+}
+
+function renewalTime({ since, ttlMs }: Lease): number {
+  return since + ttlMs * RENEW_SHARE
+}
+
+function canJoinBatch({ since, ttlMs }: Lease, now: number): boolean {
+  return now >= since + ttlMs * BATCH_SHARE
+}
+
+/** When the holder must treat the lock as lost. The lease on the server ends slightly later. */
+export function expiryTime({ since, ttlMs }: Lease): number {
+  return since + ttlMs - Math.min(MARGIN_MS_MAX, ttlMs * MARGIN_SHARE)
+}

@@ -1,0 +1,200 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { KeySpan } from '../../../base/protocol/scan.ts'
+import type { CallOutcome, ObservedGroup } from '../../routing/types.ts'
+import type { CallContext } from '../call-context.ts'
+import { type ScanBatch, ScanStream, type StreamOptions } from './scan.ts'
+
+const DELETES_IN_FLIGHT_MAX = 64
+/** Used when an overloaded node gives no retry time. */
+const OVERLOADED_RETRY_MS = 100
+
+const RETRY_ADVICE = 'Repeat the call to delete the remaining keys.'
+
+/** `deleted` counts confirmed deletes; after a failure, more keys may be gone. */
+export type DeleteRangeOutcome = {
+  readonly deleted: number
+  readonly groups: readonly ObservedGroup[]
+} & ({ readonly ok: true } | { readonly ok: false; readonly failure: Failure })
+
+/**
+ * Scans the span and deletes its keys one by one, not atomically. Keys that are written during the
+ * call may remain. `timeoutMs` applies to each request. Unless `deadline` is set, it also covers
+ * the whole operation.
+ */
+export function deleteRange(
+  context: Pick<CallContext, 'call' | 'clock' | 'timers'>,
+  { groups, span }: { readonly groups: readonly GroupId[]; readonly span: KeySpan },
+  options: StreamOptions,
+  done: (outcome: DeleteRangeOutcome) => void
+): Cancel {
+  const { deadline = context.clock.monotonic() + options.timeoutMs } = options
+  const order = { reverse: false, keysOnly: true, limit: undefined } as const
+  const query = { groups, span, ...order, consistency: 'strong' } as const
+  const deletion = new Deletion(context, { ...options, deadline }, done)
+  deletion.run(new ScanStream(context, query, { ...options, deadline }))
+  return () => deletion.cancel()
+}
+
+class Deletion {
+  readonly #context: Pick<CallContext, 'call' | 'clock' | 'timers'>
+  readonly #options: StreamOptions & { readonly deadline: number }
+  readonly #done: (outcome: DeleteRangeOutcome) => void
+  readonly #applied = new Map<GroupId, number>()
+  readonly #cancels = new Set<Cancel>()
+  readonly #retryTimers = new Set<Cancel>()
+  #keys: Uint8Array[] = []
+  #stream: ScanStream | undefined
+  #inFlight = 0
+  #deleted = 0
+  #isInDoubt = false
+  #isScanning = false
+  #isScanDone = false
+  /** The first failure. After it, no further delete is sent. */
+  #failure: Failure | undefined
+  #isDone = false
+
+  constructor(
+    context: Pick<CallContext, 'call' | 'clock' | 'timers'>,
+    options: StreamOptions & { readonly deadline: number },
+    done: (outcome: DeleteRangeOutcome) => void
+  ) {
+    this.#context = context
+    this.#options = options
+    this.#done = done
+  }
+
+  run(stream: ScanStream): void {
+    this.#stream = stream
+    this.#advance()
+  }
+
+  /** Cancels the deletes in flight; they may still be applied. */
+  cancel(): void {
+    this.#fail(failure('timeout', 'the call was cancelled'))
+    for (const cancel of [...this.#cancels]) cancel()
+  }
+
+  #fail(failed: Failure): void {
+    if (this.#failure === undefined && !this.#isDone) {
+      this.#failure = failed
+      this.#stream?.stop()
+      for (const stop of this.#retryTimers) stop()
+      this.#inFlight -= this.#retryTimers.size
+    }
+    this.#advance()
+  }
+
+  /** Call it only when every delete has its outcome, or it could deny one that was applied. */
+  #describe(failed: Failure): Failure {
+    const isUnchanged = this.#deleted === 0 && !this.#isInDoubt && failed.outcome === 'not_applied'
+    return isUnchanged ? nothingDeleted(failed) : this.#partialFailure(failed)
+  }
+
+  #partialFailure({ message }: Failure): Failure {
+    const progress = `at least ${this.#deleted} keys were deleted before a failure: ${message}`
+    return failure('unknown_outcome', `${progress} ${RETRY_ADVICE}`, 'unknown')
+  }
+
+  #end(failed: Failure | undefined): void {
+    // Report each scanned group's applied index, so that later session reads see nothing older.
+    for (const [group, applied] of this.#stream?.observed ?? [])
+      this.#observeApplied(group, applied)
+    const groups = [...this.#applied].map(([group, applied]) => ({ group, applied }))
+    const deleted = this.#deleted
+    if (failed === undefined) this.#done({ ok: true, deleted, groups })
+    else this.#done({ ok: false, failure: failed, deleted, groups })
+  }
+
+  #advance(): void {
+    const maySend = () => this.#failure === undefined && this.#inFlight < DELETES_IN_FLIGHT_MAX
+    while (maySend() && this.#keys.length > 0) {
+      const requestDeadline = this.#context.clock.monotonic() + this.#options.timeoutMs
+      const deadline = Math.min(this.#options.deadline, requestDeadline)
+      this.#delete(this.#keys.pop() as Uint8Array, deadline)
+    }
+    const failed = this.#failure
+    if (failed === undefined && (this.#isScanning || this.#keys.length > 0)) return
+    if (failed === undefined && !this.#isScanDone) this.#readMore()
+    else if (this.#inFlight === 0 && !this.#isDone) {
+      this.#isDone = true
+      this.#end(failed && this.#describe(failed))
+    }
+  }
+
+  #readMore(): void {
+    this.#isScanning = true
+    this.#stream?.next((batch: ScanBatch) => {
+      this.#isScanning = false
+      if (this.#failure !== undefined) return
+      if (!batch.ok) {
+        this.#fail(batch.failure)
+        return
+      }
+      this.#isScanDone = batch.entries.length === 0
+      // Reversed, because keys are popped from the end.
+      this.#keys = batch.entries.map(({ key }) => key.slice()).reverse()
+      this.#advance()
+    })
+  }
+
+  #delete(key: Uint8Array, deadline: number): void {
+    const timeoutMs = deadline - this.#context.clock.monotonic()
+    if (timeoutMs <= 0) {
+      this.#fail(
+        failure('timeout', `the timeout of ${Math.round(this.#options.timeoutMs)} ms has passed.`)
+      )
+      return
+    }
+    const mutation = { kind: 'mutate', operation: { type: 'delete', key } } as const
+    this.#inFlight++
+    let hasCompleted = false
+    let cancel: Cancel = () => {}
+    cancel = this.#context.call(mutation, { ...this.#options, timeoutMs }, (outcome) => {
+      hasCompleted = true
+      this.#inFlight--
+      this.#cancels.delete(cancel)
+      this.#onOutcome(key, deadline, outcome)
+    })
+    if (!hasCompleted) this.#cancels.add(cancel)
+  }
+
+  #onOutcome(key: Uint8Array, deadline: number, outcome: CallOutcome<'mutate'>): void {
+    if (!outcome.ok) {
+      this.#isInDoubt ||= outcome.failure.outcome === 'unknown'
+      const { retryAfterMs = OVERLOADED_RETRY_MS, code } = outcome.failure
+      const isOverloaded = code === 'overloaded' && this.#failure === undefined
+      if (isOverloaded && this.#context.clock.monotonic() + retryAfterMs < deadline) {
+        this.#retryAfter(key, deadline, retryAfterMs)
+      } else this.#fail(outcome.failure)
+      return
+    }
+    const { group, applied, result } = outcome
+    this.#observeApplied(group, applied)
+    if (result.type === 'deleted') this.#deleted++
+    this.#advance()
+  }
+
+  #observeApplied(group: GroupId, applied: number): void {
+    this.#applied.set(group, Math.max(applied, this.#applied.get(group) ?? 0))
+  }
+
+  #retryAfter(key: Uint8Array, deadline: number, waitMs: number): void {
+    this.#inFlight++
+    const cancel = this.#context.timers.after(waitMs, () => {
+      this.#retryTimers.delete(cancel)
+      this.#inFlight--
+      this.#delete(key, deadline)
+    })
+    this.#retryTimers.add(cancel)
+  }
+}
+
+function nothingDeleted(failed: Failure): Failure {
+  if (failed.code !== 'timeout') return failed
+  return failure(
+    'unavailable',
+    `nothing was deleted: ${failed.message} ${CODES.unavailable.advice}`
+  )
+}

@@ -1,0 +1,486 @@
+import { indexOfFirst } from '../../../base/platform/binary-search.ts'
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
+import type { Consistency } from '../../../base/protocol/request.ts'
+import {
+  type KeySpan,
+  prefixedSpan,
+  type ScanEntry,
+  type ScanPage
+} from '../../../base/protocol/scan.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
+import type {
+  CallOf,
+  CallOutcome,
+  CallResults,
+  MergedGroup,
+  MinApplied,
+  OnOutcome,
+  RequestOptions
+} from '../../routing/types.ts'
+import type { CallContext } from '../call-context.ts'
+
+/** The buffer size for all groups together. Pages in flight can double the memory use. */
+const PREFETCH_BYTES = 4 * 1024 * 1024
+const PAGE_BYTES_MIN = 8 * 1024
+const PAGE_BYTES_MAX = 256 * 1024
+/** The first pages are small, because many scans stop early. */
+const FIRST_PAGE_ENTRIES = 64
+const PAGE_GROWTH = 4
+/**
+ * Extra entries requested from each group beyond its share of the limit. A streaming scan needs
+ * few, because it can fetch the group's next page.
+ */
+const STREAM_SPARE_ENTRIES = 2
+
+/** With a higher limit, nearly every group has entries, so merging on the nodes saves little. */
+const MERGED_LIMIT_MAX = 256
+
+export const PAGES_IN_FLIGHT_MAX = 128
+/** Used when an overloaded node gives no retry time. */
+const OVERLOADED_RETRY_MS = 100
+
+export interface ScanQuery {
+  readonly groups: readonly GroupId[]
+  readonly span: KeySpan
+  readonly reverse: boolean
+  readonly keysOnly: boolean
+  /** The maximum number of entries; undefined for no limit. */
+  readonly limit: number | undefined
+  readonly consistency: Consistency
+  readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
+}
+
+/**
+ * One prefix of a scan with several prefixes. The scan reads the same key span under each prefix.
+ */
+export interface ScanPrefix {
+  readonly bytes: Uint8Array
+  readonly groups: readonly GroupId[]
+}
+
+export interface StreamQuery extends ScanQuery {
+  /**
+   * Prefixes to scan instead of `groups`. The span and the returned keys are relative to each
+   * prefix. Equal keys are returned in the order of this list.
+   */
+  readonly prefixes?: readonly ScanPrefix[] | undefined
+  /** As in ScanRequest. */
+  readonly marksLeases?: boolean
+}
+
+export interface StreamEntry extends ScanEntry {
+  readonly prefix?: ScanPrefix | undefined
+}
+
+export interface StreamOptions {
+  /** The timeout of each page request. */
+  readonly timeoutMs: number
+  /** The deadline of the whole scan, on the monotonic clock. */
+  readonly deadline?: number
+  readonly trace?: string
+}
+
+/** An empty batch marks the end of the scan. */
+export type ScanBatch =
+  | { readonly ok: true; readonly entries: readonly StreamEntry[] }
+  | { readonly ok: false; readonly failure: Failure }
+
+interface StreamSource {
+  readonly prefix: ScanPrefix | undefined
+  readonly group: GroupId
+  entries: readonly ScanEntry[]
+  rest: KeySpan | undefined
+  /** Set while a page request is in flight. */
+  cancel: Cancel | undefined
+  entriesMax: number
+}
+
+interface MergeSource {
+  /** The entries fetched so far, in scan order. */
+  readonly entries: readonly ScanEntry[]
+  /** The span that remains to be read; undefined at the end. */
+  readonly rest: KeySpan | undefined
+}
+
+/**
+ * How far the scan has read in all groups.
+ * - `at`: every group has been read up to `bound`.
+ * - `end`: every group has been read completely.
+ * - `stuck`: not known yet, because a reverse scan without an end key awaits its first pages.
+ */
+type Frontier =
+  | { readonly type: 'end' | 'stuck' }
+  | { readonly type: 'at'; readonly bound: Uint8Array }
+
+type ScanKind = 'scan' | 'merged-scan'
+
+interface PageContext<Kind extends ScanKind> extends Pick<CallContext, 'clock' | 'timers'> {
+  readonly call: (scan: CallOf<Kind>, options: RequestOptions, done: OnOutcome<Kind>) => Cancel
+}
+
+export interface ScanContext extends PageContext<'scan'> {
+  /** Lets nodes merge the first pages of short scans. */
+  readonly merging?:
+    | (PageContext<'merged-scan'> & Pick<RequestRouter, 'mergeableGroups'>)
+    | undefined
+}
+
+interface PageOptions {
+  readonly deadline: number
+  readonly trace?: string | undefined
+}
+
+export function pageBytesOf(groups: number): number {
+  const share = Math.floor(PREFETCH_BYTES / Math.max(1, groups))
+  return Math.min(PAGE_BYTES_MAX, Math.max(PAGE_BYTES_MIN, share))
+}
+
+/**
+ * How many entries to request from each group so that one round probably yields the first `limit`
+ * entries. Keys are hashed, so the mean plus four standard deviations is almost always enough.
+ */
+export function entriesFor(limit: number, groups: number, spare = 8): number {
+  const share = limit / Math.max(1, groups)
+  const maximum = Math.ceil(share + 4 * Math.sqrt(share)) + spare
+  return Math.min(SCAN_ENTRIES_MAX, limit, maximum)
+}
+
+/**
+ * How many of the first `limit` entries a fraction of the groups has at most, in 999 of 1,000
+ * scans.
+ */
+function entriesOfPart(limit: number, fraction: number): number {
+  const mean = limit * fraction
+  return Math.min(limit, Math.ceil(mean + 3 * Math.sqrt(mean * (1 - fraction))) + 1)
+}
+
+/** Merges the keys of all groups in order, prefetching at most one page per group. */
+export class ScanStream {
+  readonly #context: ScanContext
+  readonly #query: StreamQuery
+  readonly #options: StreamOptions
+  readonly #sources: readonly StreamSource[]
+  readonly #pageBytes: number
+  /** The sets of groups whose first pages are yet to be requested from one node, merged. */
+  readonly #sets: (readonly MergedGroup[])[]
+  #remaining: number
+  #inFlight = 0
+  #pagesReceived = 0
+  #failure: Failure | undefined
+  /** The highest applied index read from each group. */
+  readonly observed = new Map<GroupId, number>()
+  #onBatch: ((batch: ScanBatch) => void) | undefined
+  #isDone = false
+
+  constructor(context: ScanContext, query: StreamQuery, options: StreamOptions) {
+    const { span, limit, prefixes = [undefined] } = query
+    const groups = prefixes.flatMap((prefix) =>
+      (prefix ?? query).groups.map((group) => ({ prefix, group }))
+    )
+    this.#context = context
+    this.#query = query
+    this.#options = options
+    this.#remaining = limit ?? Number.POSITIVE_INFINITY
+    this.#pageBytes = pageBytesOf(groups.length)
+    const entriesMax =
+      limit === undefined
+        ? FIRST_PAGE_ENTRIES
+        : entriesFor(limit, groups.length, STREAM_SPARE_ENTRIES)
+    this.#sources = groups.map(({ prefix, group }) => {
+      return { prefix, group, entries: [], rest: span, cancel: undefined, entriesMax }
+    })
+    const isShort = limit !== undefined && limit <= MERGED_LIMIT_MAX
+    const mayMerge = isShort && query.prefixes === undefined && groups.length > 1
+    this.#sets = (mayMerge && context.merging?.mergeableGroups(query)) || []
+  }
+
+  /** Passes the next batch to `done`. Do not call it again before that batch has arrived. */
+  next(done: (batch: ScanBatch) => void): void {
+    this.#onBatch = done
+    this.#advance()
+  }
+
+  stop(): void {
+    this.#isDone = true
+    for (const source of this.#sources) {
+      source.cancel?.()
+      source.cancel = undefined
+      source.entries = []
+    }
+  }
+
+  #advance(): void {
+    const entries = this.#isDone ? [] : this.#take()
+    const isDone = this.#isDone
+    if (!isDone) this.#prefetch()
+    if (this.#onBatch === undefined) return
+    if (entries.length > 0) this.#deliver({ ok: true, entries })
+    else if (this.#failure !== undefined) this.#deliver({ ok: false, failure: this.#failure })
+    else if (this.#isDone) this.#deliver({ ok: true, entries: [] })
+  }
+
+  #deliver(batch: ScanBatch): void {
+    const done = this.#onBatch
+    this.#onBatch = undefined
+    done?.(batch)
+  }
+
+  /**
+   * Removes and returns the buffered entries up to the key that all groups have reached. Returns no
+   * entries if no call of `next` is pending.
+   */
+  #take(): readonly ScanEntry[] {
+    if (this.#onBatch === undefined) return []
+    const { reverse } = this.#query
+    const frontier = frontierOf(this.#sources, reverse)
+    if (frontier.type === 'stuck') return []
+    const bound = frontier.type === 'at' ? frontier.bound : undefined
+    const all: ScanEntry[] = []
+    for (const source of this.#sources) {
+      const count = countBefore(source.entries, bound, reverse)
+      if (count === 0) continue
+      for (const entry of source.entries.slice(0, count)) all.push(entry)
+      source.entries = source.entries.slice(count)
+    }
+    const merged = sortEntries(all, reverse).slice(0, this.#remaining)
+    this.#remaining -= merged.length
+    if (this.#remaining === 0 || frontier.type === 'end') this.stop()
+    return merged
+  }
+
+  #prefetch(): void {
+    if (this.#failure !== undefined) return
+    const { merging } = this.#context
+    while (merging !== undefined && this.#sets.length > 0) {
+      if (this.#isDone || this.#inFlight >= PAGES_IN_FLIGHT_MAX) return
+      this.#fetchMerged(merging, this.#sets.pop() as readonly MergedGroup[])
+    }
+    let expected = 0
+    for (const { entries, cancel, entriesMax } of this.#sources) {
+      expected += entries.length + (cancel === undefined ? 0 : entriesMax)
+    }
+    const isEnough = expected >= this.#remaining
+    const { reverse } = this.#query
+    const frontier = frontierOf(this.#sources, reverse)
+    for (const source of this.#sources) {
+      if (this.#isDone || this.#inFlight >= PAGES_IN_FLIGHT_MAX) return
+      if (source.rest === undefined || source.cancel !== undefined) continue
+      // With enough entries buffered or requested, fetch only from the groups that are furthest
+      // behind.
+      const isNeeded = isEnough
+        ? isAt(boundOf(source.rest, reverse), frontier)
+        : bytesOf(source.entries) < this.#pageBytes
+      if (!isNeeded) continue
+      this.#fetchPage(source, source.rest, this.#deadline())
+    }
+  }
+
+  #deadline(): number {
+    const { timeoutMs, deadline = Number.POSITIVE_INFINITY } = this.#options
+    return Math.min(deadline, this.#context.clock.monotonic() + timeoutMs)
+  }
+
+  #fetchPage(source: StreamSource, rest: KeySpan, deadline: number): void {
+    const { reverse, keysOnly, marksLeases, consistency, minApplied } = this.#query
+    const { prefix, group, entriesMax } = source
+    const { start, end } = prefix === undefined ? rest : prefixedSpan(prefix.bytes, rest)
+    const bytesMax = this.#pageBytes
+    const scan = { start, end, reverse, keysOnly, marksLeases, entriesMax, bytesMax }
+    const session = minApplied === undefined ? {} : { minApplied }
+    // Batch only the requests for first pages. Later pages are large, so each should be delivered
+    // as soon as it is ready.
+    const batch = rest === this.#query.span && this.#sources.length > 1 ? this : undefined
+    const operation = { kind: 'scan', group, scan, batch, consistency, ...session } as const
+    const { trace } = this.#options
+    let hasCompleted = false
+    this.#inFlight++
+    source.cancel = () => {}
+    const cancel = fetchPage(this.#context, operation, { deadline, trace }, (outcome) => {
+      hasCompleted = true
+      this.#inFlight--
+      source.cancel = undefined
+      if (!this.#isDone) this.#onOutcome(source, rest, outcome)
+    })
+    if (!hasCompleted) source.cancel = cancel
+  }
+
+  /** Fetches the first pages of `groups`. A group that the node does not serve is fetched alone. */
+  #fetchMerged(context: PageContext<'merged-scan'>, groups: readonly MergedGroup[]): void {
+    const { span, reverse, keysOnly, marksLeases, consistency } = this.#query
+    const byGroup = new Map(this.#sources.map((source) => [source.group, source]))
+    const sources = groups.map(({ group }) => byGroup.get(group) as StreamSource)
+    const { length } = this.#sources
+    const entriesMax = entriesOfPart(this.#remaining, groups.length / length)
+    const share = Math.min(entriesMax, entriesFor(this.#remaining, length, STREAM_SPARE_ENTRIES))
+    const scan = { ...span, reverse, keysOnly, marksLeases, entriesMax, bytesMax: this.#pageBytes }
+    const operation = { kind: 'merged-scan', groups, scan, share, consistency } as const
+    const options = { deadline: this.#deadline(), trace: this.#options.trace }
+    let cancel: Cancel | undefined
+    const cancelOnce = (): void => {
+      cancel?.()
+      cancel = undefined
+    }
+    this.#inFlight += sources.length
+    for (const source of sources) source.cancel = cancelOnce
+    cancel = fetchPage<'merged-scan'>(context, operation, options, (outcome) => {
+      this.#inFlight -= sources.length
+      for (const source of sources) source.cancel = undefined
+      if (this.#isDone) return
+      if (!outcome.ok) this.#fail(outcome.failure)
+      else {
+        for (const [i, page] of outcome.pages.entries()) {
+          if (page !== undefined) this.#addPage(sources[i] as StreamSource, span, page)
+        }
+      }
+      this.#onPages()
+    })
+  }
+
+  #onOutcome(source: StreamSource, rest: KeySpan, outcome: CallOutcome<'scan'>): void {
+    if (outcome.ok) this.#addPage(source, rest, outcome)
+    else this.#fail(outcome.failure)
+    this.#onPages()
+  }
+
+  #addPage(
+    source: StreamSource,
+    rest: KeySpan,
+    { page, group, applied }: CallResults['scan']
+  ): void {
+    const { entries, next } = withoutPrefix(page, source.prefix)
+    this.observed.set(group, Math.max(applied, this.observed.get(group) ?? 0))
+    source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
+    source.rest = restAfter(rest, next, this.#query.reverse)
+    source.entriesMax = Math.min(SCAN_ENTRIES_MAX, source.entriesMax * PAGE_GROWTH)
+    this.#pagesReceived++
+  }
+
+  #onPages(): void {
+    // Wait for the first pages still in flight: no entry can be returned before all have arrived.
+    const awaited = this.#sources.length - this.#pagesReceived
+    if (this.#isDone || awaited <= 0 || awaited !== this.#inFlight) this.#advance()
+  }
+
+  #fail(failed: Failure): void {
+    this.#failure ??= failed
+    this.stop()
+  }
+}
+
+function withoutPrefix(page: ScanPage, prefix: ScanPrefix | undefined): ScanPage {
+  if (prefix === undefined) return page
+  const { length } = prefix.bytes
+  const entries = page.entries.map(
+    (entry): StreamEntry => ({ ...entry, key: entry.key.subarray(length), prefix })
+  )
+  return { entries, next: page.next?.subarray(length) }
+}
+
+function isAt(bound: Uint8Array | undefined, frontier: Frontier): boolean {
+  if (frontier.type !== 'at') return bound === undefined
+  return bound !== undefined && equalBytes(bound, frontier.bound)
+}
+
+function bytesOf(entries: readonly ScanEntry[]): number {
+  let bytes = 0
+  for (const { key, value } of entries) bytes += key.length + value.length
+  return bytes
+}
+
+/**
+ * The bound at which the scan of `rest` begins. Undefined for a reverse scan without an upper
+ * bound.
+ */
+export function boundOf(rest: KeySpan, reverse: boolean): Uint8Array | undefined {
+  return reverse ? rest.end : rest.start
+}
+
+function isBefore(key: Uint8Array, bound: Uint8Array, reverse: boolean): boolean {
+  return reverse ? compareBytes(key, bound) >= 0 : compareBytes(key, bound) < 0
+}
+
+export function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Frontier {
+  let least: Uint8Array | undefined
+  for (const { rest } of sources) {
+    if (rest === undefined) continue
+    const bound = boundOf(rest, reverse)
+    if (bound === undefined) return { type: 'stuck' }
+    if (least === undefined || isFurther(least, bound, reverse)) least = bound
+  }
+  return least === undefined ? { type: 'end' } : { type: 'at', bound: least }
+}
+
+function isFurther(one: Uint8Array, other: Uint8Array, reverse: boolean): boolean {
+  const order = compareBytes(one, other)
+  return reverse ? order < 0 : order > 0
+}
+
+/** Counts the entries before `bound` in scan order. Without a `bound`, counts all entries. */
+export function countBefore(
+  entries: readonly ScanEntry[],
+  bound: Uint8Array | undefined,
+  reverse: boolean
+): number {
+  if (bound === undefined) return entries.length
+  return indexOfFirst(entries, ({ key }) => !isBefore(key, bound, reverse))
+}
+
+export function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
+  const sign = reverse ? -1 : 1
+  return entries.sort((a, b) => sign * compareBytes(a.key, b.key))
+}
+
+export function restAfter(
+  span: KeySpan,
+  next: Uint8Array | undefined,
+  reverse: boolean
+): KeySpan | undefined {
+  if (next === undefined) return undefined
+  return reverse ? { start: span.start, end: next } : { start: next, end: span.end }
+}
+
+/**
+ * Fetches one page of one group, retrying after `overloaded` until the deadline. `done` is not
+ * called after cancellation.
+ */
+export function fetchPage<Kind extends ScanKind = 'scan'>(
+  context: PageContext<Kind>,
+  operation: CallOf<Kind>,
+  { deadline, trace }: PageOptions,
+  done: OnOutcome<Kind>
+): Cancel {
+  let cancel: Cancel = () => {}
+  let isDone = false
+  const end: OnOutcome<Kind> = (outcome) => {
+    if (isDone) return
+    isDone = true
+    done(outcome)
+  }
+  const call = (): void => {
+    const timeoutMs = Math.max(1, deadline - context.clock.monotonic())
+    const options = { timeoutMs, ...(trace === undefined ? {} : { trace }) }
+    let hasCompleted = false
+    const cancelCall = context.call(operation, options, (outcome) => {
+      hasCompleted = true
+      const waitMs = retryAfter(outcome)
+      const isLate = waitMs === undefined || context.clock.monotonic() + waitMs >= deadline
+      if (isDone || isLate) end(outcome)
+      else cancel = context.timers.after(waitMs, call)
+    })
+    if (!hasCompleted) cancel = cancelCall
+  }
+  call()
+  return () => {
+    isDone = true
+    cancel()
+  }
+}
+
+function retryAfter(outcome: CallOutcome<ScanKind>): number | undefined {
+  if (outcome.ok || outcome.failure.code !== 'overloaded') return undefined
+  return outcome.failure.retryAfterMs ?? OVERLOADED_RETRY_MS
+}

@@ -1,0 +1,507 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { LOCK_SETS_SINCE } from '../../../base/protocol/formats.ts'
+import type { IdempotentTransaction } from '../../../base/protocol/idempotency.ts'
+import { type AbortCode, abortCodeOf } from '../../../base/protocol/result.ts'
+import { keysOfWork, type Work } from '../../../base/protocol/transaction.ts'
+import { type BackOffPolicy, backOff } from '../../routing/retry.ts'
+import type {
+  AbortCause,
+  CallFailure,
+  CallKind,
+  CallOf,
+  CallOutcome,
+  OnOutcome,
+  RequestOptions,
+  Transacted
+} from '../../routing/types.ts'
+import type { CallContext } from '../call-context.ts'
+import { type Caller, QueuedCall } from '../queued-call.ts'
+import { handOver } from './hand-over.ts'
+import type { KeyModes, QueueSlot } from './key-queues.ts'
+import { LoggedLocks } from './logged-locks.ts'
+import { type GroupSpan, type LockNeeds, TransactionLocks } from './transaction-locks.ts'
+import { keyModesOf, nameOfKey, type ReadKey, sharedModes } from './transaction-steps.ts'
+
+/** Called without an error when the transaction may proceed. */
+export type OnReady = (error: Failure | undefined) => void
+
+const BACK_OFF: BackOffPolicy = { firstMs: 5, maxMs: 500, jitter: 'full' }
+/**
+ * From this attempt on, groups are prepared sequentially. That is slower, but one of several
+ * conflicting transactions always commits.
+ */
+const IN_ORDER_FROM = 3
+/** After this many conflicts, a transaction locks its keys. */
+const PESSIMISTIC_AFTER = 3
+/** After this share of the timeout, one conflict is enough. */
+const PESSIMISTIC_SHARE = 1 / 8
+/** A retry needs this much time left to commit; with less, its outcome would likely be unknown. */
+const COMMIT_MS_MIN = 50
+/**
+ * A transaction holds its locks and its place in the key queues for twice as long as its last
+ * attempt took, within these bounds. There is a limit because its callback may be waiting for
+ * another transaction on the same keys. The maximum is below the default timeout of a write.
+ */
+const HOLD_MS = { min: 2_000, max: 4_000 }
+const NO_MODES: KeyModes = new Map()
+
+/** Reported instead of sending a commit that would probably fail on another transaction's locks. */
+const ABORTED_BY_LOCK: Transacted = {
+  ok: true,
+  kind: 'transact',
+  id: { session: '0'.repeat(32), seq: 0, anchor: 0 },
+  decision: { type: 'aborted', why: 'guarded' },
+  groups: []
+}
+
+const ABORT_TEXTS: Readonly<Record<AbortCode, string>> = {
+  moved: 'its keys were changed concurrently',
+  blocked: 'another transaction was using its keys',
+  guarded: 'another transaction had locked its keys',
+  ended: 'the commit took too long or lost its coordinator',
+  overloaded: 'a partition was overloaded',
+  fenced: 'a required lock was not held',
+  lease_full: 'a lock had too many leased keys',
+  not_a_number: 'an incremented value was not a number',
+  out_of_bounds: 'a counter would have crossed a bound',
+  absent: 'a required key did not exist'
+}
+
+type Commit = Work & { readonly idempotent?: IdempotentTransaction | undefined }
+
+interface Pause {
+  readonly stop: Cancel
+  readonly onReady: OnReady
+}
+
+interface QueueEntry {
+  readonly modes: KeyModes
+  readonly slot: QueueSlot
+}
+
+/** The deadline, back-off and queueing shared by all attempts of one transaction. */
+export class TransactionRetries {
+  readonly context: CallContext
+  readonly options: RequestOptions
+  #deadline: number
+  readonly #calls = new Set<Pick<QueuedCall<CallKind>, 'isInFlight' | 'cancel'>>()
+  #pause: Pause | undefined
+  #queueEntry: QueueEntry | undefined
+  #locks: LoggedLocks | undefined
+  /** Defined from the first attempt that takes lock sets. All later attempts take them too. */
+  #lockSets: TransactionLocks | undefined
+  /** The ranges that the current attempt has begun to scan. */
+  #scanned: GroupSpan[] = []
+  #attemptAt: number
+  #holdMs: number = HOLD_MS.min
+  #stopHoldTimer: Cancel = () => {}
+  #isCancelled = false
+  #isDone = false
+  #commitsSent = 0
+  #aborts = 0
+  /** Aborts caused by other transactions or writes. */
+  #conflicts = 0
+  /** The back-off exponent; reset when another pessimistic lock is acquired. */
+  #backOffs = 0
+  #lastAbort: AbortCode | undefined
+
+  constructor(context: CallContext, options: RequestOptions) {
+    this.context = context
+    this.options = options
+    this.#attemptAt = context.clock.monotonic()
+    this.#deadline = this.#attemptAt + options.timeoutMs
+  }
+
+  get remainingMs(): number {
+    return this.#deadline - this.context.clock.monotonic()
+  }
+
+  /** Moves the deadline, for time that should not count towards it. */
+  extend(ms: number): void {
+    this.#deadline += ms
+  }
+
+  /** Keeps the current locks for longer. Requires: the attempt waits for no other transaction. */
+  holdLocks(ms: number): void {
+    if (this.isLocked) this.#startHoldTimer(ms)
+  }
+
+  get isDone(): boolean {
+    return this.#isDone
+  }
+
+  get isLocked(): boolean {
+    return this.#lockSets?.priority !== undefined
+  }
+
+  /** The round trip to the nearest leader of its locks; 0 without locks. */
+  get lockRoundTripMs(): number {
+    return this.isLocked ? (this.#lockSets?.roundTripMs ?? 0) : 0
+  }
+
+  /** Whether there is no time for further optimistic attempts. */
+  get isLate(): boolean {
+    return this.remainingMs < this.options.timeoutMs * (1 - PESSIMISTIC_SHARE)
+  }
+
+  /** Whether the cluster can lock any number of keys and ranges. */
+  get hasLockSets(): boolean {
+    return (this.context.view?.map.clusterVersion ?? 0) >= LOCK_SETS_SINCE
+  }
+
+  /** Call before reading. An attempt that holds locks first locks the keys that are new to it. */
+  beforeRead(keys: readonly Uint8Array[], proceed: () => void): void {
+    if (this.isLocked) this.#lockSets?.extend({ modes: sharedModes(keys), spans: [] }, proceed)
+    else proceed()
+  }
+
+  /** Like `beforeRead`. If the next attempt takes locks, it begins with these ranges. */
+  beforeScan(spans: readonly GroupSpan[], proceed: () => void): void {
+    for (const span of spans) this.#scanned.push(span)
+    if (this.isLocked) this.#lockSets?.extend({ modes: NO_MODES, spans }, proceed)
+    else proceed()
+  }
+
+  /** The calls of a lock holder must not queue behind those that wait for its locks. */
+  get #caller(): Caller {
+    if (!this.isLocked) return this
+    const { call, clock, timers, random, holderLimiter: limiter } = this.context
+    const [remainingMs, isDone] = [() => this.remainingMs, () => this.#isDone]
+    return {
+      context: { call, clock, timers, random, limiter },
+      options: { ...this.options, admitted: true },
+      get remainingMs() {
+        return remainingMs()
+      },
+      get isDone() {
+        return isDone()
+      }
+    }
+  }
+
+  call<Kind extends CallKind>(operation: CallOf<Kind>, done: OnOutcome<Kind>): Cancel {
+    const error = this.#stopReason()
+    if (error !== undefined) {
+      done({ ok: false, failure: error })
+      return () => {}
+    }
+    const call = new QueuedCall(this.#caller, operation, (outcome) => {
+      this.#calls.delete(call)
+      done(this.#explainTimeout(outcome))
+    })
+    this.#calls.add(call)
+    call.start()
+    return () => {
+      if (this.#calls.has(call)) call.cancel()
+    }
+  }
+
+  #stopReason(): Failure | undefined {
+    if (this.#isCancelled) return failure('timeout', 'the call was cancelled')
+    if (this.remainingMs > 0) return undefined
+    return this.#lastAbort === undefined
+      ? failure('timeout', this.#timeoutText)
+      : this.#contention(this.#lastAbort)
+  }
+
+  /** Reports a timeout as `contention` if earlier attempts were aborted. */
+  #explainTimeout<Kind extends CallKind>(outcome: CallOutcome<Kind>): CallOutcome<Kind> {
+    const why = this.#lastAbort
+    if (outcome.ok || why === undefined || this.#isCancelled) return outcome
+    if (outcome.failure.code !== 'timeout') return outcome
+    return { ok: false, failure: this.#contention(why) }
+  }
+
+  /** Only an idempotent commit can find a stored result. */
+  transact(
+    commit: Commit & { idempotent?: never },
+    done: (outcome: Transacted | CallFailure) => void
+  ): void
+  transact(commit: Commit, done: OnOutcome<'transact'>): void
+  transact(commit: Commit, onOutcome: (outcome: never) => void): void {
+    const done = onOutcome as OnOutcome<'transact'>
+    if (!this.isLocked) {
+      this.#commit(commit, done)
+      return
+    }
+    const checked = commit.checks.filter((check) => check.type !== 'lock' && check.type !== 'range')
+    const modes = keyModesOf(keysOf(checked), keysOf(commit.writes))
+    this.#lockSets?.extend({ modes, spans: [] }, () => this.#commit(commit, done))
+  }
+
+  #commit({ checks, writes, idempotent }: Commit, done: OnOutcome<'transact'>): void {
+    if (this.#lastAbort !== undefined && !this.#isCancelled && this.remainingMs < COMMIT_MS_MIN) {
+      done({ ok: false, failure: this.#contention(this.#lastAbort) })
+      return
+    }
+    const hasTakenLocks = this.#locks !== undefined || this.#lockSets !== undefined
+    if (!hasTakenLocks && this.#isContended({ checks, writes })) {
+      done(ABORTED_BY_LOCK)
+      return
+    }
+    // A priority ends the locks in the commit's groups, so a mere check of fences must have none.
+    const usesKeys = writes.length > 0 || checks.some(({ type }) => type !== 'lock')
+    const priority = usesKeys ? this.#lockSets?.priority : undefined
+    const inOrder = ++this.#commitsSent >= IN_ORDER_FROM && priority === undefined
+    if (inOrder) probe('operations: a transaction prepares its groups in order')
+    const idempotency = idempotent === undefined ? {} : { idempotent }
+    const lockChecks = this.#locks?.checksFor({ checks, writes }) ?? []
+    const all = lockChecks.length === 0 ? checks : [...lockChecks, ...checks]
+    const slot = this.#uncontendedSlot
+    const passOn = slot && handOver(this.context, slot, writes)
+    const more = priority === undefined ? idempotency : { ...idempotency, priority }
+    this.call({ kind: 'transact', checks: all, writes, inOrder, ...more }, (outcome) => {
+      passOn?.(outcome)
+      const isDecided = outcome.ok && outcome.kind === 'transact'
+      if (isDecided && outcome.decision.type === 'committed') {
+        this.#locks?.markReleased(lockChecks)
+        if (priority !== undefined) this.#lockSets?.onCommitted(outcome.groups)
+      }
+      // A transaction without writes changes nothing, so its outcome is never unknown.
+      const isUnknown = !outcome.ok && outcome.failure.outcome === 'unknown'
+      const isReadOnly = isUnknown && writes.length === 0 && idempotent === undefined
+      if (isReadOnly) done({ ok: false, failure: failure('timeout', outcome.failure.message) })
+      else done(outcome)
+    })
+  }
+
+  /**
+   * Returns what the previous transaction in the key's queue wrote, which saves a strong read.
+   * Returns undefined if the key must be read.
+   */
+  takeHandedOver(key: Uint8Array): ReadKey | undefined {
+    const slot = this.#uncontendedSlot
+    if (slot === undefined) return undefined
+    const name = nameOfKey(key)
+    if (!this.#queueEntry?.modes.has(name)) return undefined
+    const write = this.context.keyQueues.takeLastWrite(name, slot)
+    return write && { key, record: write.record, group: write.group, applied: write.applied }
+  }
+
+  /**
+   * The transaction's slot in the key queues. Undefined after an abort, which suggests that other
+   * clients write the keys too, so values passed between local transactions would be outdated.
+   */
+  get #uncontendedSlot(): QueueSlot | undefined {
+    return this.#aborts === 0 ? this.#queueEntry?.slot : undefined
+  }
+
+  #isContended(work: Work): boolean {
+    const names = (): readonly string[] => keysOfWork(work).map(nameOfKey)
+    const { clock, contendedKeys } = this.context
+    return contendedKeys.hasAny(names, clock.monotonic())
+  }
+
+  /** Prepares the next attempt. With `mustLock`, that attempt takes locks in any case. */
+  retry(cause: AbortCause, modes: KeyModes, proceed: OnReady, mustLock = false): void {
+    const why = abortCodeOf(cause)
+    const { clock, random } = this.context
+    const now = clock.monotonic()
+    const resumeAt = now + backOff(this.#backOffs++, random, BACK_OFF)
+    const spans = this.#scanned.splice(0)
+    this.#holdMs = Math.min(HOLD_MS.max, Math.max(HOLD_MS.min, 2 * (now - this.#attemptAt)))
+    this.#lastAbort = why
+    this.#aborts++
+    if (isConflict(why)) this.#conflicts++
+    this.#lockSets?.release()
+    if (resumeAt >= this.#deadline) {
+      this.releaseKeys()
+      proceed(this.#contention(why))
+      return
+    }
+    const onReady: OnReady = (error) => {
+      this.#attemptAt = clock.monotonic()
+      proceed(error)
+    }
+    const afterBackOff = this.#notBefore(resumeAt, onReady)
+    const isStuck = this.#locks !== undefined || this.#conflicts >= PESSIMISTIC_AFTER || this.isLate
+    const needsLocks = mustLock || why === 'guarded' || (isConflict(why) && isStuck)
+    const next: OnReady = (error) => {
+      if (error !== undefined || (!needsLocks && this.#lockSets === undefined)) afterBackOff(error)
+      else if (this.hasLockSets) this.#takeLockSets({ modes, spans }, resumeAt, onReady)
+      else this.#lockKeys(modes, { onReady, afterBackOff })
+    }
+    // Do not queue again while holding locks: a transaction ahead may be waiting for those locks.
+    if (this.#locks?.cover(modes)) next(undefined)
+    // Join the key queues before the back-off, so that transactions retry in the order in which
+    // they were aborted.
+    else this.acquireKeys(modes, next)
+  }
+
+  #notBefore(resumeAt: number, onReady: OnReady): OnReady {
+    return (error) => {
+      const waitMs = resumeAt - this.context.clock.monotonic()
+      if (error !== undefined || waitMs <= 0) onReady(error)
+      else this.#wait(waitMs, () => this.#stopReason(), onReady)
+    }
+  }
+
+  /**
+   * The first attempt with locks needs no back-off. A later one backs off before it takes them, so
+   * that writers need not wait meanwhile. If locking fails, the attempt runs without locks.
+   */
+  #takeLockSets(needs: LockNeeds, resumeAt: number, onReady: OnReady): void {
+    const isFirst = this.#lockSets === undefined
+    const partitions = this.context.view?.map.settings.partitions ?? 1
+    const lockSets = this.#lockSets ?? new TransactionLocks(this, partitions)
+    this.#lockSets = lockSets
+    // The cluster may have been upgraded since the last attempt.
+    this.#locks?.release()
+    this.#locks = undefined
+    const acquire: OnReady = (error) => {
+      if (error !== undefined) return onReady(error)
+      probe('operations: a transaction takes lock sets')
+      this.#wait(this.remainingMs, () => this.#contention('guarded'), onReady)
+      lockSets.acquire(needs, (isHeld) => {
+        if (isHeld) this.#startHoldTimer()
+        if (isFirst) this.#backOffs = 0
+        this.#resume(this.#stopReason())
+      })
+    }
+    this.#notBefore(isFirst ? 0 : resumeAt, acquire)(undefined)
+  }
+
+  /**
+   * Tries to acquire pessimistic locks. Calls `onReady` for an immediate retry if at least one new
+   * lock was acquired, and otherwise `afterBackOff`.
+   */
+  #lockKeys(
+    modes: KeyModes,
+    { onReady, afterBackOff }: { readonly onReady: OnReady; readonly afterBackOff: OnReady }
+  ): void {
+    const { remainingMs, context } = this
+    if (this.#locks?.cover(modes) !== true) {
+      probe('operations: a transaction locks its keys')
+      this.#locks?.release()
+      this.#locks = new LoggedLocks(context, modes)
+    }
+    let hasProgressed = false
+    this.#wait(
+      remainingMs,
+      () => this.#contention('guarded'),
+      (error) => (hasProgressed ? onReady(error) : afterBackOff(error))
+    )
+    this.#locks.acquireMore({ ...this.options, timeoutMs: remainingMs }, (hasMore) => {
+      hasProgressed = hasMore
+      if (hasMore) {
+        this.#backOffs = 0
+        this.#startHoldTimer()
+      }
+      this.#resume(undefined)
+    })
+  }
+
+  mustQueue(getModes: () => KeyModes): boolean {
+    const { keyQueues } = this.context
+    return keyQueues.size > 0 && !keyQueues.areFree(getModes())
+  }
+
+  /**
+   * Reserves the keys, waiting for conflicting transactions of this client. The keys are released
+   * by `end`, by `releaseKeys`, or by a later `acquireKeys` that needs more keys.
+   */
+  acquireKeys(modes: KeyModes, onReady: OnReady): void {
+    const error = this.#stopReason()
+    if (error !== undefined || this.#holds(modes)) {
+      onReady(error)
+      return
+    }
+    this.releaseKeys()
+    const slot = this.context.keyQueues.acquire(modes, () => {
+      this.#startHoldTimer()
+      this.#resume(undefined)
+    })
+    this.#queueEntry = { modes, slot }
+    if (slot.isGranted) {
+      this.#startHoldTimer()
+      onReady(undefined)
+      return
+    }
+    probe('operations: a transaction waits for others of the same client')
+    this.#lastAbort ??= 'blocked'
+    this.#wait(this.remainingMs, () => this.#contention('blocked'), onReady)
+  }
+
+  releaseKeys(): void {
+    this.#locks?.release()
+    this.#locks = undefined
+    this.#releaseQueueSlot()
+    this.#lockSets?.release()
+  }
+
+  #releaseQueueSlot(): void {
+    this.#stopHoldTimer()
+    this.#stopHoldTimer = () => {}
+    const held = this.#queueEntry
+    this.#queueEntry = undefined
+    held?.slot.release()
+  }
+
+  /** Releases the keys. Calls in flight continue, but are not retried. */
+  end(): void {
+    this.#isDone = true
+    this.releaseKeys()
+  }
+
+  /** Immediately cancels all pending calls and ends any wait in progress. */
+  cancel(): void {
+    this.#isCancelled = true
+    for (const call of [...this.#calls]) if (this.#calls.has(call)) call.cancel()
+    this.#resume(this.#stopReason())
+    this.releaseKeys()
+  }
+
+  #startHoldTimer(ms = this.#holdMs): void {
+    this.#stopHoldTimer()
+    this.#stopHoldTimer = this.context.timers.after(ms, () => {
+      probe('operations: a slow transaction releases its keys')
+      // If the transaction is waiting for a pessimistic lock, it keeps the locks that it has, and
+      // gives up only its place in this client's key queues.
+      if (this.#locks?.isWaiting || this.#lockSets?.isWaiting) this.#releaseQueueSlot()
+      else this.releaseKeys()
+    })
+  }
+
+  #holds(modes: KeyModes): boolean {
+    if (this.#queueEntry === undefined || !this.#queueEntry.slot.isGranted) return false
+    for (const [key, mode] of modes) {
+      const held = this.#queueEntry.modes.get(key)
+      if (held !== mode && held !== 'exclusive') return false
+    }
+    return true
+  }
+
+  #wait(ms: number, error: () => Failure | undefined, onReady: OnReady): void {
+    const stop = this.context.timers.after(Math.max(0, ms), () => this.#resume(error()))
+    this.#pause = { stop, onReady }
+  }
+
+  #resume(error: Failure | undefined): void {
+    const pause = this.#pause
+    this.#pause = undefined
+    pause?.stop()
+    pause?.onReady(error)
+  }
+
+  #contention(why: AbortCode): Failure {
+    probe('operations: a transaction fails with contention')
+    const times = this.#aborts === 1 ? 'once' : `${this.#aborts} times`
+    const history = this.#aborts === 0 ? 'could not start' : `was aborted ${times}`
+    const message = `the transaction ${history} (${ABORT_TEXTS[why]}), and ${this.#timeoutText}`
+    return failure('contention', `${message}. ${CODES.contention.advice}`)
+  }
+
+  get #timeoutText(): string {
+    return `the timeout of ${Math.round(this.options.timeoutMs)} ms has passed`
+  }
+}
+
+function isConflict(why: AbortCode): boolean {
+  return why === 'moved' || why === 'blocked' || why === 'guarded'
+}
+
+function keysOf(all: readonly { readonly key: Uint8Array }[]): readonly Uint8Array[] {
+  return all.map(({ key }) => key)
+}

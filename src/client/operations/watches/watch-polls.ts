@@ -1,0 +1,134 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import {
+  encodeWatchQuery,
+  LONG_HOLD_MS,
+  SHORT_HOLD_MS,
+  type WatchQuery
+} from '../../../base/protocol/watch.ts'
+import type { CallOutcome } from '../../routing/types.ts'
+import type { CallContext } from '../call-context.ts'
+
+/** A node may hold an idle poll for `holdMs`; the poll times out `graceMs` later. */
+export const POLL_TIMES = { holdMs: SHORT_HOLD_MS, graceMs: 3_000 }
+/**
+ * Once this many short polls to one node are in flight, further polls with `mayHoldLong` use
+ * LONG_HOLD_MS.
+ */
+const SHORT_POLLS_MAX = 8
+
+type Context = Pick<CallContext, 'call' | 'clock' | 'timers'>
+type Done = (outcome: CallOutcome<'watch'>) => void
+
+interface Poll extends WatchQuery {
+  readonly node: NodeId
+  /** Any one of the polled groups. */
+  readonly group: GroupId
+  readonly graceMs: number
+  /** Whether `holdMs` may be raised to LONG_HOLD_MS. */
+  readonly mayHoldLong: boolean
+  /** The watch needs its new positions soon, even if none of its keys change. */
+  readonly isUrgent?: boolean
+  /** Called whenever a heartbeat shows that the node still holds the poll. */
+  readonly onHeld: () => void
+}
+
+/** Calls `send` any number of times for `poll`, and `done` with the outcome for the watch. */
+export type PollSender = (poll: Poll, send: WatchPolls['send'], done: Done) => Cancel
+
+/** A `PollSender` for any request that returns changes. */
+export type Sender = <Request>(
+  request: Request,
+  send: (request: Request, done: Done) => Cancel,
+  done: Done
+) => Cancel
+
+export const sendOnce: Sender = (request, send, done) => send(request, done)
+
+interface NodePolls {
+  shortCount: number
+  readonly long: Map<Poll, Cancel>
+  stopHeartbeat: Cancel | undefined
+}
+
+/**
+ * Sends the polls of all watches of one client. Short polls reveal an unresponsive node quickly,
+ * but thousands of them would keep the node busy. Most polls of a client with many watches are
+ * therefore long, and one heartbeat per node checks that the node responds.
+ */
+export class WatchPolls {
+  readonly #context: Context
+  readonly #nodes = new Map<NodeId, NodePolls>()
+
+  constructor(context: Context) {
+    this.#context = context
+  }
+
+  /** `done` is called exactly once: possibly synchronously, and also after cancellation. */
+  send(poll: Poll, done: Done): Cancel {
+    const polls = this.#pollsOf(poll.node)
+    if (poll.mayHoldLong && polls.shortCount >= SHORT_POLLS_MAX) {
+      return this.#sendLong(polls, poll, done)
+    }
+    polls.shortCount++
+    return this.#call(poll, (outcome) => {
+      polls.shortCount--
+      done(outcome)
+    })
+  }
+
+  #pollsOf(node: NodeId): NodePolls {
+    const known = this.#nodes.get(node)
+    const polls = known ?? { shortCount: 0, long: new Map(), stopHeartbeat: undefined }
+    this.#nodes.set(node, polls)
+    return polls
+  }
+
+  #sendLong(polls: NodePolls, poll: Poll, done: Done): Cancel {
+    polls.long.set(poll, () => cancel())
+    if (polls.stopHeartbeat === undefined) this.#scheduleHeartbeat(polls, 0)
+    const cancel = this.#call({ ...poll, holdMs: LONG_HOLD_MS }, (outcome) => {
+      polls.long.delete(poll)
+      done(outcome)
+      if (polls.long.size > 0) return
+      polls.stopHeartbeat?.()
+      polls.stopHeartbeat = undefined
+    })
+    return cancel
+  }
+
+  /**
+   * Schedules a heartbeat: a short poll that watches no groups. If the heartbeat times out, fails
+   * all long polls to that node.
+   */
+  #scheduleHeartbeat(polls: NodePolls, delayMs: number): void {
+    const { clock, timers } = this.#context
+    let isStopped = false
+    let cancel: Cancel = timers.after(delayMs, () => {
+      const [poll] = polls.long.keys()
+      if (poll === undefined) return
+      const { holdMs, graceMs } = POLL_TIMES
+      const dueAt = clock.monotonic() + holdMs
+      cancel = this.#call({ ...poll, ...POLL_TIMES, positions: [] }, ({ ok }) => {
+        if (isStopped) return
+        const lateMs = clock.monotonic() - dueAt
+        this.#scheduleHeartbeat(polls, Math.max(0, -lateMs))
+        if (ok) for (const { onHeld } of polls.long.keys()) onHeld()
+        // Fail the long polls only if the heartbeat timed out. An early failure is a rejection, so
+        // the node is still responding.
+        if (ok || lateMs < graceMs / 2) return
+        for (const fail of [...polls.long.values()]) fail()
+      })
+    })
+    polls.stopHeartbeat = () => {
+      isStopped = true
+      cancel()
+    }
+  }
+
+  #call(poll: Poll, done: Done): Cancel {
+    const { node, group, holdMs, graceMs } = poll
+    const operation = { kind: 'watch', node, group, query: encodeWatchQuery(poll) } as const
+    return this.#context.call(operation, { timeoutMs: holdMs + graceMs, admitted: true }, done)
+  }
+}

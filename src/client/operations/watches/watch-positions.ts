@@ -1,0 +1,106 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { Rounds } from '../../../base/platform/rounds.ts'
+import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
+import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { CallOutcome } from '../../routing/types.ts'
+import type { CallContext } from '../call-context.ts'
+
+const READS_IN_FLIGHT_MAX = 64
+/** The maximum number of watches that start in one turn of the event loop. */
+const STARTS_PER_TURN = 32
+
+type Context = Pick<CallContext, 'call' | 'timers'>
+
+type Positions =
+  | { readonly ok: true; readonly byGroup: ReadonlyMap<GroupId, number> }
+  | { readonly ok: false; readonly failure: Failure }
+
+interface PositionQuery {
+  /** One group, or all groups in ascending order. */
+  readonly groups: readonly GroupId[]
+  readonly timeoutMs: number
+}
+
+interface Waiter {
+  readonly done: (positions: Positions) => void
+  stopTimer: Cancel
+  /** Set once the waiter's round has begun. */
+  endRound?: Cancel
+}
+
+/**
+ * Reads the positions from which new watches start. Watches of the same groups share a round of
+ * strong reads, because a watch must omit every write that was acknowledged before it was
+ * requested.
+ */
+export class PositionReader {
+  readonly #context: Context
+  readonly #starts: TurnLimiter
+  readonly #rounds = new Rounds<string, Waiter>()
+
+  constructor(context: Context) {
+    this.#context = context
+    this.#starts = new TurnLimiter(context.timers, STARTS_PER_TURN)
+  }
+
+  /** `done` may be called synchronously. It is not called after cancellation. */
+  read(query: PositionQuery, done: Waiter['done']): Cancel {
+    const { groups, timeoutMs } = query
+    const name = `${groups[0]} ${groups.length} ${timeoutMs}`
+    const waiter: Waiter = { done, stopTimer: () => {} }
+    const leave = (): void => {
+      waiter.stopTimer()
+      waiters.delete(waiter)
+      if (waiters.size === 0) waiter.endRound?.()
+    }
+    if (this.#rounds.waiting(name) !== undefined) {
+      waiter.stopTimer = this.#context.timers.after(timeoutMs, () => {
+        leave()
+        const message = `a watched partition did not respond within ${timeoutMs} ms`
+        done({ ok: false, failure: failure('timeout', message) })
+      })
+    }
+    const waiters = this.#rounds.join(name, waiter, (all, end) => this.#begin(query, all, end))
+    return leave
+  }
+
+  #begin({ groups, timeoutMs }: PositionQuery, waiters: Set<Waiter>, onEnd: () => void): void {
+    const cancels: Cancel[] = []
+    let hasEnded = false
+    const end = (): void => {
+      if (hasEnded) return
+      hasEnded = true
+      onEnd()
+      for (const cancel of cancels) cancel()
+    }
+    const byGroup = new Map<GroupId, number>()
+    const unread = groups.values()
+    const onOutcome = (outcome: CallOutcome<'position'>): void => {
+      if (hasEnded) return
+      if (outcome.ok) byGroup.set(outcome.group, outcome.position)
+      if (outcome.ok && byGroup.size < groups.length) readNext()
+      else {
+        end()
+        this.#deliver(waiters, outcome.ok ? { ok: true, byGroup } : outcome)
+      }
+    }
+    const readNext = (): void => {
+      const { value: group } = unread.next()
+      if (group === undefined || hasEnded) return
+      const options = { timeoutMs, queues: true }
+      cancels.push(this.#context.call({ kind: 'position', group }, options, onOutcome))
+    }
+    for (const waiter of waiters) waiter.endRound = end
+    for (let i = 0; i < READS_IN_FLIGHT_MAX; i++) readNext()
+  }
+
+  #deliver(waiters: Set<Waiter>, positions: Positions): void {
+    for (const waiter of waiters) {
+      waiter.stopTimer()
+      this.#starts.run(() => {
+        if (waiters.delete(waiter)) waiter.done(positions)
+      })
+    }
+  }
+}

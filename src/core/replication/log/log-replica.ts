@@ -1,0 +1,559 @@
+import { assert } from '../../../base/platform/assert.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { Placement } from '../../../base/protocol/cluster-map.ts'
+import { decodeCommand } from '../../../base/protocol/command.ts'
+import { type GroupId, groupName, type NodeId, type ReplicaId } from '../../../base/protocol/ids.ts'
+import type { LogChange } from '../../../base/protocol/log-change.ts'
+import type { Raft } from '../../raft/raft.ts'
+import type { Entry, Index, Input, Message, Ready, Term } from '../../raft/types.ts'
+import { StateDamaged } from '../../state/damage.ts'
+import type { AppliedEntry, LogState } from '../../state/log-state.ts'
+import type { ApplyResult } from '../../state/state-machine.ts'
+import type { NodeLog } from '../../storage/log/log.ts'
+import type { ReplicaObserver } from '../ports.ts'
+import { ApplyWaits } from '../reads/apply-waits.ts'
+import { Replica, type ReplicaDeps, type ReplicaLog, TRANSFER_WAIT_MS_MAX } from '../replica.ts'
+import { leaderCommand, type ReplyContent, type Responder, rejected, unknown } from '../replies.ts'
+import { mustDropAppend } from '../writes/disk-space.ts'
+import { LargeWrites } from '../writes/large-writes.ts'
+import type { Write } from '../writes/write.ts'
+import { GroupClock, type TrustedClock } from './group-clock.ts'
+import { Proposal, type Proposer } from './proposals.ts'
+import { ReplicaLocations } from './replica-locations.ts'
+import { type PersistBatch, UnsyncedBatches } from './unsynced-batches.ts'
+
+/** A proposal is submitted before the end of the turn once it reaches this size. */
+const ENTRY_BYTES_MAX = 512 * 1024
+/**
+ * A shared log collects commands while an entry is in flight, so that they share one sync and one
+ * round trip. If entries take longer than this to commit, waiting costs more than it saves.
+ */
+const BATCHING_COMMIT_MS_MAX = 25
+/** For this many ticks, the leader of a log that has split keeps campaigning in the new one. */
+const EAGER_TICKS = 10
+
+export type SnapshotReceived = Extract<Input, { readonly type: 'snapshot-received' }>
+
+export interface LogDeps extends ReplicaDeps {
+  readonly trusted: TrustedClock
+  readonly log: NodeLog
+  readonly observer: ReplicaObserver | undefined
+  /** Queues a message for the end of this turn. */
+  send(node: NodeId, group: GroupId, message: Message): void
+  /** Schedules `log.advance` for the end of this turn. */
+  markDirty(log: LogReplica): void
+  /** Syncs the node's log at the end of this turn, then calls `log.onPersisted`. */
+  persist(log: LogReplica, batch: PersistBatch): void
+  snapshotsNeeded(log: LogReplica, to: readonly ReplicaId[]): void
+  /** The local replica of the log `group`. */
+  getLog(group: GroupId): LogReplica | undefined
+  /** Whether a log that `log` may adopt is switching to a snapshot. */
+  awaitsSource(log: LogReplica): boolean
+  /** `replicas` are those that `entries` have advanced. */
+  onApplied(log: LogReplica, entries: readonly Entry[], replicas: Iterable<Replica>): void
+  onLogLeadershipChanged(log: LogReplica): void
+  /** `log` has released its partitions, adopted those of `source`, or split off `states`. */
+  onReleased(log: LogReplica): void
+  onAdopted(log: LogReplica, source: LogReplica): void
+  onSplit(log: LogReplica, states: LogState): void
+  onDamage(fault: StateDamaged): void
+}
+
+interface LogOptions {
+  readonly placement: Placement
+  readonly id: ReplicaId
+  readonly raft: Raft
+  readonly states: LogState
+  /** The log from which this one was split, and which hands over its replicas. */
+  readonly parent?: LogReplica | undefined
+}
+
+/**
+ * One replica of one Raft log: proposes the commands of its partitions, handles Raft's Ready and
+ * applies committed entries. All methods are synchronous; the host calls `advance` to end a turn.
+ */
+export class LogReplica implements ReplicaLog {
+  readonly group: GroupId
+  readonly id: ReplicaId
+  readonly raft: Raft
+  readonly locations: ReplicaLocations
+  readonly waits = new ApplyWaits()
+  readonly clock: GroupClock
+  readonly largeWrites: LargeWrites
+  states: LogState
+  /** Whether the host will call `advance` at the end of this turn. Only the host sets this. */
+  isDirty = false
+  /**
+   * The term in which an operator made this replica the leader. In that term it does not hand over
+   * to the preferred leader.
+   */
+  pinnedTerm: Term = 0
+  /** The index of the last entry with which this process saw the log split or adopt partitions. */
+  changedAt: Index = 0
+  /** How long the last proposal took until it was applied. */
+  commitMs = 0
+  /** A log from a split takes no part in Raft until its state is flushed, and `wake` is called. */
+  #isDormant = false
+  #eagerTicks = 0
+  readonly #deps: LogDeps
+  readonly #replicas = new Map<GroupId, Replica>()
+  #nextProposal: Proposal | undefined
+  /** Appended by this leader but not applied yet, in log order. */
+  readonly #proposals: Proposal[] = []
+  readonly #unsynced = new UnsyncedBatches()
+  #lastLeaderTerm: Term = 0
+  #hasSeenLeader = false
+  #leaderChangeAt = Number.NEGATIVE_INFINITY
+  #damage: string | undefined
+  #isStatePartial = false
+  #skippedIndex: Index = 0
+  #isInstalling = false
+  /** Committed entries wait here while a snapshot is being installed. */
+  #deferred: readonly Entry[] = []
+
+  constructor({ placement, id, raft, states, parent }: LogOptions, deps: LogDeps) {
+    this.group = placement.group
+    this.id = id
+    this.raft = raft
+    this.locations = new ReplicaLocations(raft, placement)
+    this.states = states
+    this.#deps = deps
+    this.clock = new GroupClock(deps.clock, deps.trusted, states.time)
+    this.largeWrites = new LargeWrites(this, deps.clock)
+    if (parent === undefined) this.#matchReplicas()
+    else {
+      this.#isDormant = true
+      this.#eagerTicks = parent.isLeader ? EAGER_TICKS : 0
+      this.#hasSeenLeader = parent.#hasSeenLeader
+      this.#takeReplicas(parent, states)
+    }
+  }
+
+  get isDormant(): boolean {
+    return this.#isDormant
+  }
+
+  /** Call once the node's log has a record of this replica. */
+  wake(): void {
+    this.#isDormant = false
+    this.#campaignEagerly()
+  }
+
+  /** The other members drop the first requests, if they have not flushed the split yet. */
+  #campaignEagerly(): void {
+    if (this.#eagerTicks === 0) return
+    this.#eagerTicks =
+      this.raft.leader === 0 && this.#damage === undefined ? this.#eagerTicks - 1 : 0
+    if (this.#eagerTicks > 0 && this.raft.status.role !== 'candidate') this.campaign()
+  }
+
+  get(group: GroupId): Replica | undefined {
+    return this.#replicas.get(group)
+  }
+
+  replicas(): Iterable<Replica> {
+    return this.#replicas.values()
+  }
+
+  get isStatePartial(): boolean {
+    return this.#isStatePartial
+  }
+
+  /** Whether this leader has applied all that earlier leaders have committed. */
+  get isCurrent(): boolean {
+    return this.isLeader && this.states.applied.term === this.raft.currentTerm
+  }
+
+  get clusterVersion(): number {
+    return this.#deps.clusterVersion()
+  }
+
+  get hasSeenLeader(): boolean {
+    return this.#hasSeenLeader
+  }
+
+  get damage(): string | undefined {
+    return this.#damage
+  }
+
+  /** The last committed entry that was not applied because the replica is damaged, or 0. */
+  get skippedIndex(): Index {
+    return this.#skippedIndex
+  }
+
+  /**
+   * Stops serving, leading and applying entries for good. The replica still votes and stores
+   * entries, because its log is intact and its group may need it for a majority.
+   */
+  markDamaged(reason: string): void {
+    this.#damage ??= reason
+    this.stepDown()
+  }
+
+  /** A damaged replica can lead in Raft, but only to hand over its log (see DamagedReplicas). */
+  get isLeader(): boolean {
+    return this.raft.isLeader && this.#damage === undefined
+  }
+
+  get leaderNode(): NodeId | undefined {
+    const { leader } = this.raft
+    const isUnusable = leader === 0 || (leader === this.id && this.#damage !== undefined)
+    return isUnusable ? undefined : this.nodeOf(leader)
+  }
+
+  nodeOf(replica: ReplicaId): NodeId | undefined {
+    return this.locations.nodeOf(replica)
+  }
+
+  tick(sendsHeartbeats = false): void {
+    if (this.#isDormant) return
+    this.#campaignEagerly()
+    this.raft.step({ type: 'tick', sendsHeartbeats, isPassive: this.#damage !== undefined })
+    this.#afterStep()
+  }
+
+  campaign(): void {
+    if (this.#isDormant) return
+    this.raft.step({ type: 'campaign' })
+    this.#deps.markDirty(this)
+  }
+
+  leaderGone(): void {
+    if (this.#isDormant) return
+    this.#leaderChangeAt = this.#deps.clock.monotonic()
+    this.raft.step({ type: 'leader-gone' })
+    this.#deps.markDirty(this)
+  }
+
+  stepDown(): void {
+    this.raft.step({ type: 'step-down' })
+    this.#deps.markDirty(this)
+  }
+
+  transfer(to: ReplicaId): void {
+    this.#proposeCommands()
+    if (this.mayServe) this.#leaderChangeAt = this.#deps.clock.monotonic()
+    this.raft.step({ type: 'transfer', to })
+    this.#deps.markDirty(this)
+  }
+
+  /**
+   * Whether this replica has just begun a leadership transfer or a merge, or has seen its leader
+   * exit, and does not know the result.
+   */
+  get awaitsNewLeader(): boolean {
+    const { raft, states } = this
+    if (!raft.transferring && raft.leader !== 0 && states.release === undefined) return false
+    return this.#deps.clock.monotonic() - this.#leaderChangeAt < TRANSFER_WAIT_MS_MAX
+  }
+
+  get mayServe(): boolean {
+    const { isLeader, transferring } = this.raft
+    if (!isLeader || transferring || this.#damage !== undefined) return false
+    return !this.#deps.trusted.isWaiting && this.states.release === undefined
+  }
+
+  receive(from: NodeId, message: Message): void {
+    if (message.to !== this.id || this.#isDormant) return
+    // A damaged replica must not accept a leadership transfer.
+    if (this.#damage !== undefined && message.type === 'timeout-now') return
+    // Drop appends that the disk cannot take. To the leader they look like lost messages, and the
+    // entries can still commit if a majority has space.
+    if (mustDropAppend(this, message, this.#deps.diskSpace)) return
+    this.locations.record(message.from, from)
+    this.raft.step({ type: 'receive', message })
+    if (message.type === 'append') this.raft.pauseLargeDelivery()
+    this.#afterStep()
+  }
+
+  onPersisted(batch: PersistBatch): void {
+    const { hardState, index, term, messages } = batch
+    this.#unsynced.onSynced(batch)
+    this.raft.step({ type: 'persisted', hardState, index, term })
+    for (const message of messages) this.#send(message)
+    this.#afterStep()
+  }
+
+  add(proposer: Proposer, responder: Responder, write?: Write): Proposal {
+    this.#nextProposal ??= new Proposal()
+    const proposal = this.#nextProposal
+    proposal.add(proposer, responder, write)
+    if (proposal.bytes >= ENTRY_BYTES_MAX) this.#proposeCommands()
+    this.#deps.markDirty(this)
+    return proposal
+  }
+
+  /** Proposes a step of this log's split or merge. Calls `done` when it is applied or lost. */
+  proposeChange(change: LogChange, done: () => void): void {
+    const bytes = leaderCommand({ type: 'change-log', ...change })
+    const responder = { respond: done, isExpired: () => false }
+    const write = { bytes, command: decodeCommand(bytes), responder, submit: done }
+    this.add({ group: this.group, onResult: done }, responder, write)
+  }
+
+  /** Ends a turn: submits the turn's proposal and handles every Ready. */
+  advance(): void {
+    do {
+      if (!this.#collectsCommands) this.#proposeCommands()
+      for (let ready = this.raft.ready(); ready !== undefined; ready = this.raft.ready())
+        this.#handleReady(ready)
+      this.#checkLeadership()
+      this.largeWrites.release()
+    } while (this.#nextProposal !== undefined && !this.#collectsCommands)
+    if (this.raft.committedInTerm) this.waits.releaseCommitWaiters(true)
+  }
+
+  get bytesInFlight(): number {
+    return this.#proposals.reduce((sum, { bytes }) => sum + bytes, this.#nextProposal?.bytes ?? 0)
+  }
+
+  get #collectsCommands(): boolean {
+    const isShared = this.states.size > 1
+    return isShared && this.#proposals.length > 0 && this.commitMs < BATCHING_COMMIT_MS_MAX
+  }
+
+  get installing(): boolean {
+    return this.#isInstalling
+  }
+
+  /** Committed entries are deferred until `finishInstall`. */
+  beginInstall(): void {
+    assert(!this.#isInstalling, 'a snapshot is already being installed')
+    this.#isInstalling = true
+  }
+
+  /**
+   * Switches to the states of the received snapshot. `onSwitched` is called before the deferred
+   * entries are applied.
+   */
+  finishInstall(states: LogState, received: SnapshotReceived, onSwitched: () => void): void {
+    assert(this.#isInstalling, 'no snapshot is being installed')
+    this.#isInstalling = false
+    this.states = states
+    this.#matchReplicas()
+    this.raft.step(received)
+    onSwitched()
+    this.clock.observe(states.time)
+    this.#deferred = this.#deferred.filter((entry) => entry.index > states.applied.index)
+    this.#apply([], new Set(this.#replicas.values()))
+    this.#deps.markDirty(this)
+  }
+
+  /** Call when `LogDeps.awaitsSource` may have become false. */
+  applyDeferred(): void {
+    if (this.#deferred.length > 0) this.#apply([])
+  }
+
+  onSnapshotSent(to: ReplicaId, ok: boolean, index: Index): void {
+    this.raft.step({ type: 'snapshot-sent', to, ok, index })
+    this.#deps.markDirty(this)
+  }
+
+  /** Gives each of `states` a replica, and forgets the other replicas. */
+  #matchReplicas(): void {
+    for (const [group, replica] of this.#replicas) {
+      if (this.states.get(group) !== undefined) continue
+      replica.close()
+      replica.moves++
+      this.#replicas.delete(group)
+    }
+    for (const state of this.states.partitions) {
+      const replica = this.#replicas.get(state.group)
+      if (replica !== undefined) replica.setState(state)
+      else this.#replicas.set(state.group, new Replica(this, state, this.#deps))
+    }
+  }
+
+  #takeReplicas(from: LogReplica, states: LogState): void {
+    this.clock.observe(from.clock.peek())
+    const replicas = states.groups.flatMap((group) => from.get(group) ?? [])
+    for (const replica of replicas) {
+      from.#replicas.delete(replica.group)
+      this.#replicas.set(replica.group, replica)
+    }
+    for (const replica of replicas) replica.moveTo(this, from.#lastLeaderTerm !== 0)
+  }
+
+  #proposeCommands(): void {
+    const proposal = this.#nextProposal
+    if (proposal === undefined) return
+    this.#nextProposal = undefined
+    proposal.dropExpired(this.#deps.clock.monotonic())
+    if (!proposal.isEmpty) this.#propose(proposal)
+    else {
+      probe('replication: all requests of a proposal expire')
+      proposal.isDone = true
+    }
+  }
+
+  #propose(proposal: Proposal): void {
+    this.#checkLeadership()
+    const notLeader = (group: GroupId): ReplyContent =>
+      this.get(group)?.notLeader() ?? rejected('not_leader', `${groupName(group)} changed its log`)
+    if (this.#damage !== undefined) {
+      proposal.respondAll(notLeader)
+      return
+    }
+    const isShared = this.states.layout !== undefined
+    const data = proposal.encode(this.clock.now(), this.#deps.clusterVersion(), isShared)
+    const result = this.raft.propose(data)
+    if (result.accepted) {
+      proposal.index = result.index
+      proposal.term = result.term
+      proposal.proposedAt = this.#deps.clock.monotonic()
+      this.#proposals.push(proposal)
+      this.#deps.counts.entryCommands.observe(proposal.size)
+    } else if (result.reason === 'overloaded') {
+      proposal.respondAll((group) => {
+        const details = { waitMs: 100, applied: this.states.get(group)?.applied.index ?? 0 }
+        return rejected(
+          'overloaded',
+          `${groupName(group)} has too many uncommitted writes`,
+          details
+        )
+      })
+    } else proposal.respondAll(notLeader)
+  }
+
+  #completeProposal({ index, term }: Entry, results: readonly ApplyResult[]): void {
+    const proposal = this.#proposals[0]
+    if (proposal === undefined || proposal.index > index) return
+    this.#proposals.shift()
+    // A new leader may overwrite the proposal's entry, but that cannot trip this assertion: the
+    // replacement is applied only after a sync, and by then `#abandonProposals` has emptied
+    // `#proposals`.
+    assert(proposal.index === index && proposal.term === term, 'a pending proposal was overwritten')
+    this.commitMs = this.#deps.clock.monotonic() - proposal.proposedAt
+    this.largeWrites.onCommitted(this.commitMs)
+    proposal.complete(results, this.states.release !== undefined)
+  }
+
+  /** Replies `unknown` to all pending proposals, because a later leader may still commit them. */
+  #abandonProposals(): void {
+    if (this.#proposals.length === 0) return
+    probe('replication: a leader steps down with unconfirmed writes')
+    const replyFor = (group: GroupId): ReplyContent =>
+      unknown(`${groupName(group)} changed its leader before the write was confirmed`)
+    for (const proposal of this.#proposals.splice(0)) proposal.respondAll(replyFor)
+  }
+
+  #handleReady(ready: Ready): void {
+    const { log, observer } = this.#deps
+    observer?.onReady(this, ready)
+    const { reset, entries, hardState, messagesAfterPersist } = ready
+    if (reset !== undefined) log.reset(this.group, reset)
+    if (entries.length > 0) log.append(this.group, entries)
+    if (hardState !== undefined) log.setHardState(this.group, hardState)
+    for (const message of ready.messages) this.#send(message)
+    const batch = this.#unsynced.add(ready)
+    if (batch !== undefined) this.#deps.persist(this, batch)
+    else
+      for (const message of this.#unsynced.deferUntilSynced(messagesAfterPersist))
+        this.#send(message)
+    if (ready.snapshotsNeeded.length > 0) {
+      this.#deps.snapshotsNeeded(this, ready.snapshotsNeeded)
+    }
+    if (ready.committed.length > 0) this.#apply(ready.committed)
+  }
+
+  #apply(committed: readonly Entry[], touched = new Set<Replica>()): void {
+    const entries = this.#deferred.length === 0 ? committed : [...this.#deferred, ...committed]
+    if (this.#isInstalling || this.#deps.awaitsSource(this)) {
+      probe('replication: entries are committed during a snapshot install')
+      this.#deferred = entries
+      if (touched.size > 0) this.#onApplied([], touched)
+      return
+    }
+    if (this.#deferred.length > 0) this.#deferred = []
+    try {
+      if (this.#damage === undefined) this.#applyToStates(entries, touched)
+    } catch (error) {
+      if (!(error instanceof StateDamaged)) throw error
+      probe('replication: an entry meets a damaged row')
+      this.#isStatePartial = true
+      this.#deps.onDamage(error)
+    }
+    if (this.#damage !== undefined) this.#skippedIndex = entries.at(-1)?.index ?? this.#skippedIndex
+  }
+
+  #applyToStates(entries: readonly Entry[], touched: Set<Replica>): void {
+    const { counts, observer } = this.#deps
+    for (const entry of entries) {
+      const wasReleased = this.states.release !== undefined
+      const applied = this.states.apply(entry, this.#findLog)
+      for (const state of applied.touched) {
+        const replica = this.#replicas.get(state.group) as Replica
+        replica.checkpoints.record(state)
+        counts.keysExpired += state.expiries.expiredCount
+        state.expiries.expiredCount = 0
+        touched.add(replica)
+      }
+      observer?.onExecuted(this, entry, applied)
+      if (applied.created.length + applied.adopted.length > 0) this.#onChanged(applied)
+      if (!wasReleased && this.states.release !== undefined) this.#onReleased()
+      this.#completeProposal(entry, applied.results)
+    }
+    this.clock.observe(this.states.time)
+    this.#onApplied(entries, touched)
+  }
+
+  #onApplied(entries: readonly Entry[], touched: ReadonlySet<Replica>): void {
+    this.#deps.onApplied(this, entries, touched)
+    for (const replica of touched) replica.onApplied()
+    this.waits.onApplied(this.states.applied.index)
+  }
+
+  readonly #findLog = (group: GroupId): LogState | undefined => {
+    const log = this.#deps.getLog(group)
+    return log?.damage === undefined ? log?.states : undefined
+  }
+
+  #onChanged({ created, adopted }: AppliedEntry): void {
+    this.changedAt = this.states.applied.index
+    for (const states of adopted) {
+      const source = this.#deps.getLog(states.group) as LogReplica
+      this.#takeReplicas(source, states)
+      this.#deps.onAdopted(this, source)
+    }
+    for (const states of created) this.#deps.onSplit(this, states)
+    this.#announceCommit()
+  }
+
+  #onReleased(): void {
+    this.#leaderChangeAt = this.#deps.clock.monotonic()
+    for (const replica of this.#replicas.values()) replica.moves++
+    this.#deps.onReleased(this)
+    this.#announceCommit()
+  }
+
+  /** The partitions wait for the followers, which learn of a commit with the next entry. */
+  #announceCommit(): void {
+    if (this.isLeader) this.raft.propose(new Uint8Array(0), 'empty')
+  }
+
+  get #leaderTerm(): Term {
+    return this.isLeader ? this.raft.currentTerm : 0
+  }
+
+  #afterStep(): void {
+    const hasChanged =
+      this.#leaderTerm !== this.#lastLeaderTerm || (!this.#hasSeenLeader && this.raft.leader !== 0)
+    if (hasChanged || this.raft.hasWork) this.#deps.markDirty(this)
+  }
+
+  #checkLeadership(): void {
+    if (this.raft.leader !== 0) this.#hasSeenLeader = true
+    const term = this.#leaderTerm
+    if (term === this.#lastLeaderTerm) return
+    this.#lastLeaderTerm = term
+    this.#abandonProposals()
+    this.waits.releaseCommitWaiters(false)
+    this.#deps.onLogLeadershipChanged(this)
+    for (const replica of this.#replicas.values()) replica.onLeadershipChanged()
+  }
+
+  #send(message: Message): void {
+    const node = this.nodeOf(message.to)
+    if (node !== undefined) this.#deps.send(node, this.group, message)
+  }
+}

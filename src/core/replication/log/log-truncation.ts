@@ -1,0 +1,221 @@
+import type { Clock } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import type { Index } from '../../raft/types.ts'
+import type { NodeLog } from '../../storage/log/log.ts'
+import type { ReplicaHost } from '../replica-host.ts'
+import type { LogReplica } from './log-replica.ts'
+
+export interface TruncationOptions {
+  readonly fatal: (fault: Error) => void
+  /** A disconnected follower does not hold back truncation. */
+  readonly isLinked: (node: NodeId) => boolean
+  readonly logEntriesKept: number
+  readonly logBytesMax: number
+  readonly logAgeMsMax: number
+  readonly segmentBytes: number
+  readonly clock: Clock
+  /** The size of the state of all groups on disk. */
+  readonly stateBytes: () => number
+}
+
+/**
+ * Entries that snapshot transfers need are kept until the log reaches this multiple of its size
+ * limit.
+ */
+const PINNED_FACTOR_MAX = 2
+/**
+ * The fraction of the log's size limit up to which recent entries are kept for lagging followers.
+ */
+const RETAINED_RATIO = 0.5
+/**
+ * Entries older than `logAgeMsMax` are kept up to this fraction of the state's size. The larger the
+ * state, the more a snapshot costs, and the longer an outage the log should cover.
+ */
+const STATE_RATIO = 1 / 8
+/** A segment is ended early if this fraction of a full one could then be deleted. */
+const EARLY_ROTATION_RATIO = 0.25
+/**
+ * While the log is too large, each tick copies live entries out of the oldest segments: twice as
+ * many bytes as were appended since the last tick, so that the log shrinks under load. The amount
+ * is clamped to these bounds; the maximum protects the event loop.
+ */
+const MOVED_BYTES_MIN = 256 * 1024
+const MOVED_BYTES_MAX = 2 * 1024 * 1024
+/**
+ * The bytes of log entries to move per tick when the disk is full. The limit is low because moving
+ * uses space before it frees any.
+ */
+const MOVED_BYTES_FULL = 64 * 1024
+
+/**
+ * Keeps the log within `logBytesMax` by dropping flushed entries. All groups share the segments, so
+ * one group without a majority could pin them all with entries that it cannot apply. Such entries
+ * are moved to the end of the log, a few at a time.
+ */
+export class LogTruncator {
+  movedBytes = 0
+  readonly #host: ReplicaHost
+  readonly #durableIndex: (log: LogReplica) => Index
+  readonly #options: TruncationOptions
+  /** The snapshot indexes of outgoing transfers, by transfer id. */
+  readonly #pins = new Map<number, { readonly group: GroupId; readonly index: Index }>()
+  /** `log.bytesWritten` over time, oldest first. Only the first can be older than `logAgeMsMax`. */
+  readonly #history: { readonly at: number; readonly bytes: number }[] = []
+  /**
+   * The bytes written within `logAgeMsMax`. Unknown, and so Infinity, until that time has passed.
+   */
+  #recentBytes = Number.POSITIVE_INFINITY
+  #isOverLimit = false
+  #bytesAtLastTick = 0
+
+  constructor(
+    host: ReplicaHost,
+    durableIndex: (log: LogReplica) => Index,
+    options: TruncationOptions
+  ) {
+    this.#host = host
+    this.#durableIndex = durableIndex
+    this.#options = options
+  }
+
+  get isOverLimit(): boolean {
+    return this.#isOverLimit
+  }
+
+  /** Keeps the entries after `index`, which the follower will need once it has the snapshot. */
+  pin(transfer: number, group: GroupId, index: Index): void {
+    this.#pins.set(transfer, { group, index })
+  }
+
+  unpin(transfer: number): void {
+    this.#pins.delete(transfer)
+  }
+
+  /** Call after each flush. */
+  truncate(): void {
+    const { log } = this.#host
+    this.#isOverLimit = log.bytes >= this.#bytesMax
+    if (this.#isOverLimit) probe('replication: the log exceeds its size limit')
+    this.#measureRecentBytes()
+    let dropped = this.#rotateEarly()
+    const old = log.oldEntries(this.#retainedBytes)
+    for (const replica of this.#host.logs()) {
+      if (this.#compact(replica, old.get(replica.group) ?? 0)) dropped = true
+    }
+    // Sync the log now. Segments are deleted only after a sync, and an idle node might never sync
+    // otherwise.
+    if (dropped) this.#commit(log)
+  }
+
+  /**
+   * If the log is too large, copies some entries that are still needed out of the oldest segments,
+   * so that those segments can be deleted. Call a few times a second.
+   */
+  tick(): void {
+    const { log } = this.#host
+    const incomingBytes = log.bytesWritten - this.#bytesAtLastTick
+    this.#bytesAtLastTick = log.bytesWritten
+    if (!this.#isOverLimit || log.bytes < this.#bytesMax) return
+    const isFull = this.#host.diskSpace.level === 'full'
+    const budget = isFull
+      ? MOVED_BYTES_FULL
+      : Math.min(MOVED_BYTES_MAX, Math.max(MOVED_BYTES_MIN, 2 * incomingBytes))
+    const moved = log.moveOldest(this.#retainedBytes, budget)
+    if (moved === 0) return
+    probe('replication: entries are moved out of an old segment')
+    this.movedBytes += moved
+    // Exclude the moved bytes from the next tick's `incomingBytes`.
+    this.#bytesAtLastTick += moved
+    this.#commit(log)
+  }
+
+  /**
+   * The log's size limit. It is 0 when disk space is low, so that no entries are kept for lagging
+   * followers.
+   */
+  get #bytesMax(): number {
+    return this.#host.diskSpace.level === 'ok' ? this.#options.logBytesMax : 0
+  }
+
+  get #retainedBytes(): number {
+    const { stateBytes, segmentBytes } = this.#options
+    // The log keeps whole segments, and so up to one more than it is asked for.
+    const wanted = Math.max(this.#recentBytes, stateBytes() * STATE_RATIO - segmentBytes)
+    return Math.min(this.#bytesMax * RETAINED_RATIO, wanted)
+  }
+
+  #measureRecentBytes(): void {
+    const { clock, logAgeMsMax } = this.#options
+    const history = this.#history
+    const now = { at: clock.monotonic(), bytes: this.#host.log.bytesWritten }
+    const isOld = (index: number): boolean => now.at - (history[index] ?? now).at >= logAgeMsMax
+    history.push(now)
+    while (isOld(1)) history.shift()
+    if (isOld(0)) this.#recentBytes = now.bytes - (history[0] ?? now).bytes
+  }
+
+  /** An idle node would otherwise keep its newest segment for ever. */
+  #rotateEarly(): boolean {
+    const { log, diskSpace } = this.#host
+    const excessBytes = log.newestSegmentBytes - this.#retainedBytes
+    const isWorthIt = excessBytes > this.#options.segmentBytes * EARLY_ROTATION_RATIO
+    if (!isWorthIt || diskSpace.level !== 'ok') return false
+    probe('replication: a segment is ended early')
+    log.rotate()
+    return true
+  }
+
+  /**
+   * Drops a group's flushed entries. Entries up to index `old` are in old segments. Keeps the last
+   * `logEntriesKept` entries per partition unless they are old, so that a short outage needs no
+   * snapshot. Keeps entries that a connected follower lacks, unless they are old and the log is too
+   * large.
+   */
+  #compact(replica: LogReplica, old: Index): boolean {
+    const { raft, group } = replica
+    // The snapshot that repairs a replica may be older than the state that it replaces.
+    if (replica.installing && replica.damage !== undefined) return false
+    const durable = this.#durableIndex(replica)
+    // A damaged replica flushes nothing, and must not fill the disk until it is rebuilt.
+    const skipped = this.#isOverLimit ? replica.skippedIndex : 0
+    const needed = this.#firstNeededIndex(replica) - 1
+    const index = Math.min(
+      Math.max(durable, skipped),
+      Math.max(durable - this.#options.logEntriesKept * replica.states.size, old),
+      this.#isOverLimit ? Math.max(needed, old) : needed,
+      this.#pinnedIndex(group)
+    )
+    const metadata = index < raft.status.firstIndex ? undefined : raft.snapshotMetadataAt(index)
+    if (metadata === undefined) return false
+    raft.step({ type: 'compact', snapshot: metadata })
+    this.#host.log.compact(group, metadata)
+    return true
+  }
+
+  #pinnedIndex(group: GroupId): Index {
+    let from = Number.POSITIVE_INFINITY
+    if (this.#host.log.bytes >= this.#bytesMax * PINNED_FACTOR_MAX) return from
+    for (const pin of this.#pins.values()) {
+      if (pin.group === group) from = Math.min(from, pin.index)
+    }
+    return from
+  }
+
+  /** The lowest index that a connected follower still needs. */
+  #firstNeededIndex(replica: LogReplica): Index {
+    if (!replica.isLeader) return Number.POSITIVE_INFINITY
+    let from = Number.POSITIVE_INFINITY
+    for (const { replica: id, node } of replica.raft.status.configuration.members) {
+      if (id === replica.id || !this.#options.isLinked(node)) continue
+      from = Math.min(from, (replica.raft.progress(id)?.match ?? 0) + 1)
+    }
+    return from
+  }
+
+  #commit(log: NodeLog): void {
+    log.commit((fault) => {
+      if (fault !== undefined) this.#options.fatal(fault)
+    })
+  }
+}

@@ -1,0 +1,212 @@
+import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import { groupName } from '../../../base/protocol/ids.ts'
+import { encodeRead } from '../../../base/protocol/read.ts'
+import type { Index } from '../../raft/types.ts'
+import type { TrustedClock } from '../log/group-clock.ts'
+import type { Replica } from '../replica.ts'
+import { ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
+import type { ReadIndex } from './read-index.ts'
+
+interface FollowerReadsOptions {
+  readonly clock: Clock
+  readonly trusted: TrustedClock
+  readonly timers: Timers
+  readonly readIndex: ReadIndex
+  readonly markDirty: (replica: Replica) => void
+}
+
+/** A `session` read, which requires that `index` is applied. */
+interface SessionRead {
+  readonly replica: Replica
+  readonly index: Index
+  readonly responder: Responder
+  readonly serve: () => void
+}
+
+interface Wait extends SessionRead {
+  readonly until: number
+}
+
+/** How long a read waits for a follower to catch up (usually 1 ms) before it is redirected. */
+const WAIT_MS_MAX = 20
+const WAITS_MAX = 1_000
+/** The maximum clock skew between nodes; see ClusterClock. */
+const SKEW_MS = 5_000
+const UNKNOWN_AGE_MS = Number.MAX_SAFE_INTEGER
+
+export class FollowerReads {
+  /** Increases with every `session` or `eventual` read and scan. */
+  count = 0
+  readonly #options: FollowerReadsOptions
+  /** Ordered by `until`. */
+  #waits: Wait[] = []
+  #timerSet = false
+
+  constructor(options: FollowerReadsOptions) {
+    this.#options = options
+  }
+
+  /** Replies immediately. The reply's `waitMs` carries the staleness. */
+  readEventual(replica: Replica, key: Uint8Array, responder: Responder): void {
+    if (!replica.hasState) {
+      responder.respond(redirectToLeader(replica))
+      return
+    }
+    const record = replica.state.read(key)
+    const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
+    const answer = ok(replica.state.applied.index, encodeRead(record, now))
+    responder.respond({
+      ...answer,
+      waitMs: Math.max(this.stalenessMs(replica), this.#pendingAgeMs(replica, key))
+    })
+  }
+
+  /**
+   * The age of a write that may be pending for `key`, or 0 if there is none. It counts as
+   * staleness, because a chunked write has committed, and a transaction may have at any time since.
+   */
+  #pendingAgeMs({ state }: Replica, key: Uint8Array): number {
+    const intent = state.transactions.intentOn(key)
+    const { pending } = state.chunks
+    if (intent === undefined) return pending === undefined ? 0 : this.msSince(pending.time)
+    probe('replication: an eventual read ignores an intent')
+    return this.msSince(intent.part.time)
+  }
+
+  /** An upper bound for the ms elapsed since `time`, a timestamp from a group's clock. */
+  msSince(time: number): number {
+    const { trusted } = this.#options
+    const elapsed = trusted.now() - time
+    return trusted.isKnown && elapsed >= -SKEW_MS ? Math.max(0, elapsed) + SKEW_MS : UNKNOWN_AGE_MS
+  }
+
+  readSession(
+    replica: Replica,
+    { key, index }: { readonly key: Uint8Array; readonly index: Index },
+    responder: Responder
+  ): void {
+    const answer = (): void => serveSessionRead(replica, key, responder)
+    this.whenApplied({ replica, index, responder, serve: answer })
+  }
+
+  /** Serves the read once its index is applied, or redirects it to the leader. */
+  whenApplied(read: SessionRead): void {
+    this.count++
+    const { replica, index, responder, serve } = read
+    if (!replica.isReadable) responder.respond(redirectToLeader(replica))
+    else if (replica.state.applied.index >= index) serve()
+    else if (replica.isLeader) this.#confirmLeadership(read)
+    else if (this.#waits.length >= WAITS_MAX) responder.respond(redirectToLeader(replica))
+    else {
+      this.#waits.push({ ...read, until: this.#options.clock.monotonic() + WAIT_MS_MAX })
+      replica.raft.deliverInBatches(false)
+      this.#options.markDirty(replica)
+      this.#setTimer()
+    }
+  }
+
+  onApplied(replica: Replica): void {
+    if (this.#waits.length === 0) return
+    const { index } = replica.state.applied
+    const isDone = (wait: Wait): boolean => wait.replica === replica && wait.index <= index
+    const done = this.#waits.filter(isDone)
+    if (done.length === 0) return
+    this.#waits = this.#waits.filter((wait) => !isDone(wait))
+    probe('replication: a session read waits for a follower to catch up')
+    for (const { serve } of done) serve()
+  }
+
+  /**
+   * Confirms leadership, then serves the read if `index` is applied. Otherwise rejects it: a
+   * confirmed leader has all committed entries, so `index` is from another cluster or predates a
+   * restore.
+   */
+  #confirmLeadership({ replica, index, responder, serve }: SessionRead): void {
+    this.#options.readIndex.request(replica, {
+      run: () => {
+        if (replica.state.applied.index >= index) serve()
+        else responder.respond(sessionAheadRejection(replica, index))
+      },
+      fail: () => responder.respond(redirectToLeader(replica)),
+      isExpired: (now) => responder.isExpired(now)
+    })
+  }
+
+  #setTimer(): void {
+    const [first] = this.#waits
+    if (this.#timerSet || first === undefined) return
+    this.#timerSet = true
+    const { clock, timers } = this.#options
+    timers.after(Math.max(0, first.until - clock.monotonic()), () => {
+      this.#timerSet = false
+      this.#expireWaits(clock.monotonic())
+      this.#setTimer()
+    })
+  }
+
+  #expireWaits(now: number): void {
+    let count = 0
+    while (count < this.#waits.length && (this.#waits[count]?.until ?? 0) <= now) count++
+    if (count > 0) probe('replication: a session read times out on a follower')
+    for (const { replica, responder } of this.#waits.splice(0, count))
+      responder.respond(redirectToLeader(replica))
+  }
+
+  /** The time since the state of `replica` was last known to be current. */
+  stalenessMs(replica: Replica): number {
+    this.count++
+    const { staleness, state, raft } = replica
+    staleness.needsRefresh = true
+    const { status } = raft
+    // A sole voter is always current.
+    if (status.committedInTerm && raft.isQuorum(() => false)) return 0
+    const currentAt = staleness.currentAt(state.applied.index)
+    if (currentAt > Number.NEGATIVE_INFINITY) {
+      return Math.ceil(this.#options.clock.monotonic() - currentAt)
+    }
+    probe('replication: staleness is estimated from the wall clock')
+    // No leader has told this replica how current it is since startup, so use the age of the last
+    // applied entry.
+    return this.msSince(state.time)
+  }
+}
+
+/**
+ * Serves a `session` read. If a key's TTL has run out but the expiry is not committed, the leader
+ * must answer. It commits the current time first, so the key cannot reappear.
+ */
+function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responder): void {
+  if (!replica.isReadable) {
+    responder.respond(redirectToLeader(replica))
+    return
+  }
+  const { state } = replica
+  if (state.transactions.intentOn(key) !== undefined) {
+    // A transaction has a pending write to the key, so the value depends on whether it committed.
+    // Only the leader looks that up.
+    if (replica.isLeader) replica.leaderReads.get(key, responder)
+    else responder.respond(redirectToLeader(replica))
+    return
+  }
+  const record = state.read(key)
+  const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
+  if (record?.expiresAt === undefined || now < record.expiresAt) {
+    responder.respond(ok(state.applied.index, encodeRead(record, now)))
+  } else if (replica.isLeader) replica.leaderReads.serve(key, responder)
+  else responder.respond(redirectToLeader(replica))
+}
+
+function sessionAheadRejection({ group, state }: Replica, index: Index): ReplyContent {
+  const message =
+    `the session has seen index ${index} of ${groupName(group)}, but that partition is only ` +
+    `at index ${state.applied.index}; the cluster may have been restored from a backup. ` +
+    'Start a new session: reconnect the client, or omit the keymesh-session header'
+  return rejected('invalid_argument', message)
+}
+
+export function redirectToLeader(replica: Replica): ReplyContent {
+  const leader = replica.isLeader ? '' : (replica.leaderNode ?? '')
+  const message = `this node's replica of ${groupName(replica.group)} is not up to date`
+  return rejected('not_leader', message, { leader })
+}

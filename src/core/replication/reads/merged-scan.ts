@@ -1,0 +1,245 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import { encodeMergedReply, type MergedScanRequest } from '../../../base/protocol/merged-scan.ts'
+import type { Consistency } from '../../../base/protocol/request.ts'
+import {
+  decodeScanPage,
+  encodeScanPage,
+  keyAfter,
+  type ScanEntry,
+  type ScanPage,
+  type ScanRequest
+} from '../../../base/protocol/scan.ts'
+import type { Index } from '../../raft/types.ts'
+import { dataSpan, userKeyOf } from '../../state/row-keys.ts'
+import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import type { Replica } from '../replica.ts'
+import type { ReplicaHost } from '../replica-host.ts'
+import { ok, type ReplyContent, type Responder } from '../replies.ts'
+
+/** The size limit of the entries in a reply. The first entry is always sent. */
+const REPLY_BYTES_MAX = 4 * 1024 * 1024
+const EMPTY_PAGE: ScanPage = { entries: [], next: undefined }
+const NO_BYTES = new Uint8Array(0)
+
+export interface ServedPage {
+  readonly page: ScanPage
+  readonly applied: Index
+  /** The staleness of an `eventual` read. */
+  readonly waitMs: number
+}
+
+export interface Scan {
+  readonly replica: Replica
+  readonly request: ScanRequest
+  readonly consistency: Consistency
+  /** The minimum applied index of a `session` scan. */
+  readonly index: Index
+  readonly responder: Responder
+  /** If set, gets the page in place of `responder`, except a page of a single key read. */
+  readonly onPage?: (served: ServedPage) => void
+}
+
+interface MergedScanDeps {
+  readonly host: ReplicaHost
+  readonly cache: WriteBackCache
+  /** Calls `serve` once the replica is current enough for the scan, or responds with the reason. */
+  readonly whenCurrent: (scan: Scan, serve: () => void) => void
+  /** Reads a page of a replica that is current enough. */
+  readonly read: (scan: Scan) => void
+}
+
+interface Part {
+  readonly index: Index
+  /** Undefined if the group is not served. */
+  replica: Replica | undefined
+  served: ServedPage | undefined
+  entriesMax: number
+}
+
+/**
+ * Answers one `merged-scan`. The keys that are cached give a bound before which the first entries
+ * must lie. A group that is known to have no key before it is not read, and no group is read beyond
+ * it. Any bound is correct, because the reply tells where its pages end.
+ */
+export class MergedScan {
+  readonly #deps: MergedScanDeps
+  readonly #request: MergedScanRequest
+  readonly #consistency: Consistency
+  readonly #responder: Responder
+  readonly #parts: readonly Part[]
+  #bound: Uint8Array | undefined
+  #hasRepeated = false
+
+  constructor(
+    deps: MergedScanDeps,
+    request: MergedScanRequest,
+    consistency: Consistency,
+    responder: Responder
+  ) {
+    this.#deps = deps
+    this.#request = request
+    this.#consistency = consistency
+    this.#responder = responder
+    this.#parts = request.groups.map(({ group, applied }) => {
+      const replica = deps.host.get(group)
+      const readable = replica?.isReadable ? replica : undefined
+      return { index: applied, replica: readable, served: undefined, entriesMax: request.share }
+    })
+  }
+
+  start(): void {
+    const { scan } = this.#request
+    this.#forEach(
+      this.#parts,
+      (part, replica, end) => this.#deps.whenCurrent(this.#scanOf(part, replica, scan, end), end),
+      () => this.#readAll()
+    )
+  }
+
+  /** Runs `work` for the parts that are still served, and `done` when each has called `end`. */
+  #forEach(
+    parts: readonly Part[],
+    work: (part: Part, replica: Replica, end: () => void) => void,
+    done: () => void
+  ): void {
+    let remaining = 1
+    const end = (): void => {
+      if (--remaining === 0) done()
+    }
+    for (const part of parts) {
+      if (part.replica === undefined) continue
+      remaining++
+      work(part, part.replica, end)
+    }
+    end()
+  }
+
+  #scanOf(part: Part, replica: Replica, request: ScanRequest, end: () => void): Scan {
+    const onPage = (served: ServedPage): void => {
+      part.served = served
+      end()
+    }
+    const respond = ({ outcome, body, applied, waitMs }: ReplyContent): void => {
+      if (outcome === 'ok') return onPage({ page: decodeScanPage(body), applied, waitMs })
+      part.replica = undefined
+      part.served = undefined
+      end()
+    }
+    const responder = { respond, isExpired: this.#isExpired }
+    return {
+      replica,
+      request,
+      consistency: this.#consistency,
+      index: part.index,
+      responder,
+      onPage
+    }
+  }
+
+  readonly #isExpired = (now: number): boolean => this.#responder.isExpired(now)
+
+  #readAll(): void {
+    const { cache, host, read } = this.#deps
+    const { scan } = this.#request
+    const { reverse, entriesMax } = scan
+    for (const part of this.#parts) if (!part.replica?.isReadable) part.replica = undefined
+    const parts = this.#parts.filter(({ replica }) => replica !== undefined)
+    const groups = parts.map(({ replica }) => (replica as Replica).group)
+    const [gte, lt] = dataSpan(scan)
+    const { bound, counts } = cache.countFirstKeys(groups, { gte, lt, reverse }, entriesMax)
+    this.#bound = bound && userKeyOf(bound)
+    const { start, end } = scan
+    const bounded = reverse
+      ? { ...scan, start: this.#bound ?? start }
+      : { ...scan, end: this.#bound ?? end }
+    let at = 0
+    const readPart = (part: Part, replica: Replica, done: () => void): void => {
+      const count = counts[at++]
+      const { transactions, applied, keyCount } = replica.state
+      const hasHolds = transactions.holdsAny && transactions.heldIn(bounded).length > 0
+      if ((count === 0 || keyCount === 0) && !hasHolds && replica.isReadable) {
+        const isEventual = this.#consistency === 'eventual'
+        const waitMs = isEventual ? host.followerReads.stalenessMs(replica) : 0
+        part.served = { page: EMPTY_PAGE, applied: applied.index, waitMs }
+        return done()
+      }
+      // A read of the store goes beyond the bound, so that later scans find more keys cached.
+      if (count !== undefined) part.entriesMax = entriesMax
+      const request = count === undefined ? { ...scan, entriesMax: part.entriesMax } : bounded
+      read(this.#scanOf(part, replica, request, done))
+    }
+    this.#forEach(parts, readPart, () => this.#merge())
+  }
+
+  #merge(): void {
+    const { scan } = this.#request
+    let next = this.#bound
+    for (const { served } of this.#parts) {
+      const own = served?.page.next
+      if (own !== undefined && (next === undefined || this.#order(own, next) < 0)) next = own
+    }
+    const entries: ScanEntry[] = []
+    for (const { served } of this.#parts) entries.push(...this.#before(next, served?.page))
+    if (entries.length < scan.entriesMax && next !== undefined && this.#repeatFull(next)) return
+    next = this.#limit(entries) ?? next
+    const pages = this.#parts.map(({ served }) => {
+      if (served === undefined) return undefined
+      const { page, applied, waitMs } = served
+      const own = this.#before(next, page)
+      const isEmpty = own.length === 0 && page.observedExpiry === undefined
+      const body = isEmpty ? NO_BYTES : encodeScanPage({ ...page, entries: own, next: undefined })
+      return { applied, waitMs, body }
+    })
+    const end = scan.reverse ? scan.start : scan.end
+    const isLast = next === undefined || (end !== undefined && this.#order(next, end) >= 0)
+    this.#responder.respond(ok(0, encodeMergedReply({ next: isLast ? undefined : next, pages })))
+  }
+
+  /** Once, reads more of the groups whose share has ended the pages at `next`. */
+  #repeatFull(next: Uint8Array): boolean {
+    const { scan } = this.#request
+    const full = this.#parts.filter(({ served, entriesMax }) => {
+      const { entries, next: own } = served?.page ?? EMPTY_PAGE
+      const isFull = entries.length === entriesMax && entriesMax < scan.entriesMax
+      return isFull && own !== undefined && equalBytes(own, next)
+    })
+    if (this.#hasRepeated || full.length === 0) return false
+    probe('replication: a merged scan reads more of one group')
+    this.#hasRepeated = true
+    this.#forEach(
+      full,
+      (part, replica, end) => this.#deps.read(this.#scanOf(part, replica, scan, end)),
+      () => this.#merge()
+    )
+    return true
+  }
+
+  /** The bound that cuts `entries` to the limits of the reply, if they exceed one. */
+  #limit(entries: ScanEntry[]): Uint8Array | undefined {
+    const { reverse, entriesMax } = this.#request.scan
+    let bytes = 0
+    for (const { key, value } of entries) bytes += key.length + value.length
+    if (entries.length <= entriesMax && bytes <= REPLY_BYTES_MAX) return undefined
+    bytes = 0
+    const first = entries
+      .sort((a, b) => this.#order(a.key, b.key))
+      .find(({ key, value }, i) => {
+        bytes += key.length + value.length
+        return i === entriesMax || (i > 0 && bytes > REPLY_BYTES_MAX)
+      })
+    return first && reverse ? keyAfter(first.key) : first?.key
+  }
+
+  /** The entries of `page` that a page ending at `next` has. */
+  #before(next: Uint8Array | undefined, { entries }: ScanPage = EMPTY_PAGE): readonly ScanEntry[] {
+    if (next === undefined || entries.length === 0) return entries
+    const { reverse } = this.#request.scan
+    return entries.filter(({ key }) => compareBytes(key, next) < 0 !== reverse)
+  }
+
+  /** Compares in the direction of the scan. */
+  #order(a: Uint8Array, b: Uint8Array): number {
+    return this.#request.scan.reverse ? compareBytes(b, a) : compareBytes(a, b)
+  }
+}

@@ -1,0 +1,319 @@
+import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import { Histogram, RecentSpans } from '../../../base/platform/metrics.ts'
+import type { Member } from '../../../base/protocol/cluster-map.ts'
+import type { GroupId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import type { ConfirmGroup } from '../../../base/protocol/node-messages.ts'
+import type { Confirmation } from '../../../base/protocol/read.ts'
+import type { Index, Term } from '../../raft/types.ts'
+import type { LogView, ReplicaView } from '../replica-view.ts'
+import type { PendingRead } from './apply-waits.ts'
+import { runRead } from './apply-waits.ts'
+
+/** A round that takes longer than this is repeated, since its frames may have been lost. */
+const ROUND_AGE_MS_MAX = 300
+/** A read fails after this many rounds, so that the caller has time to try another node. */
+const ROUNDS_MAX = 2
+/** The other voters are asked once a round has taken this many times as long as usual. */
+const LATE_FACTOR = 3
+const LATE_MS_MIN = 5
+const LATE_MS_MAX = 50
+
+interface ReadIndexDeps {
+  readonly clock: Clock
+  readonly timers: Timers
+  wrapRead(replica: ReplicaView, read: PendingRead): PendingRead
+  /** Makes sure that `endTurn` is called at the end of this turn. */
+  scheduleTurn(): void
+  sendConfirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void
+}
+
+/** A read of one partition. It fails if that has left the log, which another may now write. */
+class IndexedRead implements PendingRead {
+  /** The commit index of the log at the time of the read. */
+  index: Index = 0
+  /** The number of rounds that have timed out for this read. */
+  rounds = 0
+  readonly #replica: ReplicaView
+  readonly #moves: number
+  readonly #read: PendingRead
+
+  constructor(replica: ReplicaView, read: PendingRead) {
+    this.#replica = replica
+    this.#moves = replica.moves
+    this.#read = read
+  }
+
+  run(): void {
+    if (this.#replica.moves === this.#moves) this.#read.run()
+    else {
+      probe('replication: a partition leaves its log during a read')
+      this.#read.fail()
+    }
+  }
+
+  fail(): void {
+    this.#read.fail()
+  }
+
+  isExpired(now: number): boolean {
+    return this.#read.isExpired(now)
+  }
+}
+
+/** The reads of one log that are confirmed together. It has ended when none are left. */
+interface Batch {
+  readonly log: LogView
+  readonly term: Term
+  readonly acks: ReplicaId[]
+  reads: IndexedRead[]
+}
+
+interface Round {
+  readonly startedAt: number
+  /** The members that this round asked. Membership may change before the replies arrive. */
+  readonly asked: Map<Batch, readonly Member[]>
+  /** Whether the remaining voters have been asked, in this round or another. */
+  isComplete: boolean
+}
+
+/**
+ * ReadIndex (Raft thesis, section 6.4) for all logs of a node. The strong reads of a turn share one
+ * round with one frame per peer; a round per log would make reads as costly as writes. A round asks
+ * just a quorum, of the nodes that were the first to answer lately, and the rest if it is late.
+ * Each round carries a unique number and a random id of this process, so a late reply cannot
+ * confirm another round (etcd#20418).
+ */
+export class ReadIndex {
+  readonly #deps: ReadIndexDeps
+  /** The duration of each completed round, in ms. */
+  readonly latency = new Histogram()
+  /** Recent intervals from the start of a round to a reply. */
+  readonly spans = new RecentSpans()
+  rounds = 0
+  retried = 0
+  #nextRound = new Map<LogView, Batch>()
+  readonly #inFlight = new Map<number, Round>()
+  #round = 0
+  /** For each node, the last round in which a read still needed its reply. */
+  readonly #neededIn = new Map<NodeId, number>()
+  #usualMs = 0
+  #isTimerSet = false
+
+  constructor(deps: ReadIndexDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Runs the read once a majority has confirmed the leader after this call and everything committed
+   * before the call is applied. Fails the read if leadership cannot be confirmed.
+   */
+  request(replica: ReplicaView, request: PendingRead): void {
+    const { log } = replica
+    const read = new IndexedRead(replica, this.#deps.wrapRead(replica, request))
+    if (!log.mayServe) read.fail()
+    else if (log.raft.committedInTerm) this.#enqueue(log, read)
+    else {
+      log.waits.untilCommitted({
+        run: () => this.#enqueue(log, read),
+        fail: () => read.fail(),
+        isExpired: (now) => read.isExpired(now)
+      })
+    }
+  }
+
+  #enqueue(log: LogView, read: IndexedRead): void {
+    read.index = log.raft.commit
+    this.#nextBatchOf(log).reads.push(read)
+    this.#deps.scheduleTurn()
+  }
+
+  #nextBatchOf(log: LogView): Batch {
+    const term = log.raft.currentTerm
+    const queued = this.#nextRound.get(log)
+    if (queued?.term === term) return queued
+    const batch = { log, term, acks: [], reads: [] }
+    this.#nextRound.set(log, batch)
+    if (queued !== undefined) failAll(queued)
+    return batch
+  }
+
+  /** Starts one round for the reads that arrived in this turn. */
+  endTurn(now: number): void {
+    if (this.#nextRound.size === 0) return
+    const batches = this.#nextRound
+    this.#nextRound = new Map()
+    const asked = new Map<Batch, readonly Member[]>()
+    for (const batch of batches.values()) {
+      if (!this.#finishIfDone(batch)) asked.set(batch, this.#quorumOf(batch.log))
+    }
+    if (asked.size === 0) return
+    this.rounds++
+    this.#send({ startedAt: now, asked, isComplete: false })
+    this.#setTimer(now)
+  }
+
+  #quorumOf(log: LogView): readonly Member[] {
+    const rankOf = ({ node }: Member): number => this.#neededIn.get(node) ?? 0
+    const chosen: Member[] = []
+    for (const member of otherVoters(log).sort((a, b) => rankOf(b) - rankOf(a))) {
+      chosen.push(member)
+      if (log.raft.isQuorum((id) => chosen.some(({ replica }) => replica === id))) break
+    }
+    return chosen
+  }
+
+  #send(round: Round): void {
+    const number = ++this.#round
+    this.#inFlight.set(number, round)
+    const requests = new Map<NodeId, ConfirmGroup[]>()
+    for (const [{ log, term }, members] of round.asked) {
+      for (const { node, replica } of members) {
+        const groups = requests.get(node) ?? []
+        groups.push({ group: log.group, from: log.id, to: replica, term })
+        requests.set(node, groups)
+      }
+    }
+    for (const [node, groups] of requests) this.#deps.sendConfirm(node, number, groups)
+  }
+
+  /** One timer serves all rounds. */
+  #setTimer(startedAt: number): void {
+    if (this.#isTimerSet) return
+    this.#isTimerSet = true
+    const { clock, timers } = this.#deps
+    const lateMs = Math.min(LATE_MS_MAX, Math.max(LATE_MS_MIN, LATE_FACTOR * this.#usualMs))
+    timers.after(Math.max(1, Math.ceil(startedAt + lateMs - clock.monotonic())), () => {
+      this.#isTimerSet = false
+      for (const round of [...this.#inFlight.values()]) {
+        if (round.isComplete) continue
+        if (round.startedAt > startedAt) this.#setTimer(round.startedAt)
+        else this.#askRest(round)
+      }
+    })
+  }
+
+  /** Uses a new round, because a reply does not say which groups it confirms. */
+  #askRest(round: Round): void {
+    round.isComplete = true
+    const asked = new Map<Batch, readonly Member[]>()
+    for (const [batch, members] of round.asked) {
+      const rest = otherVoters(batch.log).filter(
+        (one) => !members.some(({ replica }) => replica === one.replica)
+      )
+      if (rest.length > 0 && batch.reads.length > 0) asked.set(batch, rest)
+    }
+    if (asked.size === 0) return
+    probe('replication: a late ReadIndex round asks the other voters')
+    this.#send({ startedAt: round.startedAt, asked, isComplete: true })
+  }
+
+  /** `failed` lists the groups that `node` did not confirm. */
+  onReply(node: NodeId, number: number, failed: ReadonlySet<GroupId>, now: number): void {
+    const round = this.#inFlight.get(number)
+    if (round === undefined) return
+    // Record the round's start and end before answering its reads, because the request log needs
+    // these times.
+    this.spans.record(round.startedAt, now)
+    let wasNeeded = false
+    for (const [batch, members] of round.asked) {
+      if (batch.reads.length > 0 && !failed.has(batch.log.group)) {
+        wasNeeded = true
+        for (const member of members) if (member.node === node) batch.acks.push(member.replica)
+        this.#finishIfDone(batch)
+      }
+      if (batch.reads.length === 0) round.asked.delete(batch)
+    }
+    if (wasNeeded) this.#neededIn.set(node, this.#round)
+    if (round.asked.size > 0) return
+    this.#inFlight.delete(number)
+    if (!wasNeeded) return
+    this.latency.observe(now - round.startedAt)
+    this.#usualMs += (now - round.startedAt - this.#usualMs) / 8
+  }
+
+  /** Drops expired reads and repeats rounds that timed out. Call a few times a second. */
+  tick(now: number): void {
+    for (const batch of this.#nextRound.values()) dropExpired(batch, now)
+    for (const [number, { asked, startedAt }] of this.#inFlight) {
+      for (const batch of asked.keys()) if (!dropExpired(batch, now)) asked.delete(batch)
+      if (asked.size > 0 && now - startedAt < ROUND_AGE_MS_MAX) continue
+      this.#inFlight.delete(number)
+      if (asked.size === 0) continue
+      this.retried++
+      probe('replication: a ReadIndex round is repeated')
+      for (const batch of asked.keys()) this.#requeue(batch)
+    }
+  }
+
+  /** Fails the reads of a term in which `log` no longer leads. */
+  onLeadershipChanged(log: LogView): void {
+    const asked = [...this.#inFlight.values()].flatMap((round) => [...round.asked.keys()])
+    for (const batch of [...this.#nextRound.values(), ...asked]) {
+      if (batch.log !== log || batch.reads.length === 0 || isLeading(batch)) continue
+      probe('replication: a leader steps down during a ReadIndex round')
+      failAll(batch)
+    }
+  }
+
+  #requeue(batch: Batch): void {
+    if (!isLeading(batch)) failAll(batch)
+    for (const read of batch.reads.splice(0)) {
+      if (++read.rounds < ROUNDS_MAX) this.#nextBatchOf(batch.log).reads.push(read)
+      else {
+        probe('replication: a read fails because no majority confirms it')
+        read.fail()
+      }
+    }
+  }
+
+  #finishIfDone(batch: Batch): boolean {
+    const { log, acks } = batch
+    if (!isLeading(batch)) failAll(batch)
+    else if (log.raft.isQuorum((replica) => acks.includes(replica))) {
+      for (const read of batch.reads.splice(0)) {
+        if (log.states.applied.index >= read.index) runRead(read)
+        else log.waits.untilApplied(read.index, read)
+      }
+    }
+    return batch.reads.length === 0
+  }
+}
+
+const isLeading = ({ log: { raft }, term }: Batch): boolean =>
+  raft.isLeader && raft.currentTerm === term
+
+function otherVoters({ raft, id }: LogView): Member[] {
+  return raft.configuration.members.filter(({ voter, replica }) => voter && replica !== id)
+}
+
+function failAll({ reads }: Batch): void {
+  for (const read of reads.splice(0)) read.fail()
+}
+
+/** Returns whether any read is left. */
+function dropExpired(batch: Batch, now: number): boolean {
+  batch.reads = batch.reads.filter((read) => !read.isExpired(now))
+  return batch.reads.length > 0
+}
+
+export function followsLeader({ id, raft }: LogView, requested: ConfirmGroup): boolean {
+  return id === requested.to && raft.currentTerm === requested.term
+}
+
+/**
+ * Whether a leader may serve a read without a round. A node that forwards a read can attach what
+ * its replica would answer in the round. If the two replicas are a majority and in the same term,
+ * no newer leader existed when the read began.
+ */
+export function isConfirmedBy({ log, state }: ReplicaView, sender: Confirmation): boolean {
+  const { raft, states } = log
+  return (
+    raft.committedInTerm &&
+    state.chunks.pending === undefined &&
+    states.release === undefined &&
+    states.applied.index >= raft.commit &&
+    sender.term === raft.currentTerm &&
+    raft.isQuorum((replica) => replica === sender.replica)
+  )
+}

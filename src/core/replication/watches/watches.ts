@@ -1,0 +1,518 @@
+import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { KeySpan } from '../../../base/protocol/scan.ts'
+import {
+  decodeWatchQuery,
+  type GroupPosition,
+  isWithin,
+  LONG_HOLD_MS,
+  SHORT_HOLD_MS,
+  type WatchedChange,
+  type WatchPage,
+  type WatchQuery
+} from '../../../base/protocol/watch.ts'
+import { changedKey, changedRecord, type KeyChange } from '../../state/keys.ts'
+import type { StateMachine } from '../../state/state-machine.ts'
+import { IntervalTree } from '../../storage/cache/interval-tree.ts'
+import type { Replica } from '../replica.ts'
+import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
+import { WatchEncoder } from './watch-encoder.ts'
+import { History, type HistoryCopy, type HistoryEntry } from './watch-history.ts'
+
+const WAITING_MAX = 10_000
+/** The maximum number of watched groups, summed over all pending watches. */
+const WATCHED_GROUPS_MAX = 200_000
+/**
+ * The maximum number of polls examined or answered per turn. A large poll counts as several: each
+ * amount in POLL_COST counts as one more poll.
+ */
+const POLLS_PER_TURN = 128
+const POLL_COST = { groups: 64, changes: 256, bytes: 16 * 1024 }
+/**
+ * Once new changes fill this fraction of the watch history, waiting polls are answered early, so
+ * that their clients get recent positions before the old ones are evicted.
+ */
+const TURNOVER_MAX = 1 / 4
+/** Caps the page size that a client may request. */
+const PAGE_BYTES_MAX = 256 * 1024
+/** Limits the work per request to a few milliseconds. */
+const SCANNED_CHANGES_MAX = 20_000
+/** A replica that is staler than this may be missing changes and does not serve watches. */
+const STALE_MS = 5_000
+/**
+ * The fraction of a group's watch history that is evicted in one step when all histories together
+ * exceed `nodeHistoryBytesMax`.
+ */
+const EVICTED_RATIO = 1 / 8
+const NONE: readonly WatchedChange[] = []
+const RETRY_MS = 500
+const ALL_KEYS: KeySpan = { start: new Uint8Array(0), end: undefined }
+
+interface WatchesOptions {
+  readonly clock: Clock
+  readonly timers: Timers
+  readonly limits: HistoryLimits
+  readonly get: (group: GroupId) => Replica | undefined
+}
+
+/** A long poll whose range has not changed yet. */
+interface PendingWatch {
+  readonly span: KeySpan
+  readonly request: WatchQuery
+  readonly responder: Responder
+  readonly requestedAt: number
+  readonly until: number
+}
+
+interface ReplicaHistory {
+  readonly history: History
+  readonly state: StateMachine
+  /** The size of `history` as last counted in the node's total, `Watches.#bytes`. */
+  countedBytes: number
+  /** The changes added since the last `refresh`, as a fraction of the group's history limits. */
+  turnover: number
+  /** The term and the configuration index of the state at the last call of `onApplied`. */
+  term: number
+  configurationIndex: number
+}
+
+interface Budget {
+  bytes: number
+  changes: number
+}
+
+export interface HistoryLimits {
+  /** `historyChangesMax` and `historyBytesMax` apply per group. */
+  readonly historyChangesMax: number
+  readonly historyBytesMax: number
+  readonly nodeHistoryBytesMax: number
+}
+
+/**
+ * Serves watches as long polls. Each request carries the client's positions, so the node keeps no
+ * state between requests, and a lost or repeated reply does no harm.
+ */
+export class Watches {
+  /** Called while an entry is applied, for each change on a leader. They must not write. */
+  readonly listeners = new Set<(replica: Replica, change: KeyChange) => void>()
+  /**
+   * `delivered` counts the changes sent to watchers. `compacted` counts the requested positions
+   * that were no longer in the history.
+   */
+  readonly counts = { delivered: 0, compacted: 0 }
+  readonly #options: WatchesOptions
+  readonly #histories = new Map<Replica, ReplicaHistory>()
+  readonly #waiting = new IntervalTree<PendingWatch>()
+  /**
+   * The waiting polls that ask for no changes (`bytesMax` is 0), only whether their positions are
+   * valid.
+   */
+  readonly #probes = new Set<PendingWatch>()
+  /**
+   * For each group, the position up to which changes have been checked and match no waiting poll.
+   */
+  readonly #matchedUpTo = new Map<GroupId, number>()
+  readonly #limiter: TurnLimiter
+  readonly #encoder = new WatchEncoder()
+  #refreshedAt = Number.NEGATIVE_INFINITY
+  /**
+   * The bytes added to all histories since the last `refresh`, as a fraction of
+   * `nodeHistoryBytesMax`.
+   */
+  #turnover = 0
+  #watchedGroups = 0
+  #bytes = 0
+
+  constructor(options: WatchesOptions) {
+    this.#options = options
+    this.#limiter = new TurnLimiter(options.timers, POLLS_PER_TURN)
+  }
+
+  get waiting(): number {
+    return this.#waiting.size
+  }
+
+  get historySize(): { readonly changes: number; readonly bytes: number } {
+    let changes = 0
+    for (const { history } of this.#histories.values()) changes += history.count
+    return { changes, bytes: this.#bytes }
+  }
+
+  /**
+   * Returns the changes after `position` that are still in the history. Unlike a watch, it does not
+   * fail if some were compacted.
+   */
+  retainedAfter(replica: Replica, position: number): Iterable<HistoryEntry> {
+    const history = this.#histories.get(replica)?.history
+    return history?.after(Math.max(position, history.compactedUpTo)) ?? []
+  }
+
+  /** Whether `retainedAfter` returns every change after `position`. */
+  retainsAllAfter(replica: Replica, position: number): boolean {
+    const tracked = this.#histories.get(replica)
+    return tracked?.state === replica.state && position >= tracked.history.compactedUpTo
+  }
+
+  /** Returns undefined if the history does not match the replica's state. */
+  copyHistory(replica: Replica): HistoryCopy | undefined {
+    const tracked = this.#histories.get(replica)
+    const isCurrent = replica.isReadable && tracked?.state === replica.state
+    return isCurrent ? tracked.history.copy(replica.state.counter) : undefined
+  }
+
+  /** Adds the history that an earlier process has saved. */
+  restoreHistory(replica: Replica, copy: HistoryCopy): void {
+    const tracked = this.#histories.get(replica)
+    if (tracked === undefined) return
+    tracked.history.prepend(copy)
+    this.#shrink(tracked)
+  }
+
+  onOpened(replica: Replica): void {
+    const { state } = replica
+    const openedAt = state.counter
+    const history = new History(openedAt)
+    state.listener = (change) => {
+      // The rest of a chunked write that began earlier is of no use, or part of a saved history.
+      if (change.position > openedAt) history.add(change)
+      if (replica.isLeader) for (const listener of this.listeners) listener(replica, change)
+    }
+    this.#bytes -= this.#histories.get(replica)?.countedBytes ?? 0
+    const seen = { term: state.applied.term, configurationIndex: state.configurationIndex }
+    this.#histories.set(replica, { history, state, countedBytes: 0, turnover: 0, ...seen })
+    this.#matchedUpTo.set(replica.group, state.completeUpTo)
+  }
+
+  /** Redirects the pending watches of a removed replica. */
+  onClosed(replica: Replica): void {
+    const tracked = this.#histories.get(replica)
+    if (tracked === undefined) return
+    tracked.state.listener = undefined
+    this.#bytes -= tracked.countedBytes
+    this.#histories.delete(replica)
+    this.#completeAll(replica.group)
+  }
+
+  /** Called after entries or a snapshot are applied. */
+  onApplied(replica: Replica): void {
+    const tracked = this.#histories.get(replica)
+    if (tracked === undefined) return
+    if (tracked.state !== replica.state) {
+      probe('replication: a snapshot resets a watch history')
+      this.#completeAll(replica.group)
+      tracked.state.listener = undefined
+      this.onOpened(replica)
+    }
+    const current = this.#histories.get(replica)
+    if (current === undefined) return
+    if (this.#waiting.size > 0) {
+      this.#refreshIfDue(replica.group, current)
+      this.#completeChanged(replica.group, current)
+    }
+    this.#matchedUpTo.set(replica.group, current.state.completeUpTo)
+    current.term = current.state.applied.term
+    current.configurationIndex = current.state.configurationIndex
+    this.#shrink(current)
+  }
+
+  /**
+   * Ends the polls that are now waiting after at most SHORT_HOLD_MS, so that their clients get
+   * recent positions. A client with an old position could not fail over to a replica that has
+   * evicted it.
+   */
+  refresh(): void {
+    this.#refreshedAt = this.#options.clock.monotonic()
+    this.#turnover = 0
+    for (const tracked of this.#histories.values()) tracked.turnover = 0
+  }
+
+  handle(body: Uint8Array, responder: Responder): void {
+    const request = decodeOrReject(body, decodeWatchQuery, responder)
+    if (request !== undefined) this.poll(request, responder)
+  }
+
+  /** Replies as soon as there is something to report, or after `holdMs`. */
+  poll(request: WatchQuery, responder: Responder): void {
+    if (this.#limiter.waiting >= WAITING_MAX) responder.respond(tooManyWatches())
+    else this.#runInTime(responder, () => this.#examine(request, responder))
+  }
+
+  /** Call a few times a second; `now` is monotonic. */
+  tick(now: number): void {
+    this.#encoder.tick()
+    if (this.#waiting.size === 0) return
+    const unserved = new Set<GroupId>()
+    for (const replica of this.#histories.keys()) {
+      // Skip a replica that has no state yet, because no poll can be waiting on it.
+      if (replica.state.applied.index === 0) continue
+      if (!replica.hasState || this.#isStale(replica)) unserved.add(replica.group)
+    }
+    for (const waiting of [...this.#waiting]) {
+      if (waiting.responder.isExpired(now)) this.#remove(waiting)
+      else if (this.#isDue(waiting, unserved, now)) this.#complete(waiting)
+    }
+  }
+
+  #runInTime(responder: Responder, task: () => void): void {
+    this.#limiter.run(() => {
+      if (!responder.isExpired(this.#options.clock.monotonic())) task()
+    })
+  }
+
+  #isDue(waiting: PendingWatch, unserved: ReadonlySet<GroupId>, now: number): boolean {
+    const { until, requestedAt, request } = waiting
+    if (now >= until) return true
+    if (now < requestedAt + SHORT_HOLD_MS) return false
+    if (requestedAt <= this.#refreshedAt) return true
+    return unserved.size > 0 && request.positions.some(({ group }) => unserved.has(group))
+  }
+
+  #examine(request: WatchQuery, responder: Responder): void {
+    const { pages, isPartial } = this.#pages(request)
+    const isReady = isPartial || pages.some(isReportable) || this.#isSatisfiedProbe(request)
+    const isFull =
+      this.#waiting.size >= WAITING_MAX ||
+      this.#watchedGroups + request.positions.length > WATCHED_GROUPS_MAX
+    if (request.holdMs === 0 || isReady) this.#respond(responder, pages)
+    else if (isFull) responder.respond(tooManyWatches())
+    else this.#wait(request, responder)
+  }
+
+  /**
+   * Whether the query only validates its positions (`bytesMax` is 0) and can be answered now. It
+   * must wait if a position is ahead of the local replica, which may be lagging.
+   */
+  #isSatisfiedProbe({ bytesMax, positions }: WatchQuery): boolean {
+    if (bytesMax > 0) return false
+    let isReached = true
+    for (const { group, after } of positions) {
+      const replica = this.#options.get(group)
+      if (replica === undefined || after <= replica.state.counter) continue
+      isReached = false
+      replica.staleness.needsRefresh = true
+    }
+    return isReached
+  }
+
+  #wait(request: WatchQuery, responder: Responder): void {
+    const requestedAt = this.#options.clock.monotonic()
+    const until = requestedAt + Math.min(request.holdMs, LONG_HOLD_MS)
+    const waiting = { span: request.span, request, responder, requestedAt, until }
+    this.#waiting.add(waiting)
+    if (request.bytesMax === 0) this.#probes.add(waiting)
+    this.#watchedGroups += request.positions.length
+  }
+
+  /** Returns false if the poll is no longer waiting. */
+  #remove(waiting: PendingWatch): boolean {
+    if (!this.#waiting.delete(waiting)) return false
+    this.#probes.delete(waiting)
+    this.#watchedGroups -= waiting.request.positions.length
+    return true
+  }
+
+  /** Answers the polls whose key range contains one of the group's latest changes. */
+  #completeChanged(group: GroupId, { history, state }: ReplicaHistory): void {
+    const matchedUpTo = this.#matchedUpTo.get(group) ?? 0
+    if (state.restores.hasBegunSince(matchedUpTo, ALL_KEYS)) this.#completeAll(group)
+    for (const { change } of history.after(matchedUpTo)) {
+      if (change.position > state.completeUpTo) break
+      for (const waiting of this.#waiting.overlapping(changedKey(change))) {
+        const { bytesMax, positions } = waiting.request
+        const isNew = positions.some((one) => one.group === group && one.after < change.position)
+        if (isNew && bytesMax > 0) this.#complete(waiting)
+      }
+    }
+    for (const waiting of this.#probes) {
+      if (this.#isSatisfiedProbe(waiting.request)) this.#complete(waiting)
+    }
+  }
+
+  #completeAll(group: GroupId): void {
+    for (const waiting of [...this.#waiting]) {
+      if (waiting.request.positions.some((one) => one.group === group)) this.#complete(waiting)
+    }
+  }
+
+  /**
+   * Calls `refresh` once enough history has been replaced. Also calls it after a change of leader
+   * or members, which often means that a restart or snapshot has cleared a replica's history.
+   */
+  #refreshIfDue(group: GroupId, tracked: ReplicaHistory): void {
+    const { historyChangesMax, historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
+    const { history, state, countedBytes, term, configurationIndex } = tracked
+    const bytes = history.bytes - countedBytes
+    const commands = state.completeUpTo - (this.#matchedUpTo.get(group) ?? 0)
+    tracked.turnover += Math.max(bytes / historyBytesMax, commands / historyChangesMax)
+    this.#turnover += bytes / nodeHistoryBytesMax
+    const isSame = state.applied.term === term && state.configurationIndex === configurationIndex
+    if (!isSame || Math.max(tracked.turnover, this.#turnover) >= TURNOVER_MAX) this.refresh()
+  }
+
+  /**
+   * Whether position `after` does not exist yet: the replica is up to date, but its counter is
+   * still below `after`.
+   */
+  #isAhead(group: GroupId, after: number, requestedAt: number): boolean {
+    const replica = this.#options.get(group)
+    if (replica === undefined || after <= replica.state.counter) return false
+    return replica.staleness.currentAt(replica.state.applied.index) >= requestedAt
+  }
+
+  /** Ends the wait now. The reply may follow in a later turn, and then includes later changes. */
+  #complete(waiting: PendingWatch): void {
+    if (!this.#remove(waiting)) return
+    const { request, responder, requestedAt } = waiting
+    const skipTo = request.positions.map(({ group, after }) =>
+      request.bytesMax === 0 ? after : Math.max(after, this.#matchedUpTo.get(group) ?? 0)
+    )
+    this.#runInTime(responder, () => {
+      const pages = this.#pages(request, skipTo).pages.map((page, i): WatchPage => {
+        const { group, after } = request.positions[i] as GroupPosition
+        if (this.#isAhead(group, after, requestedAt)) return { ...page, verdict: 'ahead' }
+        // If a failed page still advances the position, report `ok`, so that the client keeps that
+        // progress. Its next poll gets the failure.
+        return page.verdict !== 'ok' && page.upTo > after ? { ...page, verdict: 'ok' } : page
+      })
+      this.#respond(responder, pages)
+    })
+  }
+
+  #respond(responder: Responder, pages: readonly WatchPage[]): void {
+    let bytes = 64
+    for (const { changes } of pages) {
+      this.counts.delivered += changes.length
+      bytes += 32
+      for (const { key, value } of changes) bytes += key.length + (value?.length ?? 0) + 24
+    }
+    this.#limiter.spend(bytes / POLL_COST.bytes)
+    responder.respond(ok(0, this.#encoder.encode(pages, bytes)))
+  }
+
+  /**
+   * Returns one page per group in request order, stopping early at the limit on bytes or scanned
+   * changes. If `skipTo` is given, the pages start at those positions instead of the request's.
+   */
+  #pages(
+    { span, bytesMax, positions }: WatchQuery,
+    skipTo?: readonly number[]
+  ): { readonly pages: readonly WatchPage[]; readonly isPartial: boolean } {
+    const budget = { bytes: Math.min(bytesMax, PAGE_BYTES_MAX), changes: SCANNED_CHANGES_MAX }
+    const pages: WatchPage[] = []
+    for (const { group, after } of positions) {
+      if (bytesMax > 0 && isSpent(budget)) break
+      pages.push(this.#page({ group, after: skipTo?.[pages.length] ?? after }, span, budget))
+    }
+    const scanned = SCANNED_CHANGES_MAX - budget.changes
+    this.#limiter.spend(pages.length / POLL_COST.groups + scanned / POLL_COST.changes)
+    return { pages, isPartial: bytesMax > 0 && isSpent(budget) }
+  }
+
+  #page(watched: GroupPosition, span: KeySpan, budget: Budget): WatchPage {
+    const { group, after } = watched
+    const replica = this.#options.get(group)
+    const tracked = replica === undefined ? undefined : this.#histories.get(replica)
+    const emptyPage = (verdict: WatchPage['verdict']): WatchPage => {
+      return { group, verdict, upTo: after, applied: 0, changes: NONE }
+    }
+    if (replica === undefined || tracked === undefined) return emptyPage('elsewhere')
+    if (!replica.hasState) return emptyPage('elsewhere')
+    const { history, state } = tracked
+    // `stale` takes priority over `compacted`, because another replica may still have the changes.
+    if (this.#isStale(replica)) return emptyPage('stale')
+    if (after < history.compactedUpTo) {
+      this.counts.compacted++
+      return emptyPage('compacted')
+    }
+    if (state.restores.hasBegunSince(after, span)) return emptyPage('compacted')
+    // Return no changes if the request asked for none (`bytesMax` is 0) or none are newer than
+    // `after`.
+    const upTo = state.completeUpTo
+    if (isSpent(budget) || after >= upTo) return emptyPage('ok')
+    const result = changesIn(history.after(after), { span, upTo, budget })
+    const applied = result.changes.length === 0 ? 0 : state.applied.index
+    return { group, verdict: 'ok', applied, ...result }
+  }
+
+  #isStale({ staleness, state, raft }: Replica): boolean {
+    const currentAt = staleness.currentAt(state.applied.index)
+    const now = this.#options.clock.monotonic()
+    if (now - currentAt <= STALE_MS) return false
+    staleness.needsRefresh = true
+    const { status } = raft
+    // A group's only voter is never stale once it has committed an entry in its term.
+    return !(status.committedInTerm && raft.isQuorum(() => false))
+  }
+
+  #shrink(tracked: ReplicaHistory): void {
+    const { historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
+    this.#evict(tracked, historyBytesMax)
+    if (this.#bytes <= nodeHistoryBytesMax) return
+    // Evict more than necessary, so that this runs rarely.
+    const targetBytes = nodeHistoryBytesMax * (1 - EVICTED_RATIO)
+    for (let before = 0; this.#bytes > targetBytes && before !== this.#bytes; ) {
+      before = this.#bytes
+      // This may free nothing, because each history always keeps the changes of its last command.
+      for (const one of [...this.#histories.values()].sort(
+        (a, b) => b.countedBytes - a.countedBytes
+      )) {
+        if (this.#bytes > targetBytes)
+          this.#evict(one, Math.floor(one.countedBytes * (1 - EVICTED_RATIO)))
+      }
+    }
+  }
+
+  #evict(tracked: ReplicaHistory, bytesMax: number): void {
+    const { history } = tracked
+    history.shrink(this.#options.limits.historyChangesMax, bytesMax)
+    this.#bytes += history.bytes - tracked.countedBytes
+    tracked.countedBytes = history.bytes
+  }
+}
+
+function tooManyWatches(): ReplyContent {
+  const message =
+    `too many watches are waiting on this node; the maximum is ${WAITING_MAX} requests or ` +
+    `${WATCHED_GROUPS_MAX} watched partitions`
+  return rejected('overloaded', message, { waitMs: RETRY_MS })
+}
+
+function isSpent({ bytes, changes }: Budget): boolean {
+  return bytes <= 0 || changes <= 0
+}
+
+function isReportable({ verdict, changes }: WatchPage): boolean {
+  return verdict !== 'ok' || changes.length > 0
+}
+
+/** Collects changes until `budget` is spent, but never splits the changes of one command. */
+function changesIn(
+  entries: Iterable<HistoryEntry>,
+  { span, upTo, budget }: { readonly span: KeySpan; readonly upTo: number; readonly budget: Budget }
+): Pick<WatchPage, 'upTo' | 'changes'> {
+  const changes: WatchedChange[] = []
+  let last = 0
+  for (const { change, ordinal } of entries) {
+    if (change.position > upTo) break
+    if (change.position !== last && isSpent(budget)) {
+      return { upTo: last, changes }
+    }
+    last = change.position
+    budget.changes--
+    const key = changedKey(change)
+    if (!isWithin(key, span)) continue
+    const result = toWatchedChange(change, key, ordinal)
+    budget.bytes -= key.length + (result.value?.length ?? 0) + 16
+    changes.push(result)
+  }
+  return { upTo, changes }
+}
+
+function toWatchedChange(change: KeyChange, key: Uint8Array, ordinal: number): WatchedChange {
+  const { position, revision, expired } = change
+  const record = changedRecord(change)
+  const result = { position, ordinal, key, revision, value: record?.value, expired }
+  return record?.attributes === undefined ? result : { ...result, attributes: record.attributes }
+}

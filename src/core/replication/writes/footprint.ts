@@ -1,0 +1,51 @@
+import type { LockSet } from '../../../base/protocol/lock-set.ts'
+import type { KeySpan } from '../../../base/protocol/scan.ts'
+import type { Work } from '../../../base/protocol/transaction.ts'
+import { keyText } from '../../state/row-keys.ts'
+
+/** The keys and ranges that a lock set or a command uses in one group, as `keyText`. */
+export class Footprint {
+  readonly read: ReadonlySet<string>
+  readonly written: ReadonlySet<string>
+  readonly spans: readonly (readonly [start: string, end: string | undefined])[]
+
+  constructor({ shared, exclusive, spans }: LockSet) {
+    this.read = new Set(shared.map(keyText))
+    this.written = new Set(exclusive.map(keyText))
+    this.spans = spans.map(({ start, end }) => [keyText(start), end && keyText(end)])
+  }
+
+  /** Whether one of the two writes what the other uses. */
+  conflictsWith(other: Footprint): boolean {
+    return this.#isWrittenBy(other) || other.#isWrittenBy(this)
+  }
+
+  uses(key: string): boolean {
+    return this.read.has(key) || this.written.has(key) || this.#isInSpan(key)
+  }
+
+  #isInSpan(key: string): boolean {
+    return this.spans.some(([start, end]) => key >= start && (end === undefined || key < end))
+  }
+
+  #isWrittenBy({ written }: Footprint): boolean {
+    if (intersect(written, this.read) || intersect(written, this.written)) return true
+    return this.spans.length > 0 && [...written].some((key) => this.#isInSpan(key))
+  }
+}
+
+function intersect(a: ReadonlySet<string>, b: ReadonlySet<string>): boolean {
+  const [fewer, more] = a.size < b.size ? [a, b] : [b, a]
+  for (const key of fewer) if (more.has(key)) return true
+  return false
+}
+
+export function footprintOf({ checks, writes }: Work): Footprint {
+  const shared: Uint8Array[] = []
+  const spans: KeySpan[] = []
+  for (const check of checks) {
+    if (check.type === 'range') spans.push(check)
+    else if (check.type !== 'lock') shared.push(check.key)
+  }
+  return new Footprint({ shared, exclusive: writes.map(({ key }) => key), spans })
+}

@@ -1,0 +1,272 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { Operation } from '../../../base/protocol/command.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { partsOf } from '../../../base/protocol/operations.ts'
+import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
+import type { Intent, PreparedPart } from '../../state/intents.ts'
+import type { KeyRecord } from '../../state/keys.ts'
+import { keyText, transactionName } from '../../state/row-keys.ts'
+import type { Blocker } from '../../state/transactions.ts'
+import type { ReplicaView } from '../replica-view.ts'
+import { isTwoPhase, type ReplyContent, type Responder, rejected } from '../replies.ts'
+import type { Blockage, HeldRequest, HeldRequests } from './held-requests.ts'
+import { RangeReservations } from './reservations.ts'
+import type { Write } from './write.ts'
+
+/**
+ * `unknown` means that the group that decides the transaction has no record of it or did not reply.
+ */
+export type TransactionStatus = 'pending' | 'committed' | 'aborted' | 'unknown'
+
+/** Determines the status of transactions that have intents on a local replica. */
+export interface IntentResolver {
+  /** How long a transaction may block requests before `push` is called to end it. */
+  readonly pushAfterMs: number
+  /** Reports the status as of some moment after this call. */
+  queryStatus(ref: AnchoredTransaction, onStatus: (status: TransactionStatus) => void): void
+  /** Aborts the transaction if it is undecided, and resolves its intents in `group`. */
+  push(ref: AnchoredTransaction, group: GroupId): void
+}
+
+/** The intent that a read found, and the value that the intent would replace. */
+interface IntentConflict {
+  readonly intent: Intent
+  readonly old: KeyRecord | undefined
+}
+
+/**
+ * A group counts as busy after this many commands in one tick: another command will probably arrive
+ * soon.
+ */
+const BUSY_COMMANDS_MIN = 3
+/**
+ * After waiting this many times, a write counts as starved, and new read locks on its keys are
+ * refused.
+ */
+const STARVED_AFTER_WAITS = 8
+
+type IntentReplica = Pick<ReplicaView, 'group' | 'isLeader' | 'state' | 'held'>
+
+/**
+ * Requests of one group that are blocked by an intent, a prepared transaction's pending write. A
+ * write waits for the RESOLVE command that commits or discards the intent. A read first queries the
+ * transaction's status, which usually determines the value. While no request is blocked, a busy
+ * group defers RESOLVE until the next command or tick, to save a log entry.
+ */
+export class IntentWaits {
+  readonly #replica: IntentReplica
+  readonly #resolver: IntentResolver
+  readonly #now: () => number
+  readonly #held: HeldRequests
+  /** The decisions from RESOLVE commands that have arrived but are not applied yet. */
+  readonly #decisions = new WeakMap<PreparedPart, TransactionStatus>()
+  readonly #ranges = new RangeReservations()
+  readonly #waitCounts = new WeakMap<Responder, number>()
+  #commandsInTick = 0
+  #isBusy = false
+
+  constructor(replica: IntentReplica, resolver: IntentResolver, now: () => number) {
+    this.#replica = replica
+    this.#held = replica.held
+    this.#resolver = resolver
+    this.#now = now
+  }
+
+  get count(): number {
+    return this.#held.count('transactions')
+  }
+
+  blockedBy(ref: AnchoredTransaction): Blockage {
+    return this.#held.blockage('transactions', transactionName(ref))
+  }
+
+  /**
+   * Call before proposing each command. Returns true if it is a RESOLVE that waits for the next
+   * log entry, which it does only once. Any other command, except a two-phase `transact`, first
+   * submits the deferred RESOLVEs.
+   */
+  defers(write: Write): boolean {
+    const { command } = write
+    const { operation } = command
+    if (operation.type !== 'resolve') {
+      if (!isTwoPhase(command)) this.onWrite()
+      return false
+    }
+    const { transactions, locks } = this.#replica.state
+    const part = transactions.part(command)
+    if (part === undefined || this.#decisions.has(part)) return false
+    this.#decisions.set(part, operation.committed ? 'committed' : 'aborted')
+    if (!this.#isBusy || this.count > 0 || locks.hasLoggedLocks) return false
+    probe('replication: a RESOLVE waits for the next entry')
+    this.#held.hold('entry', '', undefined, write)
+    return true
+  }
+
+  /** Submits the deferred RESOLVEs, because the command that comes next may rely on them. */
+  onWrite(): void {
+    this.#commandsInTick++
+    this.#held.release('entry')
+  }
+
+  /**
+   * Whether a blocked write may be proposed now, because the blocker's RESOLVE will precede it in
+   * the log. False for a write that has waited too often: only while it waits are new readers kept
+   * off its key.
+   */
+  canFollow(blocker: Blocker, responder: Responder): boolean {
+    if (this.#isStarved(responder)) return false
+    const part = 'anchor' in blocker ? this.#replica.state.transactions.part(blocker) : undefined
+    return part !== undefined && this.#decisions.has(part)
+  }
+
+  /** Whether the part's RESOLVE has arrived, and so precedes all later commands in the log. */
+  isDecided(part: PreparedPart): boolean {
+    return this.#decisions.has(part)
+  }
+
+  /** Calls `resume` once the transaction is resolved, unless the request has ended by then. */
+  wait(ref: AnchoredTransaction, responder: Responder, resume: () => void): void {
+    this.#hold(ref, { responder, resume })
+  }
+
+  #hold(ref: AnchoredTransaction, request: HeldRequest): void {
+    this.#held.hold('transactions', transactionName(ref), { ref, reserved: new Set() }, request)
+    this.#held.release('entry')
+  }
+
+  /**
+   * Like `wait`, for a write. One that has waited too often reserves its keys, and `rejectionOf`
+   * then rejects new readers. Otherwise overlapping transactions could keep a key read-locked
+   * forever.
+   */
+  waitToWrite(ref: AnchoredTransaction, write: Write): void {
+    const { command, responder } = write
+    this.#waitCounts.set(responder, (this.#waitCounts.get(responder) ?? 0) + 1)
+    this.#hold(ref, write)
+    if (!this.#isStarved(responder)) return
+    const reserved = this.#blocking.get(transactionName(ref))?.cause.reserved
+    const written = partsOf(command.operation).flatMap(({ writes }) => writes)
+    for (const { key } of written) reserved?.add(keyText(key))
+  }
+
+  get #blocking() {
+    return this.#held.queues('transactions')
+  }
+
+  readonly #reservedKeys = (): readonly string[] =>
+    [...this.#blocking.values()].flatMap(({ cause }) => [...cause.reserved])
+
+  #isStarved(responder: Responder): boolean {
+    return (this.#waitCounts.get(responder) ?? 0) >= STARVED_AFTER_WAITS
+  }
+
+  /**
+   * Rejects a command that would read-lock a key reserved for a waiting write. The rejected
+   * transaction retries.
+   */
+  rejectionOf(operation: Operation): ReplyContent | undefined {
+    const { state } = this.#replica
+    if (this.#ranges.mustRefuse(state, operation, this.#reservedKeys)) {
+      const message = 'a write is waiting for a range that the transaction has scanned'
+      return rejected('overloaded', message, { applied: state.applied.index })
+    }
+    if (operation.type !== 'prepare') return undefined
+    const { checks, writes } = operation.work
+    for (const { cause } of this.#blocking.values()) {
+      const { reserved } = cause
+      if (reserved.size === 0) continue
+      const isReserved = ({ key }: { key: Uint8Array }): boolean => reserved.has(keyText(key))
+      if (checks.some((check) => 'key' in check && isReserved(check)) && !writes.some(isReserved)) {
+        const message = 'a write is waiting for a key that the transaction reads'
+        return rejected('overloaded', message, { applied: state.applied.index })
+      }
+    }
+    return undefined
+  }
+
+  /** Calls `answer` with the key's record, or `retry` if the read must start over. */
+  read(
+    conflict: IntentConflict,
+    responder: Responder,
+    callbacks: {
+      readonly answer: (record: KeyRecord | undefined) => void
+      readonly retry: () => void
+    }
+  ): void {
+    const { intent } = conflict
+    const { ref } = intent.part
+    const onStatus = (status: TransactionStatus): void => {
+      if (responder.isExpired(this.#now())) return
+      if (status === 'pending' || status === 'aborted') {
+        probe('replication: a read returns the value before an intent')
+        callbacks.answer(conflict.old)
+      } else if (status === 'committed' && intent.next?.expiresAt === undefined) {
+        probe('replication: a read returns the value of a committed intent')
+        callbacks.answer(intent.next)
+      } else if (this.#canWaitFor(ref)) this.wait(ref, responder, callbacks.retry)
+      else callbacks.retry()
+    }
+    this.#queryStatus(intent.part, onStatus)
+  }
+
+  /**
+   * Calls `done` once all transactions committed so far are applied in this group. Does not wait
+   * for those whose status is unavailable, which could take long. Calls `retry` instead if this
+   * replica no longer leads.
+   */
+  afterCommitted(responder: Responder, done: () => void, retry: () => void): void {
+    const parts = [...this.#replica.state.transactions.parts()]
+    const committed: AnchoredTransaction[] = []
+    const proceed = (): void => {
+      const { transactions } = this.#replica.state
+      const ref = committed.find((one) => transactions.part(one) !== undefined)
+      if (ref === undefined) done()
+      else if (this.#canWaitFor(ref)) this.wait(ref, responder, proceed)
+      else retry()
+    }
+    let unanswered = parts.length
+    if (unanswered === 0) done()
+    for (const part of parts) {
+      this.#queryStatus(part, (status) => {
+        if (status === 'committed') committed.push(part.ref)
+        if (--unanswered === 0 && !responder.isExpired(this.#now())) proceed()
+      })
+    }
+  }
+
+  #queryStatus(part: PreparedPart, onStatus: (status: TransactionStatus) => void): void {
+    const decision = this.#decisions.get(part)
+    if (decision === undefined) this.#resolver.queryStatus(part.ref, onStatus)
+    else onStatus(decision)
+  }
+
+  /**
+   * Whether this replica is still the leader and the transaction is still prepared here. Either can
+   * change while the transaction's status is queried.
+   */
+  #canWaitFor(ref: AnchoredTransaction): boolean {
+    const { isLeader, state } = this.#replica
+    return isLeader && state.transactions.part(ref) !== undefined
+  }
+
+  onApplied(): void {
+    if (this.count === 0) return
+    for (const [name, { cause }] of this.#blocking) {
+      if (this.#replica.state.transactions.part(cause.ref) !== undefined) continue
+      probe('replication: a request resumes after a transaction')
+      this.#held.release('transactions', name)
+    }
+  }
+
+  /** Ends transactions that have blocked requests for too long. */
+  tick(): void {
+    this.#isBusy = this.#commandsInTick >= BUSY_COMMANDS_MIN
+    this.#commandsInTick = 0
+    this.#held.release('entry')
+    for (const { cause, since } of this.#blocking.values()) {
+      if (this.#now() - since < this.#resolver.pushAfterMs) continue
+      probe('replication: a blocking transaction is pushed')
+      this.#resolver.push(cause.ref, this.#replica.group)
+    }
+  }
+}

@@ -1,0 +1,59 @@
+import type { Clock } from '../../../base/platform/clock.ts'
+import type { Responder } from '../replies.ts'
+
+export const LARGE_WRITE_BYTES = 16 * 1024
+/** No large write enters a log that has this many bytes in flight. */
+const WINDOW_BYTES = 1024 * 1024
+/** The window grows in proportion if even the quickest commit takes longer, as between regions. */
+const WINDOW_COMMIT_MS = 25
+
+export const isLargeWrite = (command: Uint8Array): boolean => command.length >= LARGE_WRITE_BYTES
+
+interface PacedLog {
+  readonly mayServe: boolean
+  /** The size of the commands that the leader has accepted and not yet applied. */
+  readonly bytesInFlight: number
+}
+
+/**
+ * Lets large writes enter a log a few at a time, in the order of their arrival. A log commits in
+ * order, so a small write would otherwise wait for all large ones that arrived before it.
+ */
+export class LargeWrites {
+  readonly #log: PacedLog
+  readonly #clock: Clock
+  readonly #waiting: { readonly responder: Responder; submit(): void }[] = []
+  #quickestCommitMs: number | undefined
+
+  constructor(log: PacedLog, clock: Clock) {
+    this.#log = log
+    this.#clock = clock
+  }
+
+  /** Calls `submit` when the write's turn has come, unless its request has ended by then. */
+  add(responder: Responder, submit: () => void): void {
+    this.#waiting.push({ responder, submit })
+    this.release()
+  }
+
+  /** Submits what the window allows. A log that cannot serve gets all writes, and rejects them. */
+  release(): void {
+    while (this.#waiting.length > 0 && !this.#isFull) {
+      const next = this.#waiting.shift()
+      if (next?.responder.isExpired(this.#clock.monotonic()) === false) next.submit()
+    }
+  }
+
+  onCommitted(ms: number): void {
+    this.#quickestCommitMs = Math.min(ms, this.#quickestCommitMs ?? ms)
+  }
+
+  /** How many times the usual amount of work may be in flight. It is at least 1. */
+  get latencyFactor(): number {
+    return Math.max(1, (this.#quickestCommitMs ?? 0) / WINDOW_COMMIT_MS)
+  }
+
+  get #isFull(): boolean {
+    return this.#log.mayServe && this.#log.bytesInFlight >= this.latencyFactor * WINDOW_BYTES
+  }
+}

@@ -1,0 +1,458 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import {
+  type Command,
+  decodeCommand,
+  encodeCommand,
+  operationTypeOf
+} from '../../../base/protocol/command.ts'
+import { groupName } from '../../../base/protocol/ids.ts'
+import {
+  comparePriorities,
+  decodeLockSetRequest,
+  encodeLockSetStatus,
+  LOCK_SET_TTL_MS,
+  type LockSetAcquire,
+  type Priority
+} from '../../../base/protocol/lock-set.ts'
+import { partsOf } from '../../../base/protocol/operations.ts'
+import type { Work } from '../../../base/protocol/transaction.ts'
+import { keyText } from '../../state/row-keys.ts'
+import type { Proposal } from '../log/proposals.ts'
+import type { ReplicaView } from '../replica-view.ts'
+import {
+  decodeOrReject,
+  keepsWaiting,
+  ok,
+  type ReplyContent,
+  type Responder,
+  rejected,
+  resultReply
+} from '../replies.ts'
+import { Footprint, footprintOf } from './footprint.ts'
+import type { IntentWaits } from './intent-waits.ts'
+import type { Write } from './write.ts'
+
+/** Limits per group. */
+const SETS_MAX = 4_096
+const BYTES_MAX = 32 * 1024 * 1024
+const WRITES_MAX = 10_000
+/** A waiting `acquire` is answered after this time, before its caller would try another node. */
+const POLL_MS = 400
+/** How long a write that was let through stays ahead of younger lock sets. */
+const PRECEDENCE_MS = 500
+/**
+ * A set blocks writes for at most this long, however it is renewed. A client ends its locks after
+ * 4 s and the round trips that it needs to take and release them.
+ */
+const HOLD_MS_MAX = 10_000
+const RETRY_LATER = { waitMs: 100 } as const
+
+interface LockSetReplica extends ReplicaView {
+  readonly intentWaits: Pick<IntentWaits, 'wait' | 'isDecided'>
+  readonly lastWrite: Proposal | undefined
+}
+
+/** Something that a younger lock set may have to wait for. */
+interface Claim {
+  readonly priority: Priority
+  readonly footprint: Footprint
+  isEnded: boolean
+}
+
+export interface HeldSet extends Claim {
+  readonly request: LockSetAcquire
+  readonly bytes: number
+  expiresAt: number
+  /** When it left the queue; Infinity until then. */
+  blocksSince: number
+  /**
+   * - `queued`: waits for older claims, and blocks nothing.
+   * - `draining`: blocks new commands, and waits for those that were accepted before.
+   */
+  state: 'queued' | 'draining' | 'granted'
+  waitsFor: Claim | undefined
+  isContended: boolean
+  mustWaitAlone: boolean
+  /** While `draining`: the last proposal with a command that was accepted before. */
+  barrier: Proposal | undefined
+  awaitsIntent: boolean
+  poll: { readonly responder: Responder; readonly until: number } | undefined
+}
+
+/** A write that met a lock set. It is a claim until it is answered. */
+interface DelayedWrite extends Claim {
+  readonly write: Write
+  readonly since: number
+  /** Undefined once the write was let through, at `resumedAt`. */
+  waitsFor: HeldSet | undefined
+  resumedAt: number
+}
+
+/**
+ * The pessimistic locks of a group. They exist only in the leader's memory, like the in-memory
+ * locks of TiKV, so any number of keys and ranges costs one round trip and no disk sync. Isolation
+ * does not depend on them: after a leader change, a commit may just fail its checks again.
+ *
+ * Lock sets and delayed writes wait only for older ones, and an older transaction ignores the locks
+ * of younger ones (wound-wait). So there is no deadlock, and each becomes the oldest in time.
+ */
+export class LockSets {
+  readonly #replica: LockSetReplica
+  readonly #now: () => number
+  /** Oldest first. */
+  #sets: HeldSet[] = []
+  /** In arrival order, by the responder of `DelayedWrite.write`. */
+  readonly #writes = new Map<Responder, DelayedWrite>()
+  /** The last time that this leader assigned. A client's time could be anything. */
+  #time = 0
+
+  constructor(replica: LockSetReplica, now: () => number) {
+    this.#replica = replica
+    this.#now = now
+  }
+
+  get all(): readonly HeldSet[] {
+    return this.#sets
+  }
+
+  /** The number of requests that wait for locks, or for their release. */
+  get waiting(): number {
+    const writes = [...this.#writes.values()].filter(({ waitsFor }) => waitsFor !== undefined)
+    return writes.length + this.#sets.filter(({ poll }) => poll !== undefined).length
+  }
+
+  /** The number of lock sets and writes that wait for `set`, and the longest wait of a write. */
+  blockedBy(set: HeldSet): { readonly blocked: number; readonly blockedMs: number } {
+    const writes = [...this.#writes.values()].filter(({ waitsFor }) => waitsFor === set)
+    const sets = this.#sets.filter(({ waitsFor }) => waitsFor === set)
+    const now = this.#now()
+    return { blocked: writes.length + sets.length, blockedMs: now - (writes[0]?.since ?? now) }
+  }
+
+  /** Whether a write of `key` has to wait. */
+  blocks(key: Uint8Array): boolean {
+    if (this.#sets.length === 0) return false
+    const name = keyText(key)
+    return this.#sets.some(({ state, footprint }) => state !== 'queued' && footprint.uses(name))
+  }
+
+  /** Whether the encoded command commits a transaction that has locks here. */
+  isOfHolder(bytes: Uint8Array): boolean {
+    if (this.#sets.length === 0) return false
+    const type = operationTypeOf(bytes)
+    if (type !== 'transact' && type !== 'prepare') return false
+    try {
+      const id = partsOf(decodeCommand(bytes).operation)[0]?.priority?.id
+      return this.#sets.some(({ priority, state }) => priority.id === id && state === 'granted')
+    } catch (error) {
+      if (!(error instanceof Malformed)) throw error
+      return false
+    }
+  }
+
+  /** Serves a `lock-set` request. */
+  handle(body: Uint8Array, responder: Responder): void {
+    if (!this.#replica.mayServe) {
+      responder.respond(this.#replica.notLeader())
+      return
+    }
+    // Copy the body, because a view would keep the whole frame in memory.
+    const request = decodeOrReject(new Uint8Array(body), decodeLockSetRequest, responder)
+    if (request === undefined) return
+    if (request.type === 'acquire') {
+      this.#acquire(request, body.length, responder)
+      return
+    }
+    if (request.type === 'renew') this.#renew(request.id)
+    else this.#remove(({ priority }) => priority.id === request.id)
+    responder.respond(ok(this.#replica.state.applied.index))
+  }
+
+  /**
+   * Call before proposing each command. Returns true if an older lock set keeps it back. A write
+   * then waits. A step of two-phase commit aborts instead, because it holds keys in other groups.
+   */
+  intercepts(write: Write): boolean {
+    if (this.#sets.length === 0) return false
+    const { command, responder } = write
+    const { type } = command.operation
+    // A CREATE directly follows its `transact`, which was checked.
+    const work = type === 'create' ? undefined : partsOf(command.operation)[0]
+    if (work === undefined) return false
+    const known = this.#writes.get(responder)
+    const priority = known?.priority ?? this.#priorityOf(work)
+    const claim = { priority, footprint: known?.footprint ?? footprintOf(work), isEnded: false }
+    const blocker = this.#blockerOf(claim)
+    if (blocker === undefined) return false
+    if (type === 'prepare' || type === 'decide') return this.#abort(command, responder)
+    if (known === undefined) this.#delay({ ...claim, waitsFor: blocker }, write)
+    else known.waitsFor = blocker
+    return true
+  }
+
+  /**
+   * Call after `command` has taken its place in a proposal. If it is part of a commit, the locks of
+   * its transaction end, because the log now orders all later commands behind it.
+   */
+  onProposed(command: Command): void {
+    if (this.#sets.length === 0) return
+    const [work] = partsOf(command.operation)
+    if (work !== undefined) this.onCommit(work)
+    else if (command.operation.type === 'resolve') this.advance()
+  }
+
+  /** Like `onProposed`, for this partition's part of a command. */
+  onCommit({ priority: own }: Work): void {
+    if (own !== undefined && this.#sets.length > 0)
+      this.#remove(({ priority }) => priority.id === own.id)
+  }
+
+  /** Whether an older lock set conflicts with the work. */
+  keepsBack(work: Work): boolean {
+    if (this.#sets.length === 0) return false
+    const claim = { priority: this.#priorityOf(work), footprint: footprintOf(work), isEnded: false }
+    return this.#blockerOf(claim) !== undefined
+  }
+
+  /** Grants the lock sets that need not wait any longer. Call after applying entries. */
+  advance(): void {
+    for (const set of this.#sets) {
+      if (set.state === 'queued' && set.waitsFor?.isEnded !== false) this.#dequeue(set)
+      if (set.state !== 'draining' || set.isEnded || !this.#isDrained(set)) continue
+      set.state = 'granted'
+      this.#answer(set)
+    }
+  }
+
+  tick(): void {
+    if (this.#sets.length + this.#writes.size === 0) return
+    const now = this.#now()
+    for (const delayed of this.#writes.values()) {
+      const { write, waitsFor, resumedAt } = delayed
+      if (waitsFor ? write.responder.isExpired(now) : now - resumedAt >= PRECEDENCE_MS)
+        this.#forget(delayed)
+    }
+    for (const set of this.#sets) if (set.poll && now >= set.poll.until) this.#answer(set)
+    this.#remove((set) => now >= Math.min(set.expiresAt, set.blocksSince + HOLD_MS_MAX))
+  }
+
+  rejectAll(reply: ReplyContent): void {
+    const sets = this.#sets
+    const writes = [...this.#writes.values()]
+    this.#sets = []
+    this.#writes.clear()
+    for (const set of sets) set.isEnded = true
+    for (const { poll } of sets) poll?.responder.respond(reply)
+    for (const { waitsFor, write } of writes) if (waitsFor) write.responder.respond(reply)
+  }
+
+  #acquire(request: LockSetAcquire, bytes: number, responder: Responder): void {
+    const { id } = request.priority
+    const isSame = (set: HeldSet) => set.priority.id === id && set.request.number === request.number
+    const set = this.#sets.find(isSame) ?? this.#add(request, bytes)
+    if (set === undefined) {
+      responder.respond(this.#overloaded('pessimistic locks'))
+      return
+    }
+    this.#renew(id)
+    this.#answer(set)
+    set.poll = { responder, until: this.#now() + POLL_MS }
+    if (set.state === 'granted') this.#answer(set)
+    else this.advance()
+  }
+
+  /** Returns undefined if the group has too many locks. */
+  #add(request: LockSetAcquire, bytes: number): HeldSet | undefined {
+    const sets = this.#sets
+    const total = sets.reduce((sum, set) => sum + set.bytes, bytes)
+    if (sets.length >= SETS_MAX || total > BYTES_MAX) return undefined
+    const { time, id } = request.priority
+    if (time === 0) this.#time = Math.max(this.#time + 1, this.#replica.clock.peek())
+    const priority = { time: time || this.#time, id }
+    const set: HeldSet = {
+      priority,
+      footprint: new Footprint(request),
+      isEnded: false,
+      request,
+      bytes,
+      expiresAt: 0,
+      blocksSince: Number.POSITIVE_INFINITY,
+      state: 'queued',
+      waitsFor: undefined,
+      isContended: false,
+      mustWaitAlone: false,
+      barrier: undefined,
+      awaitsIntent: false,
+      poll: undefined
+    }
+    this.#sets = sets.toSpliced(sets.findLastIndex((other) => !isOlder(set, other)) + 1, 0, set)
+    return set
+  }
+
+  #renew(id: number): void {
+    const expiresAt = this.#now() + LOCK_SET_TTL_MS
+    for (const set of this.#sets) if (set.priority.id === id) set.expiresAt = expiresAt
+  }
+
+  #answer(set: HeldSet): void {
+    const { poll, priority, state, isContended, mustWaitAlone } = set
+    set.poll = undefined
+    const status = {
+      time: priority.time,
+      isGranted: state === 'granted',
+      isContended,
+      mustWaitAlone
+    }
+    poll?.responder.respond(ok(this.#replica.state.applied.index, encodeLockSetStatus(status)))
+  }
+
+  #remove(isRemoved: (set: HeldSet) => boolean): void {
+    const removed = this.#sets.filter(isRemoved)
+    for (const set of removed) set.isEnded = true
+    this.#sets = this.#sets.filter(({ isEnded }) => !isEnded)
+    for (const set of removed) this.#answer(set)
+    for (const delayed of removed.length === 0 ? [] : [...this.#writes.values()]) {
+      if (delayed.waitsFor?.isEnded !== true) continue
+      delayed.waitsFor = undefined
+      delayed.resumedAt = this.#now()
+      delayed.write.submit(delayed.write)
+    }
+    this.advance()
+  }
+
+  #dequeue(set: HeldSet): void {
+    const isAhead = (other: Claim): boolean => isOlder(other, set) && conflict(other, set)
+    const older = this.#sets.findLast(isAhead)
+    set.isContended ||= older !== undefined
+    set.waitsFor = older ?? [...this.#writes.values()].findLast(isAhead)
+    if (set.waitsFor !== undefined) return
+    set.state = 'draining'
+    set.blocksSince = this.#now()
+    set.barrier = this.#replica.lastWrite
+  }
+
+  #isDrained(set: HeldSet): boolean {
+    const { state, intentWaits, log } = this.#replica
+    if (!log.isCurrent || set.barrier?.isDone === false) return false
+    const ref = state.transactions.blockerOfLockSet(set.request, (part) =>
+      intentWaits.isDecided(part)
+    )
+    if (ref === undefined) return !this.#waitsForOlderClient(set)
+    if (set.awaitsIntent) return false
+    probe('replication: a lock set waits for a prepared transaction')
+    set.awaitsIntent = true
+    const stopWaiting = (): void => {
+      set.awaitsIntent = false
+    }
+    intentWaits.wait(
+      ref,
+      { respond: stopWaiting, isExpired: () => set.isEnded || set.state === 'granted' },
+      stopWaiting
+    )
+    return false
+  }
+
+  #waitsForOlderClient(set: HeldSet): boolean {
+    if (!this.#followsReplicatedLock(set)) return false
+    // The queued sets may be waiting for this one, and so for the same client.
+    for (const other of this.#sets) {
+      if (other.mustWaitAlone || (other !== set && other.state !== 'queued')) continue
+      other.mustWaitAlone = true
+      this.#answer(other)
+    }
+    return true
+  }
+
+  /**
+   * Older clients lock keys through the log. Such a lock takes its turn like a lock set whose time
+   * is that of the grant.
+   */
+  #followsReplicatedLock({ footprint, priority }: HeldSet): boolean {
+    const { locks } = this.#replica.state
+    if (!locks.hasLoggedLocks) return false
+    for (const { guard, key, holders } of locks.all()) {
+      const [first] = holders
+      if (!guard || first === undefined || first.since >= priority.time) continue
+      const name = keyText(key)
+      if (first.shared ? footprint.written.has(name) : footprint.uses(name)) return true
+    }
+    return false
+  }
+
+  /** A command without locks is younger than all lock sets so far, and older than later ones. */
+  #priorityOf({ priority, checks }: Work): Priority {
+    if (priority !== undefined) return priority
+    let time = Math.max(this.#time, this.#sets.at(-1)?.priority.time ?? 0)
+    for (const check of checks) {
+      if (check.type !== 'lock' || !check.guard) continue
+      time = Math.min(time, this.#replica.state.locks.entry(check, check.token)?.since ?? time)
+    }
+    return { time, id: Number.MAX_SAFE_INTEGER }
+  }
+
+  #blockerOf(claim: Claim): HeldSet | undefined {
+    return this.#sets.find(
+      (set) => set.state !== 'queued' && isOlder(set, claim) && conflict(set, claim)
+    )
+  }
+
+  /** Returns false for a duplicate of a PREPARE that has succeeded. */
+  #abort(command: Command, responder: Responder): boolean {
+    const { state } = this.#replica
+    if (state.transactions.part(command) !== undefined) return false
+    probe('replication: a lock set aborts a transaction')
+    const why = 'guarded'
+    // A participant may always vote no, but only the anchor's log can decide.
+    if (command.operation.type === 'prepare')
+      responder.respond(resultReply(state.applied.index, { type: 'aborted', why }))
+    else
+      this.#replica.mutate(
+        encodeCommand({ ...command, operation: { type: 'decline', why } }),
+        responder
+      )
+    return true
+  }
+
+  #delay(claim: Omit<DelayedWrite, 'write' | 'since' | 'resumedAt'>, write: Write): void {
+    const caller = write.responder
+    if (this.#writes.size >= WRITES_MAX) {
+      caller.respond(this.#overloaded('writes that wait for pessimistic locks'))
+      return
+    }
+    if (!keepsWaiting(caller, this.#now())) return
+    probe('replication: a write waits for a lock set')
+    const responder: Responder = {
+      respond: (reply) => {
+        this.#forget(delayed)
+        caller.respond(reply)
+      },
+      isExpired: (now) => caller.isExpired(now)
+    }
+    const delayed: DelayedWrite = {
+      ...claim,
+      write: { ...write, responder },
+      since: this.#now(),
+      resumedAt: 0
+    }
+    this.#writes.set(responder, delayed)
+  }
+
+  #forget(delayed: DelayedWrite): void {
+    delayed.isEnded = true
+    this.#writes.delete(delayed.write.responder)
+  }
+
+  #overloaded(what: string): ReplyContent {
+    const { group, state } = this.#replica
+    const details = { ...RETRY_LATER, applied: state.applied.index }
+    return rejected('overloaded', `${groupName(group)} has too many ${what}`, details)
+  }
+}
+
+const isOlder = (a: Claim, b: Claim): boolean => comparePriorities(a.priority, b.priority) < 0
+
+/** The claims of one transaction never conflict. */
+function conflict(a: Claim, b: Claim): boolean {
+  return a.priority.id !== b.priority.id && a.footprint.conflictsWith(b.footprint)
+}

@@ -1,0 +1,232 @@
+import type { Disk } from '../../../../base/platform/disk.ts'
+import type { Random } from '../../../../base/platform/random.ts'
+import {
+  ByteReader,
+  ByteWriter,
+  Malformed,
+  utf8,
+  utf8Text
+} from '../../../../base/protocol/bytes.ts'
+import {
+  type ClusterMap,
+  decodeClusterMap,
+  encodeClusterMap
+} from '../../../../base/protocol/cluster-map.ts'
+import {
+  type ClusterId,
+  type GroupId,
+  hex,
+  type NodeId,
+  type StoreId
+} from '../../../../base/protocol/ids.ts'
+import { checksum } from '../../../storage/log/log-records.ts'
+
+const IDENTITY_FILE = 'identity.json'
+/** Format 2 added the checksum field `check`. */
+const IDENTITY_FORMAT = 2
+/**
+ * Format 3 may have `damageFoundIn`, and marks a directory of cluster version 3. Older builds read
+ * this file first, and so report a newer version instead of a map that they would take for damaged.
+ */
+const UPGRADED_FORMAT = 3
+
+/** The latest known map, from which the node finds its peers after a restart. */
+const MAP_FILE = 'cluster-map'
+/** The first map of the cluster. Only the initial members have this file. */
+const BOOTSTRAP_MAP_FILE = 'founding-map'
+
+/* A map file consists of this byte, the CRC-32 of the map (u32), and the map. */
+const MAP_FORMAT = 2
+const MAP_HEADER_BYTES = 5
+
+/** The contents of identity.json, which is replaced atomically. */
+export interface Identity {
+  readonly nodeId: NodeId
+  /** A random id of the data directory. It distinguishes a wiped disk from the registered one. */
+  readonly storeId: StoreId
+  /** Empty until the node belongs to a cluster; never changes afterwards. */
+  readonly clusterId: ClusterId
+  /** The number of starts, including the current one. */
+  readonly bootCount: number
+  /** Set once the log has durable records; from then on an empty log means data loss. */
+  readonly logBorn: boolean
+  /** Groups whose local replica diverged from the others and must not serve again. */
+  readonly damaged: readonly GroupId[]
+  /** The partitions of those logs in which the damage was found. Only from cluster version 3 on. */
+  readonly damageFoundIn?: readonly (readonly [log: GroupId, partition: GroupId])[] | undefined
+}
+
+export type DamageMarks = Pick<Identity, 'damaged' | 'damageFoundIn'>
+
+/** The node cannot run on this data directory until the operator acts. */
+export class UnusableData extends Error {
+  override readonly name = 'UnusableData'
+}
+
+export function otherClusterError({ clusterId }: Identity, seed: string): UnusableData {
+  return new UnusableData(
+    `the data directory belongs to cluster ${clusterId}, but the node at the seed ${seed} ` +
+      'belongs to another cluster. Check --seed and --data'
+  )
+}
+
+/**
+ * Reads or creates the identity and durably increments the boot count. Throws UnusableData if the
+ * directory belongs to another node, is damaged, or has a newer format.
+ */
+export function openIdentity(disk: Disk, nodeId: NodeId, random: Random): Identity {
+  const stored = readIdentity(disk)
+  if (stored === undefined && disk.list().length > 0) {
+    throw new UnusableData(
+      `${IDENTITY_FILE} is missing from the data directory. Restore it, or start with an ` +
+        'empty directory'
+    )
+  }
+  const fresh = {
+    nodeId,
+    storeId: hex(random.bytes(16)),
+    clusterId: '',
+    bootCount: 0,
+    logBorn: false,
+    damaged: []
+  }
+  const identity = stored ?? fresh
+  if (identity.nodeId !== nodeId) {
+    throw new UnusableData(
+      `the data directory belongs to node ${identity.nodeId}, but node.key belongs to node ` +
+        `${nodeId}. Restore the original node.key, or start with an empty directory`
+    )
+  }
+  return saveIdentity(disk, { ...identity, bootCount: identity.bootCount + 1 })
+}
+
+export function saveIdentity(disk: Disk, identity: Identity): Identity {
+  const isUpgraded = identityFields(disk)?.format === UPGRADED_FORMAT
+  return writeIdentity(disk, identity, isUpgraded ? UPGRADED_FORMAT : IDENTITY_FORMAT)
+}
+
+/** Locks out the builds that do not support the cluster version of `map`. */
+export function markClusterVersion(disk: Disk, { clusterVersion }: ClusterMap): void {
+  if (clusterVersion < UPGRADED_FORMAT || identityFields(disk)?.format === UPGRADED_FORMAT) return
+  const identity = readIdentity(disk)
+  if (identity !== undefined) writeIdentity(disk, identity, UPGRADED_FORMAT)
+}
+
+function identityFields(disk: Disk): Readonly<Record<string, unknown>> | undefined {
+  const size = disk.size(IDENTITY_FILE)
+  return size < 0 ? undefined : parse(utf8Text(disk.read(IDENTITY_FILE, 0, size)) ?? '')
+}
+
+function writeIdentity(disk: Disk, identity: Identity, format: number): Identity {
+  const check = identityChecksum(identity, format)
+  disk.replace(IDENTITY_FILE, utf8(`${JSON.stringify({ format, ...identity, check }, null, 2)}\n`))
+  return identity
+}
+
+/** Returns undefined if the file does not exist. Throws UnusableData. */
+export function readIdentity(disk: Disk): Identity | undefined {
+  const fields = identityFields(disk)
+  if (fields === undefined) return undefined
+  const { format, nodeId, storeId, clusterId, bootCount, logBorn, damaged, check } = fields
+  const { damageFoundIn } = fields
+  if (typeof format === 'number' && format > UPGRADED_FORMAT) {
+    throw new UnusableData(
+      'the data directory was written by a newer version of KeyMesh. Update KeyMesh'
+    )
+  }
+  if (
+    typeof nodeId !== 'string' ||
+    typeof storeId !== 'string' ||
+    typeof clusterId !== 'string' ||
+    typeof bootCount !== 'number' ||
+    typeof logBorn !== 'boolean' ||
+    !isNumbers(damaged) ||
+    (damageFoundIn !== undefined && !isPairs(damageFoundIn))
+  ) {
+    throw damagedIdentityError()
+  }
+  const marks = { damaged, ...(damageFoundIn && { damageFoundIn }) }
+  const identity = { nodeId, storeId, clusterId, bootCount, logBorn, ...marks }
+  const hasChecksum = format === IDENTITY_FORMAT || format === UPGRADED_FORMAT
+  if (format !== 1 && (!hasChecksum || check !== identityChecksum(identity, format)))
+    throw damagedIdentityError()
+  return identity
+}
+
+/** Without the checksum, a flipped bit could lower the boot count. */
+function identityChecksum(identity: Identity, format: number): number {
+  const { nodeId, storeId, clusterId, bootCount, logBorn, damaged, damageFoundIn } = identity
+  const fields = [nodeId, storeId, clusterId, bootCount, logBorn, damaged, ...(damageFoundIn ?? [])]
+  return checksum(utf8(JSON.stringify(format < UPGRADED_FORMAT ? fields : [...fields, format])))
+}
+
+const damagedIdentityError = (): UnusableData =>
+  new UnusableData(
+    `${IDENTITY_FILE} in the data directory is damaged. Restore it, or start with an empty ` +
+      'directory'
+  )
+
+function isNumbers(value: unknown): value is readonly number[] {
+  return Array.isArray(value) && value.every((item) => Number.isSafeInteger(item))
+}
+
+function isPairs(value: unknown): value is readonly (readonly [number, number])[] {
+  return Array.isArray(value) && value.every((item) => isNumbers(item) && item.length === 2)
+}
+
+function parse(text: string): Readonly<Record<string, unknown>> {
+  try {
+    const value: unknown = JSON.parse(text)
+    return typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : {}
+  } catch {
+    return {}
+  }
+}
+
+export function readMap(disk: Pick<Disk, 'size' | 'read'>): ClusterMap | undefined {
+  return readMapFile(disk, MAP_FILE)
+}
+
+export function readBootstrapMap(disk: Disk): ClusterMap | undefined {
+  return readMapFile(disk, BOOTSTRAP_MAP_FILE)
+}
+
+export function saveMap(disk: Disk, map: ClusterMap): void {
+  markClusterVersion(disk, map)
+  disk.replace(MAP_FILE, addChecksum(encodeClusterMap(map)))
+}
+
+export function saveBootstrapMap(disk: Disk, map: ClusterMap): void {
+  markClusterVersion(disk, map)
+  disk.replace(BOOTSTRAP_MAP_FILE, addChecksum(encodeClusterMap(map)))
+}
+
+/** Prepends the format and a checksum, so that a flipped bit cannot change the members. */
+function addChecksum(map: Uint8Array): Uint8Array {
+  return new ByteWriter(MAP_HEADER_BYTES + map.length)
+    .u8(MAP_FORMAT)
+    .u32(checksum(map))
+    .raw(map)
+    .finish()
+}
+
+function verifyChecksum(bytes: Uint8Array): Uint8Array {
+  const reader = new ByteReader(bytes)
+  if (reader.u8() !== MAP_FORMAT) throw new Malformed('unknown file format')
+  const crc = reader.u32()
+  const map = reader.raw(reader.remaining)
+  if (checksum(map) !== crc) throw new Malformed('checksum mismatch')
+  return map
+}
+
+function readMapFile(disk: Pick<Disk, 'size' | 'read'>, name: string): ClusterMap | undefined {
+  const size = disk.size(name)
+  if (size < 0) return undefined
+  try {
+    return decodeClusterMap(verifyChecksum(disk.read(name, 0, size)))
+  } catch (error) {
+    if (!(error instanceof Malformed)) throw error
+    const problem = `${name} in the data directory cannot be read (${error.message})`
+    throw new UnusableData(`${problem}: restore it or start with an empty directory`)
+  }
+}

@@ -1,0 +1,115 @@
+import { probe } from '../../../../base/platform/code-probe.ts'
+import { type Disk, DiskFault } from '../../../../base/platform/disk.ts'
+import type { Logger } from '../../../../base/platform/logger.ts'
+import { ByteReader, ByteWriter, Malformed } from '../../../../base/protocol/bytes.ts'
+import type { ClusterMap } from '../../../../base/protocol/cluster-map.ts'
+import type { ClusterId, GroupId } from '../../../../base/protocol/ids.ts'
+import { FRAME_BODY_BYTES_MAX } from '../../../../base/protocol/limits.ts'
+import type { ReplicaHost } from '../../../replication/replica-host.ts'
+import type { HistoryCopy } from '../../../replication/watches/watch-history.ts'
+import type { KeyChange } from '../../../state/keys.ts'
+import { checksum } from '../../../storage/log/log-records.ts'
+
+/*
+ * A stopping node saves its watch histories, and the next start reads and deletes them. The file is
+ * not synced: it holds only committed changes, so a lost or outdated one just ends watches.
+ *
+ * It has one section per group: length u32 · CRC-32 of the rest u32 · version u8 · cluster id text
+ * · group, `after`, `upTo` varints · changes.
+ * Change: position, revision varints · kind u8 · row key · for a put, the record.
+ */
+const FILE = 'watch-history'
+const VERSION = 1
+const HEADER_BYTES = 8
+const KIND = { put: 0, deleted: 1, expired: 2 } as const
+
+interface SavedHistoriesDeps {
+  readonly disk: Disk
+  readonly logger: Logger
+  readonly host: Pick<ReplicaHost, 'watches' | 'replicas' | 'get' | 'diskSpace'>
+  readonly map: () => ClusterMap | undefined
+}
+
+/** Lets watches continue after an orderly restart. */
+export class SavedHistories {
+  readonly #deps: SavedHistoriesDeps
+  #isRestored = false
+
+  constructor(deps: SavedHistoriesDeps) {
+    this.#deps = deps
+  }
+
+  /** Call after the last entry was applied. Throws DiskFault. */
+  save(): void {
+    const { disk, host, map } = this.#deps
+    const hasSpace = disk.space().freeBytes > 2 * host.watches.historySize.bytes
+    if (!this.#isRestored || !hasSpace || host.diskSpace.level !== 'ok') return
+    const file = disk.open(FILE)
+    try {
+      for (const replica of host.replicas()) {
+        const copy = host.watches.copyHistory(replica)
+        if (copy !== undefined)
+          file.append(encodeSection(map()?.clusterId ?? '', replica.group, copy))
+      }
+    } finally {
+      file.close()
+    }
+  }
+
+  /** Call once all replicas are open. Throws DiskFault. */
+  restore(): void {
+    const { disk, logger } = this.#deps
+    this.#isRestored = true
+    const size = disk.size(FILE)
+    if (size < 0) return
+    try {
+      for (let at = 0; at < size; ) at = this.#restoreSection(at)
+    } catch (error) {
+      if (!(error instanceof Malformed || error instanceof DiskFault)) throw error
+      logger.log('warn', 'watch history lost', { reason: error.message })
+    }
+    disk.remove(FILE)
+  }
+
+  /** Returns the offset of the next section. */
+  #restoreSection(at: number): number {
+    const { disk, host, map } = this.#deps
+    const header = new ByteReader(disk.read(FILE, at, HEADER_BYTES))
+    const [length, crc] = [header.u32(), header.u32()]
+    const body = disk.read(FILE, at + HEADER_BYTES, length)
+    if (checksum(body) !== crc) throw new Malformed('checksum mismatch')
+    const reader = new ByteReader(body)
+    if (reader.u8() !== VERSION) throw new Malformed('unknown version')
+    const isOwn = reader.text(64) === map()?.clusterId
+    const replica = host.get(reader.varint())
+    if (isOwn && replica !== undefined) {
+      probe('server: restores a watch history')
+      const [after, upTo] = [reader.varint(), reader.varint()]
+      host.watches.restoreHistory(replica, { after, upTo, changes: readChanges(reader) })
+    }
+    return at + HEADER_BYTES + length
+  }
+}
+
+function encodeSection(clusterId: ClusterId, group: GroupId, copy: HistoryCopy): Uint8Array {
+  const writer = new ByteWriter(4_096).u32(0).u32(0).u8(VERSION).text(clusterId)
+  writer.varint(group).varint(copy.after).varint(copy.upTo)
+  for (const { position, revision, rowKey, record, expired } of copy.changes) {
+    const kind = record === undefined ? (expired ? KIND.expired : KIND.deleted) : KIND.put
+    writer.varint(position).varint(revision).u8(kind).bytes(rowKey)
+    if (record !== undefined) writer.bytes(record)
+  }
+  const section = writer.finish()
+  const body = section.subarray(HEADER_BYTES)
+  section.set(new ByteWriter(HEADER_BYTES).u32(body.length).u32(checksum(body)).finish())
+  return section
+}
+
+function* readChanges(reader: ByteReader): Iterable<KeyChange> {
+  while (reader.remaining > 0) {
+    const [position, revision, kind] = [reader.varint(), reader.varint(), reader.u8()]
+    const rowKey = reader.bytes(FRAME_BODY_BYTES_MAX)
+    const record = kind === KIND.put ? reader.bytes(FRAME_BODY_BYTES_MAX) : undefined
+    yield { position, revision, rowKey, record, expired: kind === KIND.expired }
+  }
+}

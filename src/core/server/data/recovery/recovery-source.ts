@@ -1,0 +1,183 @@
+import type { Disk, DiskFault } from '../../../../base/platform/disk.ts'
+import type { StateStore } from '../../../../base/platform/state-store.ts'
+import type { ClusterMap } from '../../../../base/protocol/cluster-map.ts'
+import type { GroupId } from '../../../../base/protocol/ids.ts'
+import { isIntactRow } from '../../../state/keys.ts'
+import type { LogLayout } from '../../../state/log-layout.ts'
+import type { Meta } from '../../../state/meta.ts'
+import { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
+import type { RecoveredGroup } from '../../../storage/log/log.ts'
+import { readOnlyDisk } from '../../../storage/log/log-recovery.ts'
+import { NODE_LIMITS } from '../../limits.ts'
+import {
+  type Identity,
+  readBootstrapMap,
+  readIdentity,
+  readMap,
+  UnusableData
+} from '../identity/identity.ts'
+import { openVerifiedLog } from '../replica-services.ts'
+import { termAt } from '../replicas/open-replicas.ts'
+import { INITIAL_POSITION, initialGuests, storedMeta } from '../replicas/stored-states.ts'
+
+export interface SurvivingNode {
+  /** The log, identity and maps. They are only read. */
+  readonly disk: Disk
+  /** A copy of the node's store. The recovery modifies and closes this copy. */
+  readonly store: StateStore
+  /** The value files of that copy. The recovery only adds files. */
+  readonly valueDisk: Disk
+}
+
+/** The opened data of a surviving node. */
+export interface RecoverySource {
+  readonly disk: Disk
+  readonly identity: Identity
+  readonly map: ClusterMap
+  readonly logs: ReadonlyMap<GroupId, RecoveredGroup>
+  readonly cache: WriteBackCache
+}
+
+/** A partition on a surviving disk. */
+export interface StoredReplica extends Pick<RecoverySource, 'disk' | 'cache'> {
+  readonly group: GroupId
+  /** The log that holds it. One that a split has just created has no record, and so no entries. */
+  readonly log: RecoveredGroup | undefined
+  /** Undefined if the log has never been shared, or if its layout is unreadable. */
+  readonly layout?: LogLayout | undefined
+  /** Orders the replicas of a partition: the higher, the more it has. */
+  readonly rank: readonly number[]
+  /** A consistency check had found that this replica differs from the others. */
+  readonly differed: boolean
+}
+
+const COPIED_ROWS_MAX = 8_192
+
+/** Throws UnusableData, LogCorrupt, StoreNewer or DiskFault. */
+export function openSource(
+  { disk, store, valueDisk }: SurvivingNode,
+  onFault: (fault: Error) => void
+): RecoverySource {
+  const identity = readMemberIdentity(disk)
+  const map = readMap(disk)
+  if (map === undefined)
+    throw new UnusableData('log/cluster-map is missing from the data directory')
+  const log = openVerifiedLog({ disk: readOnlyDisk(disk), store, limits: NODE_LIMITS }, identity)
+  const logs = new Map(log.groups().map((known) => [known.group, known]))
+  const cache = new WriteBackCache(store, { valueDisk, onFault, isIntact: isIntactRow })
+  return { disk, identity, map, logs, cache }
+}
+
+function readMemberIdentity(disk: Disk): Identity {
+  const identity = readIdentity(disk)
+  if (identity === undefined)
+    throw new UnusableData(
+      'the directory is not the data directory of a node: log/identity.json is missing'
+    )
+  if (identity.clusterId === '') {
+    throw new UnusableData('the node belongs to no cluster: there is nothing to recover')
+  }
+  return identity
+}
+
+/**
+ * Returns the replicas of each partition, best first. Consistent replicas come before damaged ones.
+ * Within each kind, the log that has seen the latest split or merge comes first, and then the most
+ * up-to-date one.
+ */
+export function replicasOf(
+  map: ClusterMap,
+  sources: readonly RecoverySource[]
+): ReadonlyMap<GroupId, readonly StoredReplica[]> {
+  const replicas = sources.flatMap((source) =>
+    map.placements.flatMap(({ group }) => hostedBy(group, source, map))
+  )
+  const held = new Set(replicas.map(({ group }) => group))
+  // A guest that no readable layout lists is recovered as it was flushed.
+  for (const { disk, cache, identity } of sources) {
+    for (const { group } of map.placements) {
+      if (held.has(group) || metaOf(cache, group)?.role !== 'guest') continue
+      const differed = identity.damageFoundIn?.some(([, found]) => found === group) ?? false
+      replicas.push({ disk, cache, group, log: undefined, rank: [], differed })
+    }
+  }
+  const compare = (a: StoredReplica, b: StoredReplica): number =>
+    Number(a.differed) - Number(b.differed) ||
+    (a.rank.map((own, i) => (b.rank[i] ?? 0) - own).find((one) => one !== 0) ?? 0)
+  return Map.groupBy(replicas.sort(compare), ({ group }) => group)
+}
+
+/** The partitions of the log `host`, if the node has it. */
+function hostedBy(host: GroupId, source: RecoverySource, map: ClusterMap): StoredReplica[] {
+  const { disk, cache, logs, identity } = source
+  const known = logs.get(host)
+  const meta = metaOf(cache, host)
+  const role =
+    meta === undefined && cache.isStored(host) ? copiedLayout(host, cache, map) : meta?.role
+  if (role === 'guest') return []
+  const isNew = role !== undefined && role.createdAt === role.applied.index
+  const isCurrent =
+    known !== undefined &&
+    known.replica !== 0 &&
+    !(isNew && known.start.snapshot.term !== role.applied.term)
+  if (!isCurrent && !isNew) return []
+  const log = isCurrent ? known : undefined
+  const isInitial = !cache.isStored(host) && log?.start.snapshot.index === INITIAL_POSITION.index
+  const guests = isInitial
+    ? initialGuests(bootstrapMapOn(disk), host)
+    : (role?.guests.map(({ group }) => group) ?? [])
+  const last = log?.start.lastIndex ?? 0
+  const rank = [role?.epoch ?? 0, log === undefined ? 0 : termAt(log.start, last), last]
+  return [host, ...guests].map((group) => {
+    return { disk, cache, group, log, layout: role, rank, differed: differs(identity, host, group) }
+  })
+}
+
+const metaOf = (cache: WriteBackCache, group: GroupId): Meta | undefined =>
+  cache.isStored(group) ? storedMeta(cache, group) : undefined
+
+/** A guest that an earlier replica has left behind may have an older copy. */
+function copiedLayout(
+  host: GroupId,
+  cache: WriteBackCache,
+  map: ClusterMap
+): LogLayout | undefined {
+  return map.placements
+    .flatMap(({ group }) => metaOf(cache, group)?.copy ?? [])
+    .flatMap(({ log, layout }) => (log === host ? [layout] : []))
+    .sort((a, b) => b.epoch - a.epoch || b.applied.index - a.applied.index)[0]
+}
+
+function differs({ damaged, damageFoundIn = [] }: Identity, log: GroupId, group: GroupId): boolean {
+  const found = damageFoundIn.filter(([one]) => one === log)
+  return found.length === 0 ? damaged.includes(log) : found.some(([, one]) => one === group)
+}
+
+export function bootstrapMapOn(disk: Disk): ClusterMap {
+  const map = readBootstrapMap(disk)
+  if (map === undefined)
+    throw new UnusableData('log/founding-map is missing from the data directory')
+  return map
+}
+
+/** Copies the replica's rows into `target`, replacing any rows of that group. */
+export function copyRows(
+  { cache, group }: StoredReplica,
+  target: WriteBackCache,
+  done: (fault: DiskFault | undefined) => void
+): void {
+  const view = cache.snapshot(group)
+  const writer = target.receive(group)
+  const end = (fault: DiskFault | undefined): void => {
+    view.release()
+    done(fault)
+  }
+  const copyAfter = (key: Uint8Array | undefined): void => {
+    view.page(key, COPIED_ROWS_MAX, (fault, rows) => {
+      if (fault !== undefined) end(fault)
+      else if (rows.length === 0) writer.finish([], end)
+      else writer.put(rows, (failed) => (failed ? end(failed) : copyAfter(rows.at(-1)?.[0])))
+    })
+  }
+  copyAfter(undefined)
+}

@@ -1,0 +1,97 @@
+import { type ByteReader, type ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import type { Operation } from '../../../base/protocol/command.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
+import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
+import { StateDamaged } from '../damage.ts'
+import type { CommandContext, Keys } from '../keys.ts'
+import type { MultisetHash } from '../multiset-hash.ts'
+import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
+import { chunkKey } from '../row-keys.ts'
+import type { Table } from '../rows.ts'
+
+/** The write whose chunks are being applied. */
+export interface PendingChunks {
+  /** The number of chunks that are left. Their rows are numbered down from this to 1. */
+  readonly count: number
+  /** The time of the write's evaluation, and its counter value. All its changes get these. */
+  readonly time: number
+  readonly number: number
+}
+
+interface ChunkTables {
+  readonly group: GroupId
+  readonly table: Table
+  readonly hash: MultisetHash
+  readonly keys: Keys
+}
+
+/**
+ * A committed Redis write that is applied over several entries, so that it holds up neither the
+ * event loop nor the other partitions of its log. While it is pending, the keys match no point in
+ * time.
+ */
+export class ChunkedWrite {
+  readonly #tables: ChunkTables
+  #pending: PendingChunks | undefined
+
+  constructor(tables: ChunkTables, pending: PendingChunks | undefined) {
+    this.#tables = tables
+    this.#pending = pending
+  }
+
+  get pending(): PendingChunks | undefined {
+    return this.#pending
+  }
+
+  /** Requires: no write is pending. */
+  begin({ chunks, time }: StoreChunks, number: number): void {
+    const { table, hash } = this.#tables
+    for (const [at, chunk] of chunks.entries()) {
+      const rowKey = chunkKey(chunks.length - at)
+      const row = new Uint8Array(HASH_BYTES + chunk.length)
+      row.set(chunk, HASH_BYTES)
+      hash.add(recordHash(sealRecord(rowKey, row)))
+      table.set(rowKey, row)
+    }
+    if (chunks.length > 0) this.#pending = { count: chunks.length, time, number }
+  }
+
+  /** Throws StateDamaged. */
+  applyNext(current: CommandContext): void {
+    if (this.#pending === undefined) return
+    const { group, table, hash, keys } = this.#tables
+    const { count, time, number } = this.#pending
+    const rowKey = chunkKey(count)
+    const row = table.get(rowKey)
+    if (row === undefined) throw new StateDamaged(group, 'a chunk of a large write is missing')
+    const { writes, pages } = decodeChunk(row.subarray(HASH_BYTES))
+    const context = { ...current, time, number }
+    for (const write of writes) keys.applyEvaluated(write, context)
+    for (const [pageSet, changes] of pages) keys.pages.change(pageSet, changes)
+    hash.remove(recordHash(row))
+    table.set(rowKey, undefined)
+    this.#pending = count === 1 ? undefined : { count: count - 1, time, number }
+  }
+}
+
+/** Locks are still renewed, and waiting Redis requests are answered, so that neither expires. */
+export function runsBesideChunks(operation: Operation): boolean {
+  if (operation.type === 'store-batch')
+    return operation.reads.length + operation.writes.length === 0
+  return operation.type === 'apply-chunk' || operation.type === 'renew'
+}
+
+/** Throws Malformed. */
+export function checkChunkRow(rowKey: Uint8Array, row: Uint8Array): void {
+  if (!hasValidHash(rowKey, row)) throw new Malformed('a chunk does not match its hash')
+  decodeChunk(row.subarray(HASH_BYTES))
+}
+
+export function writePendingChunks(writer: ByteWriter, pending: PendingChunks): void {
+  writer.varint(pending.count).varint(pending.time).varint(pending.number)
+}
+
+export function readPendingChunks(reader: ByteReader): PendingChunks {
+  return { count: reader.varint(), time: reader.varint(), number: reader.varint() }
+}

@@ -1,0 +1,254 @@
+import { ByteReader, ByteWriter, compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import type { Section, SweepSections } from '../../../base/protocol/redis/databases.ts'
+import {
+  hasExpiryHeader,
+  prefixOfSection,
+  SECTION_ROOTS,
+  SECTIONS,
+  sectionOfKey
+} from '../../../base/protocol/redis/databases.ts'
+
+export interface KeyCount {
+  keys: number
+  /** The number of keys with a TTL, and the sum of their expiry times. */
+  expiring: number
+  expirySum: bigint
+  /** Whether a hash has had expiring fields since the section was last empty. */
+  hasExpiringFields: boolean
+}
+
+/** A pass has yet to visit the keys from `cursor` on whose revisions are at most `floor`. */
+export interface Pass {
+  readonly floor: number
+  readonly cursor: Uint8Array
+}
+
+export interface SavedDatabases {
+  readonly expiredCount: number
+  readonly counts: ReadonlyMap<Section, Readonly<KeyCount>>
+  readonly passes: ReadonlyMap<number, Pass>
+}
+
+interface Version {
+  readonly revision: number
+  readonly expiresAt?: number | undefined
+}
+
+interface NewVersion extends Version {
+  readonly value: Uint8Array
+  readonly attributes?: { readonly pageSet?: string | undefined } | undefined
+}
+
+const LOW_BITS = 48n
+
+/** Tells which stored records have been flushed. It never changes, so a long read can keep it. */
+export class FlushedKeys {
+  readonly floors: ReadonlyMap<Section, number>
+
+  constructor(floors: ReadonlyMap<Section, number> = new Map()) {
+    this.floors = floors
+  }
+
+  get isEmpty(): boolean {
+    return this.floors.size === 0
+  }
+
+  has(key: Uint8Array, revision: number): boolean {
+    return revision <= this.floorOf(key)
+  }
+
+  /** The revision of the flush that covers the key, or -1. */
+  floorOf(key: Uint8Array): number {
+    return this.isEmpty ? -1 : (this.floors.get(sectionOfKey(key) ?? -1) ?? -1)
+  }
+}
+
+/**
+ * Counts and flushes the Redis keys of one partition, in constant time. Both leave work to a pass
+ * over the older keys, which the leader drives through the log:
+ * - A flush only records its revision, up to which the keys of a section count as absent. The pass
+ *   with the number of the section deletes them.
+ * - Counting begins with the first entry of cluster version 3. Two passes, numbered from SECTIONS
+ *   on, add the keys that were stored by then.
+ */
+export class RedisDatabases {
+  flushed = new FlushedKeys()
+  /** Grows with each flush, which reports no changes yet. It is not stored. */
+  flushCount = 0
+  /** The number of keys that have expired since counting began. */
+  expiredCount: number
+  readonly #counts: Map<Section, KeyCount>
+  readonly #passes: Map<number, Pass>
+  #hasBegun: boolean
+
+  constructor(saved: SavedDatabases | undefined) {
+    this.#hasBegun = saved !== undefined
+    this.expiredCount = saved?.expiredCount ?? 0
+    this.#counts = new Map(Array.from(saved?.counts ?? [], ([at, count]) => [at, { ...count }]))
+    this.#passes = new Map(saved?.passes)
+    this.#updateFlushed()
+  }
+
+  /** Undefined before counting has begun. */
+  get saved(): SavedDatabases | undefined {
+    if (!this.#hasBegun) return undefined
+    return { expiredCount: this.expiredCount, counts: this.#counts, passes: this.#passes }
+  }
+
+  get hasBegun(): boolean {
+    return this.#hasBegun
+  }
+
+  get passes(): ReadonlyMap<number, Pass> {
+    return this.#passes
+  }
+
+  /** Undefined while keys remain to be counted. It includes expired keys until their sweep. */
+  get counts(): ReadonlyMap<Section, Readonly<KeyCount>> | undefined {
+    return this.#hasBegun && this.#passes.size === this.flushed.floors.size
+      ? this.#counts
+      : undefined
+  }
+
+  get sectionsWithExpiringFields(): readonly Section[] {
+    return [...this.#counts].filter(([, count]) => count.hasExpiringFields).map(([at]) => at)
+  }
+
+  /** `floor` is the group's counter. */
+  begin(floor: number, hasKeys: boolean): void {
+    if (this.#hasBegun) return
+    this.#hasBegun = true
+    if (!hasKeys) return
+    for (const [at, cursor] of SECTION_ROOTS.entries())
+      this.#passes.set(SECTIONS + at, { floor, cursor })
+  }
+
+  onChange(
+    key: Uint8Array,
+    before: Version | undefined,
+    after: NewVersion | undefined,
+    isExpired: boolean
+  ): void {
+    const section = this.#hasBegun ? sectionOfKey(key) : undefined
+    if (section === undefined) return
+    if (isExpired) this.expiredCount++
+    if (after !== undefined && this.#isCounted(section, key, after)) this.#add(section, after, 1)
+    if (before !== undefined && this.#isCounted(section, key, before))
+      this.#add(section, before, -1)
+    if (after?.attributes?.pageSet === undefined || !hasExpiryHeader(after.value)) return
+    const count = this.#counts.get(section)
+    if (count !== undefined) count.hasExpiringFields = true
+  }
+
+  flush(sections: readonly Section[], floor: number): void {
+    const { counts } = this
+    for (const section of sections) {
+      if (counts?.has(section) === false) continue
+      this.flushCount++
+      this.#counts.delete(section)
+      this.#passes.set(section, { floor, cursor: prefixOfSection(section) })
+    }
+    this.#updateFlushed()
+  }
+
+  /** `visit` deletes a flushed key, and returns the record of any other. */
+  sweep(step: SweepSections, visit: (key: Uint8Array) => Version | undefined): void {
+    const { pass, floor, next } = step
+    const current = this.#passes.get(pass)
+    if (current?.floor !== floor || !equalBytes(current.cursor, step.cursor)) return
+    for (const key of step.keys) {
+      const record = visit(key)
+      if (pass < SECTIONS || record === undefined || record.revision > floor) continue
+      const section = sectionOfKey(key)
+      if (section !== undefined) this.#add(section, record, 1)
+    }
+    if (next === undefined) this.#passes.delete(pass)
+    else this.#passes.set(pass, { floor, cursor: new Uint8Array(next) })
+    this.#updateFlushed()
+  }
+
+  #isCounted(section: Section, key: Uint8Array, { revision }: Version): boolean {
+    if (this.#passes.size === 0) return true
+    if (revision <= (this.flushed.floors.get(section) ?? -1)) return false
+    const pass = this.#passes.get(SECTIONS + SECTION_ROOTS.findIndex(([first]) => first === key[0]))
+    return pass === undefined || revision > pass.floor || compareBytes(key, pass.cursor) < 0
+  }
+
+  #add(section: Section, { expiresAt }: Version, sign: 1 | -1): void {
+    let count = this.#counts.get(section)
+    if (count === undefined) {
+      count = { keys: 0, expiring: 0, expirySum: 0n, hasExpiringFields: false }
+      this.#counts.set(section, count)
+    }
+    count.keys += sign
+    if (count.keys === 0) this.#counts.delete(section)
+    if (expiresAt === undefined) return
+    count.expiring += sign
+    count.expirySum += BigInt(sign * expiresAt)
+  }
+
+  #updateFlushed(): void {
+    const flushes = [...this.#passes].filter(([pass]) => pass < SECTIONS)
+    this.flushed = new FlushedKeys(new Map(flushes.map(([pass, { floor }]) => [pass, floor])))
+  }
+}
+
+export const prefixOfPass = (pass: number): Uint8Array =>
+  SECTION_ROOTS[pass - SECTIONS] ?? prefixOfSection(pass)
+
+/** Sorted, so that equal states have equal bytes. */
+function writeMap<T>(
+  writer: ByteWriter,
+  map: ReadonlyMap<number, T>,
+  write: (value: T) => void
+): ByteWriter {
+  writer.varint(map.size)
+  for (const [number, value] of [...map].sort(([a], [b]) => a - b)) {
+    writer.varint(number)
+    write(value)
+  }
+  return writer
+}
+
+function readMap<T>(reader: ByteReader, size: number, read: () => T): Map<number, T> {
+  return new Map(reader.list(size, () => [reader.count(size - 1), read()] as const))
+}
+
+export function writeDatabases(writer: ByteWriter, saved: SavedDatabases): void {
+  writeMap(writer.varint(saved.expiredCount), saved.counts, (count) => {
+    const { keys, expiring, expirySum, hasExpiringFields } = count
+    writer
+      .varint(keys)
+      .varint(expiring)
+      .varint(Number(expirySum >> LOW_BITS))
+    writer.varint(Number(expirySum % (1n << LOW_BITS))).u8(hasExpiringFields ? 1 : 0)
+  })
+  writeMap(writer, saved.passes, ({ floor, cursor }) => writer.varint(floor).bytes(cursor))
+}
+
+export function readDatabases(reader: ByteReader): SavedDatabases {
+  return {
+    expiredCount: reader.varint(),
+    counts: readMap(reader, SECTIONS, () => ({
+      keys: reader.varint(),
+      expiring: reader.varint(),
+      expirySum: (BigInt(reader.varint()) << LOW_BITS) + BigInt(reader.varint()),
+      hasExpiringFields: reader.boolean()
+    })),
+    passes: readMap(reader, SECTIONS + SECTION_ROOTS.length, () => ({
+      floor: reader.varint(),
+      cursor: new Uint8Array(reader.bytes())
+    }))
+  }
+}
+
+export function encodeFlushed({ floors }: FlushedKeys): Uint8Array {
+  const writer = new ByteWriter()
+  return writeMap(writer, floors, (floor) => writer.varint(floor)).finish()
+}
+
+/** Throws Malformed. */
+export function decodeFlushed(bytes: Uint8Array): FlushedKeys {
+  const reader = new ByteReader(bytes)
+  return new FlushedKeys(readMap(reader, SECTIONS, () => reader.varint()))
+}

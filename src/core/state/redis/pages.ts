@@ -1,0 +1,139 @@
+import { ByteReader, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { hex } from '../../../base/protocol/ids.ts'
+import type { SweepPages } from '../../../base/protocol/redis/operations.ts'
+import {
+  type PageChange,
+  type PageSet,
+  pageSetBytes,
+  splicedParts
+} from '../../../base/protocol/redis/pages.ts'
+import { stateSlab } from '../../../base/protocol/slab.ts'
+import type { MultisetHash } from '../multiset-hash.ts'
+import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
+import { PAGE_PREFIX, UNREFERENCED_PREFIX } from '../row-keys.ts'
+import type { Table } from '../rows.ts'
+
+// Each row of a page set begins with its hash (2 × u32). The owner's key, a page or MARKER follows.
+
+const SET_KEY_BYTES = 17
+const PAGE_KEY_BYTES = SET_KEY_BYTES + 8
+const NO_BYTES = new Uint8Array(0)
+/** The content of the row that marks a page set as unreferenced. */
+const MARKER = [Uint8Array.of(1)]
+
+export const ALL_PAGES_SPAN = { gte: PAGE_PREFIX, lt: Uint8Array.of(0x71) } as const
+/** The rows that mark page sets as unreferenced. */
+export const UNREFERENCED_SPAN = { gte: UNREFERENCED_PREFIX, lt: Uint8Array.of(0x76) } as const
+
+/**
+ * The pages of Redis collections. Scans and watches do not see them, and they change only together
+ * with the key that owns them. When that key is deleted or overwritten, its page set is only marked
+ * as unreferenced, and the leader deletes the pages later. Invariant: a page set with pages has a
+ * row that either names its owner or marks it unreferenced.
+ */
+export class Pages {
+  /** False only if no page set is marked as unreferenced. The sweeper sets this to false. */
+  mayHaveUnreferenced = true
+  readonly #table: Table
+  readonly #hash: MultisetHash
+
+  constructor(table: Table, hash: MultisetHash) {
+    this.#table = table
+    this.#hash = hash
+  }
+
+  /** Returns a view that must not be modified. */
+  read(pageSet: PageSet, page: number): Uint8Array | undefined {
+    return this.#read(pageKey(pageSet, page))
+  }
+
+  change(pageSet: PageSet, changes: readonly PageChange[]): void {
+    for (const { page, bytes, kept } of changes) {
+      const rowKey = pageKey(pageSet, page)
+      if (bytes === undefined) this.#write(rowKey, undefined)
+      else if (kept === undefined) this.#write(rowKey, [bytes])
+      else this.#write(rowKey, splicedParts(this.#read(rowKey) ?? NO_BYTES, bytes, kept))
+    }
+  }
+
+  /**
+   * Makes `key` the owner of page set `next`. Marks `previous` as unreferenced only if `key` still
+   * owns it, so that a rename can update its two keys in either order.
+   */
+  reassign(key: Uint8Array, previous: PageSet | undefined, next: PageSet | undefined): void {
+    if (previous && equalBytes(this.#read(setKey(PAGE_PREFIX, previous)) ?? NO_BYTES, key)) {
+      this.#write(setKey(PAGE_PREFIX, previous), undefined)
+      this.#write(setKey(UNREFERENCED_PREFIX, previous), MARKER)
+      this.mayHaveUnreferenced = true
+    }
+    if (!next) return
+    this.#write(setKey(PAGE_PREFIX, next), [key])
+    this.#write(setKey(UNREFERENCED_PREFIX, next), undefined)
+  }
+
+  sweep({ pageSet, pages, isLast }: SweepPages): void {
+    const marker = setKey(UNREFERENCED_PREFIX, pageSet)
+    if (this.#table.get(marker) === undefined) return
+    for (const page of pages) this.#write(pageKey(pageSet, page), undefined)
+    if (isLast) this.#write(marker, undefined)
+  }
+
+  #read(rowKey: Uint8Array): Uint8Array | undefined {
+    return this.#table.get(rowKey)?.subarray(HASH_BYTES)
+  }
+
+  /** Stores a hash followed by `parts`, or deletes the row if `parts` is undefined. */
+  #write(rowKey: Uint8Array, parts: readonly Uint8Array[] | undefined): void {
+    const stored = this.#table.get(rowKey)
+    if (stored !== undefined) this.#hash.remove(recordHash(stored))
+    if (parts === undefined) {
+      if (stored !== undefined) this.#table.set(rowKey, undefined)
+      return
+    }
+    const row = stateSlab.allocate(parts.reduce((sum, { length }) => sum + length, HASH_BYTES))
+    let offset = HASH_BYTES
+    for (const part of parts) {
+      row.set(part, offset)
+      offset += part.length
+    }
+    this.#hash.add(recordHash(sealRecord(rowKey, row)))
+    this.#table.set(rowKey, row)
+  }
+}
+
+function setKey(prefix: Uint8Array, pageSet: PageSet, length = SET_KEY_BYTES): Uint8Array {
+  const rowKey = stateSlab.allocate(length)
+  rowKey.set(prefix)
+  rowKey.set(pageSetBytes(pageSet), 1)
+  return rowKey
+}
+
+function pageKey(pageSet: PageSet, page: number): Uint8Array {
+  const rowKey = setKey(PAGE_PREFIX, pageSet, PAGE_KEY_BYTES)
+  let rest = page
+  for (let at = PAGE_KEY_BYTES - 1; at >= SET_KEY_BYTES; at--) {
+    rowKey[at] = rest % 256
+    rest = Math.floor(rest / 256)
+  }
+  return rowKey
+}
+
+/** The range of row keys for the pages of `pageSet`, from page `first` on. */
+export function pageSpan(pageSet: PageSet, first = 0): { gte: Uint8Array; lt: Uint8Array } {
+  return { gte: pageKey(pageSet, first), lt: pageKey(pageSet, 2 ** 53) }
+}
+
+export const pageSetOfRow = (rowKey: Uint8Array): PageSet => hex(rowKey.subarray(1, SET_KEY_BYTES))
+
+export function pageOfRow(rowKey: Uint8Array): number {
+  const reader = new ByteReader(rowKey.subarray(SET_KEY_BYTES))
+  return reader.u32() * 2 ** 32 + reader.u32()
+}
+
+/** Checks a row under PAGE_PREFIX or UNREFERENCED_PREFIX. Throws Malformed. */
+export function checkPageRow(rowKey: Uint8Array, row: Uint8Array): void {
+  const isPage = rowKey[0] === PAGE_PREFIX[0] && rowKey.length === PAGE_KEY_BYTES
+  const isValid = isPage ? Number.isSafeInteger(pageOfRow(rowKey)) : rowKey.length === SET_KEY_BYTES
+  if (!isValid) throw new Malformed('invalid row key of a page')
+  if (!hasValidHash(rowKey, row)) throw new Malformed('a page does not match its hash')
+}

@@ -1,0 +1,121 @@
+import { expect, test } from 'vitest'
+import type { Cancel } from '../../../../../src/base/platform/clock.ts'
+import { compareBytes, utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
+import { failure } from '../../../../../src/base/protocol/errors.ts'
+import type { ScanEntry } from '../../../../../src/base/protocol/scan.ts'
+import { type MergedPage, scanPage } from '../../../../../src/client/operations/scans/scan-page.ts'
+import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/types.ts'
+import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
+
+/** The initial admission limit of a node (server/admission-control.ts). */
+const PAGES_MAX = 256
+const GROUPS = 4_096
+
+/** A node that leads `GROUPS` groups, each with a key of its own. */
+class Node {
+  readonly sim = new Simulator('pages')
+  readonly process = this.sim.spawn('client')
+  /** Page requests of other clients that occupy the node. */
+  others = 0
+  inFlight = 0
+  max = 0
+  rejections = 0
+
+  readonly call = (
+    operation: CallOperation,
+    _options: object,
+    done: (outcome: CallOutcome<'scan'>) => void
+  ): Cancel => {
+    if (operation.kind !== 'scan') throw new Error(operation.kind)
+    const { group, scan } = operation
+    if (this.inFlight + this.others >= PAGES_MAX) {
+      this.rejections++
+      done({ ok: false, failure: { ...failure('overloaded', 'full'), retryAfterMs: 250 } })
+      return () => {}
+    }
+    this.max = Math.max(this.max, ++this.inFlight)
+    const key = utf8(`k${String(group).padStart(4, '0')}`)
+    const isWithin = compareBytes(key, scan.start) >= 0
+    const entries: ScanEntry[] = isWithin ? [{ key, value: utf8('v'), revision: 1 }] : []
+    return this.process.timers.after(1, () => {
+      this.inFlight--
+      done({
+        ok: true,
+        kind: 'scan',
+        page: { entries, next: undefined },
+        group,
+        applied: 1,
+        stalenessMs: 0
+      })
+    })
+  }
+
+  scan(limit: number): { page: MergedPage | undefined; cancel: Cancel } {
+    const query = {
+      groups: Array.from({ length: GROUPS }, (_, i) => i + 1),
+      span: { start: utf8(''), end: undefined },
+      reverse: false,
+      keysOnly: false,
+      consistency: 'strong',
+      limit
+    } as const
+    const { call, process } = this
+    const context = { call, clock: process.clock, timers: process.timers }
+    const scan: { page: MergedPage | undefined; cancel: Cancel } = {
+      page: undefined,
+      cancel: () => {}
+    }
+    scan.cancel = scanPage(context, query, { timeoutMs: 5_000 }, (page) => {
+      scan.page = page
+    })
+    return scan
+  }
+
+  run(ms: number): void {
+    this.sim.runUntil(this.sim.now + ms)
+  }
+}
+
+const keysOf = (page: MergedPage | undefined): readonly string[] =>
+  page?.ok ? page.entries.map(({ key }) => utf8Text(key) ?? '') : []
+
+test('a page over 4,096 groups stays below the admission limit of a node', () => {
+  const node = new Node()
+  const scan = node.scan(100)
+  node.run(5_000)
+  expect(keysOf(scan.page)).toHaveLength(100)
+  expect(keysOf(scan.page)[0]).toBe('k0001')
+  expect(node.rejections).toBe(0)
+  expect(node.max).toBeLessThanOrEqual(PAGES_MAX / 2)
+})
+
+test('rejected pages are retried until the deadline', () => {
+  const node = new Node()
+  node.others = PAGES_MAX
+  const scan = node.scan(100)
+  node.run(1_000)
+  expect([scan.page, node.rejections > 0]).toEqual([undefined, true])
+  node.others = 0
+  node.run(4_000)
+  expect(keysOf(scan.page)).toHaveLength(100)
+
+  node.others = PAGES_MAX
+  const expired = node.scan(100)
+  node.run(5_000)
+  expect(expired.page).toMatchObject({ ok: false, failure: { code: 'overloaded' } })
+})
+
+test('a cancelled scan sends no more requests', () => {
+  for (const others of [0, PAGES_MAX]) {
+    const node = new Node()
+    node.others = others
+    const scan = node.scan(100)
+    node.run(3)
+    scan.cancel()
+    const { rejections, max } = node
+    node.others = 0
+    node.run(5_000)
+    expect(scan.page).toMatchObject({ ok: false })
+    expect([node.rejections, node.max]).toEqual([rejections, max])
+  }
+})

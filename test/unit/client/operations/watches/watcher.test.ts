@@ -1,0 +1,88 @@
+import { setTimeout as wait } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import { utf8Text } from '../../../../../src/base/protocol/bytes.ts'
+import type { OpenWatchItem } from '../../../../../src/client/operations/watches/initial-watcher.ts'
+import {
+  isCompacted,
+  newFeed,
+  recordMiss
+} from '../../../../../src/client/operations/watches/watch-feeds.ts'
+import type {
+  WatchContext,
+  WatchSpec
+} from '../../../../../src/client/operations/watches/watcher.ts'
+import { WatchIterator } from '../../../../../src/client/watch.ts'
+import { cursorAt, EVERYTHING, pageOf, putAt, watchContext } from './watch-context.ts'
+
+const format = (item: OpenWatchItem): string =>
+  item.type === 'change' ? (utf8Text(item.change.key) ?? '') : item.type
+
+const read = (context: WatchContext, request: WatchSpec): WatchIterator<string> =>
+  new WatchIterator(context, request, { decode: format, signal: undefined, onEnd: () => {} })
+
+test('changes that arrive with a failure are delivered before it', async () => {
+  const changes = [putAt(11, 'a'), putAt(12, 'b'), putAt(13, 'c')]
+  const compacted = { group: 2, verdict: 'compacted', upTo: 0, applied: 0, changes: [] } as const
+  const context = watchContext((_, number) => {
+    return number > 0 ? undefined : [pageOf(1, 13, ...changes), compacted]
+  })
+  const items: string[] = []
+  const reading = (async () => {
+    for await (const item of read(context, EVERYTHING)) items.push(item)
+  })()
+  await expect(reading).rejects.toMatchObject({ code: 'compacted' })
+  expect(items).toEqual(['progress', 'a', 'b', 'c'])
+})
+
+test('a cursor with an impossible position is rejected', async () => {
+  const context = watchContext(({ positions }) =>
+    positions.map(({ group, after }) => pageOf(group, after))
+  )
+  const watch = read(context, { ...EVERYTHING, from: cursorAt('0~1') })
+  await expect(watch.next()).rejects.toMatchObject({ code: 'invalid_argument' })
+})
+
+test('the start timeout does not expire before the watch is first read', async () => {
+  const context = watchContext(({ positions }) =>
+    positions.map(({ group, after }) => pageOf(group, after))
+  )
+  const watch = read(context, { ...EVERYTHING, timeoutMs: 100, from: cursorAt('a') })
+  await wait(150)
+  expect(await watch.next()).toEqual({ done: false, value: 'progress' })
+  await watch.return()
+})
+
+const MEMBERS = ['a', 'b', 'c']
+
+/** Evaluates `isCompacted` at `times`; two replicas have compacted, the third reports `verdict`. */
+function compactedAt(
+  verdict: Parameters<typeof recordMiss>[2],
+  times: readonly number[]
+): boolean[] {
+  const feed = newFeed(1, { position: 7 })
+  recordMiss(feed, 'a', 'compacted', 0)
+  recordMiss(feed, 'b', 'compacted', 0)
+  recordMiss(feed, 'c', verdict, 0)
+  return times.map((now) => isCompacted(feed, MEMBERS, { now }))
+}
+
+test('an unavailable replica gets 3 s once all others have compacted', () => {
+  expect(compactedAt('compacted', [0])).toEqual([true])
+  for (const verdict of ['silent', 'elsewhere', 'stale'] as const) {
+    expect(compactedAt(verdict, [0, 2_999, 3_000])).toEqual([false, false, true])
+  }
+})
+
+test('after an outage of all replicas, the 3 s start at the first compacted', () => {
+  const feed = newFeed(1, { position: 7 })
+  for (const member of MEMBERS) recordMiss(feed, member, 'silent', 0)
+  for (const member of ['a', 'b']) recordMiss(feed, member, 'compacted', 60_000)
+  const times = [60_000, 62_999, 63_000]
+  expect(times.map((now) => isCompacted(feed, MEMBERS, { now }))).toEqual([false, false, true])
+})
+
+test('a watch keeps waiting if no replica has compacted', () => {
+  const feed = newFeed(1, { position: 7 })
+  for (const member of MEMBERS) recordMiss(feed, member, 'elsewhere', 0)
+  expect(isCompacted(feed, MEMBERS, { now: 60_000 })).toBe(false)
+})
