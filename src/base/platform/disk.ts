@@ -1,47 +1,68 @@
+import { errorCode, isError } from './errors.ts'
+
+/** A state of the system that makes disk operations fail although the data is intact. */
+type DiskCondition = 'out-of-space' | 'unwritable' | 'temporary'
+
+interface DiskFaultOptions extends ErrorOptions {
+  readonly isDamage?: boolean
+  /** Default: the condition that `cause` shows. */
+  readonly condition?: DiskCondition
+}
+
+/** Each system error with its description in the C library, and on Windows if that is known. */
+const SYSTEM_ERRORS: readonly (readonly [DiskCondition, code: string, description: RegExp])[] = [
+  ['out-of-space', 'ENOSPC', /no space left on device|not enough space on the disk/i],
+  ['out-of-space', 'EDQUOT', /quota exceeded/i],
+  ['unwritable', 'EACCES', /permission denied/i],
+  ['unwritable', 'EPERM', /operation not permitted/i],
+  ['unwritable', 'EROFS', /read-only file system/i],
+  ['temporary', 'EMFILE', /too many open files/i],
+  ['temporary', 'ENFILE', /too many open files in system/i],
+  ['temporary', 'ENOMEM', /cannot allocate memory/i],
+  ['temporary', 'ESTALE', /stale file handle/i],
+  ['temporary', 'ENOTCONN', /endpoint is not connected/i],
+  ['temporary', 'ETIMEDOUT', /timed out/i],
+  ['temporary', 'EBUSY', /resource busy/i]
+]
+
 /** A failed read, write or sync. Writes and syncs are never retried (see "fsyncgate"). */
 export class DiskFault extends Error {
   override readonly name = 'DiskFault'
   /** The data is corrupt or unreadable, so neither a retry nor a restart helps. */
   readonly isDamage: boolean
+  readonly condition: DiskCondition | undefined
 
-  constructor(message: string, options: ErrorOptions & { readonly isDamage?: boolean } = {}) {
+  constructor(message: string, options: DiskFaultOptions = {}) {
     super(message, options)
     this.isDamage = options.isDamage ?? false
+    this.condition = options.condition ?? conditionOf(options.cause)
   }
 }
 
-export function diskDamage(message: string, options: ErrorOptions = {}): DiskFault {
-  return new DiskFault(message, { ...options, isDamage: true })
+/** Node.js gives the code of a system error. LevelDB gives only its description, after the path. */
+function conditionOf(error: unknown): DiskCondition | undefined {
+  if (error instanceof DiskFault) return error.condition
+  if (!isError(error)) return undefined
+  const [, description = ''] = /^IO error: .*: (.*)$/s.exec(error.message) ?? []
+  const known = SYSTEM_ERRORS.find(
+    ([, code, pattern]) => code === errorCode(error) || pattern.test(description)
+  )
+  return known?.[0] ?? conditionOf(error.cause)
 }
 
 export const isDiskDamage = (error: unknown): error is DiskFault =>
   error instanceof DiskFault && error.isDamage
 
-/** Matches the messages of Node.js, and of LevelDB on POSIX and Windows. */
-const OUT_OF_SPACE = /no space left on device|quota exceeded|not enough space on the disk/i
-
 /** The disk is full or a quota is used up. This can happen while free space is still reported. */
 export const isOutOfSpace = (error: unknown): error is DiskFault =>
-  error instanceof DiskFault && OUT_OF_SPACE.test(error.message)
-
-const UNWRITABLE =
-  /EACCES|EPERM|EROFS|permission denied|operation not permitted|read-only file system/i
+  error instanceof DiskFault && error.condition === 'out-of-space'
 
 export const isUnwritable = (error: unknown): error is DiskFault =>
-  error instanceof DiskFault && UNWRITABLE.test(error.message)
-
-const TEMPORARY = new RegExp(
-  [
-    'EMFILE|ENFILE|ENOMEM|ESTALE|ENOTCONN|ETIMEDOUT|EBUSY',
-    'too many open files|cannot allocate memory|stale file handle',
-    'endpoint is not connected|timed out|resource busy'
-  ].join('|'),
-  'i'
-)
+  error instanceof DiskFault && error.condition === 'unwritable'
 
 /** The system is short of a resource, or the file system is temporarily unavailable. */
 export const isTemporaryFault = (error: unknown): error is DiskFault =>
-  error instanceof DiskFault && !error.isDamage && TEMPORARY.test(error.message)
+  error instanceof DiskFault && !error.isDamage && error.condition === 'temporary'
 
 /** Both sizes are Infinity if the file system has no known limit. */
 export interface DiskSpace {

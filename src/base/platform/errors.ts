@@ -14,3 +14,8 @@ export function errorMessage(error: unknown): string {
 export function errorCode(error: unknown): string {
   return isError(error) && 'code' in error ? String(error.code) : ''
 }
+
+/** The message of a failed `open`, without the path that Node.js appends. */
+export function openErrorMessage(error: unknown): string {
+  return errorMessage(error).replace(/, open '.*/s, '')
+}

@@ -124,6 +124,8 @@ export interface Failure {
   readonly code: Code
   readonly message: string
   readonly outcome: Outcome
+  /** With `unknown_outcome`: the message without its advice, if it has any. */
+  readonly problem?: string
   /** With `conflict`: the current revision of the key, or 0 if it does not exist. */
   readonly revision?: number
   /** With `locked`: the holder of the lock, and when it acquired the lock (Unix ms). */

@@ -125,8 +125,8 @@ export interface Reply {
   readonly code: Code | RoutingCode | ''
   readonly message: string
   /**
-   * The replica's applied index after it handled the request, or 0 if unknown. In an `overloaded`
-   * reply, 0 means that the request was rejected before it reached a replica.
+   * The replica's applied index after it handled the request, or 0 if unknown. In a rejection, it
+   * encodes the reason; read it with `rejectionReasonOf`.
    */
   readonly applied: number
   /** With `not_leader`: the leader, if known. Otherwise empty. */

@@ -4,7 +4,7 @@ import { open, rename } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import process from 'node:process'
 import { DiskFault, isOutOfSpace, isTemporaryFault } from '../../base/platform/disk.ts'
-import { errorMessage } from '../../base/platform/errors.ts'
+import { errorMessage, openErrorMessage } from '../../base/platform/errors.ts'
 import { removeTemporary } from '../../base/platform/temporary-files.ts'
 import { syncParentNow } from '../../core/storage/directory-sync.ts'
 import { InvalidOptions } from '../../node/options.ts'
@@ -43,7 +43,7 @@ export async function withOutput<T>(
   }
   const action = `write ${path}`
   const refuse = (cause: unknown): never => {
-    const reason = errorMessage(cause).replace(/, open '.*/s, '')
+    const reason = openErrorMessage(cause)
     const message = `cannot ${action}: ${reason}`
     const fault = new DiskFault(message, { cause })
     if (isOutOfSpace(fault) || isTemporaryFault(fault)) throw fault

@@ -4,7 +4,7 @@ import { basename, join } from 'node:path'
 import process from 'node:process'
 import type { Readable } from 'node:stream'
 import { DiskFault } from '../../base/platform/disk.ts'
-import { errorMessage } from '../../base/platform/errors.ts'
+import { errorMessage, openErrorMessage } from '../../base/platform/errors.ts'
 import type { Files } from '../../layers/files/api.ts'
 import { checkNewPath } from '../../layers/files/arguments.ts'
 import { CHUNK_BYTES } from '../../layers/files/layout.ts'
@@ -89,7 +89,7 @@ const isDirectory = (path: string): boolean =>
 /** The size is 0 if it is unknown. */
 async function openInput(file: string): Promise<{ stream: Readable; size: number }> {
   const refuse = (cause: unknown): never => {
-    const reason = errorMessage(cause).replace(/, open '.*/s, '')
+    const reason = openErrorMessage(cause)
     const usage = 'the first argument must be the local file'
     throw new InvalidOptions(`cannot read ${file}: ${reason}; ${usage}`, { cause })
   }

@@ -4,7 +4,7 @@ import { formatRoundedDuration } from '../../base/platform/units.ts'
 import { UnusableData } from '../../core/server/data/identity/identity.ts'
 import type { RecoveredPartition, Recovery } from '../../core/server/data/recovery/recovery.ts'
 import { NODE_DEFAULTS } from '../../core/server/limits.ts'
-import { DATA_LOST, LogCorrupt, REPLACE_NODE, StoreNewer } from '../../core/storage/errors.ts'
+import { LogCorrupt, StoreDamaged, StoreNewer } from '../../core/storage/errors.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
@@ -69,12 +69,13 @@ export async function recover(values: SettingValues): Promise<CommandResult> {
 }
 
 /**
- * Converts an error for the user. Removes the advice to replace the node, because replacing a node
+ * Converts an error for the user. Omits the advice to replace the node, because replacing a node
  * requires a working cluster.
  */
 function toRecoveryError(data: string, error: unknown): unknown {
   if (!isError(error) || error instanceof InvalidOptions) return error
-  const message = error.message.replace(DATA_LOST, '').replace(REPLACE_NODE, '').trim()
+  const hasAdvice = error instanceof LogCorrupt || error instanceof StoreDamaged
+  const message = hasAdvice ? error.problem : error.message
   const isBadData = [UnusableData, LogCorrupt, StoreNewer].some((type) => error instanceof type)
   if (isBadData || isDiskDamage(error)) {
     return new InvalidOptions(`${data} cannot be recovered: ${message}`, { cause: error })

@@ -14,7 +14,7 @@ import { printMessage } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatCell } from '../table.ts'
-import { SourceConnection } from './source-connection.ts'
+import { isUnsupportedCommand, SourceConnection } from './source-connection.ts'
 import { parseSourceUrl } from './source-url.ts'
 import type { FieldExpiries } from './source-values.ts'
 import { scanPages, writesOf } from './source-values.ts'
@@ -75,8 +75,8 @@ async function readInfo(source: SourceConnection): Promise<string> {
   try {
     return await source.call('info')
   } catch (error) {
-    if (!(error instanceof ReplyError && /^(NOPERM|ERR unknown command)/.test(error.message)))
-      throw error
+    const isForbidden = error instanceof ReplyError && error.code === 'NOPERM'
+    if (!isForbidden && !isUnsupportedCommand(error)) throw error
     printMessage(`${source.name} refuses INFO, so the import cannot check for data that it skips`)
     return ''
   }
@@ -134,7 +134,7 @@ class Importer {
     try {
       return (await this.#source.call('select', database)) === 'OK'
     } catch (error) {
-      if (error instanceof ReplyError && error.message.startsWith('ERR')) return false
+      if (error instanceof ReplyError && error.code === 'ERR') return false
       throw error
     }
   }

@@ -54,7 +54,7 @@ export class SourceConnection implements Disposable {
       if (!(error instanceof ReplyError)) throw error
       // The server's text is left out, because it can quote the password.
       if (words.length > 0) throw new InvalidOptions(`${this.name} refused the user or password`)
-      if (!error.message.startsWith('NOAUTH')) throw error
+      if (error.code !== 'NOAUTH') throw error
       throw new InvalidOptions(`${this.name} needs a password; put it in the URL or REDISCLI_AUTH`)
     }
   }
@@ -134,4 +134,10 @@ export class SourceConnection implements Disposable {
     this.#signal.throwIfAborted()
     throw errorOf(failure('unavailable', `cannot read from ${this.name}: ${reason.trim()}`))
   }
+}
+
+/** Redis has no code for this. The second text is that of a KeyMesh cluster before its upgrade. */
+export function isUnsupportedCommand(error: unknown): boolean {
+  const pattern = /^ERR (unknown command|the request needs cluster version)/
+  return error instanceof ReplyError && pattern.test(error.message)
 }

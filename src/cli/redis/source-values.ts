@@ -1,15 +1,17 @@
 import { pairsOf } from '../../client/redis/pairs.ts'
 import { type ByteString, ReplyError } from '../../client/redis/reply.ts'
 import { formatId, ID_MAX, parseId } from '../../interfaces/redis/engine/values/stream-id.ts'
-import type { SourceConnection, SourceReply } from './source-connection.ts'
+import {
+  isUnsupportedCommand,
+  type SourceConnection,
+  type SourceReply
+} from './source-connection.ts'
 
 // Values are read in pages with ordinary commands. DUMP would need fewer commands, but it blocks
 // Redis on a large key, and its format changes between releases.
 
 const PAGE_ELEMENTS = 256
 const STRING_PAGE_BYTES = 1024 * 1024
-/** The second text is that of a KeyMesh cluster before its upgrade. */
-const UNSUPPORTED = /^ERR (unknown command|the request needs cluster version)/
 
 /** A command without its key. The name may include a subcommand. */
 export type Write = readonly [name: string, ...args: ByteString[]]
@@ -106,7 +108,7 @@ async function readTtls(
   try {
     return await source.call<string[]>('hpttl', key, 'fields', fields.length, ...fields)
   } catch (error) {
-    if (!(error instanceof ReplyError && UNSUPPORTED.test(error.message))) throw error
+    if (!isUnsupportedCommand(error)) throw error
     expiries.isSupported = false
     return []
   }

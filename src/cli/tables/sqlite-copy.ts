@@ -1,6 +1,6 @@
 import process from 'node:process'
 import type { DatabaseSync, SQLInputValue, StatementSync } from 'node:sqlite'
-import { isError } from '../../base/platform/errors.ts'
+import { errorMessage, isError } from '../../base/platform/errors.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { rowJson } from '../../interfaces/http/row-json.ts'
 import { cellsOf, type Row } from '../../layers/tables/row.ts'
@@ -71,8 +71,8 @@ export class SqliteCopy implements Disposable {
       statement.setReturnArrays(true)
       return statement
     } catch (error) {
-      const missing = isError(error) && /^no such table: (?:main\.)?(.*)$/s.exec(error.message)?.[1]
-      if (typeof missing === 'string') return missing
+      const missing = missingTableOf(error)
+      if (missing !== undefined) return missing
       throw error
     }
   }
@@ -144,4 +144,9 @@ function openDatabase(): DatabaseSync {
     throw invalid(`keymesh sql needs Node.js 22.16, or 24 or later; this is ${process.version}`)
   }
   return new sqlite.DatabaseSync('')
+}
+
+/** SQLite names a missing table only in its message. */
+function missingTableOf(error: unknown): string | undefined {
+  return /^no such table: (?:main\.)?(.*)$/s.exec(errorMessage(error))?.[1]
 }

@@ -55,9 +55,22 @@ export function isTagged(reply: Reply): reply is TaggedReply {
   return typeof reply === 'object' && reply !== null && !Array.isArray(reply)
 }
 
+/** In RESP, the first word of an error is its code. The code is empty if a script gave none. */
+export function decodeError(text: ByteString): {
+  readonly code: string
+  readonly detail: ByteString
+} {
+  const [prefix = '', code = ''] = /^([A-Z_]{1,32})\b ?/.exec(text) ?? []
+  return { code, detail: text.slice(prefix.length) }
+}
+
 /** Ends a command with an error reply. The message begins with the error code, such as `ERR`. */
 export class ReplyError extends Error {
   override readonly name = 'ReplyError'
+
+  get code(): string {
+    return decodeError(this.message).code
+  }
 }
 
 /** A command as the client sent it. The first element is its name, in upper or lower case. */

@@ -5,7 +5,7 @@ import { toBytes } from './byte-string.ts'
 import type { RedisKey } from './key-layout.ts'
 import { pairsOf } from './pairs.ts'
 import { type Fallible, type RemoteRedis, TOO_LARGE } from './remote-call.ts'
-import { type Argv, type ByteString, isTagged, type Reply } from './reply.ts'
+import { type Argv, type ByteString, decodeError, isTagged, type Reply } from './reply.ts'
 import type { RedisEntry, RedisFields, RedisText, RedisValue } from './value-types.ts'
 
 // Reads a Redis key of any type, for the client library, the HTTP API and the command line.
@@ -128,8 +128,10 @@ export function readValue(
 /** Returns undefined unless the reply is an error. */
 export function failureOf(reply: Reply): Failure | undefined {
   if (!isTagged(reply) || reply.kind !== 'error') return undefined
-  const message = new TextDecoder().decode(toBytes(reply.text)).replace(/^(ERR|NOPERM) /, '')
-  return failure(reply.text.startsWith('NOPERM') ? 'forbidden' : 'invalid_argument', message)
+  const { code, detail } = decodeError(reply.text)
+  const text = code === 'ERR' || code === 'NOPERM' ? detail : reply.text
+  const message = new TextDecoder().decode(toBytes(text))
+  return failure(code === 'NOPERM' ? 'forbidden' : 'invalid_argument', message)
 }
 
 function tooLarge(pagingCall: string): Failure {

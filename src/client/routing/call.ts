@@ -221,8 +221,9 @@ export function cancelFailure(call: Call): Failure {
   return failure(isMutation(call) ? 'unavailable' : 'timeout', reason)
 }
 
-export function unknownOutcome(reason: string): Failure {
-  return failure('unknown_outcome', `${reason}. ${CODES.unknown_outcome.advice}`, 'unknown')
+export function unknownOutcome(problem: string): Failure {
+  const message = `${problem}. ${CODES.unknown_outcome.advice}`
+  return { ...failure('unknown_outcome', message, 'unknown'), problem }
 }
 
 function withAdvice(code: 'timeout' | 'unavailable', reason: string): Failure {

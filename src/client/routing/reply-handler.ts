@@ -3,6 +3,7 @@ import { Malformed } from '../../base/protocol/bytes.ts'
 import { failure, isDenial } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { mergeExpiries } from '../../base/protocol/read.ts'
+import { rejectionReasonOf } from '../../base/protocol/rejection-reason.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import {
   type Call,
@@ -282,10 +283,8 @@ export class ReplyHandler {
    * another replica can serve it. Otherwise fails the call, because a retry would add load.
    */
   #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
-    // Throttle the node only if it is overloaded as a whole. A reply with an applied index means
-    // that just one group is overloaded.
-    const load = call.rule.load
-    if (reply.applied === 0) this.#deps.throttle.onRejected(node, load, reply.waitMs, now)
+    if (rejectionReasonOf(reply) === 'node-overloaded')
+      this.#deps.throttle.onRejected(node, call.rule.load, reply.waitMs, now)
     if (mayApply(call) || call.copies.length > 0) {
       this.#dispatcher.retryLater(call, now, reply.waitMs)
       return
@@ -307,12 +306,8 @@ export class ReplyHandler {
   }
 }
 
-/**
- * A leader reports the expired session of a blocked Redis command as `unavailable`. No other such
- * rejection comes from the state machine, so no other has an applied index.
- */
 function unavailableOutcome(call: Call, reply: Reply): CallOutcome {
   const outcome = { ok: false, failure: rejectionFailure(call, reply) } as const
-  const isSessionExpired = call.operation.kind === 'await-keys' && reply.applied > 0
+  const isSessionExpired = rejectionReasonOf(reply) === 'session-expired'
   return isSessionExpired ? { ...outcome, isSessionExpired } : outcome
 }

@@ -141,6 +141,11 @@ export function needIn(
     : { permission, span: spanOfPrefix(new Uint8Array(key)) }
 }
 
+/** Whether the text of a refusal names `need`. A leader's Redis reply has nothing but that text. */
+export function isRefusalOf(refusal: string, need: Need): boolean {
+  return refusal.endsWith(describeNeed(need))
+}
+
 function quote(key: Uint8Array): string {
   const text = utf8Text(key)
   const quoted = text === undefined ? `0x${hex(key)}` : JSON.stringify(text)

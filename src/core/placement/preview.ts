@@ -1,6 +1,6 @@
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { OperatorChange, PlacementStatus } from '../../base/protocol/cluster-operation.ts'
-import type { Failure } from '../../base/protocol/errors.ts'
+import { type Failure, failure } from '../../base/protocol/errors.ts'
 import {
   type GroupId,
   type NodeId,
@@ -52,7 +52,7 @@ export function computePlan(
     const changed = applyClusterChange(map, change)
     if (typeof changed === 'string') return parseRejection(changed)
     const refusal = relayRefusal({ ...view, map }, change)
-    if (refusal !== undefined) return parseRejection(`too_few_nodes: ${refusal}`)
+    if (refusal !== undefined) return failure('too_few_nodes', refusal)
     map = changed
   }
   const target = targetOf(map, candidateNodes(map.nodes))

@@ -49,7 +49,7 @@ import type { ClientLinks } from './access/client-links.ts'
 import { BootChecks } from './cluster/boot-checks.ts'
 import { ClockQueries } from './cluster/clock-queries.ts'
 import type { ClusterClock } from './cluster/cluster-clock.ts'
-import { SUPERSEDED_BY } from './cluster/duplicate-cluster.ts'
+import { decodeSupersededBy } from './cluster/duplicate-cluster.ts'
 import type { Formation } from './cluster/formation.ts'
 import type { LeaderTable } from './cluster/leader-table.ts'
 import type { LinkLog } from './cluster/link-log.ts'
@@ -480,9 +480,9 @@ export class MessageHandler {
     if (nonce !== this.#bootNonce) return
     const { maps, membership } = this.#node
     if (reason === 'removed') maps.onRemoved()
-    if (reason.startsWith(SUPERSEDED_BY) && membership.map?.nodes.some(({ id }) => id === peer)) {
-      maps.stopAsDuplicateOf(reason.slice(SUPERSEDED_BY.length))
-    }
+    const older = decodeSupersededBy(reason)
+    if (older !== undefined && membership.map?.nodes.some(({ id }) => id === peer))
+      maps.stopAsDuplicateOf(older)
     if (reason === 'stale_disk') throw membership.rollbackDetector.onRefusedBy(peer)
   }
 

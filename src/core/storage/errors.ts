@@ -1,4 +1,6 @@
-export const DATA_LOST =
+import { DiskFault } from '../../base/platform/disk.ts'
+
+const DATA_LOST =
   'This node has lost acknowledged data, so it will not start. Remove the node from the ' +
   'cluster, and start it again with an empty data directory: it rejoins as a new node and ' +
   'copies its data from the others.'
@@ -9,16 +11,24 @@ export const REPLACE_NODE =
 /** The log is damaged or unreadable. The node must not start. */
 export class LogCorrupt extends Error {
   override readonly name = 'LogCorrupt'
+  /** The message without the advice to replace the node. */
+  readonly problem: string
+
+  constructor(problem: string, advice?: string) {
+    super(advice === undefined ? problem : `${problem}. ${advice}`)
+    this.problem = problem
+  }
 }
 
 export function segmentDamaged(file: string, offset: number, reason: string): LogCorrupt {
-  return new LogCorrupt(`log segment ${file} is damaged at byte ${offset}: ${reason}. ${DATA_LOST}`)
+  return new LogCorrupt(`log segment ${file} is damaged at byte ${offset}: ${reason}`, DATA_LOST)
 }
 
 export function logTruncated(last: number, durable: number): LogCorrupt {
   return new LogCorrupt(
     `the log ends at record ${last}, but record ${durable} had already been synced: part of ` +
-      `the log was lost or restored from an older copy. ${DATA_LOST}`
+      'the log was lost or restored from an older copy',
+    DATA_LOST
   )
 }
 
@@ -27,6 +37,17 @@ export function segmentTooNew(file: string, version: number): LogCorrupt {
     `log segment ${file} has format version ${version}, written by a newer version of KeyMesh. ` +
       'Start the version that wrote it, or a newer one.'
   )
+}
+
+/** The store as a whole is damaged, so the node must be replaced. */
+export class StoreDamaged extends DiskFault {
+  /** The message without the advice to replace the node. */
+  readonly problem: string
+
+  constructor(problem: string, options: ErrorOptions = {}) {
+    super(`${problem}. ${REPLACE_NODE}`, { ...options, isDamage: true })
+    this.problem = problem
+  }
 }
 
 /** Another process, or another node in this process, has the store open. */

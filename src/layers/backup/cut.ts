@@ -199,8 +199,7 @@ export class ClusterCut {
  */
 function asBackupFailure(failed: Failure): Failure {
   if (failed.outcome !== 'unknown') return failed
-  const message = failed.message.replace(CODES.unknown_outcome.advice, CODES.unavailable.advice)
-  return failure('unavailable', message)
+  return failure('unavailable', `${failed.problem ?? failed.message}. ${CODES.unavailable.advice}`)
 }
 
 function isDone(outcome: CallOutcome): boolean {

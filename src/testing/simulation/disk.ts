@@ -362,7 +362,7 @@ export class SimulatedDisk implements Disk {
 }
 
 const outOfSpace = (what: string): DiskFault =>
-  new DiskFault(`cannot ${what}: no space left on device`)
+  new DiskFault(`cannot ${what}: no space left on device`, { condition: 'out-of-space' })
 
 export function emptyFile(): SimulatedFile {
   return { bytes: new Uint8Array(1024), length: 0, durable: 0, lastAppend: 0, holes: [] }

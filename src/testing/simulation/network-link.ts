@@ -419,7 +419,7 @@ export class SimulatedEndpoint implements Transport {
   close(peer: PeerId, reason: string): void {
     const open = this.#links.get(peer)
     if (open === undefined) return
-    if (reason.startsWith('malformed')) {
+    if (isMalformedInput(reason)) {
       this.#network.malformed.push(`${this.self} from ${peer}: ${reason}`)
     }
     this.#links.delete(peer)
@@ -583,3 +583,6 @@ export class SimulatedEndpoint implements Transport {
     if (this.#attempts.get(attempt.address) === attempt) this.#attempts.delete(attempt.address)
   }
 }
+
+/** Released code also runs on this network, and gives only a text when it closes a link. */
+const isMalformedInput = (reason: string): boolean => reason.startsWith('malformed')

@@ -1,6 +1,6 @@
 import { assert } from '../../base/platform/assert.ts'
 import { indexOfFirst } from '../../base/platform/binary-search.ts'
-import { DiskFault, type DiskSpace, diskDamage } from '../../base/platform/disk.ts'
+import { DiskFault, type DiskSpace } from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
 import {
   type KeyRange,
@@ -97,7 +97,7 @@ export class SimulatedStore implements StateStore {
    * store is too damaged to open.
    */
   attach(process: Process): void {
-    if (this.#unopenable !== undefined) throw diskDamage(this.#unopenable)
+    if (this.#unopenable !== undefined) throw new DiskFault(this.#unopenable, { isDamage: true })
     this.#process = process
     this.#isClosed = false
     this.#wals = [[]]
@@ -365,7 +365,8 @@ function lowerBound(order: readonly string[], text: string): number {
   return indexOfFirst(order, (other) => other >= text)
 }
 
-const unreadable = (): DiskFault => diskDamage('cannot read the state store: simulated fault')
+const unreadable = (): DiskFault =>
+  new DiskFault('cannot read the state store: simulated fault', { isDamage: true })
 const sizesOf = (log: readonly WalBatch[]): number[] => log.map(({ bytes }) => bytes)
 const keyTextOf = ({ key }: StateWrite): string => textOf(key)
 

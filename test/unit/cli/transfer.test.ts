@@ -147,7 +147,7 @@ test.each([
   ['key,value,ttl\na,1,60', /^2: ttl must be a duration with a unit/],
   ['key,value,expiresAt\na,1,01/02/2030', /^2: expiresAt must be a time/],
   ['\n{"key":"a"}', /^2: the value is missing/],
-  ['{"key":"a",}', /^1: invalid JSON/],
+  ['{"key":"a",}', /^1: invalid JSON: .* at position 11$/],
   ['[{"key":"a","value":1}', /^1: the array is not closed/],
   ['[1, 2]', /^1: expected a JSON object/],
   [`{"key":"${'k'.repeat(5_000)}","value":1}`, /^1: the key has 5000 bytes; the maximum is 4096/]

@@ -14,11 +14,15 @@ import { UnusableData } from '../data/identity/identity.ts'
 /** Contains the id of the older cluster. The node does not start while this file exists. */
 const FILE = 'superseded-by'
 
-/**
- * A link refusal with this prefix tells a duplicate cluster to stop. The prefix is followed by the
- * id of the older cluster.
- */
-export const SUPERSEDED_BY = 'superseded_by '
+const SUPERSEDED_BY = 'superseded_by '
+
+/** The code of the link refusal that tells a duplicate of the cluster `older` to stop. */
+export const encodeSupersededBy = (older: ClusterId): string => SUPERSEDED_BY + older
+
+/** Returns the older cluster, or undefined for any other link refusal. */
+export function decodeSupersededBy(code: string): ClusterId | undefined {
+  return code.startsWith(SUPERSEDED_BY) ? code.slice(SUPERSEDED_BY.length) : undefined
+}
 
 /**
  * The input of `isDuplicateOf`. It is gathered when another cluster claims that this node's address

@@ -13,9 +13,9 @@ import {
   UnusableData
 } from '../data/identity/identity.ts'
 import {
+  encodeSupersededBy,
   isDuplicateOf,
   markSuperseded,
-  SUPERSEDED_BY,
   supersededError
 } from './duplicate-cluster.ts'
 import type { Membership } from './membership.ts'
@@ -148,7 +148,7 @@ export class MapManager {
     this.#isRemoved = true
     probe('server: stops as the duplicate of an older cluster')
     markSuperseded(disk, other)
-    broadcastRefusal(SUPERSEDED_BY + other)
+    broadcastRefusal(encodeSupersededBy(other))
     onRemoved(supersededError(membership.identity.clusterId, other))
   }
 
@@ -171,7 +171,7 @@ const REMOVED =
   'this node was removed from the cluster and its data was moved to other nodes. To join again ' +
   'as a new node, start it with an empty data directory'
 
-const removedError = (): UnusableData => new UnusableData(REMOVED)
+const removedError = (): UnusableData => new UnusableData(REMOVED, { refusal: 'removed' })
 
 export const isRemovedError = (error: unknown): boolean =>
-  error instanceof UnusableData && error.message === REMOVED
+  error instanceof UnusableData && error.refusal === 'removed'

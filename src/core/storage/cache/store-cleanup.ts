@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { type DiskFault, diskDamage } from '../../../base/platform/disk.ts'
+import type { DiskFault } from '../../../base/platform/disk.ts'
 import {
   type KeyRange,
   readLatestPage,
@@ -8,7 +8,7 @@ import {
 } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
-import { REPLACE_NODE } from '../errors.ts'
+import { StoreDamaged } from '../errors.ts'
 import {
   currentGeneration,
   type Generation,
@@ -90,7 +90,7 @@ export class StaleDataCleaner {
     // The current state must not be deleted, even if it is wrongly marked as stale.
     if (currentGeneration(this.#store, group) === generation) {
       const problem = `the current state of ${groupName(group)} is marked for deletion`
-      this.#onFault(diskDamage(`${problem}: the store is damaged. ${REPLACE_NODE}`))
+      this.#onFault(new StoreDamaged(`${problem}: the store is damaged`))
       return
     }
     this.#delete(prefixRange(statePrefix(group, generation)), () => {

@@ -1,6 +1,6 @@
-import { DiskFault, diskDamage } from '../../../base/platform/disk.ts'
+import { DiskFault } from '../../../base/platform/disk.ts'
 import { errorMessage, isError } from '../../../base/platform/errors.ts'
-import { REPLACE_NODE } from '../errors.ts'
+import { StoreDamaged } from '../errors.ts'
 
 /**
  * I/O errors that indicate damage: a truncated file, or a corrupt reference to another file. The
@@ -14,7 +14,7 @@ export function toDiskFault(action: string, cause: unknown): DiskFault {
   const reason = errorMessage(cause)
   const message = `cannot ${action}: ${reason}`
   if (!isDamage(cause)) return new DiskFault(message, { cause })
-  return diskDamage(`${message}. ${REPLACE_NODE}`, { cause })
+  return new StoreDamaged(message, { cause })
 }
 
 function isDamage(cause: unknown): boolean {

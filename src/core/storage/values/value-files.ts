@@ -2,12 +2,11 @@ import { crc32 } from 'node:zlib'
 import {
   type Disk,
   DiskFault,
-  diskDamage,
   isTemporaryFault,
   isUnwritable
 } from '../../../base/platform/disk.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import { REPLACE_NODE } from '../errors.ts'
+import { StoreDamaged } from '../errors.ts'
 import { groupOfStateKey } from '../store-keys.ts'
 import { decodeReference, type FileNumber, type Reference } from './reference.ts'
 
@@ -143,6 +142,6 @@ export function readValue(disk: Pick<Disk, 'read'>, key: Uint8Array, row: Uint8A
 
 function damageAt(key: Uint8Array, reason: string): DiskFault {
   const group = groupOfStateKey(key)
-  if (group === undefined) return diskDamage(`the store is damaged: ${reason}. ${REPLACE_NODE}`)
+  if (group === undefined) return new StoreDamaged(`the store is damaged: ${reason}`)
   return new StateDamaged(group, reason)
 }

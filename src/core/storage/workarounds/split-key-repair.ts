@@ -121,7 +121,8 @@ function requireSpace(directory: string, neededBytes: number, freeBytes: number)
   throw new DiskFault(
     `cannot repair the split keys that an older version left in ${directory}: not enough space ` +
       `on the disk. The repair needs ${neededBytes / MIB} MiB, and ` +
-      `${Math.floor(freeBytes / MIB)} MiB are free. Free some space and try again; no data is lost`
+      `${Math.floor(freeBytes / MIB)} MiB are free. Free some space and try again; no data is lost`,
+    { condition: 'out-of-space' }
   )
 }
 

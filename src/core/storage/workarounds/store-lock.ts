@@ -1,5 +1,6 @@
 import fs from 'node:fs'
 import path from 'node:path'
+import { errorMessage } from '../../../base/platform/errors.ts'
 import { removeTemporary } from '../../../base/platform/temporary-files.ts'
 import { ignoringFileErrors } from '../checksums/file-errors.ts'
 import { LINK_PREFIX } from '../checksums/file-names.ts'
@@ -49,8 +50,13 @@ async function requireUnlocked(directory: string): Promise<void> {
     await (await Database.open(directory, { ...NO_WRITES, errorIfExists: true })).close()
   } catch (error) {
     const failure = toOpenError(directory, error)
-    if (!failure.message.includes('error_if_exists')) throw failure
+    if (!isExistsError(failure.cause)) throw failure
   }
+}
+
+/** LevelDB has no code for this error. */
+function isExistsError(error: unknown): boolean {
+  return errorMessage(error).endsWith('(error_if_exists is true)')
 }
 
 /** Creates a hard link, or a symbolic link if the file system has no hard links. */

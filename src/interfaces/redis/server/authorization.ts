@@ -1,8 +1,8 @@
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
-import { isTagged, type Reply } from '../../../client/redis/reply.ts'
+import { decodeError, isTagged, type Reply } from '../../../client/redis/reply.ts'
 import type { Action, Need } from '../../../core/auth/permissions.ts'
-import { describeNeed, needIn } from '../../../core/auth/permissions.ts'
+import { isRefusalOf, needIn } from '../../../core/auth/permissions.ts'
 import { fail } from '../engine/arguments.ts'
 import { commandKeys } from '../engine/command.ts'
 import { isErrorReply } from '../executor/node-commands.ts'
@@ -78,7 +78,7 @@ export function auditRefusal(
   reply: Reply | undefined
 ): boolean {
   const isError = reply !== undefined && isTagged(reply) && reply.kind === 'error'
-  if (!isError || !reply.text.startsWith('NOPERM ')) return false
+  if (!isError || decodeError(reply.text).code !== 'NOPERM') return false
   const message = toBytes(reply.text).toString()
   const record = (request: Request, needs: readonly Need[]): true => {
     const id = client.requestId(request.number)
@@ -92,7 +92,7 @@ export function auditRefusal(
       permission: refused.permission,
       key
     }))
-    const named = needs.find((need) => message.endsWith(describeNeed(need)))
+    const named = needs.find((need) => isRefusalOf(message, need))
     if (named !== undefined) return record(request, [named])
   }
   return record(call, [refused])

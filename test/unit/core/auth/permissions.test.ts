@@ -7,6 +7,8 @@ import { isWithin } from '../../../../src/base/protocol/watch.ts'
 import {
   ADMIN_PERMISSIONS,
   describeNeed,
+  isRefusalOf,
+  needIn,
   Permissions
 } from '../../../../src/core/auth/permissions.ts'
 import { actionOfCall } from '../../../../src/core/auth/rules.ts'
@@ -64,4 +66,16 @@ test.each([
   [{ start: Uint8Array.of(200), end: undefined }, 'the whole range from 0xc8 to the end']
 ])('a refusal names the permission and the range: %#', (span, text) => {
   expect(describeNeed({ permission: 'read', span })).toBe(`the read permission on ${text}`)
+})
+
+test.each([
+  ['"a\\"b"', utf8('a"b')],
+  ['0xff00', Uint8Array.of(255, 0)]
+])('the key %s is found in a refusal, as released leaders word it', (quoted, key) => {
+  const refusal = `NOPERM user ann lacks the write permission on a prefix of the key ${quoted}`
+  const need = { permission: 'write', key } as const
+  const found = needIn(refusal)
+  expect(found && describeNeed(found)).toBe(describeNeed(need))
+  expect(isRefusalOf(refusal, need)).toBe(true)
+  expect(isRefusalOf(refusal, { ...need, key: key.subarray(1) })).toBe(false)
 })

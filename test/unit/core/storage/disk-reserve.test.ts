@@ -186,7 +186,8 @@ test('if a piece cannot be removed, the next one is released', () => {
   disk.bytesMax = WHOLE
   const remove = disk.remove.bind(disk)
   disk.remove = (name) => {
-    if (name === 'reserve-00') throw new DiskFault('EBUSY: resource busy or locked')
+    if (name === 'reserve-00')
+      throw new DiskFault('EBUSY: resource busy or locked', { condition: 'temporary' })
     remove(name)
   }
   reserve.ensureFree(PIECE)

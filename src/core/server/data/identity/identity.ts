@@ -61,6 +61,16 @@ export type DamageMarks = Pick<Identity, 'damaged' | 'damageFoundIn'>
 /** The node cannot run on this data directory until the operator acts. */
 export class UnusableData extends Error {
   override readonly name = 'UnusableData'
+  /** Why the cluster refuses this node, if that is the cause. */
+  readonly refusal: 'removed' | 'stale_disk' | undefined
+
+  constructor(
+    message: string,
+    options: ErrorOptions & Partial<Pick<UnusableData, 'refusal'>> = {}
+  ) {
+    super(message, options)
+    this.refusal = options.refusal
+  }
 }
 
 export function otherClusterError({ clusterId }: Identity, seed: string): UnusableData {

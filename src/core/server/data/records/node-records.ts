@@ -1,4 +1,3 @@
-import { diskDamage } from '../../../../base/platform/disk.ts'
 import type { StateStore, StateWrite } from '../../../../base/platform/state-store.ts'
 import {
   ByteReader,
@@ -8,7 +7,7 @@ import {
   utf8
 } from '../../../../base/protocol/bytes.ts'
 import type { StoreId } from '../../../../base/protocol/ids.ts'
-import { REPLACE_NODE } from '../../../storage/errors.ts'
+import { StoreDamaged } from '../../../storage/errors.ts'
 import { checksum } from '../../../storage/log/log-records.ts'
 
 /*
@@ -54,7 +53,7 @@ export function readRecord(
     return numbers
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
-    throw diskDamage(`this node's metadata in the state store is damaged. ${REPLACE_NODE}`, {
+    throw new StoreDamaged("this node's metadata in the state store is damaged", {
       cause: error
     })
   }

@@ -94,7 +94,7 @@ test('a running node needs no further file descriptor', () => {
   const { sim, disk, start } = machine()
   const detector = start()
   disk.open = disk.replace = () => {
-    throw new DiskFault('EMFILE: too many open files')
+    throw new DiskFault('EMFILE: too many open files', { condition: 'temporary' })
   }
   detector.observe(hello([3, 30, 100]))
   detector.advance(PEER, 101)
