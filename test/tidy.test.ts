@@ -11,6 +11,7 @@ import {
   type Page,
   unlistedPages
 } from './tidy/pages.ts'
+import { reasonViolations } from './tidy/reasons.ts'
 import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './tidy/sizes.ts'
 import { filesUnder, readSources, type Source } from './tidy/source.ts'
 
@@ -73,6 +74,10 @@ test('no file uses forbidden syntax', () => {
 
 test('pure layers are synchronous and deterministic', () => {
   expect(findings(src, bans.pureFindings)).toEqual([])
+})
+
+test('no logic depends on the text of a message, or on an applied index as a flag', () => {
+  expect(reasonViolations(src)).toEqual([])
 })
 
 test('no test sleeps, mocks or is disabled', () => {

@@ -1,6 +1,7 @@
 import type { Random } from '../../../base/platform/random.ts'
 import { BOOT_CHECKS_SINCE } from '../../../base/protocol/formats.ts'
 import { BOOTS_SINCE } from '../../../base/protocol/handshake.ts'
+import { UnusableData } from '../../../core/server/data/identity/identity.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { DiskImage } from '../disk.ts'
 import { identityOf, logEnd } from '../disk-state.ts'
@@ -112,7 +113,7 @@ export class OldImage {
   #poll(): void {
     const { sim, intactNodes } = this.#cluster
     const { name, absence, fault } = this.#node
-    const isRefused = fault?.message.includes('is an older copy') === true
+    const isRefused = fault instanceof UnusableData && fault.refusal === 'stale_disk'
     if (this.#isDiscarded || name !== this.#name || absence !== undefined || isRefused) return
     const own = this.#node.server?.membership.rollbackDetector.boots.at(-1)
     if (this.#isRestored && own !== undefined) this.#nonces.add(own.bootNonce)
