@@ -1,0 +1,210 @@
+import { describe, expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
+import type { Consistency } from '../../../src/base/protocol/request.ts'
+import { type Result, readResult } from '../../../src/base/protocol/result.ts'
+import { keyAfter } from '../../../src/base/protocol/scan.ts'
+import { groupOf } from '../../../src/client/routing/transaction-plan.ts'
+import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import { readWhole } from '../../../src/core/replication/replies.ts'
+import type { NodeServer } from '../../../src/core/server/node.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { startCluster } from '../harness/cluster.ts'
+import { serverOf } from '../logs/fixture.ts'
+import { Connection, numbered } from '../redis/connection.ts'
+
+// Goal: each way into a partition reacts to each obstacle as the table REACTIONS says.
+
+const PARTITIONS = 8
+const KEY = utf8('{redis:0}k')
+const keyIn = (group: number): Uint8Array =>
+  numbered('other', 50)
+    .map(utf8)
+    .find((key) => groupOf(key, PARTITIONS) === group) as Uint8Array
+/** Long enough for any request that need not wait, and shorter than any obstacle lasts. */
+const OBSERVED_MS = 120
+const putOf = (key: Uint8Array) => ({ type: 'put', key, value: utf8('new') }) as const
+const workOn = (key: Uint8Array) => ({ checks: [], writes: [putOf(key)] })
+const partOn = (key: Uint8Array) => ({
+  group: groupOf(key, PARTITIONS),
+  knownApplied: 1,
+  ...workOn(key)
+})
+
+/** One node with all partitions in one log. All obstacles concern KEY or its partition. */
+class Fixture {
+  readonly cluster: SimulatedCluster
+  readonly server: NodeServer
+  readonly redis: Connection
+  readonly replica: Replica
+  readonly group = groupOf(KEY, PARTITIONS)
+  #seq = 0
+
+  constructor(obstacle = '') {
+    const limits = obstacle === 'chunks' ? { redisInlineUnitsMax: 0, redisChunkRowsMax: 1 } : {}
+    const options = { replicas: 1, partitions: PARTITIONS, logs: 1, limits }
+    this.cluster = startCluster('obstacles', 1, 0, options)
+    const node = this.cluster.nodes[0] as SimulatedNode
+    node.disk.syncDelayMs = 2
+    this.server = serverOf(node)
+    this.replica = this.server.host.get(this.group) as Replica
+    this.redis = new Connection(this.cluster)
+    this.redis.run('set k old')
+  }
+
+  /** Returns a function that waits a while for the result. */
+  send(operation: Operation, group = this.group): () => Result | undefined {
+    let result: Result | undefined
+    const id = { session: 'a'.repeat(32), seq: ++this.#seq, ackedUpTo: 0, knownApplied: 1 }
+    this.server.requestHandler.mutate(
+      this.server.host.get(group) as Replica,
+      encodeCommand({ ...id, operation }),
+      {
+        respond: ({ body }) => {
+          result = readWhole(body, readResult)
+        },
+        isExpired: () => false
+      }
+    )
+    return () => {
+      this.observe(() => result !== undefined)
+      return result
+    }
+  }
+
+  call(operation: CallOperation): string {
+    let isDone = false
+    this.server.localClient.call(operation, { timeoutMs: 5_000 }, ({ ok }) => {
+      isDone = ok
+    })
+    return this.observe(() => isDone)
+  }
+
+  runRedis(command: string): string {
+    const pending = this.redis.send(command)
+    return this.observe(() => pending.reply !== undefined)
+  }
+
+  observe(isDone: () => boolean): string {
+    const { sim } = this.cluster
+    return isDone() || sim.runWhile(sim.now + OBSERVED_MS, isDone) ? 'runs' : 'waits'
+  }
+
+  /** Takes a pessimistic lock through the log, and returns its token. */
+  lock(key: Uint8Array): number {
+    const lock = { key, guard: true, shared: false, ttlMs: 5_000, owner: '', wait: false }
+    const result = this.send({ type: 'acquire', ...lock })()
+    if (result?.type !== 'granted') throw new Error(`no grant: ${JSON.stringify(result)}`)
+    return result.token
+  }
+}
+
+function reactionOf(wait: () => Result | undefined): string {
+  const result = wait()
+  if (result === undefined) return 'waits'
+  return result.type === 'aborted' ? 'aborts' : 'runs'
+}
+
+const prepare = (f: Fixture) =>
+  f.send({ type: 'prepare', anchor: 1, anchorKnownApplied: 1, work: workOn(KEY) })
+
+const OBSTACLES = {
+  chunks: ({ cluster, replica }: Fixture) => {
+    new Connection(cluster).send(['mset', ...numbered('chunk', 600)])
+    expect(cluster.runTo(5_000, () => replica.state.chunks.pending !== undefined)).toBe(true)
+  },
+  expiry: ({ cluster, replica, redis }: Fixture) => {
+    replica.expiryPause.begin(replica.clock.now())
+    redis.run('pexpire k 20')
+    cluster.run(30)
+  },
+  backup: (f: Fixture) =>
+    f.send({ type: 'backup', step: 'begin', id: 'b'.repeat(32), prefix: KEY, pauseMs: 2_000 })(),
+  'lock-set': (f: Fixture) => {
+    const locks = { shared: [], exclusive: [KEY], spans: [], priority: { time: 1, id: 1 } }
+    f.call({ kind: 'lock-set', group: f.group, request: { type: 'acquire', number: 0, ...locks } })
+  },
+  intent: (f: Fixture) => prepare(f)(),
+  'logged-lock': (f: Fixture) => f.lock(KEY)
+}
+
+function commitInLog(f: Fixture, keys: readonly [Uint8Array, Uint8Array]): string {
+  const { counts } = f.server.transactions.coordinator
+  const parts = keys.map(partOn)
+  const wait = f.send({ type: 'transact', inOrder: false, parts }, parts[0]?.group)
+  return counts.started > 0 ? 'two-phase' : reactionOf(wait)
+}
+
+const get = (consistency: Consistency) => (f: Fixture) =>
+  f.call({ kind: 'get', key: KEY, consistency })
+const scan = (consistency: Consistency) => (f: Fixture) => {
+  const page = { reverse: false, keysOnly: false, entriesMax: 10, bytesMax: 1_000 }
+  const request = { start: KEY, end: keyAfter(KEY), ...page }
+  return f.call({ kind: 'scan', group: f.group, scan: request, consistency })
+}
+
+const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
+  put: (f) => reactionOf(f.send(putOf(KEY))),
+  'transaction in one partition': (f) =>
+    reactionOf(f.send({ type: 'transact', inOrder: false, parts: [partOn(KEY)] })),
+  'anchor within a log': (f) => commitInLog(f, [KEY, keyIn(f.group + 1)]),
+  'participant within a log': (f) => commitInLog(f, [keyIn(f.group - 1), KEY]),
+  PREPARE: (f) => reactionOf(prepare(f)),
+  'Redis write': (f) => f.runRedis('append k new'),
+  'start of a sweep': (f) => {
+    const { pages } = f.replica.state
+    pages.mayHaveUnreferenced = true
+    return f.observe(() => !pages.mayHaveUnreferenced)
+  },
+  'strong get': get('strong'),
+  'session get': get('session'),
+  'eventual get': get('eventual'),
+  'strong scan': scan('strong'),
+  'eventual scan': scan('eventual'),
+  'Redis read': (f) => f.runRedis('get k')
+}
+
+const REACTIONS = `
+  path                          chunks  expiry  backup     lock-set  intent  logged-lock
+  put                           waits   runs    waits      waits     waits   waits
+  transaction in one partition  waits   runs    waits      waits     waits   aborts
+  anchor within a log           waits   runs    waits      waits     aborts  two-phase
+  participant within a log      waits   runs    two-phase  aborts    aborts  two-phase
+  PREPARE                       waits   runs    waits      aborts    aborts  aborts
+  Redis write                   waits   runs    waits      waits     waits   waits
+  start of a sweep              waits   waits   runs       runs      runs    runs
+  strong get                    waits   waits   runs       runs      waits   runs
+  session get                   waits   waits   runs       runs      waits   runs
+  eventual get                  runs    runs    runs       runs      runs    runs
+  strong scan                   waits   waits   runs       runs      waits   runs
+  eventual scan                 waits   runs    runs       runs      runs    runs
+  Redis read                    waits   waits   runs       runs      waits   runs`
+
+const [HEAD = [], ...ROWS] = REACTIONS.trim()
+  .split('\n')
+  .map((line) => line.trim().split(/ {2,}/))
+
+describe.each(Object.entries(OBSTACLES))('%s', (name, raise) => {
+  test.each(Object.entries(PATHS))('%s', (path, run) => {
+    const fixture = new Fixture(name)
+    raise(fixture)
+    expect(run(fixture)).toBe(ROWS.find(([first]) => first === path)?.[HEAD.indexOf(name)])
+  })
+})
+
+test.each([
+  ['chunks', 'waits'],
+  ['expiry', 'runs'],
+  ['backup', 'waits'],
+  ['lock-set', 'waits']
+] as const)('beside %s, a write whose logged lock is released %s', (name, reaction) => {
+  const fixture = new Fixture(name)
+  if (name === 'expiry') OBSTACLES.expiry(fixture)
+  const token = fixture.lock(KEY)
+  const put = fixture.send(putOf(KEY))
+  if (name !== 'expiry') OBSTACLES[name](fixture)
+  fixture.send({ type: 'release', key: KEY, guard: true, token })
+  expect(reactionOf(put)).toBe(reaction)
+})
