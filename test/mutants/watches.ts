@@ -1,5 +1,16 @@
-import type { Mutant } from './mutant.ts'
+import type { Edit, Mutant } from './mutant.ts'
 import { JOIN_BEGUN_ROUND } from './rounds.ts'
+
+const EVICT_BEFORE_MATCHING: Edit = {
+  file: 'src/core/replication/watches/watches.ts',
+  from: 'for (const replica of replicas) this.#match(replica)',
+  to: 'for (const replica of replicas) this.#match(replica), this.#shrink(replica)'
+}
+const IGNORE_GAP: Edit = {
+  file: 'src/core/replication/watches/watches.ts',
+  from: 'if (hasGap || ',
+  to: 'if ('
+}
 
 export const WATCH_MUTANTS: readonly Mutant[] = [
   {
@@ -21,12 +32,12 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/watches/watches.ts',
-        from: `      tracked.state.listener = undefined
-      this.onOpened(replica)
+        from: `    this.onOpened(replica)
+    return true
 `,
-        to: `      const { history } = tracked
-      replica.state.listener = (change) => history.add(change)
-      this.#histories.set(replica, { ...tracked, state: replica.state })
+        to: `    replica.state.listener = (change) => tracked.history.add(change)
+    this.#histories.set(replica, { ...tracked, state: replica.state })
+    return true
 `
       }
     ]
@@ -67,6 +78,23 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M2001',
+    description: 'a watch skips a change that another partition of its entry has evicted',
+    edits: [EVICT_BEFORE_MATCHING, IGNORE_GAP]
+  },
+  {
+    id: 'M2001b',
+    detectedBy: 'test/simulation/requests/full-history.test.ts',
+    description: 'one partition evicts the changes of the next before they are matched',
+    edits: [EVICT_BEFORE_MATCHING]
+  },
+  {
+    id: 'M2001c',
+    detectedBy: 'test/simulation/requests/full-history.test.ts',
+    description: 'a waiting poll passes changes that were evicted unmatched',
+    edits: [IGNORE_GAP]
+  },
+  {
     id: 'M176',
     detectedBy: 'test/simulation/fairness/watches.test.ts',
     description: 'a new watch shares position reads that were sent before it was requested',
@@ -80,7 +108,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/core/replication/watches/watches.ts',
         from: 'this.#pages(request, skipTo)',
-        to: 'this.#pages(request, request.positions.map((p) => this.#matchedUpTo.get(p.group)))'
+        to: 'this.#pages(request, histories.map((one) => one.matchedUpTo))'
       }
     ]
   },

@@ -298,13 +298,11 @@ export class ReplicaHost implements LogDeps {
     this.#options.snapshotsNeeded(log, to)
   }
 
-  onApplied(log: LogReplica, entries: readonly Entry[], replicas: Iterable<Replica>): void {
+  onApplied(log: LogReplica, entries: readonly Entry[], replicas: ReadonlySet<Replica>): void {
     this.counts.entriesApplied += entries.length
     this.observer?.onApplied(log, entries)
-    for (const replica of replicas) {
-      this.followerReads.onApplied(replica)
-      this.watches.onApplied(replica)
-    }
+    this.watches.onApplied(replicas)
+    for (const replica of replicas) this.followerReads.onApplied(replica)
   }
 
   onLogLeadershipChanged(log: LogReplica): void {

@@ -161,6 +161,11 @@ export class Replica implements ReplicaView, Proposer {
     return this.damage === undefined && !this.log.installing && this.state.applied.index > 0
   }
 
+  /** The watch position up to which every change is applied. Some later ones may be, too. */
+  get position(): number {
+    return this.state.completeUpTo
+  }
+
   get clusterVersion(): number {
     return this.#deps.clusterVersion()
   }

@@ -19,6 +19,8 @@ import { ChangeInvariants } from '../../../src/testing/simulation/invariants/cha
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { checkWatch, type SeenChange, type WatchRun } from '../checkers/watch.ts'
+import type { Shape } from '../harness/shape.ts'
+import { STATUS_PREFIX, UnwatchedWrites } from './unwatched-writes.ts'
 
 const TIMEOUT_MS = 4_000
 const WATCHES_MAX = 3
@@ -44,14 +46,20 @@ interface Stream {
 /**
  * Goal: a watch delivers each group's changes exactly once and in order, or fails as compacted,
  * despite node and client failures. Method: watches on keys and prefixes read at different speeds
- * and resume on other clients from their last cursor.
+ * and resume on other clients from their last cursor. If the nodes' histories are small, unwatched
+ * writes keep them full beside a narrow watch.
  */
 export class WatchWorkload {
-  readonly #watches: readonly CheckedWatch[]
+  readonly #watches: CheckedWatch[]
+  readonly #unwatched: UnwatchedWrites | undefined
 
   constructor(
     cluster: SimulatedCluster,
-    { random, process }: { readonly random: Random; readonly process: Process }
+    {
+      random,
+      process,
+      shape
+    }: Pick<WatchDeps, 'random' | 'process'> & { readonly shape: Pick<Shape, 'limits'> }
   ) {
     const changes = new ChangeInvariants(cluster.stateLimits)
     cluster.invariants.addShadows(changes)
@@ -60,6 +68,10 @@ export class WatchWorkload {
       const own = random.fork(`watch-${i}`)
       return new CheckedWatch(`watch ${i}`, { cluster, changes, random: own, process })
     })
+    if (shape.limits.nodeHistoryBytesMax === undefined) return
+    this.#unwatched = new UnwatchedWrites(cluster, random.fork('unwatched'), process)
+    const deps = { cluster, changes, random: random.fork('narrow'), process }
+    this.#watches.push(new CheckedWatch('narrow watch', deps, STATUS_PREFIX))
   }
 
   /** The number of changes delivered. */
@@ -69,6 +81,7 @@ export class WatchWorkload {
 
   start(): void {
     for (const watch of this.#watches) watch.start()
+    this.#unwatched?.start()
   }
 
   /** Describes a watch that has not delivered all changes, if any. */
@@ -76,9 +89,10 @@ export class WatchWorkload {
     return this.#watches.map((watch) => watch.behind).find((found) => found !== undefined)
   }
 
-  /** Makes all watches read at full speed. */
+  /** Ends the unwatched writes, and makes all watches read at full speed. */
   catchUp(): void {
     for (const watch of this.#watches) watch.catchUp()
+    this.#unwatched?.stop()
   }
 
   stop(): void {
@@ -112,12 +126,12 @@ class CheckedWatch {
   #isCatchingUp = false
   #isStopped = false
 
-  constructor(name: string, deps: WatchDeps) {
+  constructor(name: string, deps: WatchDeps, prefix?: string) {
     this.#name = name
     this.#deps = deps
     const { random } = deps
-    this.#key = random.below(4) === 0 ? 'key0' : undefined
-    this.#prefix = ['', 'key', 'list', 'mortal', 'acc'][random.below(5)] as string
+    this.#key = prefix === undefined && random.below(4) === 0 ? 'key0' : undefined
+    this.#prefix = prefix ?? (['', 'key', 'list', 'mortal', 'acc'][random.below(5)] as string)
     this.#paceMs = [5, 50, 1_500][random.below(3)] as number
   }
 

@@ -50,7 +50,7 @@ export interface LogDeps extends ReplicaDeps {
   /** Whether a log that `log` may adopt is switching to a snapshot. */
   awaitsSource(log: LogReplica): boolean
   /** `replicas` are those that `entries` have advanced. */
-  onApplied(log: LogReplica, entries: readonly Entry[], replicas: Iterable<Replica>): void
+  onApplied(log: LogReplica, entries: readonly Entry[], replicas: ReadonlySet<Replica>): void
   onLogLeadershipChanged(log: LogReplica): void
   /** `log` has released its partitions, adopted those of `source`, or split off `states`. */
   onReleased(log: LogReplica): void

@@ -183,14 +183,15 @@ export class History {
     return this.#blocks.at(-1)?.lastPosition ?? 0
   }
 
-  /** Yields the changes after `position`, which must be at least `compactedUpTo`. */
-  *after(position: number): Iterable<HistoryEntry> {
+  /** Yields the changes after `position`. Those up to `compactedUpTo` are missing. */
+  *after(position: number, upTo = Number.POSITIVE_INFINITY): Iterable<HistoryEntry> {
     let previous = position
     let ordinal = 0
     for (let i = this.#findBlock(position); i < this.#blocks.length; i++) {
       const block = this.#blocks[i] as Block
       for (let at = i === 0 ? this.#first : 0; at < block.end; at = block.next(at)) {
         if (block.positionAt(at) <= position) continue
+        if (block.positionAt(at) > upTo) return
         const change = block.read(at)
         ordinal = change.position === previous ? ordinal + 1 : 0
         previous = change.position

@@ -61,6 +61,8 @@ interface WatchesOptions {
 interface PendingWatch {
   readonly span: KeySpan
   readonly request: WatchQuery
+  /** For each position of the request, the history whose changes are matched with this poll. */
+  readonly histories: readonly (ReplicaHistory | undefined)[]
   readonly responder: Responder
   readonly requestedAt: number
   readonly until: number
@@ -69,6 +71,11 @@ interface PendingWatch {
 interface ReplicaHistory {
   readonly history: History
   readonly state: StateMachine
+  /**
+   * No change up to this position concerns a poll that still waits, so such a poll may skip to it.
+   * Only `Watches.#match` raises it.
+   */
+  matchedUpTo: number
   /** The size of `history` as last counted in the node's total, `Watches.#bytes`. */
   countedBytes: number
   /** The changes added since the last `refresh`, as a fraction of the group's history limits. */
@@ -110,10 +117,6 @@ export class Watches {
    * valid.
    */
   readonly #probes = new Set<PendingWatch>()
-  /**
-   * For each group, the position up to which changes have been checked and match no waiting poll.
-   */
-  readonly #matchedUpTo = new Map<GroupId, number>()
   readonly #limiter: TurnLimiter
   readonly #encoder = new WatchEncoder()
   #refreshedAt = Number.NEGATIVE_INFINITY
@@ -141,33 +144,28 @@ export class Watches {
   }
 
   /**
-   * Returns the changes after `position` that are still in the history. Unlike a watch, it does not
-   * fail if some were compacted.
+   * Returns the changes between `position` and that of the replica that are still in the history.
+   * Unlike a watch, it does not fail if some were compacted.
    */
   retainedAfter(replica: Replica, position: number): Iterable<HistoryEntry> {
-    const history = this.#histories.get(replica)?.history
-    return history?.after(Math.max(position, history.compactedUpTo)) ?? []
+    const history = this.#historyOf(replica)?.history
+    return history?.after(Math.max(position, history.compactedUpTo), replica.position) ?? []
   }
 
   /** Whether `retainedAfter` returns every change after `position`. */
   retainsAllAfter(replica: Replica, position: number): boolean {
-    const tracked = this.#histories.get(replica)
-    return tracked?.state === replica.state && position >= tracked.history.compactedUpTo
+    return position >= (this.#historyOf(replica)?.history.compactedUpTo ?? Infinity)
   }
 
   /** Returns undefined if the history does not match the replica's state. */
   copyHistory(replica: Replica): HistoryCopy | undefined {
-    const tracked = this.#histories.get(replica)
-    const isCurrent = replica.isReadable && tracked?.state === replica.state
-    return isCurrent ? tracked.history.copy(replica.state.counter) : undefined
+    return replica.isReadable ? this.#historyOf(replica)?.history.copy(replica.position) : undefined
   }
 
   /** Adds the history that an earlier process has saved. */
   restoreHistory(replica: Replica, copy: HistoryCopy): void {
-    const tracked = this.#histories.get(replica)
-    if (tracked === undefined) return
-    tracked.history.prepend(copy)
-    this.#shrink(tracked)
+    this.#historyOf(replica)?.history.prepend(copy)
+    this.#shrink(replica)
   }
 
   onOpened(replica: Replica): void {
@@ -181,8 +179,8 @@ export class Watches {
     }
     this.#bytes -= this.#histories.get(replica)?.countedBytes ?? 0
     const seen = { term: state.applied.term, configurationIndex: state.configurationIndex }
-    this.#histories.set(replica, { history, state, countedBytes: 0, turnover: 0, ...seen })
-    this.#matchedUpTo.set(replica.group, state.completeUpTo)
+    const progress = { matchedUpTo: replica.position, countedBytes: 0, turnover: 0 }
+    this.#histories.set(replica, { history, state, ...progress, ...seen })
   }
 
   /** Redirects the pending watches of a removed replica. */
@@ -195,26 +193,34 @@ export class Watches {
     this.#completeAll(replica.group)
   }
 
-  /** Called after entries or a snapshot are applied. */
-  onApplied(replica: Replica): void {
+  /**
+   * Called after entries or a snapshot are applied, with all replicas that they have advanced. All
+   * are matched before any is shrunk, because one history makes room by evicting from the others.
+   */
+  onApplied(replicas: ReadonlySet<Replica>): void {
+    const replaced: GroupId[] = []
+    for (const replica of replicas) if (this.#followSnapshot(replica)) replaced.push(replica.group)
+    for (const group of replaced) this.#completeAll(group)
+    for (const replica of replicas) this.#match(replica)
+    for (const waiting of this.#probes) {
+      if (this.#isSatisfiedProbe(waiting.request)) this.#complete(waiting)
+    }
+    for (const replica of replicas) this.#shrink(replica)
+  }
+
+  /** Begins a new history and returns true if a snapshot has replaced the replica's state. */
+  #followSnapshot(replica: Replica): boolean {
     const tracked = this.#histories.get(replica)
-    if (tracked === undefined) return
-    if (tracked.state !== replica.state) {
-      probe('replication: a snapshot resets a watch history')
-      this.#completeAll(replica.group)
-      tracked.state.listener = undefined
-      this.onOpened(replica)
-    }
-    const current = this.#histories.get(replica)
-    if (current === undefined) return
-    if (this.#waiting.size > 0) {
-      this.#refreshIfDue(replica.group, current)
-      this.#completeChanged(replica.group, current)
-    }
-    this.#matchedUpTo.set(replica.group, current.state.completeUpTo)
-    current.term = current.state.applied.term
-    current.configurationIndex = current.state.configurationIndex
-    this.#shrink(current)
+    if (tracked === undefined || tracked.state === replica.state) return false
+    probe('replication: a snapshot resets a watch history')
+    tracked.state.listener = undefined
+    this.onOpened(replica)
+    return true
+  }
+
+  #historyOf(replica: Replica | undefined): ReplicaHistory | undefined {
+    const tracked = replica && this.#histories.get(replica)
+    return tracked?.state === replica?.state ? tracked : undefined
   }
 
   /**
@@ -299,7 +305,10 @@ export class Watches {
   #wait(request: WatchQuery, responder: Responder): void {
     const requestedAt = this.#options.clock.monotonic()
     const until = requestedAt + Math.min(request.holdMs, LONG_HOLD_MS)
-    const waiting = { span: request.span, request, responder, requestedAt, until }
+    const histories = request.positions.map(({ group }) =>
+      this.#historyOf(this.#options.get(group))
+    )
+    const waiting = { span: request.span, request, histories, responder, requestedAt, until }
     this.#waiting.add(waiting)
     if (request.bytesMax === 0) this.#probes.add(waiting)
     this.#watchedGroups += request.positions.length
@@ -313,20 +322,35 @@ export class Watches {
     return true
   }
 
-  /** Answers the polls whose key range contains one of the group's latest changes. */
-  #completeChanged(group: GroupId, { history, state }: ReplicaHistory): void {
-    const matchedUpTo = this.#matchedUpTo.get(group) ?? 0
-    if (state.restores.hasBegunSince(matchedUpTo, ALL_KEYS)) this.#completeAll(group)
-    for (const { change } of history.after(matchedUpTo)) {
-      if (change.position > state.completeUpTo) break
+  #match(replica: Replica): void {
+    const tracked = this.#historyOf(replica)
+    if (tracked === undefined) return
+    if (this.#waiting.size > 0) {
+      this.#refreshIfDue(replica, tracked)
+      this.#completeChanged(replica, tracked)
+    }
+    tracked.matchedUpTo = replica.position
+    tracked.term = tracked.state.applied.term
+    tracked.configurationIndex = tracked.state.configurationIndex
+  }
+
+  /**
+   * Answers the polls whose key range contains one of the group's latest changes. If the history
+   * lacks any of those, it answers all polls of the group, so that none skips a change.
+   */
+  #completeChanged({ group, position }: Replica, tracked: ReplicaHistory): void {
+    const { history, state, matchedUpTo } = tracked
+    const hasGap = matchedUpTo < Math.min(position, history.compactedUpTo)
+    if (hasGap || state.restores.hasBegunSince(matchedUpTo, ALL_KEYS)) {
+      this.#completeAll(group)
+      return
+    }
+    for (const { change } of history.after(matchedUpTo, position)) {
       for (const waiting of this.#waiting.overlapping(changedKey(change))) {
         const { bytesMax, positions } = waiting.request
         const isNew = positions.some((one) => one.group === group && one.after < change.position)
         if (isNew && bytesMax > 0) this.#complete(waiting)
       }
-    }
-    for (const waiting of this.#probes) {
-      if (this.#isSatisfiedProbe(waiting.request)) this.#complete(waiting)
     }
   }
 
@@ -340,11 +364,11 @@ export class Watches {
    * Calls `refresh` once enough history has been replaced. Also calls it after a change of leader
    * or members, which often means that a restart or snapshot has cleared a replica's history.
    */
-  #refreshIfDue(group: GroupId, tracked: ReplicaHistory): void {
+  #refreshIfDue({ position }: Replica, tracked: ReplicaHistory): void {
     const { historyChangesMax, historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
     const { history, state, countedBytes, term, configurationIndex } = tracked
     const bytes = history.bytes - countedBytes
-    const commands = state.completeUpTo - (this.#matchedUpTo.get(group) ?? 0)
+    const commands = position - tracked.matchedUpTo
     tracked.turnover += Math.max(bytes / historyBytesMax, commands / historyChangesMax)
     this.#turnover += bytes / nodeHistoryBytesMax
     const isSame = state.applied.term === term && state.configurationIndex === configurationIndex
@@ -364,9 +388,9 @@ export class Watches {
   /** Ends the wait now. The reply may follow in a later turn, and then includes later changes. */
   #complete(waiting: PendingWatch): void {
     if (!this.#remove(waiting)) return
-    const { request, responder, requestedAt } = waiting
-    const skipTo = request.positions.map(({ group, after }) =>
-      request.bytesMax === 0 ? after : Math.max(after, this.#matchedUpTo.get(group) ?? 0)
+    const { request, histories, responder, requestedAt } = waiting
+    const skipTo = request.positions.map(({ after }, i) =>
+      request.bytesMax === 0 ? after : Math.max(after, histories[i]?.matchedUpTo ?? 0)
     )
     this.#runInTime(responder, () => {
       const pages = this.#pages(request, skipTo).pages.map((page, i): WatchPage => {
@@ -413,7 +437,7 @@ export class Watches {
   #page(watched: GroupPosition, span: KeySpan, budget: Budget): WatchPage {
     const { group, after } = watched
     const replica = this.#options.get(group)
-    const tracked = replica === undefined ? undefined : this.#histories.get(replica)
+    const tracked = this.#historyOf(replica)
     const emptyPage = (verdict: WatchPage['verdict']): WatchPage => {
       return { group, verdict, upTo: after, applied: 0, changes: NONE }
     }
@@ -429,9 +453,9 @@ export class Watches {
     if (state.restores.hasBegunSince(after, span)) return emptyPage('compacted')
     // Return no changes if the request asked for none (`bytesMax` is 0) or none are newer than
     // `after`.
-    const upTo = state.completeUpTo
+    const upTo = replica.position
     if (isSpent(budget) || after >= upTo) return emptyPage('ok')
-    const result = changesIn(history.after(after), { span, upTo, budget })
+    const result = changesIn(history.after(after, upTo), { span, upTo, budget })
     const applied = result.changes.length === 0 ? 0 : state.applied.index
     return { group, verdict: 'ok', applied, ...result }
   }
@@ -446,7 +470,9 @@ export class Watches {
     return !(status.committedInTerm && raft.isQuorum(() => false))
   }
 
-  #shrink(tracked: ReplicaHistory): void {
+  #shrink(replica: Replica): void {
+    const tracked = this.#histories.get(replica)
+    if (tracked === undefined) return
     const { historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
     this.#evict(tracked, historyBytesMax)
     if (this.#bytes <= nodeHistoryBytesMax) return
@@ -495,7 +521,6 @@ function changesIn(
   const changes: WatchedChange[] = []
   let last = 0
   for (const { change, ordinal } of entries) {
-    if (change.position > upTo) break
     if (change.position !== last && isSpent(budget)) {
       return { upTo: last, changes }
     }

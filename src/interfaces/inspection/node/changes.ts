@@ -17,9 +17,7 @@ export function reportChanges(
   const rowPrefix = dataKey(keyBytes(prefix))
   const lists = replicas.map((replica, i) => {
     const list: KeyChange[] = []
-    const { completeUpTo } = replica.state
-    for (const { change } of watches.retainedAfter(replica, after[i] ?? completeUpTo)) {
-      if (change.position > completeUpTo) break
+    for (const { change } of watches.retainedAfter(replica, after[i] ?? replica.position)) {
       if (startsWith(change.rowKey, rowPrefix)) list.push(change)
     }
     return list
@@ -32,7 +30,7 @@ export function reportChanges(
     latest.push(...lists.flatMap((list) => list.pop() ?? []))
   const changes = latest.slice(0, limit).reverse().map(rowOf)
   const positions = replicas.map(
-    ({ group, state }, i) => [group, Math.max(state.completeUpTo, after[i] ?? 0)] as const
+    ({ group, position }, i) => [group, Math.max(position, after[i] ?? 0)] as const
   )
   return {
     changes,

@@ -24,7 +24,7 @@ export interface FoundKey {
 
 /** What a listing has read in one partition. */
 export interface Progress {
-  /** The partition's `completeUpTo` before the first read. */
+  /** The partition's watch position before the first read. */
   readonly position: number
   /** All keys of the level below `next`, and one key of each of its folders. */
   readonly found: readonly FoundKey[]
@@ -51,7 +51,7 @@ export class CachedListing {
     const { state } = replica
     const progress = this.#partitions.get(state)
     if (progress === undefined || !this.#isCurrent(replica, progress)) return undefined
-    const checked = { ...progress, position: state.completeUpTo }
+    const checked = { ...progress, position: replica.position }
     this.#partitions.set(state, checked)
     return checked
   }

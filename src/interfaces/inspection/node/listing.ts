@@ -75,7 +75,7 @@ export class Listing {
   run(replicas: readonly Replica[], done: (report: Reports['list']) => void): void {
     const keys = replicas.reduce((sum, { state }) => sum + state.keyCount, 0)
     for (const replica of replicas.filter(({ state }) => state.keyCount > 0)) {
-      const unread = { position: replica.state.completeUpTo, found: [], next: this.#gte }
+      const unread = { position: replica.position, found: [], next: this.#gte }
       const progress = this.#cache.get(replica) ?? unread
       this.#add(replica, progress.found)
       this.#cursors.push({ replica, progress, rows: FIRST_ROWS })
