@@ -11,6 +11,7 @@ import {
   type Page,
   unlistedPages
 } from './tidy/pages.ts'
+import { partitionAccessViolations } from './tidy/partition-access.ts'
 import { reasonViolations } from './tidy/reasons.ts'
 import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './tidy/sizes.ts'
 import { filesUnder, readSources, type Source } from './tidy/source.ts'
@@ -78,6 +79,10 @@ test('pure layers are synchronous and deterministic', () => {
 
 test('no logic depends on the text of a message, or on an applied index as a flag', () => {
   expect(reasonViolations(src)).toEqual([])
+})
+
+test('only a view reads the keys of a partition', () => {
+  expect(src.flatMap(partitionAccessViolations)).toEqual([])
 })
 
 test('no test sleeps, mocks or is disabled', () => {

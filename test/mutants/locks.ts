@@ -95,7 +95,7 @@ const MUTANTS: readonly Mutant[] = [
         to: 'if (transactions.blockerOfLock({ ...entry, guard: true }) === undefined) locks'
       },
       {
-        file: 'src/core/replication/replies.ts',
+        file: 'src/core/replication/obstacles.ts',
         from: 'return transactions.blockerOfLock(operation)',
         to: 'return transactions.blockerOfLock({ ...operation, guard: true })'
       }

@@ -69,7 +69,13 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     id: 'M1705',
     detectedBy: REQUESTS,
     description: 'a transaction in one entry ignores the backup pause of a participant',
-    edits: [{ file: 'src/core/replication/replica.ts', from: 'writePause.isActive || ', to: '' }]
+    edits: [
+      {
+        file: 'src/core/replication/writes/leader-writes.ts',
+        from: 'needsTwoPhases = true',
+        to: "needsTwoPhases ||= obstacle.type !== 'backup'"
+      }
+    ]
   },
   {
     id: 'M1706',

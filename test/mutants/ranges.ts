@@ -92,9 +92,9 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'pessimistic locks delay no command',
     edits: [
       {
-        file: 'src/core/replication/writes/lock-sets.ts',
-        from: 'if (blocker === undefined) return false',
-        to: 'if (blocker !== null) return false'
+        file: 'src/core/replication/writes/leader-writes.ts',
+        from: 'return this.#passesLockSet(obstacle.set, write)',
+        to: 'return true'
       }
     ]
   },

@@ -39,8 +39,8 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M404', 'a Redis read reports an expiry that is not committed', FAULTS, {
     file: 'src/interfaces/redis/leader/local-rows.ts',
-    from: 'return hasJustExpired || ',
-    to: 'return '
+    from: " ?? 'held')",
+    to: ')'
   }),
   mutant('M405', 'a read over several partitions is not confirmed', FAULTS, {
     file: 'src/interfaces/redis/executor/remote-rows.ts',
@@ -119,24 +119,24 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     to: ''
   }),
   mutant('M1902', 'keys are readable between two chunks', CHUNKS, {
-    file: 'src/core/replication/replica.ts',
-    from: 'this.hasState && this.state.chunks.pending === undefined',
-    to: 'this.hasState'
+    file: 'src/core/replication/reads/read-view.ts',
+    from: 'return this.#replica.state.chunks.pending === undefined',
+    to: 'return true'
   }),
   mutant('M1903', 'a strong read does not wait for the last chunk', CHUNKS, {
     file: 'src/core/replication/reads/leader-reads.ts',
-    from: 'if (this.#replica.state.chunks.pending === undefined) return false',
-    to: 'if (responder) return false'
+    from: 'tryRead()\n    if (view !== undefined) run',
+    to: 'tryPeek()\n    if (view !== undefined) run'
   }),
   mutant('M1904', 'a watch gets the first chunks alone', CHUNKS, {
     file: 'src/core/replication/watches/watches.ts',
-    from: 'const upTo = state.completeUpTo',
+    from: 'const upTo = replica.position',
     to: 'const upTo = state.counter'
   }),
   mutant('M1905', 'a waiting watch skips the later chunks', CHUNKS, {
     file: 'src/core/replication/watches/watches.ts',
-    from: 'current.state.completeUpTo',
-    to: 'current.state.counter'
+    from: 'matchedUpTo = replica.position',
+    to: 'matchedUpTo = replica.state.counter'
   }),
   mutant(
     'M1906',

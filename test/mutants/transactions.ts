@@ -47,8 +47,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/reads/leader-reads.ts',
-        from: 'const intent = state.transactions.intentOn(key)',
-        to: 'const intent = undefined as ReturnType<typeof state.transactions.intentOn>'
+        from: 'const read = view.get(key)',
+        to: 'const read = view.peek(key)'
       }
     ]
   },
@@ -205,8 +205,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/reads/follower-reads.ts',
-        from: 'if (state.transactions.intentOn(key) !== undefined) {',
-        to: 'if (replica.isLeader && state.transactions.intentOn(key) !== undefined) {'
+        from: 'const record = view.get(key)',
+        to: 'const record = replica.isLeader ? view.get(key) : view.peek(key)'
       }
     ]
   },
@@ -217,8 +217,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/reads/follower-reads.ts',
-        from: 'this.#pendingAgeMs(replica, key)',
-        to: 'Math.min(0, this.#pendingAgeMs(replica, key))'
+        from: 'this.msSince(pendingSince)',
+        to: '0'
       }
     ]
   },

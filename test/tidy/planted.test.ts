@@ -14,6 +14,7 @@ import {
   missingScriptFiles,
   unlistedPages
 } from './pages.ts'
+import { partitionAccessViolations as access } from './partition-access.ts'
 import { rewrap } from './rewrap.ts'
 import { mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
 import { type Source, sourceOf } from './source.ts'
@@ -25,6 +26,10 @@ type Rule = (source: Source) => readonly (string | Finding)[]
 /** Title, rule, path, code to report, code to accept. */
 const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['any', languageFindings, 'src/core/raft/x.ts', 'let a: any', 'let any = 1'],
+  ['key', access, 'src/core/x.ts', 'replica?.state.read(key)', 'replica.tryRead()?.get(key)'],
+  ['range', access, 'src/core/x.ts', 'deps.cache.readRange()', 'view.range()'],
+  ['chunks', access, 'src/core/x.ts', 'let { chunks } = a.state', 'let { chunks } = a.operation'],
+  ['pause', access, 'src/core/x.ts', '({ expiryPause }) => 1', '({ clockTime }) => 1'],
   ['realm', languageFindings, 'src/x.ts', 'a instanceof Error', 'a instanceof Malformed'],
   ['enum', languageFindings, 'src/core/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
   ['namespace', languageFindings, 'src/core/raft/x.ts', 'namespace A {}', 'const namespace = 1'],

@@ -1,5 +1,12 @@
 import { assert } from '../platform/assert.ts'
-import { type ByteReader, type ByteWriter, Malformed } from './bytes.ts'
+import {
+  type ByteReader,
+  type ByteWriter,
+  concatBytes,
+  Malformed,
+  startsWith,
+  utf8
+} from './bytes.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX } from './limits.ts'
 
 /**
@@ -26,6 +33,18 @@ export interface IdempotentTransaction {
 
 export const DIGEST_BYTES = 32
 export const IDEMPOTENT_REQUEST_BYTES_MAX: number = IDEMPOTENCY_KEY_BYTES_MAX + DIGEST_BYTES + 16
+
+const LOCK_PREFIX = 'idempotency key {'
+
+/**
+ * The name of the lock that a request holds while it runs several commands. It is stored like the
+ * logged lock of a transaction. The braces put it in the partition of the idempotency key.
+ */
+export function idempotencyLockName(key: Uint8Array): Uint8Array {
+  return concatBytes([utf8(LOCK_PREFIX), key, utf8('}')])
+}
+
+export const isIdempotencyLock = (name: Uint8Array): boolean => startsWith(name, utf8(LOCK_PREFIX))
 
 /** Layout: key with its length · digest 32 bytes · notAfter varint. */
 export function writeIdempotentRequest(

@@ -83,7 +83,7 @@ export interface Waiting {
 }
 
 /** Why a call could not be evaluated. It has had no effect. */
-export type Obstacle =
+export type Unevaluated =
   | Input
   /**
    * The call must be evaluated on the node that the client is connected to, usually because the
@@ -107,12 +107,12 @@ export type Obstacle =
    */
   | { readonly type: 'running'; readonly ticket: number }
 
-export type Outcome = Completed | Waiting | Obstacle
+export type Outcome = Completed | Waiting | Unevaluated
 
 /** The replies to a run of writes may have this size without a reservation. */
 export const UNRESERVED_BYTES = 64 * 1024
 export const NO_MESSAGES: readonly Message[] = []
-export const ELSEWHERE: Obstacle = { type: 'elsewhere' }
+export const ELSEWHERE: Unevaluated = { type: 'elsewhere' }
 
 /** The name of the input that holds the ticket of a `running` outcome. */
 export const TICKET = 'ticket'

@@ -6,7 +6,6 @@ import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import { groupName } from '../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../base/protocol/node-messages.ts'
 import type { Entry, Message } from '../raft/types.ts'
-import type { StateDamaged } from '../state/damage.ts'
 import type { LogState } from '../state/log-state.ts'
 import type { NodeLog } from '../storage/log/log.ts'
 import type { TrustedClock } from './log/group-clock.ts'
@@ -28,7 +27,9 @@ export interface Outbox {
   flush(): void
 }
 
-export interface TransactionDeps extends IntentResolver {
+export interface TransactionDeps
+  extends IntentResolver,
+    Pick<ReplicaDeps['transactions'], 'commit'> {
   onLeadershipChanged(replica: Replica): void
 }
 
@@ -44,7 +45,8 @@ export interface HostOptions {
   readonly diskSpace: DiskSpace
   readonly outbox: Outbox
   readonly snapshotsNeeded: (log: LogReplica, to: readonly ReplicaId[]) => void
-  readonly onDamage: (fault: StateDamaged) => void
+  readonly cache: ReplicaDeps['cache']
+  readonly onFault: ReplicaDeps['onFault']
   readonly logListener: () => LogListener
   /** Stops the node: after a failed write or sync, the contents of the disk are unknown. */
   readonly fatal: (fault: Error) => void
@@ -66,6 +68,7 @@ export class ReplicaHost implements LogDeps {
   readonly trusted: TrustedClock
   readonly log: NodeLog
   readonly diskSpace: DiskSpace
+  readonly cache: ReplicaDeps['cache']
   readonly readIndex: ReadIndex
   readonly counts = new HostCounts()
   readonly followerReads: FollowerReads
@@ -93,6 +96,7 @@ export class ReplicaHost implements LogDeps {
     this.clock = options.clock
     this.trusted = options.trusted
     this.log = options.log
+    this.cache = options.cache
     this.diskSpace = options.diskSpace
     this.observer = options.observer
     this.transactions = options.transactions
@@ -327,8 +331,8 @@ export class ReplicaHost implements LogDeps {
     this.#options.logListener().onSplit(log, states)
   }
 
-  onDamage(fault: StateDamaged): void {
-    this.#options.onDamage(fault)
+  onFault(fault: Error): void {
+    this.#options.onFault(fault)
   }
 
   /** Runs `work` outside the entry that is being applied. */

@@ -38,5 +38,5 @@ export interface ReplicaView {
   readonly mayServe: boolean
   readonly held: HeldRequests
   notLeader(): ReplyContent
-  mutate(bytes: Uint8Array, responder: Responder): void
+  propose(bytes: Uint8Array, responder: Responder): void
 }

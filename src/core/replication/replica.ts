@@ -1,45 +1,42 @@
 import type { Clock } from '../../base/platform/clock.ts'
-import { probe } from '../../base/platform/code-probe.ts'
-import {
-  type Command,
-  decodeCommand,
-  encodeCommand,
-  type Operation
-} from '../../base/protocol/command.ts'
-import { DECIDE_SINCE } from '../../base/protocol/formats.ts'
+import { decodeCommand } from '../../base/protocol/command.ts'
 import { type GroupId, groupName, type NodeId, type ReplicaId } from '../../base/protocol/ids.ts'
-import type { Part } from '../../base/protocol/transaction.ts'
+import { type Consistency } from '../../base/protocol/request.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { Index, Term } from '../raft/types.ts'
-import type { ApplyResult, StateMachine } from '../state/state-machine.ts'
-import type { Blocker } from '../state/transactions.ts'
+import type { StateMachine } from '../state/state-machine.ts'
 import { WritePause } from './backup/write-pause.ts'
 import type { GroupClock } from './log/group-clock.ts'
-import type { Proposal, Proposer } from './log/proposals.ts'
+import { CHUNKS } from './obstacles.ts'
 import type { HostCounts } from './ports.ts'
 import { LeaderReads } from './reads/leader-reads.ts'
 import type { ReadIndex } from './reads/read-index.ts'
-import { StalenessTracker } from './reads/staleness-tracker.ts'
-import { ChunkWaits } from './redis/chunk-waits.ts'
-import { ExpiryPause } from './redis/expiry-pause.ts'
-import type { LogView, ReplicaView } from './replica-view.ts'
 import {
-  blockerOf,
-  commandReply,
+  PartitionView,
+  type PeekView,
+  type Reader,
+  type ReadView,
+  type ViewDeps
+} from './reads/read-view.ts'
+import { StalenessTracker } from './reads/staleness-tracker.ts'
+import { ChunkDriver } from './redis/chunk-driver.ts'
+import { ExpiryPause } from './redis/expiry-pause.ts'
+import type { ReplicaView } from './replica-view.ts'
+import {
   decodeOrReject,
-  lookupResult,
+  isTwoPhase,
   type ReplyContent,
   type Responder,
   rejected,
   type Transact
 } from './replies.ts'
-import { type DiskSpace, diskSpaceRejection } from './writes/disk-space.ts'
-import { HeldRequests } from './writes/held-requests.ts'
+import { type HeldRequest, HeldRequests } from './writes/held-requests.ts'
 import { type IntentResolver, IntentWaits } from './writes/intent-waits.ts'
 import type { LargeWrites } from './writes/large-writes.ts'
+import { isLargeWrite } from './writes/large-writes.ts'
+import { LeaderWrites, type WriteDeps, type WrittenLog } from './writes/leader-writes.ts'
 import { LockSets } from './writes/lock-sets.ts'
 import { LockWaits } from './writes/lock-waits.ts'
-import type { Write } from './writes/write.ts'
 
 /** The number of entries between saved digests. All replicas save them at the same indexes. */
 const CHECKPOINT_ENTRIES = 1_000
@@ -51,7 +48,7 @@ const CHECKPOINTS_MAX = 4
 export const TRANSFER_WAIT_MS_MAX = 500
 
 /** The members of LogReplica that its partitions use. */
-export interface ReplicaLog extends LogView {
+export interface ReplicaLog extends WrittenLog {
   readonly damage: string | undefined
   readonly installing: boolean
   readonly leaderNode: NodeId | undefined
@@ -60,18 +57,26 @@ export interface ReplicaLog extends LogView {
   /** Whether damage has interrupted an entry, so that the states match no index. */
   readonly isStatePartial: boolean
   get(group: GroupId): Replica | undefined
-  /** Adds a write to the next entry, or without one only asks for the entry's time. */
-  add(proposer: Proposer, responder: Responder, write?: Write): Proposal
 }
 
-export interface ReplicaDeps {
+/** A read that any replica may serve once it has applied `index`. */
+export interface LocalRead {
+  readonly replica: Replica
+  readonly index: Index
+  readonly responder: Responder
+  readonly run: Reader
+}
+
+export interface ReplicaDeps extends ViewDeps, WriteDeps {
   readonly clock: Clock
-  readonly diskSpace: DiskSpace
   readonly counts: HostCounts
   readonly readIndex: ReadIndex
   readonly resolver: IntentResolver
-  /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
-  checkOperation(operation: Operation): string | undefined
+  readonly followerReads: { read(read: LocalRead): void }
+  readonly transactions: {
+    /** Commits a transaction over several partitions, of which `replica` holds the decision. */
+    commit(replica: Replica, command: Transact, bytes: Uint8Array, responder: Responder): void
+  }
   clusterVersion(): number
   /** Called when `replica` becomes leader in a new term or stops leading. */
   onLeadershipChanged(replica: Replica): void
@@ -79,17 +84,14 @@ export interface ReplicaDeps {
 
 /**
  * One replica of one partition: its state, and the requests that wait for something in it. It
- * decides when a command may be proposed, and its log does the rest. The object stays the same when
- * the partition moves to another log.
+ * is the only way to the partition's keys: readers get a view from it, and writers give it
+ * commands. The object stays the same when the partition moves to another log.
  */
-export class Replica implements ReplicaView, Proposer {
+export class Replica implements ReplicaView {
   readonly group: GroupId
   log: ReplicaLog
   state: StateMachine
   moves = 0
-  readonly expiryPause = new ExpiryPause(this)
-  /** The last proposal with a command of this partition other than a RESOLVE. */
-  lastWrite: Proposal | undefined
   readonly staleness = new StalenessTracker()
   readonly checkpoints = new Checkpoints()
   readonly held: HeldRequests
@@ -98,7 +100,10 @@ export class Replica implements ReplicaView, Proposer {
   readonly lockSets: LockSets
   readonly leaderReads: LeaderReads
   readonly writePause: WritePause
-  readonly chunkWaits = new ChunkWaits(this)
+  readonly writes: LeaderWrites
+  readonly expiryPause: ExpiryPause
+  readonly #chunkDriver = new ChunkDriver(this)
+  readonly #view: PartitionView
   readonly #deps: ReplicaDeps
   #movedAt = Number.NEGATIVE_INFINITY
   #closedFor: string | undefined
@@ -108,10 +113,13 @@ export class Replica implements ReplicaView, Proposer {
     this.log = log
     this.state = state
     this.#deps = deps
+    this.#view = new PartitionView(this, deps)
+    this.writes = new LeaderWrites(this, deps)
     this.leaderReads = new LeaderReads(this, deps.readIndex)
     const now = (): number => deps.clock.monotonic()
     this.held = new HeldRequests(this.group, now)
     this.intentWaits = new IntentWaits(this, deps.resolver, now)
+    this.expiryPause = new ExpiryPause(this.held)
     this.writePause = new WritePause(now, this.held)
     this.lockWaits = new LockWaits(this, now, deps.counts)
     this.lockWaits.attach(state)
@@ -152,18 +160,13 @@ export class Replica implements ReplicaView, Proposer {
     return this.log.leaderNode
   }
 
-  /** Whether the keys can be read, which is not so in the middle of a chunked write. */
-  get isReadable(): boolean {
-    return this.hasState && this.state.chunks.pending === undefined
-  }
-
   get hasState(): boolean {
     return this.damage === undefined && !this.log.installing && this.state.applied.index > 0
   }
 
-  /** The watch position up to which every change is applied. Some later ones may be, too. */
+  /** As in a view. A watch history needs it even while the replica has no state. */
   get position(): number {
-    return this.state.completeUpTo
+    return this.#view.position
   }
 
   get clusterVersion(): number {
@@ -197,77 +200,60 @@ export class Replica implements ReplicaView, Proposer {
     this.lockWaits.tick()
     this.lockSets.tick()
     this.writePause.tick()
-    this.chunkWaits.advance()
+    this.#chunkDriver.advance()
   }
 
   /**
-   * Adds a command to the log's next entry. The reply is sent when the command is applied or
-   * rejected, or when a leader change makes its outcome unknown. A transaction that may need two
-   * phases goes to TransactionService instead.
+   * Calls `run` once the state is as current as `level` requires, or replies with a redirection. A
+   * `session` read requires that `minApplied` is applied.
    */
-  mutate(bytes: Uint8Array, responder: Responder, decoded?: Command): void {
-    const command = decoded ?? decodeOrReject(bytes, decodeCommand, responder)
-    if (command !== undefined) this.#submit({ bytes, command, responder, submit: this.#submit })
+  read(level: Consistency, responder: Responder, run: Reader, minApplied: Index = 0): void {
+    if (level === 'strong') this.leaderReads.confirm(responder, run)
+    else
+      this.#deps.followerReads.read({
+        replica: this,
+        index: level === 'session' ? minApplied : 0,
+        responder,
+        run
+      })
   }
 
-  readonly #submit = (write: Write): void => {
-    if (this.admits(write)) this.#propose(write)
+  /** For work that skips the partition or redirects its caller, instead of waiting. */
+  tryRead(): ReadView | undefined {
+    return this.hasState && this.#view.isConsistent ? this.#view : undefined
   }
 
-  /** Whether the write may be proposed now. Otherwise it has been answered or is held. */
-  admits(write: Write): boolean {
-    const { command, responder } = write
-    if (!this.mayServe) {
-      responder.respond(this.notLeader())
-      return false
-    }
-    if (this.clusterVersion >= DECIDE_SINCE && this.intentWaits.defers(write)) return false
-    const reply = this.#replyWithoutEntry(command)
-    if (reply !== undefined) {
-      responder.respond(reply)
-      return false
-    }
-    if (this.chunkWaits.defers(write)) return false
-    if (this.writePause.defers(write) || this.lockSets.intercepts(write)) return false
-    const blocker = blockerOf(this.state, command.operation)
-    if (blocker === undefined || this.intentWaits.canFollow(blocker, responder)) return true
-    this.#waitFor(blocker, write)
-    return false
+  /** Like `tryRead`, but also succeeds in the middle of a large write. */
+  tryPeek(): PeekView | undefined {
+    return this.hasState ? this.#view : undefined
   }
 
-  /** Returns the stored result of a retry, or the rejection of a command that must not run now. */
-  #replyWithoutEntry(command: Command): ReplyContent | undefined {
-    const storedResult = lookupResult(this.state, command)
-    if (storedResult !== undefined) {
-      probe('replication: a retry is answered from the session')
-      return commandReply(this.state.applied.index, storedResult)
-    }
-    const problem = this.#deps.checkOperation(command.operation)
-    if (problem !== undefined) return rejected('too_few_nodes', problem)
-    const { diskSpace } = this.#deps
-    const noSpace = diskSpace.isLow
-      ? diskSpaceRejection(this.log, command.operation, diskSpace)
-      : undefined
-    return noSpace ?? this.intentWaits.rejectionOf(command.operation)
+  /** Call when `tryRead` has failed. A leader holds the request, and other replicas reject it. */
+  awaitView(request: HeldRequest): void {
+    if (this.isLeader && this.hasState) this.held.hold(CHUNKS, request)
+    else request.responder.respond(this.notLeader())
   }
 
-  /** Replies `ok` once an entry with the current time has been applied to this partition. */
-  commitTime(responder: Responder): void {
-    this.log.add(this, responder)
+  /**
+   * Serves a caller's command. The reply is sent when the command is applied or rejected, or when a
+   * leader change makes its outcome unknown. Small commands overtake one that `isLarge`.
+   */
+  mutate(bytes: Uint8Array, responder: Responder, isLarge = isLargeWrite(bytes)): void {
+    if (isLarge) this.log.largeWrites.add(responder, () => this.propose(bytes, responder))
+    else this.propose(bytes, responder)
   }
 
-  onResult(result: ApplyResult, responder: Responder, write: Write | undefined): void {
-    if (result.type === 'result') write?.onResult?.(result.result)
-    if (result.type !== 'blocked' && result.type !== 'skipped')
-      responder.respond(commandReply(this.state.applied.index, result))
-    else if (write === undefined) responder.respond(this.notLeader())
-    else if (result.type === 'blocked') this.#waitFor(result.by, write)
-    else write.submit({ ...write, wasSkipped: true })
+  /** Like `mutate`, for the leader's own commands, which keep their order whatever their size. */
+  propose(bytes: Uint8Array, responder: Responder): void {
+    const command = decodeOrReject(bytes, decodeCommand, responder)
+    if (command === undefined) return
+    if (isTwoPhase(command)) this.#deps.transactions.commit(this, command, bytes, responder)
+    else this.writes.submit({ bytes, command, responder, submit: this.writes.submit })
   }
 
   /** Call after a batch of entries that advanced this partition. */
   onApplied(): void {
-    this.chunkWaits.advance()
+    this.#chunkDriver.advance()
     this.intentWaits.onApplied()
     this.lockWaits.onApplied()
     this.lockSets.advance()
@@ -298,54 +284,6 @@ export class Replica implements ReplicaView, Proposer {
     this.writePause.onLeadershipChanged()
     this.lockWaits.onLeadershipChanged()
     this.#deps.onLeadershipChanged(this)
-  }
-
-  #propose(write: Write): void {
-    const { command } = write
-    const proposal = this.log.add(this, write.responder, write)
-    if (command.operation.type !== 'resolve') this.lastWrite = proposal
-    this.writePause.onProposed(command.operation)
-    for (const unblocked of this.lockWaits.takeUnblocked(command)) {
-      if (this.lockSets.intercepts(unblocked)) continue
-      this.lastWrite = this.log.add(this, unblocked.responder, unblocked)
-    }
-    this.lockSets.onProposed(command)
-  }
-
-  /**
-   * Proposes an admitted transaction as a single command, if its partitions share this log. Like a
-   * step of two-phase commit, it aborts instead of waiting for a lock set in another partition.
-   */
-  commitsInOneEntry(command: Transact, write: Write): boolean {
-    const { responder } = write
-    const { parts } = command.operation
-    if (parts.length < 2 || !this.log.states.canCommit(this.group, parts)) return false
-    const participants = parts.map(({ group }) => this.log.get(group) as Replica)
-    if (participants.some(({ chunkWaits }) => chunkWaits.holds(write))) return true
-    if (
-      participants.some(
-        ({ writePause, state }) => writePause.isActive || state.locks.hasLoggedLocks
-      )
-    )
-      return false
-    if (participants.some(({ lockSets }, i) => i > 0 && lockSets.keepsBack(parts[i] as Part))) {
-      probe('replication: a lock set aborts a transaction within a log')
-      this.mutate(
-        encodeCommand({ ...command, operation: { type: 'decline', why: 'guarded' } }),
-        responder
-      )
-      return true
-    }
-    for (const { intentWaits } of participants) intentWaits.onWrite()
-    const proposal = this.log.add(this, responder, write)
-    for (const replica of participants) replica.lastWrite = proposal
-    for (const [i, { lockSets }] of participants.entries()) lockSets.onCommit(parts[i] as Part)
-    return true
-  }
-
-  #waitFor(blocker: Blocker, write: Write): void {
-    if ('lockedKey' in blocker) this.lockWaits.waitForUnlock(blocker.lockedKey, write)
-    else this.intentWaits.waitToWrite(blocker, write)
   }
 }
 

@@ -1,4 +1,3 @@
-import { unreachable } from '../../base/platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import {
   type Command,
@@ -8,8 +7,6 @@ import {
 } from '../../base/protocol/command.ts'
 import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
-import type { LockName } from '../../base/protocol/lock.ts'
-import { mayUnlock, partsOf, singleWriteOf } from '../../base/protocol/operations.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import { type Result, writeResult } from '../../base/protocol/result.ts'
 import { decodeScan, type ScanRequest } from '../../base/protocol/scan.ts'
@@ -20,7 +17,6 @@ import {
   type TransactionOperation
 } from '../../base/protocol/transaction.ts'
 import type { FinalResult, StateMachine } from '../state/state-machine.ts'
-import { type Blocker, isLockCheck } from '../state/transactions.ts'
 
 const NO_SESSION = { session: '0'.repeat(32), seq: 0, ackedUpTo: 0, knownApplied: 0 } as const
 const NO_BODY = new Uint8Array(0)
@@ -150,48 +146,4 @@ export function lookupResult(
   { session, seq, operation }: Command
 ): FinalResult | undefined {
   return isDecisionType(operation.type) ? undefined : state.lookup(session, seq)
-}
-
-/** The keys whose pessimistic locks `command` releases when it is applied. */
-export function keysUnlockedBy(
-  { transactions }: StateMachine,
-  command: Command
-): readonly Uint8Array[] {
-  const { operation } = command
-  if (!mayUnlock(operation)) return []
-  switch (operation.type) {
-    case 'release':
-      return pessimisticKeys([operation])
-    case 'expire':
-      return pessimisticKeys(operation.entries)
-    case 'transact':
-      return pessimisticKeys(operation.parts.flatMap(({ checks }) => checks.filter(isLockCheck)))
-    case 'decide':
-      return pessimisticKeys(operation.work.checks.filter(isLockCheck))
-    case 'commit':
-    case 'resolve': {
-      const { holds = [] } = transactions.part(command) ?? {}
-      return pessimisticKeys(holds.filter((hold) => hold.type === 'lock'))
-    }
-    default:
-      return unreachable(operation)
-  }
-}
-
-function pessimisticKeys(locks: readonly LockName[]): readonly Uint8Array[] {
-  return locks.filter(({ guard }) => guard).map(({ key }) => key)
-}
-
-/**
- * The transaction or pessimistic lock that `operation` must wait for. Parts of a multi-group
- * transaction never wait, to avoid deadlocks: the state machine rejects them instead.
- */
-export function blockerOf(state: StateMachine, operation: Operation): Blocker | undefined {
-  const { transactions } = state
-  if (!transactions.holdsAny) return undefined
-  const write = singleWriteOf(operation)
-  if (write !== undefined) return transactions.blockerOf(write.key)
-  if (operation.type === 'release') return transactions.blockerOfLock(operation)
-  const [part, ...others] = 'work' in operation ? [] : partsOf(operation)
-  return part === undefined || others.length > 0 ? undefined : transactions.blockerOfWork(part)
 }

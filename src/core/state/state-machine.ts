@@ -191,11 +191,6 @@ export class StateMachine {
     return this.#counter
   }
 
-  /** Every change up to this position is applied. Those of a pending chunked write come next. */
-  get completeUpTo(): number {
-    return (this.chunks.pending?.number ?? this.#counter + 1) - 1
-  }
-
   /** The group time: the highest time of any applied entry. */
   get time(): number {
     return this.#time

@@ -105,8 +105,8 @@ export class TransactionService implements TransactionDeps {
    */
   commit(replica: Replica, command: Transact, bytes: Uint8Array, responder: Responder): void {
     const submit = (write: Write): void => {
-      if (!replica.admits(write)) return
-      if (!write.wasSkipped && replica.commitsInOneEntry(command, write)) return
+      if (!replica.writes.admits(write)) return
+      if (!write.wasSkipped && replica.writes.commitsInOneEntry(command, write)) return
       const done = (outcome: CommandOutcome): void => write.responder.respond(replyFor(outcome))
       this.coordinator.begin(this.#anchorOf(replica), command, done)
     }
@@ -214,7 +214,7 @@ class ReplicaAnchor implements Anchor {
 
   propose(command: Uint8Array, done: OutcomeCallback): void {
     let isAnswered = false
-    this.replica.mutate(command, {
+    this.replica.propose(command, {
       respond: (answer) => {
         if (isAnswered) return
         isAnswered = true

@@ -1,9 +1,10 @@
 import type { FastifyReply } from 'fastify'
 import type { Cancel, Clock } from '../../base/platform/clock.ts'
 import { realClock } from '../../base/platform/system.ts'
-import { ByteReader, ByteWriter, concatBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../base/protocol/idempotency.ts'
+import { idempotencyLockName } from '../../base/protocol/idempotency.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../base/protocol/limits.ts'
 import { releaseGrant } from '../../client/operations/locks/lock-acquire.ts'
 import type { Grant, LockSpec } from '../../client/operations/locks/lock-renewal.ts'
@@ -38,7 +39,6 @@ export interface Change {
 const STORE_TIMEOUT_MS_MIN = 1_000
 /** If a node crashes while it has locked an idempotency key, retries wait at most this long. */
 const LOCK_TTL_MS = 10_000
-const [LOCK_PREFIX, LOCK_SUFFIX] = [utf8('idempotency key {'), utf8('}')]
 
 const BUSY = failure(
   'unavailable',
@@ -186,10 +186,10 @@ class IdempotentChange {
 
 /**
  * Describes the lock that makes concurrent retries wait for the first request. `guard` hides it
- * from the lock API. The braces in its name put it in the same partition as the idempotency key.
+ * from the lock API.
  */
 function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
-  const name = concatBytes([LOCK_PREFIX, key, LOCK_SUFFIX])
+  const name = idempotencyLockName(key)
   return { key: name, guard: true, shared: false, ttlMs: LOCK_TTL_MS, waitMs, owner: '' }
 }
 

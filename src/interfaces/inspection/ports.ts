@@ -44,7 +44,7 @@ export interface NodeProcess {
 /** What a node needs to answer queries about itself. */
 export interface ReporterDeps extends ClusterDeps {
   readonly host: ReplicaHost
-  readonly cache: Pick<WriteBackCache, 'readRange' | 'estimateBytes'>
+  readonly cache: Pick<WriteBackCache, 'estimateBytes'>
   readonly requests: RequestRecords
   /** When the node started, on the monotonic clock. */
   readonly startedAt: number

@@ -15,7 +15,8 @@ const PAGE = { reverse: false, keysOnly: true, entriesMax: 256, bytesMax: 32 * 1
 const OFFERS_MAX = 20_000
 
 export interface DispatcherDeps {
-  readonly state: Pick<StateMachine, 'read' | 'locks' | 'applied'>
+  readonly state: Pick<StateMachine, 'locks' | 'applied'>
+  exists(key: Uint8Array): boolean
   /** Reads a page with strong consistency; undefined if that fails. */
   scan(request: ScanRequest, done: (page: ScanPage | undefined) => void): void
   /** Asks for a call of `dispatch` at the end of this turn. */
@@ -162,7 +163,7 @@ export class Dispatcher {
   }
 
   #isDue(id: string): boolean {
-    const exists = (prefix: Uint8Array) => this.#deps.state.read(keyOf(prefix, id)) !== undefined
+    const exists = (prefix: Uint8Array) => this.#deps.exists(keyOf(prefix, id))
     return !exists(this.#delayPrefix) && exists(this.#pendingPrefix)
   }
 

@@ -90,6 +90,7 @@ export class QueueFeature implements Feature {
     const { group, state } = replica
     const dispatcher = new Dispatcher(prefix, {
       state,
+      exists: (key) => replica.tryPeek()?.peek(key) !== undefined,
       scan: (scan, done) =>
         localClient.call(
           { kind: 'scan', group, scan, consistency: 'strong' },

@@ -63,7 +63,7 @@ export class RedisFeature implements Feature {
     const submit = (): void => {
       if (isSubmitted || this.#node.host.isStopped) return
       isSubmitted = true
-      this.#node.requestHandler.mutate(replica, body, active)
+      replica.mutate(body, active)
     }
     if (!this.#service?.leader.postpones(replica, body, { responder: active, submit })) return false
     const renewSoon = (): void => {
@@ -133,14 +133,6 @@ export class RedisFeature implements Feature {
       chunkRowsMax: limits.redisChunkRowsMax,
       estimateBytes: (group, range, done) => {
         if (!host.isStopped) this.#node.services.cache.estimateBytes(group, range, done)
-      },
-      readRange: (group, options, done) => {
-        const { cache, damaged } = this.#node.services
-        if (host.isStopped) return
-        cache.readRange(group, options, (fault, page) => {
-          if (fault !== undefined) damaged.onFault(fault)
-          if (!host.isStopped) done(page)
-        })
       },
       access: this.#node.access,
       send,

@@ -30,13 +30,12 @@ import { SettingsCache } from './executor/settings-cache.ts'
 import { DatabaseSizes, type SizeDeps } from './leader/database-sizes.ts'
 import { FieldExpiries } from './leader/field-expiries.ts'
 import { LeaderService } from './leader/leader-service.ts'
-import type { CountDeps } from './leader/partition-counts.ts'
 import type { Workers } from './long-calls/job.ts'
 import type { LongCallDeps } from './long-calls/long-call.ts'
 import { scriptCommands } from './scripting/commands.ts'
 
 /** What a node provides to its Redis service. */
-export interface RedisDeps extends BroadcastDeps, CountDeps, SizeDeps {
+export interface RedisDeps extends BroadcastDeps, SizeDeps {
   readonly context: CallContext
   /** These timers stop with the node, unlike those of `context`. */
   readonly timers: Timers
@@ -86,7 +85,6 @@ export class RedisService implements RedisExecutor {
     this.databaseSizes = databaseSizes
     this.#fieldExpiries = new FieldExpiries({
       host,
-      readRange: node.readRange,
       timers: node.timers,
       run: (database, argv, done) => this.openSession().run(database, argv, done)
     })
@@ -96,8 +94,7 @@ export class RedisService implements RedisExecutor {
       partitions,
       access,
       databaseSizes,
-      fieldExpiries: this.#fieldExpiries,
-      readRange: node.readRange
+      fieldExpiries: this.#fieldExpiries
     })
     this.broadcast = new Broadcast(node, (announcement, answer) =>
       this.#onAnnouncement(announcement, answer)

@@ -87,7 +87,7 @@ test('before the upgrade, a damaged replica is replaced on the same node', () =>
   cluster.run(30_000)
   const after = host?.get(3)
   expect(after?.id).toBeGreaterThan(before?.id ?? 0)
-  expect(after?.isReadable).toBe(true)
+  expect(after?.tryRead()).toBeDefined()
   expect(missingKeys(cluster, 20)).toEqual([])
   expect(cluster.divergence).toBe(undefined)
 })

@@ -33,8 +33,7 @@ const transact = (): Operation => ({
 function send(fixture: LogsFixture, group: GroupId, seq: number, operation: Operation) {
   const reply: { result?: Result } = {}
   const command = { session: 'a'.repeat(32), seq, ackedUpTo: 0, knownApplied: 1, operation }
-  const { requestHandler } = serverOf(fixture.leaderOf(group))
-  requestHandler.mutate(replicaOf(fixture, group), encodeCommand(command), {
+  replicaOf(fixture, group).mutate(encodeCommand(command), {
     respond: ({ body }) => {
       reply.result = readWhole(body, readResult)
     },
@@ -105,11 +104,10 @@ test('a strong read that is confirmed by a log is not served after its release',
 /** Sends a put of each size at once. Returns the sizes and outcomes in the order of the replies. */
 function sendPuts(fixture: LogsFixture, sizes: readonly number[]): string[] {
   const replies: string[] = []
-  const { requestHandler } = serverOf(fixture.leaderOf(1))
   for (const [i, size] of sizes.entries()) {
     const operation = { type: 'put', key: keyIn(1), value: new Uint8Array(size) } as const
     const command = { session: 'a'.repeat(32), seq: i + 1, ackedUpTo: 0, knownApplied: 1 }
-    requestHandler.mutate(replicaOf(fixture, 1), encodeCommand({ ...command, operation }), {
+    replicaOf(fixture, 1).mutate(encodeCommand({ ...command, operation }), {
       respond: ({ outcome }) => replies.push(`${size} ${outcome}`),
       isExpired: () => false
     })

@@ -142,7 +142,7 @@ test('Redis reads that wait for chunks delay no other partition', () => {
   redis.run(slow("for i = 1, 1500 do redis.call('set', 'k' .. i, i) end"))
   const reads = sendMany(cluster, 600, 'get k1500')
   expectOtherPartitionToGoOn(cluster)
-  expect(homeLeader(cluster).replica.isReadable).toBe(false)
+  expect(homeLeader(cluster).replica.tryRead()).toBeUndefined()
   for (const read of reads) expect(read.wait()).toBe('1500')
 })
 

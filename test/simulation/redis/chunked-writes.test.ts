@@ -163,10 +163,10 @@ longTest('a saved history that is ahead of the state has each change once', () =
   const follower = others[0] as SimulatedNode
   const before = replica.state.counter
   begin(cluster, redis, mset(KEYS, 'new'))
-  cluster.runTo(5_000, () => replica.isReadable)
+  cluster.runTo(5_000, () => replica.tryRead() !== undefined)
   const { host } = follower.server as NodeServer
   const behind = host.get(replica.group) as Replica
-  expect(behind.isReadable).toBe(false)
+  expect(behind.tryRead()).toBeUndefined()
   host.watches.onOpened(behind)
   host.watches.restoreHistory(
     behind,
@@ -194,7 +194,7 @@ longTest('the console notices the chunks that follow its read', () => {
   listing.set(replica, { position: before, found: [], next: `k{redis:0}${LAST}!` })
   expect(listing.get(replica)).toBeDefined()
   const early = report(before)
-  cluster.runTo(5_000, () => replica.isReadable)
+  cluster.runTo(5_000, () => replica.tryRead() !== undefined)
   const late = report(early.positions[0]?.[1] ?? before)
   expect.soft([early.changes.length, late.changes.length]).toEqual([0, KEYS.length])
   expect(listing.get(replica)).toBeUndefined()
@@ -240,7 +240,7 @@ const INTERRUPTIONS: Record<string, (cluster: SimulatedCluster) => void> = {
     expect(cluster.runTo(9_000, () => replica?.log.states.size === 1)).toBe(true)
     expect(requestChange(cluster, { type: 'set', settings: { logs: 1 } })).toBe('')
     expect(cluster.runTo(20_000, () => replica?.log.states.size === 2)).toBe(true)
-    expect(replica?.isReadable).toBe(false)
+    expect(replica && replica.tryRead() !== undefined).toBe(false)
   }
 }
 

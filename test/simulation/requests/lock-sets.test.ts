@@ -154,7 +154,9 @@ test('the leader ends locks that their client renews for ever', () => {
   const renew = { kind: 'lock-set', group: 1, request: { type: 'renew', id: 1 } } as const
   lock('', { time: 0, id: 1 }, { shared: [KEY] })
   for (let seconds = 0; seconds < 10; seconds++) {
-    expect(cluster.nodes[0]?.server?.host.get(1)?.lockSets.blocks(KEY)).toBe(true)
+    expect(
+      cluster.nodes[0]?.server?.host.get(1)?.lockSets.blockerOf({ checks: [], writes: [PUT] })
+    ).toBeDefined()
     step('', renew)
     cluster.run(1_000)
   }

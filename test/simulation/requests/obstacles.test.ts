@@ -1,14 +1,17 @@
 import { describe, expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
+import { idempotencyLockName } from '../../../src/base/protocol/idempotency.ts'
 import type { Consistency } from '../../../src/base/protocol/request.ts'
 import { type Result, readResult } from '../../../src/base/protocol/result.ts'
 import { keyAfter } from '../../../src/base/protocol/scan.ts'
 import { groupOf } from '../../../src/client/routing/transaction-plan.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
+import { type Obstacle } from '../../../src/core/replication/obstacles.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import { readWhole } from '../../../src/core/replication/replies.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
+import { reportTransactions } from '../../../src/interfaces/inspection/node/transactions.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../harness/cluster.ts'
@@ -58,16 +61,12 @@ class Fixture {
   send(operation: Operation, group = this.group): () => Result | undefined {
     let result: Result | undefined
     const id = { session: 'a'.repeat(32), seq: ++this.#seq, ackedUpTo: 0, knownApplied: 1 }
-    this.server.requestHandler.mutate(
-      this.server.host.get(group) as Replica,
-      encodeCommand({ ...id, operation }),
-      {
-        respond: ({ body }) => {
-          result = readWhole(body, readResult)
-        },
-        isExpired: () => false
-      }
-    )
+    this.server.host.get(group)?.mutate(encodeCommand({ ...id, operation }), {
+      respond: ({ body }) => {
+        result = readWhole(body, readResult)
+      },
+      isExpired: () => false
+    })
     return () => {
       this.observe(() => result !== undefined)
       return result
@@ -128,7 +127,7 @@ const OBSTACLES = {
   },
   intent: (f: Fixture) => prepare(f)(),
   'logged-lock': (f: Fixture) => f.lock(KEY)
-}
+} satisfies Record<Obstacle['type'], (fixture: Fixture) => void>
 
 function commitInLog(f: Fixture, keys: readonly [Uint8Array, Uint8Array]): string {
   const { counts } = f.server.transactions.coordinator
@@ -207,4 +206,14 @@ test.each([
   if (name !== 'expiry') OBSTACLES[name](fixture)
   fixture.send({ type: 'release', key: KEY, guard: true, token })
   expect(reactionOf(put)).toBe(reaction)
+})
+
+test('the lock of an idempotent HTTP request is no obstacle, and no transaction', () => {
+  const fixture = new Fixture()
+  const listed = () => reportTransactions([fixture.replica], 10).parts.length
+  fixture.lock(idempotencyLockName(utf8('redis:0')))
+  expect.soft(listed()).toBe(0)
+  expect.soft(commitInLog(fixture, [keyIn(fixture.group - 1), KEY])).toBe('runs')
+  fixture.lock(KEY)
+  expect(listed()).toBe(1)
 })

@@ -91,7 +91,7 @@ test('a diverged replica stops and is rebuilt while the others serve', () => {
   expect(server?.notReadyReasons).toEqual([])
   expect(server?.host.get(1)?.isLeader).toBe(false)
   expect(put(cluster, 'c')).toBe(true)
-  const isRebuilt = (): boolean => server?.host.get(1)?.isReadable === true
+  const isRebuilt = (): boolean => server?.host.get(1)?.tryRead() !== undefined
   expect(cluster.runTo(40_000, isRebuilt)).toBe(true)
 })
 

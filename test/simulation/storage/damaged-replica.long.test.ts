@@ -66,7 +66,7 @@ function expectRebuilt(cluster: SimulatedCluster, nodes: SimulatedNode[], group 
     const members = replica?.raft.configuration.members ?? []
     const isVoter = members.some((one) => one.voter && one.replica === replica?.id)
     const hasSnapshot = (node.server?.services.incoming.counts.received ?? 0) > 0
-    return isVoter && replica?.isReadable === true && hasSnapshot
+    return isVoter && replica?.tryRead() !== undefined && hasSnapshot
   }
   expect(cluster.runTo(40_000, () => nodes.every(isRebuilt))).toBe(true)
   expect(nodes.every(({ server }, i) => server === servers[i])).toBe(true)
@@ -83,7 +83,7 @@ function expectRebuilt(cluster: SimulatedCluster, nodes: SimulatedNode[], group 
 /** For a node that has restarted, and may have received its snapshot before that. */
 function expectIntact(cluster: SimulatedCluster, node: SimulatedNode): void {
   const isEqual = (): boolean =>
-    replicaOn(node)?.isReadable === true &&
+    replicaOn(node)?.tryRead() !== undefined &&
     cluster.nodes.every(
       (other) => replicaOn(other)?.state.digest() === replicaOn(node)?.state.digest()
     )
@@ -258,10 +258,10 @@ test.each([1, 3])(
     expect(requestChange(cluster, { type: 'drain', node: drained.name })).toBe('')
     expect(cluster.runTo(20_000, () => replicaOn(spare) !== undefined)).toBe(true)
     const damaged = replicaOn(spare)
-    expect(damaged?.isReadable).toBe(false)
+    expect(damaged && damaged.tryRead() !== undefined).toBe(false)
     spare.server?.services.damaged.mark(GROUP, 'planted')
     expect(cluster.runTo(40_000, () => replicaOn(drained) === undefined)).toBe(true)
-    expect(replicaOn(spare)?.isReadable).toBe(true)
+    expect(replicaOn(spare)?.tryRead()).toBeDefined()
     expect(missingKeys(cluster, KEYS)).toEqual([])
   }
 )
@@ -335,7 +335,7 @@ test('a partition survives the loss of its leader while another replica is rebui
   leader.kill()
   expect(call(cluster, put(KEY, 'v0'))).toMatchObject({ ok: true })
   expect(replicaOn(damaged)?.damage).toBeDefined()
-  expect(cluster.runTo(20_000, () => replicaOn(damaged)?.isReadable === true)).toBe(true)
+  expect(cluster.runTo(20_000, () => replicaOn(damaged)?.tryRead() !== undefined)).toBe(true)
   leader.boot()
   expectRebuilt(cluster, [damaged])
 })

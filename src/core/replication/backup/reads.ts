@@ -24,9 +24,8 @@ import type { FlushedKeys } from '../../state/redis/databases.ts'
 import { pageSpan } from '../../state/redis/pages.ts'
 import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX, userKeyOf } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
-import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import { type ReadView } from '../reads/read-view.ts'
 import type { Replica } from '../replica.ts'
-import type { ReplicaHost } from '../replica-host.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
 
 /** The rows that a query covers. The reply omits the first `headBytes` bytes of each row key. */
@@ -36,6 +35,12 @@ interface RowRange {
   readonly headBytes: number
   /** Returns undefined for a row that backups omit. */
   readonly decode: (rowKey: Uint8Array, row: Uint8Array) => Version | undefined
+}
+
+interface ConfirmedRead {
+  readonly replica: Replica
+  readonly view: ReadView
+  readonly responder: Responder
 }
 
 /** The maximum number of concurrent reads. Each uses two threads and up to 2 MiB. */
@@ -51,27 +56,16 @@ const NOT_THE_OWNER = rejected(
 
 /** Serves the `backup` requests for the partitions that this node leads. */
 export class BackupReads {
-  readonly #host: ReplicaHost
-  readonly #cache: WriteBackCache
-  readonly #onFault: (fault: Error) => void
   #reads = 0
-
-  constructor(host: ReplicaHost, cache: WriteBackCache, onFault: (fault: Error) => void) {
-    this.#host = host
-    this.#cache = cache
-    this.#onFault = onFault
-  }
 
   handle(replica: Replica, body: Uint8Array, responder: Responder): void {
     const query = decodeOrReject(body, decodeBackupQuery, responder)
     if (query === undefined) return
-    replica.leaderReads.confirm(responder, () => {
-      if (replica.isReadable) this.#serve(replica, query, responder)
-      else responder.respond(replica.notLeader())
-    })
+    replica.read('strong', responder, (view) => this.#serve({ replica, view, responder }, query))
   }
 
-  #serve(replica: Replica, query: BackupQuery, responder: Responder): void {
+  #serve(read: ConfirmedRead, query: BackupQuery): void {
+    const { replica, responder } = read
     const { backups, restores, applied } = replica.state
     if (query.type === 'sources') {
       const body = encodeBackupReply({ type: 'sources', clusters: restores.sources })
@@ -83,33 +77,35 @@ export class BackupReads {
     else if (query.type === 'cut') responder.respond(ok(applied.index, backups.cutOf(backup)))
     else if (!hasOwner(replica, backup, query)) responder.respond(NOT_THE_OWNER)
     else if (this.#reads >= READS_MAX) responder.respond(BUSY)
-    else this.#readRows(replica, backup, query, responder)
+    else this.#readRows(read, backup, query)
   }
 
   /**
    * Reads the current rows and the old versions saved for the backup. Both reads see the same
    * moment, so every changed row has a saved version.
    */
-  #readRows(replica: Replica, backup: OpenBackup, query: RowsQuery, responder: Responder): void {
-    const { index } = replica.state.applied
+  #readRows(
+    { replica, view, responder }: ConfirmedRead,
+    backup: OpenBackup,
+    query: RowsQuery
+  ): void {
+    const { applied } = view
     const rows = rangeOf(query, replica.state.backups.flushedAtCut(backup))
     const { position } = backup
     const ranges = [rows, { gte: savedKey(position, rows.gte), lt: savedKey(position, rows.lt) }]
     const pages: (RangePage | undefined)[] = []
+    let awaited = ranges.length
     this.#reads++
     for (const [i, range] of ranges.entries()) {
       // A row's own hash cannot show that another row is missing.
       const options = { range: { ...range, isRechecked: true }, limit: query.entriesMax }
-      this.#cache.readRange(replica.group, options, (fault, page) => {
-        if (fault !== undefined) this.#onFault(fault)
-        if (this.#host.isStopped) return
+      view.range(options, (page) => {
         pages[i] = page
-        const [current, saved] = pages
-        if (current === undefined || saved === undefined) return
+        if (--awaited > 0) return
         this.#reads--
-        // A removed replica counts as damaged. Its state may have been dropped during the read.
-        if (replica.damage !== undefined) responder.respond(replica.notLeader())
-        else responder.respond(ok(index, encodeRows(current, saved, rows, query.bytesMax)))
+        const [current, saved] = pages
+        if (current === undefined || saved === undefined) responder.respond(replica.notLeader())
+        else responder.respond(ok(applied, encodeRows(current, saved, rows, query.bytesMax)))
       })
     }
   }

@@ -1,6 +1,5 @@
 import type { Operation } from '../../../base/protocol/command.ts'
 import type { HeldRequests } from '../writes/held-requests.ts'
-import type { Write } from '../writes/write.ts'
 
 /** The longest pause. It is below the default timeout of a call. */
 const BUDGET_MS_MAX = 3_000
@@ -28,18 +27,10 @@ export class WritePause {
     this.#budgetAt = now()
   }
 
-  get isActive(): boolean {
-    return this.#deadlines.size > 0
-  }
-
-  /** Returns true if the write is held until the pause ends. */
-  defers(write: Write): boolean {
-    const { type } = write.command.operation
-    if (!this.isActive || type === 'backup' || type === 'change-log') return false
+  stops({ type }: Operation): boolean {
+    if (this.#deadlines.size === 0 || type === 'backup' || type === 'change-log') return false
     // While chunks are pending, the backup's `begin` is skipped and waits for them.
-    if (type === 'apply-chunk') return false
-    this.#held.hold('backup', '', undefined, write)
-    return true
+    return type !== 'apply-chunk'
   }
 
   /** Call after `operation` has taken its place in a proposal. */

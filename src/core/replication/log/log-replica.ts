@@ -56,7 +56,6 @@ export interface LogDeps extends ReplicaDeps {
   onReleased(log: LogReplica): void
   onAdopted(log: LogReplica, source: LogReplica): void
   onSplit(log: LogReplica, states: LogState): void
-  onDamage(fault: StateDamaged): void
 }
 
 interface LogOptions {
@@ -471,7 +470,7 @@ export class LogReplica implements ReplicaLog {
       if (!(error instanceof StateDamaged)) throw error
       probe('replication: an entry meets a damaged row')
       this.#isStatePartial = true
-      this.#deps.onDamage(error)
+      this.#deps.onFault(error)
     }
     if (this.#damage !== undefined) this.#skippedIndex = entries.at(-1)?.index ?? this.#skippedIndex
   }

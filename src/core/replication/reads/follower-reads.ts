@@ -5,8 +5,10 @@ import { encodeRead } from '../../../base/protocol/read.ts'
 import type { Index } from '../../raft/types.ts'
 import type { TrustedClock } from '../log/group-clock.ts'
 import type { Replica } from '../replica.ts'
+import { type LocalRead } from '../replica.ts'
 import { ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
 import type { ReadIndex } from './read-index.ts'
+import { isObstacle, type ReadView } from './read-view.ts'
 
 interface FollowerReadsOptions {
   readonly clock: Clock
@@ -16,15 +18,7 @@ interface FollowerReadsOptions {
   readonly markDirty: (replica: Replica) => void
 }
 
-/** A `session` read, which requires that `index` is applied. */
-interface SessionRead {
-  readonly replica: Replica
-  readonly index: Index
-  readonly responder: Responder
-  readonly serve: () => void
-}
-
-interface Wait extends SessionRead {
+interface Wait extends LocalRead {
   readonly until: number
 }
 
@@ -49,29 +43,18 @@ export class FollowerReads {
 
   /** Replies immediately. The reply's `waitMs` carries the staleness. */
   readEventual(replica: Replica, key: Uint8Array, responder: Responder): void {
-    if (!replica.hasState) {
+    const view = replica.tryPeek()
+    if (view === undefined) {
       responder.respond(redirectToLeader(replica))
       return
     }
-    const record = replica.state.read(key)
+    const record = view.peek(key)
     const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
-    const answer = ok(replica.state.applied.index, encodeRead(record, now))
-    responder.respond({
-      ...answer,
-      waitMs: Math.max(this.stalenessMs(replica), this.#pendingAgeMs(replica, key))
-    })
-  }
-
-  /**
-   * The age of a write that may be pending for `key`, or 0 if there is none. It counts as
-   * staleness, because a chunked write has committed, and a transaction may have at any time since.
-   */
-  #pendingAgeMs({ state }: Replica, key: Uint8Array): number {
-    const intent = state.transactions.intentOn(key)
-    const { pending } = state.chunks
-    if (intent === undefined) return pending === undefined ? 0 : this.msSince(pending.time)
-    probe('replication: an eventual read ignores an intent')
-    return this.msSince(intent.part.time)
+    const pendingSince = view.pendingSince(key)
+    if (pendingSince !== undefined) probe('replication: an eventual read ignores a pending write')
+    const pendingMs = pendingSince === undefined ? 0 : this.msSince(pendingSince)
+    const waitMs = Math.max(this.stalenessMs(replica), pendingMs)
+    responder.respond({ ...ok(view.applied, encodeRead(record, now)), waitMs })
   }
 
   /** An upper bound for the ms elapsed since `time`, a timestamp from a group's clock. */
@@ -86,16 +69,17 @@ export class FollowerReads {
     { key, index }: { readonly key: Uint8Array; readonly index: Index },
     responder: Responder
   ): void {
-    const answer = (): void => serveSessionRead(replica, key, responder)
-    this.whenApplied({ replica, index, responder, serve: answer })
+    const run = (view: ReadView): void => serveSessionRead(replica, view, key, responder)
+    this.read({ replica, index, responder, run })
   }
 
   /** Serves the read once its index is applied, or redirects it to the leader. */
-  whenApplied(read: SessionRead): void {
+  read(read: LocalRead): void {
     this.count++
-    const { replica, index, responder, serve } = read
-    if (!replica.isReadable) responder.respond(redirectToLeader(replica))
-    else if (replica.state.applied.index >= index) serve()
+    const { replica, index, responder, run } = read
+    const view = replica.tryRead()
+    if (view === undefined) responder.respond(redirectToLeader(replica))
+    else if (view.applied >= index) run(view)
     else if (replica.isLeader) this.#confirmLeadership(read)
     else if (this.#waits.length >= WAITS_MAX) responder.respond(redirectToLeader(replica))
     else {
@@ -114,7 +98,7 @@ export class FollowerReads {
     if (done.length === 0) return
     this.#waits = this.#waits.filter((wait) => !isDone(wait))
     probe('replication: a session read waits for a follower to catch up')
-    for (const { serve } of done) serve()
+    for (const read of done) serve(read)
   }
 
   /**
@@ -122,10 +106,11 @@ export class FollowerReads {
    * confirmed leader has all committed entries, so `index` is from another cluster or predates a
    * restore.
    */
-  #confirmLeadership({ replica, index, responder, serve }: SessionRead): void {
+  #confirmLeadership(read: LocalRead): void {
+    const { replica, index, responder } = read
     this.#options.readIndex.request(replica, {
       run: () => {
-        if (replica.state.applied.index >= index) serve()
+        if (replica.state.applied.index >= index) serve(read)
         else responder.respond(sessionAheadRejection(replica, index))
       },
       fail: () => responder.respond(redirectToLeader(replica)),
@@ -172,27 +157,32 @@ export class FollowerReads {
   }
 }
 
+function serve({ replica, responder, run }: LocalRead): void {
+  const view = replica.tryRead()
+  if (view === undefined) responder.respond(redirectToLeader(replica))
+  else run(view)
+}
+
 /**
  * Serves a `session` read. If a key's TTL has run out but the expiry is not committed, the leader
  * must answer. It commits the current time first, so the key cannot reappear.
  */
-function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responder): void {
-  if (!replica.isReadable) {
-    responder.respond(redirectToLeader(replica))
-    return
-  }
-  const { state } = replica
-  if (state.transactions.intentOn(key) !== undefined) {
-    // A transaction has a pending write to the key, so the value depends on whether it committed.
-    // Only the leader looks that up.
+function serveSessionRead(
+  replica: Replica,
+  view: ReadView,
+  key: Uint8Array,
+  responder: Responder
+): void {
+  const record = view.get(key)
+  if (isObstacle(record)) {
+    // Only the leader finds out whether the pending write commits.
     if (replica.isLeader) replica.leaderReads.get(key, responder)
     else responder.respond(redirectToLeader(replica))
     return
   }
-  const record = state.read(key)
   const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
   if (record?.expiresAt === undefined || now < record.expiresAt) {
-    responder.respond(ok(state.applied.index, encodeRead(record, now)))
+    responder.respond(ok(view.applied, encodeRead(record, now)))
   } else if (replica.isLeader) replica.leaderReads.serve(key, responder)
   else responder.respond(redirectToLeader(replica))
 }

@@ -1,20 +1,22 @@
+import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { encodeRead } from '../../../base/protocol/read.ts'
 import { encodePosition } from '../../../base/protocol/watch.ts'
 import type { Index } from '../../raft/types.ts'
+import { runUnlessDamaged } from '../../state/damage.ts'
 import type { KeyRecord } from '../../state/keys.ts'
-import type { ChunkWaits } from '../redis/chunk-waits.ts'
-import type { ExpiryPause } from '../redis/expiry-pause.ts'
 import type { ReplicaView } from '../replica-view.ts'
 import { ok, type ReplyContent, type Responder } from '../replies.ts'
+import { type HeldRequest } from '../writes/held-requests.ts'
 import type { IntentWaits } from '../writes/intent-waits.ts'
 import type { ReadIndex } from './read-index.ts'
+import { isObstacle, type Reader, type ReadObstacle, type ReadView } from './read-view.ts'
 
 interface LeaderReplica extends ReplicaView {
   readonly intentWaits: IntentWaits
-  readonly chunkWaits: Pick<ChunkWaits, 'holds'>
-  readonly expiryPause: ExpiryPause
-  commitTime(responder: Responder): void
+  readonly writes: { commitTime(responder: Responder): void }
+  tryRead(): ReadView | undefined
+  awaitView(request: HeldRequest): void
 }
 
 /**
@@ -32,6 +34,7 @@ interface KeyResponder extends Responder {
   onRecord?(record: KeyRecord | undefined): void
 }
 
+/** The strong reads of one partition. */
 export class LeaderReads {
   readonly #replica: LeaderReplica
   readonly #readIndex: ReadIndex
@@ -42,7 +45,7 @@ export class LeaderReads {
   }
 
   get(key: Uint8Array, responder: KeyResponder): void {
-    this.confirm(responder, () => this.serve(key, responder))
+    this.confirm(responder, (view) => this.#serve(view, key, responder))
   }
 
   /**
@@ -50,51 +53,68 @@ export class LeaderReads {
    * before it.
    */
   position(responder: Responder): void {
-    const respond = (): void => {
-      const { applied, counter } = this.#replica.state
-      responder.respond(ok(applied.index, encodePosition(counter)))
-    }
-    this.confirm(responder, () =>
-      this.#replica.intentWaits.afterCommitted(responder, respond, () => this.position(responder))
+    this.confirmResolved(responder, ({ applied, position }) =>
+      responder.respond(ok(applied, encodePosition(position)))
     )
   }
 
   /** Calls `run` once ReadIndex shows that the state is current, or replies `not_leader`. */
-  confirm(responder: Responder, run: () => void): void {
+  confirm(responder: Responder, run: Reader): void {
     this.#readIndex.request(this.#replica, {
-      run: () => this.#waitsForChunks(responder, run) || run(),
+      run: () => this.resume(responder, run),
       fail: () => responder.respond(this.#replica.notLeader()),
       isExpired: (now) => responder.isExpired(now)
     })
   }
 
-  /** Returns true if a chunked write is pending. The read is then confirmed again after that. */
-  #waitsForChunks(responder: Responder, run: () => void): boolean {
-    if (this.#replica.state.chunks.pending === undefined) return false
-    return this.#replica.chunkWaits.holds({ responder, resume: () => this.confirm(responder, run) })
+  /**
+   * Continues a read that was confirmed earlier. It may see a newer state, which is safe. If it has
+   * to wait for a view, it is confirmed again after that.
+   */
+  resume(responder: Responder, run: Reader): void {
+    const view = this.#replica.tryRead()
+    if (view !== undefined) run(view)
+    else this.#replica.awaitView({ responder, resume: () => this.confirm(responder, run) })
+  }
+
+  /** Like `confirm`, but also waits for the parts of the transactions that have committed. */
+  confirmResolved(responder: Responder, run: Reader): void {
+    const done = (): void => void runUnlessDamaged(() => this.resume(responder, run))
+    const retry = (): void => this.confirmResolved(responder, run)
+    this.confirm(responder, () => this.#replica.intentWaits.afterCommitted(responder, done, retry))
   }
 
   /** Reads `key` from the local state without confirming leadership. */
   serve(key: Uint8Array, responder: KeyResponder): void {
-    if (this.#waitsForChunks(responder, () => this.serve(key, responder))) return
-    const { state, intentWaits, expiryPause } = this.#replica
-    if (expiryPause.covers(key)) {
-      expiryPause.wait(responder, () => this.get(key, responder))
-      return
+    this.resume(responder, (view) => this.#serve(view, key, responder))
+  }
+
+  /** Calls `retry` once the obstacle has ended, or replies `not_leader`. */
+  waitFor(obstacle: ReadObstacle, responder: Responder, retry: () => void): void {
+    const replica = this.#replica
+    const redirect = (): void => responder.respond(replica.notLeader())
+    if (!replica.isLeader) return redirect()
+    switch (obstacle.type) {
+      case 'expiry': {
+        const resume = (): void => (replica.mayServe ? retry() : redirect())
+        return replica.held.hold(obstacle, { responder, resume })
+      }
+      case 'intent':
+        return replica.intentWaits.wait(obstacle.intent.part.ref, responder, retry)
+      default:
+        unreachable(obstacle)
     }
-    const old = state.read(key)
-    const intent = state.transactions.intentOn(key)
-    const mayBeAbsent = old === undefined || intent !== undefined
-    const absentSince = mayBeAbsent ? state.absentSince(key) : 0
-    const source = { key, applied: state.applied.index, absentSince }
-    if (intent === undefined) {
-      this.#respond(old, source, responder)
-      return
-    }
-    intentWaits.read({ intent, old }, responder, {
-      answer: (record) => this.#respond(record, source, responder),
-      retry: () => this.get(key, responder)
-    })
+  }
+
+  #serve(view: ReadView, key: Uint8Array, responder: KeyResponder): void {
+    const read = view.get(key)
+    const absentSince = read === undefined || isObstacle(read) ? view.absentSince(key) : 0
+    const source = { key, applied: view.applied, absentSince }
+    if (!isObstacle(read)) return this.#respond(read, source, responder)
+    const retry = (): void => this.get(key, responder)
+    if (read.type !== 'intent') return this.waitFor(read, responder, retry)
+    const answer = (record: KeyRecord | undefined): void => this.#respond(record, source, responder)
+    this.#replica.intentWaits.read(read, responder, { answer, retry })
   }
 
   #respond(record: KeyRecord | undefined, source: ReadSource, responder: KeyResponder): void {
@@ -126,23 +146,23 @@ export class LeaderReads {
         if (reply.outcome === 'ok') this.#serveExpired(key, responder)
         else responder.respond(reply.outcome === 'unknown' ? this.#replica.notLeader() : reply)
       }
-      this.#replica.commitTime({ respond, isExpired: () => false })
+      this.#replica.writes.commitTime({ respond, isExpired: () => false })
       return
     }
     probe('replication: a transaction holds an expired key')
     this.#replica.intentWaits.wait(holder, responder, () => this.get(key, responder))
   }
 
+  /** Reads at the time just committed, so that a series of short TTLs cannot delay it for ever. */
   #serveExpired(key: Uint8Array, responder: KeyResponder): void {
-    if (this.#waitsForChunks(responder, () => this.serve(key, responder))) return
     const { state } = this.#replica
-    if (state.transactions.holderOf(key) !== undefined) {
-      this.#expire(key, responder)
-      return
+    const view = this.#replica.tryRead()
+    const read = view?.get(key)
+    if (view === undefined || isObstacle(read)) this.serve(key, responder)
+    else if (state.transactions.holderOf(key) !== undefined) this.#expire(key, responder)
+    else {
+      responder.onRecord?.(read)
+      responder.respond(ok(view.applied, encodeRead(read, state.time, view.absentSince(key))))
     }
-    const record = state.read(key)
-    responder.onRecord?.(record)
-    const body = encodeRead(record, state.time, state.absentSince(key))
-    responder.respond(ok(state.applied.index, body))
   }
 }

@@ -40,11 +40,11 @@ export interface Scan {
   readonly onPage?: (served: ServedPage) => void
 }
 
+export type KeyCounts = Pick<WriteBackCache, 'countFirstKeys'>
+
 interface MergedScanDeps {
   readonly host: ReplicaHost
-  readonly cache: WriteBackCache
-  /** Calls `serve` once the replica is current enough for the scan, or responds with the reason. */
-  readonly whenCurrent: (scan: Scan, serve: () => void) => void
+  readonly cache: KeyCounts
   /** Reads a page of a replica that is current enough. */
   readonly read: (scan: Scan) => void
 }
@@ -83,7 +83,7 @@ export class MergedScan {
     this.#responder = responder
     this.#parts = request.groups.map(({ group, applied }) => {
       const replica = deps.host.get(group)
-      const readable = replica?.isReadable ? replica : undefined
+      const readable = replica?.tryRead() && replica
       return { index: applied, replica: readable, served: undefined, entriesMax: request.share }
     })
   }
@@ -92,7 +92,10 @@ export class MergedScan {
     const { scan } = this.#request
     this.#forEach(
       this.#parts,
-      (part, replica, end) => this.#deps.whenCurrent(this.#scanOf(part, replica, scan, end), end),
+      (part, replica, end) => {
+        const { consistency, responder, index } = this.#scanOf(part, replica, scan, end)
+        replica.read(consistency, responder, end, index)
+      },
       () => this.#readAll()
     )
   }
@@ -143,7 +146,7 @@ export class MergedScan {
     const { cache, host, read } = this.#deps
     const { scan } = this.#request
     const { reverse, entriesMax } = scan
-    for (const part of this.#parts) if (!part.replica?.isReadable) part.replica = undefined
+    for (const part of this.#parts) if (!part.replica?.tryRead()) part.replica = undefined
     const parts = this.#parts.filter(({ replica }) => replica !== undefined)
     const groups = parts.map(({ replica }) => (replica as Replica).group)
     const [gte, lt] = dataSpan(scan)
@@ -158,7 +161,7 @@ export class MergedScan {
       const count = counts[at++]
       const { transactions, applied, keyCount } = replica.state
       const hasHolds = transactions.holdsAny && transactions.heldIn(bounded).length > 0
-      if ((count === 0 || keyCount === 0) && !hasHolds && replica.isReadable) {
+      if ((count === 0 || keyCount === 0) && !hasHolds && replica.tryRead()) {
         const isEventual = this.#consistency === 'eventual'
         const waitMs = isEventual ? host.followerReads.stalenessMs(replica) : 0
         part.served = { page: EMPTY_PAGE, applied: applied.index, waitMs }

@@ -306,11 +306,10 @@ export function followsLeader({ id, raft }: LogView, requested: ConfirmGroup): b
  * its replica would answer in the round. If the two replicas are a majority and in the same term,
  * no newer leader existed when the read began.
  */
-export function isConfirmedBy({ log, state }: ReplicaView, sender: Confirmation): boolean {
+export function isConfirmedBy({ log }: ReplicaView, sender: Confirmation): boolean {
   const { raft, states } = log
   return (
     raft.committedInTerm &&
-    state.chunks.pending === undefined &&
     states.release === undefined &&
     states.applied.index >= raft.commit &&
     sender.term === raft.currentTerm &&

@@ -24,12 +24,12 @@ import { decodeRecord, hasShortHeader, withoutValue } from '../../state/keys.ts'
 import type { FlushedKeys } from '../../state/redis/databases.ts'
 import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../../state/row-keys.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
-import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from '../replies.ts'
 import { redirectToLeader } from './follower-reads.ts'
-import { MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
+import { type KeyCounts, MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
+import { type ReadView } from './read-view.ts'
 
 /** Limits concurrent page reads to 4 large or 16 small. Each uses a thread and up to 1 MiB. */
 const READ_COST_MAX = 16
@@ -61,7 +61,7 @@ interface VisiblePage {
 /** The group's state at the moment when a page was read. */
 interface ReadPoint {
   readonly applied: Index
-  /** The time of the last applied entry. */
+  /** See `ReadView.time`. */
   readonly time: number
   /** The group clock, which may be ahead of `time`. */
   readonly now: number
@@ -77,19 +77,17 @@ interface ReadPoint {
  */
 export class Scans {
   readonly #host: ReplicaHost
-  readonly #cache: WriteBackCache
-  readonly #onFault: (fault: Error) => void
+  readonly #cache: KeyCounts
   #waiting: Scan[] = []
   #readCost = 0
 
-  constructor(host: ReplicaHost, cache: WriteBackCache, onFault: (fault: Error) => void) {
+  constructor(host: ReplicaHost, cache: KeyCounts) {
     this.#host = host
     this.#cache = cache
-    this.#onFault = onFault
   }
 
   answer(scan: Scan): void {
-    this.#whenCurrent(scan, () => this.#admit(scan))
+    scan.replica.read(scan.consistency, scan.responder, () => this.#admit(scan), scan.index)
   }
 
   answerMerged({ body, consistency }: Request, responder: Responder): void {
@@ -98,17 +96,9 @@ export class Scans {
     const deps = {
       host: this.#host,
       cache: this.#cache,
-      whenCurrent: this.#whenCurrent,
       read: (scan: Scan) => this.#admit(scan)
     }
     new MergedScan(deps, request, consistency, responder).start()
-  }
-
-  readonly #whenCurrent = (scan: Scan, serve: () => void): void => {
-    const { replica, consistency, index, responder } = scan
-    if (consistency === 'strong') replica.leaderReads.confirm(responder, serve)
-    else if (consistency === 'eventual') serve()
-    else this.#host.followerReads.whenApplied({ replica, index, responder, serve })
   }
 
   /**
@@ -132,7 +122,8 @@ export class Scans {
       const responder = { respond, isExpired: (now: number) => batch.isExpired(now) }
       const replica = this.#host.get(page.group)
       const request = readScan(page.body, responder)
-      if (request === undefined || !replica?.isReadable) respond()
+      // A partition that would have to wait must not delay the others.
+      if (request === undefined || !replica?.tryRead()) respond()
       else this.answer({ replica, request, consistency, index: page.minApplied, responder })
     }
   }
@@ -162,45 +153,32 @@ export class Scans {
 
   #read(scan: Scan): void {
     const { replica, request, consistency, responder } = scan
-    if (!replica.isReadable) {
+    const view = replica.tryRead()
+    if (view === undefined) {
       responder.respond(redirectToLeader(replica))
       return
     }
-    const point = readPointOf(scan)
+    const point = readPointOf(scan, view)
     const readAt = this.#host.clock.monotonic()
     const ageMs = consistency === 'eventual' ? this.#ageMs(replica, point) : 0
     const timing = { point, readAt, ageMs }
     const options = rangeOptionsOf(request, point)
-    const cached = isEmpty(scan) ? NO_KEYS : this.#readCached(replica, options)
-    if (cached !== undefined || !replica.isReadable) {
-      if (cached === undefined) responder.respond(redirectToLeader(replica))
-      else this.#buildPage(cached, scan, timing)
-      return
+    const onRows = (rows: RangePage | undefined): void => {
+      if (rows !== undefined) return this.#buildPage(rows, scan, timing)
+      probe('replication: a replica is removed during a scan')
+      responder.respond(redirectToLeader(replica))
     }
+    let cached = isEmpty(scan) ? NO_KEYS : undefined
+    const isIntact = runUnlessDamaged(() => {
+      if (options.cachesKeys) cached ??= view.cachedRange(options)
+    })
+    if (cached !== undefined || !isIntact) return onRows(cached)
     const cost = request.entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
     this.#readCost += cost
-    this.#cache.readRange(replica.group, options, (fault, rows) => {
-      if (fault !== undefined) this.#onFault(fault)
-      if (this.#host.isStopped) return
-      // A removed replica counts as damaged. Its state may have been dropped during the read.
-      if (replica.damage !== undefined) {
-        probe('replication: a replica is removed during a scan')
-        responder.respond(redirectToLeader(replica))
-        this.#release(cost)
-        return
-      }
-      this.#buildPage(rows, scan, timing)
+    view.range(options, (rows) => {
+      onRows(rows)
       this.#release(cost)
     })
-  }
-
-  #readCached({ group }: Replica, options: RangeOptions): RangePage | undefined {
-    if (!options.cachesKeys) return undefined
-    let page: RangePage | undefined
-    runUnlessDamaged(() => {
-      page = this.#cache.readCachedRange(group, options)
-    })
-    return page
   }
 
   #buildPage(
@@ -326,19 +304,12 @@ function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint): RangeOptions 
   return { range, limit: entriesMax, size, cachesKeys, ...projection }
 }
 
-function readPointOf({ replica, request, consistency }: Scan): ReadPoint {
+function readPointOf({ replica, request, consistency }: Scan, view: ReadView): ReadPoint {
   const { state, clock } = replica
   const { transactions } = state
   const heldKeys = transactions.holdsAny ? transactions.heldIn(request) : []
   const now = consistency === 'strong' ? clock.now() : clock.peek()
-  const pausedAt = consistency === 'strong' ? replica.expiryPause.since : undefined
-  return {
-    applied: state.applied.index,
-    time: Math.min(state.time, pausedAt ?? Infinity),
-    now,
-    heldKeys,
-    flushed: state.databases.flushed
-  }
+  return { applied: view.applied, time: view.time, now, heldKeys, flushed: state.databases.flushed }
 }
 
 function sendPage({ responder, onPage }: Scan, served: ServedPage): void {

@@ -1,13 +1,16 @@
+import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Operation } from '../../../base/protocol/command.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
-import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import { type Access, obstacleOf } from '../obstacles.ts'
+import { type ReadView } from '../reads/read-view.ts'
 import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
 import { leaderCommand, type ReplyContent } from '../replies.ts'
 
 /** The pause after a sweep that failed, or that asks for one. */
 const BACKOFF_MS = 500
+const ANY_SWEEP: Access = { operation: { type: 'sweep', keys: [] } }
 
 /** One kind of rows to delete, and the budget that all groups of a node share for it. */
 export interface SweepJob {
@@ -34,12 +37,6 @@ export interface Plan {
   readonly backsOff?: boolean
 }
 
-interface SweeperDeps {
-  readonly host: ReplicaHost
-  readonly cache: Pick<WriteBackCache, 'readRange'>
-  readonly onFault: (fault: Error) => void
-}
-
 /**
  * Runs a job in the groups that this node leads, one sweep per group at a time. Sweeping only frees
  * space, so the groups take turns within the job's budget, which leaves most of the time to
@@ -47,7 +44,7 @@ interface SweeperDeps {
  */
 export class Sweeper {
   readonly #job: SweepJob
-  readonly #deps: SweeperDeps
+  readonly #host: ReplicaHost
   readonly #queue = new Set<readonly [Replica, Step]>()
   /** For each group that is being swept, the number of its steps that are queued or running. */
   readonly #steps = new Map<Replica, number>()
@@ -56,17 +53,17 @@ export class Sweeper {
   #rowsInTick = 0
   #isStarting = false
 
-  constructor(job: SweepJob, deps: SweeperDeps) {
+  constructor(job: SweepJob, host: ReplicaHost) {
     this.#job = job
-    this.#deps = deps
+    this.#host = host
   }
 
   /** Call about ten times a second. */
   tick(now: number): void {
-    const { host } = this.#deps
+    const host = this.#host
     this.#rowsInTick = 0
     for (const replica of host.replicas()) {
-      if (!maySweep(replica) || this.#steps.has(replica)) continue
+      if (!viewToSweep(replica) || this.#steps.has(replica)) continue
       if (now < (this.#backoffUntil.get(replica) ?? 0)) continue
       const step = this.#job.begin(replica, host.clusterVersion())
       if (step !== undefined) this.#enqueue(replica, step)
@@ -86,31 +83,27 @@ export class Sweeper {
     const { rowsInFlightMax, rowsPerTick } = this.#job
     for (const queued of this.#queue) {
       const [replica, step] = queued
-      if (this.#deps.host.isStopped || this.#rowsInTick >= rowsPerTick) break
+      if (this.#host.isStopped || this.#rowsInTick >= rowsPerTick) break
       if (this.#rowsInFlight + step.limit > rowsInFlightMax) break
       this.#queue.delete(queued)
-      if (maySweep(replica)) this.#read(replica, step)
+      const view = viewToSweep(replica)
+      if (view !== undefined) this.#read(replica, view, step)
       else this.#end(replica, undefined)
     }
     this.#isStarting = false
   }
 
-  #read(replica: Replica, step: Step): void {
-    const { host, cache, onFault } = this.#deps
+  #read(replica: Replica, view: ReadView, step: Step): void {
     const { range, limit } = step
     if (range === undefined) {
       this.#carryOut(replica, step.plan({ entries: [], next: undefined }))
       return
     }
     this.#rowsInFlight += limit
-    cache.readRange(replica.group, { ...step, range }, (fault, { entries, next }) => {
-      if (fault !== undefined) onFault(fault)
-      if (host.isStopped) return
+    view.range({ ...step, range }, (page) => {
       this.#rowsInFlight -= limit
-      // The page may exceed the limit, because the read does not count unflushed rows.
-      const page = { entries: entries.slice(0, limit), next: entries[limit]?.[0] ?? next }
-      if (replica.damage === undefined) this.#carryOut(replica, step.plan(page))
-      else this.#end(replica, undefined)
+      if (page === undefined) this.#end(replica, undefined)
+      else this.#carryOut(replica, step.plan(truncated(page, limit)))
       this.#startQueued()
     })
   }
@@ -128,7 +121,7 @@ export class Sweeper {
       this.#end(replica, outcome === 'ok' ? plan : undefined)
       this.#startQueued()
     }
-    replica.mutate(leaderCommand(operation), { respond, isExpired: () => false })
+    replica.propose(leaderCommand(operation), { respond, isExpired: () => false })
   }
 
   /** Ends a step. `plan` is undefined if it has failed. */
@@ -138,7 +131,7 @@ export class Sweeper {
       this.#job.onFailure?.(replica)
     }
     if (plan === undefined || plan.backsOff)
-      this.#backoffUntil.set(replica, this.#deps.host.clock.monotonic() + BACKOFF_MS)
+      this.#backoffUntil.set(replica, this.#host.clock.monotonic() + BACKOFF_MS)
     for (const step of plan?.next ?? []) this.#enqueue(replica, step)
     const steps = (this.#steps.get(replica) as number) - 1
     if (steps > 0) this.#steps.set(replica, steps)
@@ -146,9 +139,28 @@ export class Sweeper {
   }
 }
 
-/** Between chunks, the pages of a renamed key look unreferenced, and a deletion would be held. */
-const maySweep = (replica: Replica): boolean =>
-  replica.mayServe &&
-  replica.raft.committedInTerm &&
-  replica.expiryPause.since === undefined &&
-  replica.isReadable
+/** A page may exceed its limit, because the read does not count unflushed rows. */
+function truncated({ entries, next }: RangePage, limit: number): RangePage {
+  return { entries: entries.slice(0, limit), next: entries[limit]?.[0] ?? next }
+}
+
+/** Returns undefined if the partition must not be swept now. */
+function viewToSweep(replica: Replica): ReadView | undefined {
+  if (!replica.mayServe || !replica.raft.committedInTerm) return undefined
+  const obstacle = obstacleOf(replica, ANY_SWEEP)
+  switch (obstacle?.type) {
+    // Between chunks, the pages of a renamed key look unreferenced.
+    case 'chunks':
+    case 'expiry':
+      return undefined
+    // These may delay the deletion, but do not change what to delete.
+    case 'backup':
+    case 'lock-set':
+    case 'intent':
+    case 'logged-lock':
+    case undefined:
+      return replica.tryRead()
+    default:
+      return unreachable(obstacle)
+  }
+}

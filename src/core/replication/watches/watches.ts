@@ -159,7 +159,7 @@ export class Watches {
 
   /** Returns undefined if the history does not match the replica's state. */
   copyHistory(replica: Replica): HistoryCopy | undefined {
-    return replica.isReadable ? this.#historyOf(replica)?.history.copy(replica.position) : undefined
+    return replica.tryRead() && this.#historyOf(replica)?.history.copy(replica.position)
   }
 
   /** Adds the history that an earlier process has saved. */

@@ -1,6 +1,9 @@
+import { unreachable } from '../../../base/platform/assert.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
-import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
+import { keyText, transactionName } from '../../state/row-keys.ts'
+import { type Obstacle } from '../obstacles.ts'
 import { keepsWaiting, type ReplyContent, type Responder, rejected } from '../replies.ts'
 import type { Write } from './write.ts'
 
@@ -8,31 +11,18 @@ import type { Write } from './write.ts'
 export const WAITING_MAX = 10_000
 const RETRY_LATER = { waitMs: 100 } as const
 
-/** What a request can wait for, and what the waiting side records about it. */
-interface Causes {
-  /**
-   * The RESOLVE of a prepared transaction. `reserved` has the keys of writes that waited too often.
-   */
-  readonly transactions: { readonly ref: AnchoredTransaction; readonly reserved: Set<string> }
-  /** The release of the pessimistic lock on a key. */
-  readonly locks: Uint8Array
-  /** The end of a backup's pause. */
-  readonly backup: undefined
-  /** The last chunk of a large write. */
-  readonly chunks: undefined
-  /** The end of a slow write, which may renew an expired key. */
-  readonly expiry: undefined
-  /** The next command, with which a RESOLVE can share a log entry. */
-  readonly entry: undefined
-}
-
-export type Reason = keyof Causes
+/**
+ * What a request can wait for here. LockSets keeps its own waiters, in the order of their priority.
+ * `entry` is the next command, with which a RESOLVE can share a log entry.
+ */
+type Cause = Exclude<Obstacle, { readonly type: 'lock-set' }> | { readonly type: 'entry' }
+type Reason = Cause['type']
 
 /** A write is submitted again when its wait ends. Any other request has its own way to go on. */
 export type HeldRequest = Write | { readonly responder: Responder; resume(): void }
 
 interface Queue<R extends Reason> {
-  readonly cause: Causes[R]
+  readonly cause: Extract<Cause, { readonly type: R }>
   readonly since: number
   waiting: HeldRequest[]
 }
@@ -45,21 +35,22 @@ export interface Blockage {
 
 /**
  * The requests that the leader of a partition holds back, in one queue for each cause. IntentWaits,
- * LockWaits, WritePause, ChunkWaits and ExpiryPause decide when a wait begins and ends.
+ * LockWaits, WritePause, ChunkDriver and ExpiryPause decide when a wait ends.
  */
 export class HeldRequests {
   readonly #group: GroupId
   readonly #now: () => number
   /** By reason, and then by the name of the cause. */
   readonly #queues: { readonly [R in Reason]: Map<string, Queue<R>> } = {
-    transactions: new Map(),
-    locks: new Map(),
+    intent: new Map(),
+    'logged-lock': new Map(),
     backup: new Map(),
     chunks: new Map(),
     expiry: new Map(),
     entry: new Map()
   }
-  readonly #counts = { transactions: 0, locks: 0, backup: 0, chunks: 0, expiry: 0, entry: 0 }
+  readonly #counts = { intent: 0, 'logged-lock': 0, backup: 0, chunks: 0, expiry: 0, entry: 0 }
+  readonly #reasons = Object.keys(this.#queues) as readonly Reason[]
 
   constructor(group: GroupId, now: () => number) {
     this.#group = group
@@ -81,20 +72,39 @@ export class HeldRequests {
   }
 
   /**
-   * Adds a request to the queue `name`, which keeps the `cause` of its first request. Rejects the
-   * request if too many wait. Admission control limits those that wait for anything else.
+   * Adds a request to the queue of its cause. Rejects it if too many wait for transactions or for
+   * locks. Admission control limits those that wait for anything else.
    */
-  hold<R extends Reason>(reason: R, name: string, cause: Causes[R], request: HeldRequest): void {
-    const isLimited = reason === 'transactions' || reason === 'locks'
-    if (isLimited && this.#counts[reason] >= WAITING_MAX) {
-      request.responder.respond(tooManyWaiting(this.#group, reason))
-      return
+  hold(cause: Cause, request: HeldRequest): void {
+    const { responder } = request
+    switch (cause.type) {
+      case 'intent':
+        if (this.#counts.intent < WAITING_MAX) this.#add(cause, transactionName(cause.ref), request)
+        else responder.respond(tooManyWaiting(this.#group, 'transactions'))
+        return
+      case 'logged-lock':
+        if (this.#counts['logged-lock'] < WAITING_MAX) this.#add(cause, keyText(cause.key), request)
+        else responder.respond(tooManyWaiting(this.#group, 'locks'))
+        return
+      case 'chunks':
+      case 'expiry':
+        probe('replication: a request waits for a long write')
+        this.#add(cause, '', request)
+        return responder.park?.()
+      case 'backup':
+      case 'entry':
+        return this.#add(cause, '', request)
+      default:
+        unreachable(cause)
     }
-    const queues = this.#queues[reason]
+  }
+
+  #add(cause: Cause, name: string, request: HeldRequest): void {
+    const queues = this.#queues[cause.type] as Map<string, Queue<Reason>>
     const queue = queues.get(name)
     if (queue === undefined) queues.set(name, { cause, since: this.#now(), waiting: [request] })
     else queue.waiting.push(request)
-    this.#counts[reason]++
+    this.#counts[cause.type]++
   }
 
   /** Removes a queue and returns its requests, in the order of their arrival. */
@@ -116,8 +126,8 @@ export class HeldRequests {
 
   /** Drops the requests that have ended, and parks the others. Call it at each tick. */
   dropExpired(): void {
-    for (const reason of ['transactions', 'locks', 'backup', 'chunks', 'expiry'] as const) {
-      if (this.#counts[reason] === 0) continue
+    for (const reason of this.#reasons) {
+      if (reason === 'entry' || this.#counts[reason] === 0) continue
       const now = this.#now()
       for (const [name, queue] of this.#queues[reason]) {
         const before = queue.waiting.length
@@ -129,16 +139,16 @@ export class HeldRequests {
   }
 
   rejectAll(reply: ReplyContent): void {
-    const requests = (Object.keys(this.#queues) as Reason[]).flatMap((reason) =>
+    const requests = this.#reasons.flatMap((reason) =>
       [...this.#queues[reason].keys()].flatMap((name) => this.take(reason, name))
     )
     for (const { responder } of requests) responder.respond(reply)
   }
 }
 
-export function tooManyWaiting(group: GroupId, reason: Reason): ReplyContent {
+export function tooManyWaiting(group: GroupId, what: 'transactions' | 'locks'): ReplyContent {
   const message =
     `${groupName(group)} has reached its limit of ${WAITING_MAX} requests ` +
-    `that wait for ${reason}`
+    `that wait for ${what}`
   return rejected('overloaded', message, RETRY_LATER)
 }

@@ -6,7 +6,6 @@ import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
 import type { Intent, PreparedPart } from '../../state/intents.ts'
 import type { KeyRecord } from '../../state/keys.ts'
 import { keyText, transactionName } from '../../state/row-keys.ts'
-import type { Blocker } from '../../state/transactions.ts'
 import type { ReplicaView } from '../replica-view.ts'
 import { isTwoPhase, type ReplyContent, type Responder, rejected } from '../replies.ts'
 import type { Blockage, HeldRequest, HeldRequests } from './held-requests.ts'
@@ -62,6 +61,8 @@ export class IntentWaits {
   readonly #decisions = new WeakMap<PreparedPart, TransactionStatus>()
   readonly #ranges = new RangeReservations()
   readonly #waitCounts = new WeakMap<Responder, number>()
+  /** For each queue of held requests, the keys of its writes that have waited too often. */
+  readonly #reserved = new WeakMap<object, Set<string>>()
   #commandsInTick = 0
   #isBusy = false
 
@@ -73,11 +74,11 @@ export class IntentWaits {
   }
 
   get count(): number {
-    return this.#held.count('transactions')
+    return this.#held.count('intent')
   }
 
   blockedBy(ref: AnchoredTransaction): Blockage {
-    return this.#held.blockage('transactions', transactionName(ref))
+    return this.#held.blockage('intent', transactionName(ref))
   }
 
   /**
@@ -98,7 +99,7 @@ export class IntentWaits {
     this.#decisions.set(part, operation.committed ? 'committed' : 'aborted')
     if (!this.#isBusy || this.count > 0 || locks.hasLoggedLocks) return false
     probe('replication: a RESOLVE waits for the next entry')
-    this.#held.hold('entry', '', undefined, write)
+    this.#held.hold({ type: 'entry' }, write)
     return true
   }
 
@@ -113,9 +114,9 @@ export class IntentWaits {
    * the log. False for a write that has waited too often: only while it waits are new readers kept
    * off its key.
    */
-  canFollow(blocker: Blocker, responder: Responder): boolean {
+  canFollow(blocker: AnchoredTransaction, responder: Responder): boolean {
     if (this.#isStarved(responder)) return false
-    const part = 'anchor' in blocker ? this.#replica.state.transactions.part(blocker) : undefined
+    const part = this.#replica.state.transactions.part(blocker)
     return part !== undefined && this.#decisions.has(part)
   }
 
@@ -130,7 +131,7 @@ export class IntentWaits {
   }
 
   #hold(ref: AnchoredTransaction, request: HeldRequest): void {
-    this.#held.hold('transactions', transactionName(ref), { ref, reserved: new Set() }, request)
+    this.#held.hold({ type: 'intent', ref }, request)
     this.#held.release('entry')
   }
 
@@ -143,18 +144,20 @@ export class IntentWaits {
     const { command, responder } = write
     this.#waitCounts.set(responder, (this.#waitCounts.get(responder) ?? 0) + 1)
     this.#hold(ref, write)
-    if (!this.#isStarved(responder)) return
-    const reserved = this.#blocking.get(transactionName(ref))?.cause.reserved
+    const queue = this.#isStarved(responder) && this.#blocking.get(transactionName(ref))
+    if (!queue) return
+    const reserved = this.#reserved.get(queue) ?? new Set()
+    this.#reserved.set(queue, reserved)
     const written = partsOf(command.operation).flatMap(({ writes }) => writes)
-    for (const { key } of written) reserved?.add(keyText(key))
+    for (const { key } of written) reserved.add(keyText(key))
   }
 
   get #blocking() {
-    return this.#held.queues('transactions')
+    return this.#held.queues('intent')
   }
 
   readonly #reservedKeys = (): readonly string[] =>
-    [...this.#blocking.values()].flatMap(({ cause }) => [...cause.reserved])
+    [...this.#blocking.values()].flatMap((queue) => [...(this.#reserved.get(queue) ?? [])])
 
   #isStarved(responder: Responder): boolean {
     return (this.#waitCounts.get(responder) ?? 0) >= STARVED_AFTER_WAITS
@@ -172,9 +175,9 @@ export class IntentWaits {
     }
     if (operation.type !== 'prepare') return undefined
     const { checks, writes } = operation.work
-    for (const { cause } of this.#blocking.values()) {
-      const { reserved } = cause
-      if (reserved.size === 0) continue
+    for (const queue of this.#blocking.values()) {
+      const reserved = this.#reserved.get(queue)
+      if (reserved === undefined) continue
       const isReserved = ({ key }: { key: Uint8Array }): boolean => reserved.has(keyText(key))
       if (checks.some((check) => 'key' in check && isReserved(check)) && !writes.some(isReserved)) {
         const message = 'a write is waiting for a key that the transaction reads'
@@ -254,7 +257,7 @@ export class IntentWaits {
     for (const [name, { cause }] of this.#blocking) {
       if (this.#replica.state.transactions.part(cause.ref) !== undefined) continue
       probe('replication: a request resumes after a transaction')
-      this.#held.release('transactions', name)
+      this.#held.release('intent', name)
     }
   }
 

@@ -1,14 +1,8 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import {
-  type Command,
-  decodeCommand,
-  encodeCommand,
-  operationTypeOf
-} from '../../../base/protocol/command.ts'
+import { type Command, decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
 import {
-  comparePriorities,
   decodeLockSetRequest,
   encodeLockSetStatus,
   LOCK_SET_TTL_MS,
@@ -26,9 +20,9 @@ import {
   ok,
   type ReplyContent,
   type Responder,
-  rejected,
-  resultReply
+  rejected
 } from '../replies.ts'
+import { type Claim, conflict, type HeldSet, isOlder } from './claims.ts'
 import { Footprint, footprintOf } from './footprint.ts'
 import type { IntentWaits } from './intent-waits.ts'
 import type { Write } from './write.ts'
@@ -50,34 +44,7 @@ const RETRY_LATER = { waitMs: 100 } as const
 
 interface LockSetReplica extends ReplicaView {
   readonly intentWaits: Pick<IntentWaits, 'wait' | 'isDecided'>
-  readonly lastWrite: Proposal | undefined
-}
-
-/** Something that a younger lock set may have to wait for. */
-interface Claim {
-  readonly priority: Priority
-  readonly footprint: Footprint
-  isEnded: boolean
-}
-
-export interface HeldSet extends Claim {
-  readonly request: LockSetAcquire
-  readonly bytes: number
-  expiresAt: number
-  /** When it left the queue; Infinity until then. */
-  blocksSince: number
-  /**
-   * - `queued`: waits for older claims, and blocks nothing.
-   * - `draining`: blocks new commands, and waits for those that were accepted before.
-   */
-  state: 'queued' | 'draining' | 'granted'
-  waitsFor: Claim | undefined
-  isContended: boolean
-  mustWaitAlone: boolean
-  /** While `draining`: the last proposal with a command that was accepted before. */
-  barrier: Proposal | undefined
-  awaitsIntent: boolean
-  poll: { readonly responder: Responder; readonly until: number } | undefined
+  readonly writes: { readonly last: Proposal | undefined }
 }
 
 /** A write that met a lock set. It is a claim until it is answered. */
@@ -130,13 +97,6 @@ export class LockSets {
     return { blocked: writes.length + sets.length, blockedMs: now - (writes[0]?.since ?? now) }
   }
 
-  /** Whether a write of `key` has to wait. */
-  blocks(key: Uint8Array): boolean {
-    if (this.#sets.length === 0) return false
-    const name = keyText(key)
-    return this.#sets.some(({ state, footprint }) => state !== 'queued' && footprint.uses(name))
-  }
-
   /** Whether the encoded command commits a transaction that has locks here. */
   isOfHolder(bytes: Uint8Array): boolean {
     if (this.#sets.length === 0) return false
@@ -169,26 +129,21 @@ export class LockSets {
     responder.respond(ok(this.#replica.state.applied.index))
   }
 
-  /**
-   * Call before proposing each command. Returns true if an older lock set keeps it back. A write
-   * then waits. A step of two-phase commit aborts instead, because it holds keys in other groups.
-   */
-  intercepts(write: Write): boolean {
-    if (this.#sets.length === 0) return false
-    const { command, responder } = write
-    const { type } = command.operation
-    // A CREATE directly follows its `transact`, which was checked.
-    const work = type === 'create' ? undefined : partsOf(command.operation)[0]
-    if (work === undefined) return false
-    const known = this.#writes.get(responder)
-    const priority = known?.priority ?? this.#priorityOf(work)
-    const claim = { priority, footprint: known?.footprint ?? footprintOf(work), isEnded: false }
-    const blocker = this.#blockerOf(claim)
-    if (blocker === undefined) return false
-    if (type === 'prepare' || type === 'decide') return this.#abort(command, responder)
-    if (known === undefined) this.#delay({ ...claim, waitsFor: blocker }, write)
-    else known.waitsFor = blocker
-    return true
+  /** An older lock set that conflicts with the work. See `Access` for `responder`. */
+  blockerOf(work: Work, responder?: Responder): HeldSet | undefined {
+    if (this.#sets.length === 0) return undefined
+    const claim = (responder && this.#writes.get(responder)) ?? this.#claimOf(work)
+    return this.#sets.find(
+      (set) => set.state !== 'queued' && isOlder(set, claim) && conflict(set, claim)
+    )
+  }
+
+  /** Submits the write again when `set` has ended. Younger lock sets wait for it meanwhile. */
+  waitFor(set: HeldSet, write: Write): void {
+    const known = this.#writes.get(write.responder)
+    const work = partsOf(write.command.operation)[0] as Work
+    if (known === undefined) this.#delay({ ...this.#claimOf(work), waitsFor: set }, write)
+    else known.waitsFor = set
   }
 
   /**
@@ -206,13 +161,6 @@ export class LockSets {
   onCommit({ priority: own }: Work): void {
     if (own !== undefined && this.#sets.length > 0)
       this.#remove(({ priority }) => priority.id === own.id)
-  }
-
-  /** Whether an older lock set conflicts with the work. */
-  keepsBack(work: Work): boolean {
-    if (this.#sets.length === 0) return false
-    const claim = { priority: this.#priorityOf(work), footprint: footprintOf(work), isEnded: false }
-    return this.#blockerOf(claim) !== undefined
   }
 
   /** Grants the lock sets that need not wait any longer. Call after applying entries. */
@@ -329,7 +277,7 @@ export class LockSets {
     if (set.waitsFor !== undefined) return
     set.state = 'draining'
     set.blocksSince = this.#now()
-    set.barrier = this.#replica.lastWrite
+    set.barrier = this.#replica.writes.last
   }
 
   #isDrained(set: HeldSet): boolean {
@@ -391,27 +339,8 @@ export class LockSets {
     return { time, id: Number.MAX_SAFE_INTEGER }
   }
 
-  #blockerOf(claim: Claim): HeldSet | undefined {
-    return this.#sets.find(
-      (set) => set.state !== 'queued' && isOlder(set, claim) && conflict(set, claim)
-    )
-  }
-
-  /** Returns false for a duplicate of a PREPARE that has succeeded. */
-  #abort(command: Command, responder: Responder): boolean {
-    const { state } = this.#replica
-    if (state.transactions.part(command) !== undefined) return false
-    probe('replication: a lock set aborts a transaction')
-    const why = 'guarded'
-    // A participant may always vote no, but only the anchor's log can decide.
-    if (command.operation.type === 'prepare')
-      responder.respond(resultReply(state.applied.index, { type: 'aborted', why }))
-    else
-      this.#replica.mutate(
-        encodeCommand({ ...command, operation: { type: 'decline', why } }),
-        responder
-      )
-    return true
+  #claimOf(work: Work): Claim {
+    return { priority: this.#priorityOf(work), footprint: footprintOf(work), isEnded: false }
   }
 
   #delay(claim: Omit<DelayedWrite, 'write' | 'since' | 'resumedAt'>, write: Write): void {
@@ -448,11 +377,4 @@ export class LockSets {
     const details = { ...RETRY_LATER, applied: state.applied.index }
     return rejected('overloaded', `${groupName(group)} has too many ${what}`, details)
   }
-}
-
-const isOlder = (a: Claim, b: Claim): boolean => comparePriorities(a.priority, b.priority) < 0
-
-/** The claims of one transaction never conflict. */
-function conflict(a: Claim, b: Claim): boolean {
-  return a.priority.id !== b.priority.id && a.footprint.conflictsWith(b.footprint)
 }

@@ -1,3 +1,4 @@
+import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Command } from '../../../base/protocol/command.ts'
 import { LOCK_CHECKPOINTS_SINCE } from '../../../base/protocol/formats.ts'
@@ -8,14 +9,15 @@ import {
   readLockEntryId,
   readLockName
 } from '../../../base/protocol/lock.ts'
+import { mayUnlock } from '../../../base/protocol/operations.ts'
 import type { LockEntry, LockListener } from '../../state/locks.ts'
 import { keyText } from '../../state/row-keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
+import { isLockCheck } from '../../state/transactions.ts'
 import type { HostCounts } from '../ports.ts'
 import type { ReplicaView } from '../replica-view.ts'
 import {
   decodeOrReject,
-  keysUnlockedBy,
   leaderCommand,
   ok,
   type ReplyContent,
@@ -35,7 +37,7 @@ const NO_WRITES: readonly Write[] = []
 
 type LockReplica = Pick<
   ReplicaView,
-  'group' | 'state' | 'clock' | 'isLeader' | 'mayServe' | 'notLeader' | 'mutate' | 'held'
+  'group' | 'state' | 'clock' | 'isLeader' | 'mayServe' | 'notLeader' | 'propose' | 'held'
 > & { readonly clusterVersion: number }
 
 type LockCounts = Pick<HostCounts, 'lockGrants' | 'lockExpirations'>
@@ -64,7 +66,7 @@ export class LockWaits implements LockListener {
   }
 
   get count(): number {
-    return this.#grantWaiterCount + this.#replica.held.count('locks')
+    return this.#grantWaiterCount + this.#replica.held.count('logged-lock')
   }
 
   remainingMs(entry: LockEntry): number {
@@ -73,7 +75,7 @@ export class LockWaits implements LockListener {
 
   /** The writes that wait for the pessimistic lock on `key`. */
   blockedOn(key: Uint8Array): Blockage {
-    return this.#replica.held.blockage('locks', keyText(key))
+    return this.#replica.held.blockage('logged-lock', keyText(key))
   }
 
   onTtlStart(lock: LockName, entry: LockEntry): void {
@@ -138,7 +140,7 @@ export class LockWaits implements LockListener {
     const entries = this.#timers.takeDue(now)
     if (entries.length > 0) {
       const operation = { type: 'expire', entries } as const
-      this.#replica.mutate(leaderCommand(operation), NO_RESPONDER)
+      this.#replica.propose(leaderCommand(operation), NO_RESPONDER)
     }
     if (this.#replica.clusterVersion >= LOCK_CHECKPOINTS_SINCE) this.#proposeCheckpoints(now)
   }
@@ -156,12 +158,12 @@ export class LockWaits implements LockListener {
       this.#isCheckpointInFlight = false
     }
     const command = leaderCommand({ type: 'checkpoint-locks', entries })
-    this.#replica.mutate(command, { respond, isExpired: () => false })
+    this.#replica.propose(command, { respond, isExpired: () => false })
   }
 
   waitForUnlock(key: Uint8Array, write: Write): void {
     if (this.#rejectIfCannotWait(write.responder)) return
-    this.#replica.held.hold('locks', keyText(key), key.slice(), write)
+    this.#replica.held.hold({ type: 'logged-lock', key: new Uint8Array(key) }, write)
   }
 
   /**
@@ -170,9 +172,11 @@ export class LockWaits implements LockListener {
    */
   takeUnblocked(command: Command): readonly Write[] {
     const { held, state } = this.#replica
-    if (held.count('locks') === 0) return NO_WRITES
+    if (held.count('logged-lock') === 0) return NO_WRITES
     const ended = keysUnlockedBy(state, command)
-    const writes = ended.flatMap((key) => held.take('locks', keyText(key)) as readonly Write[])
+    const writes = ended.flatMap(
+      (key) => held.take('logged-lock', keyText(key)) as readonly Write[]
+    )
     if (writes.length > 0)
       probe('replication: writes run between two holders of a pessimistic lock')
     return writes
@@ -184,10 +188,10 @@ export class LockWaits implements LockListener {
    */
   onApplied(): void {
     const { held, state } = this.#replica
-    for (const [name, { cause: key }] of held.queues('locks')) {
-      if (state.locks.pessimisticLockOn(key) !== undefined) continue
+    for (const [name, { cause }] of held.queues('logged-lock')) {
+      if (state.locks.pessimisticLockOn(cause.key) !== undefined) continue
       probe('replication: a write resumes after a pessimistic lock')
-      held.release('locks', name)
+      held.release('logged-lock', name)
     }
     if (this.#changedEntries.length === 0) return
     const changedEntries = this.#changedEntries
@@ -263,4 +267,31 @@ export class LockWaits implements LockListener {
     this.#grantWaiterCount = 0
     for (const responders of all) for (const responder of responders) responder.respond(reply)
   }
+}
+
+/** The keys whose pessimistic locks `command` releases when it is applied. */
+function keysUnlockedBy({ transactions }: StateMachine, command: Command): readonly Uint8Array[] {
+  const { operation } = command
+  if (!mayUnlock(operation)) return []
+  switch (operation.type) {
+    case 'release':
+      return pessimisticKeys([operation])
+    case 'expire':
+      return pessimisticKeys(operation.entries)
+    case 'transact':
+      return pessimisticKeys(operation.parts.flatMap(({ checks }) => checks.filter(isLockCheck)))
+    case 'decide':
+      return pessimisticKeys(operation.work.checks.filter(isLockCheck))
+    case 'commit':
+    case 'resolve': {
+      const { holds = [] } = transactions.part(command) ?? {}
+      return pessimisticKeys(holds.filter((hold) => hold.type === 'lock'))
+    }
+    default:
+      return unreachable(operation)
+  }
+}
+
+function pessimisticKeys(locks: readonly LockName[]): readonly Uint8Array[] {
+  return locks.filter(({ guard }) => guard).map(({ key }) => key)
 }

@@ -113,7 +113,8 @@ export function openReplicaServices(
   const host = createHost(options, deps, {
     log,
     snapshotsNeeded: (replica, to) => snapshots.request(replica, to),
-    onDamage: onFault
+    cache,
+    onFault
   })
   const damaged: DamagedReplicas = new DamagedReplicas({
     ...options,
@@ -126,7 +127,7 @@ export function openReplicaServices(
   const transfers = createSnapshots({ host, cache, flusher, damaged }, options, deps)
   const snapshots: Snapshots = transfers.snapshots
   const staleness = createStalenessTracker(host, options, deps)
-  const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, { host, cache, onFault }))
+  const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, host))
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     cache.tick(now, diskMonitor.level)
@@ -137,8 +138,8 @@ export function openReplicaServices(
     checks.shrinkVerifier.tick()
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
   }
-  const scans = new Scans(host, cache, onFault)
-  const backupReads = new BackupReads(host, cache, onFault)
+  const scans = new Scans(host, cache)
+  const backupReads = new BackupReads()
   const histories = new SavedHistories({ ...options, host, map: deps.map })
   const checks = createChecks({ host, cache, damaged }, options, deps)
   const readers = { scans, backupReads, staleness, histories }
@@ -182,7 +183,7 @@ function createFlusher(
 function createHost(
   { transport, clock, timers, limits, observer }: NodeDeps,
   deps: ReplicaServicesDeps,
-  parts: Pick<HostOptions, 'log' | 'snapshotsNeeded' | 'onDamage'>
+  parts: Pick<HostOptions, 'log' | 'snapshotsNeeded' | 'cache' | 'onFault'>
 ): ReplicaHost {
   return new ReplicaHost({
     ...parts,

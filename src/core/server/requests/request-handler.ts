@@ -3,7 +3,7 @@ import type { Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { TransientMap } from '../../../base/platform/transient-map.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { decodeCommand, operationTypeOf, sessionOf } from '../../../base/protocol/command.ts'
+import { operationTypeOf, sessionOf } from '../../../base/protocol/command.ts'
 import { type GroupId, groupName, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { isNodeOnly, OPERATIONS } from '../../../base/protocol/operations.ts'
@@ -16,8 +16,6 @@ import type { Scans } from '../../replication/reads/scans.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import {
-  decodeOrReject,
-  isTwoPhase,
   ok,
   type ReplyContent,
   type Responder,
@@ -411,7 +409,7 @@ export class RequestHandler implements RequestTracker {
     const { body } = request
     switch (kind) {
       case 'mutate':
-        return this.mutate(replica, body, active)
+        return replica.mutate(body, active)
       case 'get':
         return this.#get(replica, request, active)
       case 'basis':
@@ -435,9 +433,9 @@ export class RequestHandler implements RequestTracker {
       case 'policy':
         return this.#readSystemGroup(replica, active)
       case 'lock':
-        return replica.leaderReads.confirm(active, () => replica.lockWaits.view(body, active))
+        return replica.read('strong', active, () => replica.lockWaits.view(body, active))
       case 'await-grant':
-        return replica.leaderReads.confirm(active, () => replica.lockWaits.awaitGrant(body, active))
+        return replica.read('strong', active, () => replica.lockWaits.awaitGrant(body, active))
       case 'evaluate':
       case 'await-keys':
       case 'await-jobs':
@@ -445,19 +443,6 @@ export class RequestHandler implements RequestTracker {
       default:
         unreachable(kind)
     }
-  }
-
-  /** Serves an admitted `mutate` request. */
-  mutate(replica: Replica, body: Uint8Array, responder: Responder): void {
-    if (!isLargeWrite(body)) this.#submit(replica, body, responder)
-    else replica.log.largeWrites.add(responder, () => this.#submit(replica, body, responder))
-  }
-
-  #submit(replica: Replica, body: Uint8Array, responder: Responder): void {
-    const command = decodeOrReject(body, decodeCommand, responder)
-    if (command === undefined) return
-    if (isTwoPhase(command)) this.#deps.transactions.commit(replica, command, body, responder)
-    else replica.mutate(body, responder, command)
   }
 
   /** Whether the request comes from a client that needs a new session and cannot get one. */
@@ -477,7 +462,7 @@ export class RequestHandler implements RequestTracker {
       responder.respond(rejected('invalid_argument', 'the transaction id is malformed'))
       return
     }
-    replica.leaderReads.confirm(responder, () => {
+    replica.read('strong', responder, () => {
       const outcome = this.#deps.transactions.outcome(replica, id)
       responder.respond(resultReply(replica.state.applied.index, outcome))
     })
@@ -497,7 +482,7 @@ export class RequestHandler implements RequestTracker {
       )
       return
     }
-    replica.leaderReads.confirm(responder, () => {
+    replica.read('strong', responder, () => {
       const body =
         responder.request.kind === 'policy'
           ? this.#deps.latestMap(responder.from)
@@ -522,12 +507,8 @@ export class RequestHandler implements RequestTracker {
       const read = { key, index: minApplied }
       this.#pace(responder, () => followerReads.readSession(replica, read, responder))
     } else {
-      // A read that is deferred after its confirmation sees a newer state, which is safe.
-      const serve = (): void =>
-        replica.hasState
-          ? replica.leaderReads.serve(key, responder)
-          : responder.respond(replica.notLeader())
-      replica.leaderReads.confirm(responder, () => this.#pace(responder, serve))
+      const serve = (): void => replica.leaderReads.serve(key, responder)
+      replica.read('strong', responder, () => this.#pace(responder, serve))
     }
   }
 

@@ -2,7 +2,6 @@ import type { KeyRange } from '../../../base/platform/state-store.ts'
 import { type GroupId, groupName } from '../../../base/protocol/ids.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { type ReplyContent, type Responder, rejected } from '../../../core/replication/replies.ts'
-import { StateDamaged } from '../../../core/state/damage.ts'
 import type { RangeOptions, RangePage } from '../../../core/storage/cache/range-read.ts'
 import type { ReporterDeps } from '../ports.ts'
 
@@ -33,10 +32,9 @@ export class StoreReader {
 
   read(replica: Replica, options: RangeOptions, done: (page: RangePage) => void): void {
     if (!this.#mayContinue(replica)) return
-    this.#deps.cache.readRange(replica.group, options, (fault, page) => {
-      // The node's FaultGuard catches this and stops the node.
-      if (fault !== undefined && !(fault instanceof StateDamaged)) throw fault
-      if (this.#mayContinue(replica)) done(page)
+    replica.tryPeek()?.range(options, (page) => {
+      if (page === undefined) this.#responder.respond(notReadable(replica.group))
+      else if (this.#mayContinue(replica)) done(page)
     })
   }
 

@@ -1,3 +1,4 @@
+import { isIdempotencyLock } from '../../../base/protocol/idempotency.ts'
 import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import { formatTransactionId } from '../../../base/protocol/transaction.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
@@ -15,7 +16,7 @@ export function reportTransactions(
   const rows = replicas.flatMap((replica) => [
     ...preparedParts(replica),
     ...lockSets(replica),
-    ...pessimisticLocks(replica)
+    ...loggedLocks(replica)
   ])
   const byId = Map.groupBy(
     rows.sort((a, b) => a.since - b.since),
@@ -79,12 +80,12 @@ function* lockSets({ group, lockSets: sets }: Replica): Iterable<TransactionRow>
  * Lists each holder of a pessimistic lock in the log as a separate row. Locks cannot be grouped by
  * transaction, because a transaction has no id until it commits.
  */
-function* pessimisticLocks({ group, state, clock, lockWaits }: Replica): Iterable<TransactionRow> {
+function* loggedLocks({ group, state, clock, lockWaits }: Replica): Iterable<TransactionRow> {
   if (!state.locks.hasLoggedLocks) return
   const now = clock.peek()
   const partition = partitionOfGroup(group)
   for (const { guard, key, holders, queue } of state.locks.all()) {
-    if (!guard) continue
+    if (!guard || isIdempotencyLock(key)) continue
     for (const { token, since, shared } of holders) {
       const writes = lockWaits.blockedOn(key)
       yield {

@@ -1,12 +1,12 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
-import type { Obstacle } from '../../../client/redis/call.ts'
+import type { Unevaluated } from '../../../client/redis/call.ts'
 
 /**
  * The outcome of a call that takes too long for the event loop. Compare it by identity. A sender
  * that gets it evaluates the call itself.
  */
-export const TOO_SLOW: Obstacle = { type: 'elsewhere' }
+export const TOO_SLOW: Unevaluated = { type: 'elsewhere' }
 
 const ELAPSED_MS_MAX = 30
 /** CPU time counts from here on, so that short calls do not pay for measuring it. */

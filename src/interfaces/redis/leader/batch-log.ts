@@ -47,10 +47,7 @@ export function logBatch(replica: Replica, effect: Effect, done: OnLogged): void
     counter,
     answers: effect.answers
   })
-  const responder = { respond, isExpired: () => false }
-  const submit = (): void => replica.mutate(command, responder)
-  if (effect.isLarge) replica.log.largeWrites.add(responder, submit)
-  else submit()
+  replica.mutate(command, { respond, isExpired: () => false }, effect.isLarge ?? false)
 }
 
 export function answerOf({ id }: Queued, replies: Uint8Array): Answer {

@@ -154,7 +154,8 @@ export class BlockedWrites {
 
   /** Whether no call can be served from the key. A reader of a deleted stream gets an error. */
   #isEmpty(storedKey: ByteString): boolean {
-    if (this.#replica.state.read(toBytes(storedKey)) !== undefined) return false
+    const view = this.#replica.tryPeek()
+    if (view === undefined || view.peek(toBytes(storedKey)) !== undefined) return false
     return this.#lists.of(storedKey).every((request) => awaitedType(request) !== 'stream')
   }
 

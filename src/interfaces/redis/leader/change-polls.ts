@@ -29,8 +29,9 @@ export class ChangePolls {
 
   add(keys: readonly StoredRevision[], responder: Responder, now: number): void {
     const poll = { since: now, responder }
+    const view = this.#replica.tryPeek()
     const isUnchanged = keys.every(({ storedKey, revision }) => {
-      return (this.#replica.state.read(toBytes(storedKey))?.revision ?? 0) === revision
+      return view !== undefined && (view.peek(toBytes(storedKey))?.revision ?? 0) === revision
     })
     if (isUnchanged)
       this.#polls.add(

@@ -46,8 +46,8 @@ export class FieldExpiries {
 
   constructor(deps: ExpiryDeps) {
     this.#deps = deps
-    this.#search = new FieldExpirySearch(deps, (replica, key) =>
-      this.#track(replica, key, headerOf(replica.state.read(key)))
+    this.#search = new FieldExpirySearch(deps, (replica, key, record) =>
+      this.#track(replica, key, headerOf(record))
     )
   }
 

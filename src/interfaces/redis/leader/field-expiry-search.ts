@@ -1,18 +1,19 @@
 import type { Timers } from '../../../base/platform/clock.ts'
 import { hasExpiryHeader, prefixOfSection } from '../../../base/protocol/redis/databases.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { type ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { ReplicaHost } from '../../../core/replication/replica-host.ts'
 import { runUnlessDamaged } from '../../../core/state/damage.ts'
-import { decodeRecord, hasShortHeader } from '../../../core/state/keys.ts'
+import { decodeRecord, hasShortHeader, type KeyRecord } from '../../../core/state/keys.ts'
 import { dataSpan, userKeyOf } from '../../../core/state/row-keys.ts'
-import type { CountDeps } from './partition-counts.ts'
 
-export interface SearchDeps extends CountDeps {
+export interface SearchDeps {
   readonly timers: Timers
   readonly host: Pick<ReplicaHost, 'replicas'>
 }
 
+type OnFound = (replica: Replica, key: Uint8Array, record: KeyRecord | undefined) => void
 type Range = readonly [gte: Uint8Array, lt: Uint8Array]
 
 const PAGE_ROWS = 512
@@ -25,12 +26,12 @@ const REPEAT_MS_MIN = 60_000
  */
 export class FieldExpirySearch {
   readonly #deps: SearchDeps
-  readonly #onFound: (replica: Replica, key: Uint8Array) => void
+  readonly #onFound: OnFound
   /** The term of the latest search, and the group time at which to repeat it. */
   readonly #searches = new WeakMap<Replica, { readonly term: number; repeatAt: number }>()
   #isRunning = false
 
-  constructor(deps: SearchDeps, onFound: (replica: Replica, key: Uint8Array) => void) {
+  constructor(deps: SearchDeps, onFound: OnFound) {
     this.#deps = deps
     this.#onFound = onFound
   }
@@ -38,7 +39,7 @@ export class FieldExpirySearch {
   tick(): void {
     for (const replica of this.#deps.host.replicas()) {
       if (this.#isRunning) return
-      if (!replica.mayServe || !replica.isReadable) continue
+      if (!replica.mayServe || !replica.tryRead()) continue
       const term = replica.raft.currentTerm
       const latest = this.#searches.get(replica)
       if (latest?.term === term && replica.clock.peek() < latest.repeatAt) continue
@@ -58,26 +59,39 @@ export class FieldExpirySearch {
   }
 
   #read(replica: Replica, [first, ...rest]: readonly Range[]): void {
-    const mayRead = (): boolean => replica.isLeader && replica.isReadable
-    this.#isRunning = first !== undefined && mayRead()
+    this.#isRunning = first !== undefined
     if (first === undefined) return
-    if (!this.#isRunning) return void this.#searches.delete(replica)
+    const view = leaderView(replica)
+    if (view === undefined) return this.#abandon(replica)
     const [gte, lt] = first
     const range = { gte, lt, isHeadEnough: hasShortHeader }
     const options = { range, limit: PAGE_ROWS, project: withFirstValueByte }
-    this.#deps.readRange(replica.group, options, ({ entries, next }) => {
+    view.range(options, (page) => {
+      const current = leaderView(replica)
+      if (page === undefined || current === undefined) return this.#abandon(replica)
+      const { entries, next } = page
       runUnlessDamaged(() => {
-        for (const [rowKey, row] of mayRead() ? entries : []) {
+        for (const [rowKey, row] of entries) {
+          const key = userKeyOf(rowKey)
           const { attributes, value } = decodeRecord(row)
           if (attributes?.pageSet !== undefined && hasExpiryHeader(value))
-            this.#onFound(replica, userKeyOf(rowKey))
+            this.#onFound(replica, key, current.peek(key))
         }
       })
       const left: readonly Range[] = next === undefined ? rest : [[next, lt], ...rest]
       this.#deps.timers.after(PAGE_PAUSE_MS, () => this.#read(replica, left))
     })
   }
+
+  /** A later tick begins the search anew. */
+  #abandon(replica: Replica): void {
+    this.#isRunning = false
+    this.#searches.delete(replica)
+  }
 }
+
+const leaderView = (replica: Replica): ReadView | undefined =>
+  replica.isLeader ? replica.tryRead() : undefined
 
 function withFirstValueByte(stored: Uint8Array): Uint8Array {
   const end = stored.length - decodeRecord(stored).value.length + 1

@@ -20,6 +20,7 @@ import {
 import type { Argv, ByteString } from '../../../client/redis/reply.ts'
 import type { AccessControl } from '../../../core/auth/access-control.ts'
 import { isConfirmedBy } from '../../../core/replication/reads/read-index.ts'
+import { type ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/replies.ts'
 import type { Caller } from '../../../core/server/cluster/peer-links.ts'
@@ -34,7 +35,6 @@ import type { DatabaseSizes } from './database-sizes.ts'
 import type { FieldExpiries } from './field-expiries.ts'
 import { LocalRows } from './local-rows.ts'
 import { NewKeys } from './new-keys.ts'
-import type { CountDeps } from './partition-counts.ts'
 import { answerCount } from './partition-counts.ts'
 import { ReadQueue } from './read-queue.ts'
 import { evaluateReads, fetchRows } from './reads.ts'
@@ -48,13 +48,15 @@ const NODES_ONLY = 'only nodes may send this Redis request'
 
 type RedisRequest = Pick<Request, 'kind' | 'body' | 'principal' | 'timeoutMs'>
 
+type PacedRead = (view: ReadView, responder: Responder) => void
+
 interface Write {
   readonly type: 'write'
   readonly id: CommandId
   readonly program: Program
 }
 
-interface LeaderDeps extends WriteQueueDeps, CountDeps {
+interface LeaderDeps extends WriteQueueDeps {
   readonly access: Pick<AccessControl, 'checkPrincipal'>
   readonly databaseSizes: DatabaseSizes
   readonly fieldExpiries: Pick<FieldExpiries, 'expire'>
@@ -157,7 +159,7 @@ export class LeaderService {
       // Damage may have interrupted a batch, after which the queue never becomes idle.
       const isDone = replica.damage !== undefined || (!replica.mayServe && writes.isIdle)
       if (!isDone) continue
-      replica.expiryPause.end()
+      writes.close()
       this.#partitions.delete(replica)
     }
   }
@@ -167,10 +169,9 @@ export class LeaderService {
     else if (query.type === 'fetch') {
       const hasRows = query.mode === 'heads' || query.pages.length > 0
       const key = (hasRows && query.storedKeys[0]) || ''
-      const fetch = (paced: Responder): void =>
-        fetchRows(replica, replica.expiryPause, query, paced)
-      replica.leaderReads.confirm(responder, () => this.#pace(replica, responder, key, fetch))
-    } else if (query.type === 'count') answerCount(this.#deps, replica, responder)
+      const fetch: PacedRead = (view, paced) => fetchRows(replica, view, query, paced)
+      replica.read('strong', responder, () => this.#pace(replica, responder, key, fetch))
+    } else if (query.type === 'count') answerCount(replica, responder)
     else if (query.type === 'new-keys') this.#newKeys.answer(replica, query, responder)
     else if (query.type === 'size') {
       this.#deps.databaseSizes.measure(query.database, replica.group, (size) =>
@@ -206,9 +207,9 @@ export class LeaderService {
     const firstKey = program.runs[0]?.[0]?.commands[0]?.[1] ?? ''
     let time: number | undefined
     let expired: Set<ByteString> | undefined
-    const evaluate = (paced: Responder): void => {
+    const evaluate: PacedRead = (view, paced) => {
       const { times } = this.#partition(replica)
-      const source = new LocalRows(replica, true, time, replica.expiryPause)
+      const source = new LocalRows(replica, view, true, time)
       const inlineUnitsMax = this.#mayReturn(program) ? deps.inlineUnitsMax : undefined
       const options = { source, layout, times, isReadOnly: true, inlineUnitsMax }
       const evaluation = new Evaluation(deps, options)
@@ -247,7 +248,7 @@ export class LeaderService {
   }
 
   /** Runs a confirmed read in its time slice. Reads of keys that were large recently go last. */
-  #pace(replica: Replica, responder: Responder, key: string, read: (to: Responder) => void): void {
+  #pace(replica: Replica, responder: Responder, key: string, read: PacedRead): void {
     const { host, clock, slices } = this.#deps
     const largeKeys = this.#largeKeys
     const run = (): void => {
@@ -261,8 +262,9 @@ export class LeaderService {
         responder.respond(reply)
       }
       const park = (): void => responder.park?.()
-      if (replica.isReadable) read({ respond, park, isExpired: (now) => responder.isExpired(now) })
-      else responder.respond(replica.notLeader())
+      const view = replica.tryRead()
+      if (view) read(view, { respond, park, isExpired: (now) => responder.isExpired(now) })
+      else replica.leaderReads.resume(responder, () => this.#pace(replica, responder, key, read))
     }
     slices.run(run, () => !largeKeys.isEmpty && largeKeys.has(key))
   }
@@ -288,7 +290,7 @@ export class LeaderService {
       const writes = new WriteQueue(replica, this.#deps, layout, times)
       partition = {
         times,
-        reads: new ReadQueue(replica.leaderReads, this.#deps.timers),
+        reads: new ReadQueue(replica, this.#deps.timers),
         writes,
         polls: new ChangePolls(replica)
       }

@@ -1,8 +1,10 @@
+import { unreachable } from '../../../base/platform/assert.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { ELSEWHERE } from '../../../client/redis/call.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
-import type { ExpiryPause } from '../../../core/replication/redis/expiry-pause.ts'
+import { obstacleOf } from '../../../core/replication/obstacles.ts'
+import { isObstacle, type ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { type KeyRecord, unlessExpired } from '../../../core/state/keys.ts'
 import type { Head } from '../engine/rows.ts'
@@ -15,17 +17,12 @@ export class LocalRows implements RowSource {
   readonly applied: number
   readonly #replica: Replica
   readonly #isReadOnly: boolean
-  readonly #pause: ExpiryPause | undefined
+  readonly #view: ReadView
 
-  constructor(
-    replica: Replica,
-    isReadOnly: boolean,
-    time = replica.clock.now(),
-    pause?: ExpiryPause
-  ) {
-    this.#pause = pause
+  constructor(replica: Replica, view: ReadView, isReadOnly: boolean, time = replica.clock.now()) {
     this.time = time
-    this.applied = replica.state.applied.index
+    this.applied = view.applied
+    this.#view = view
     this.#replica = replica
     this.#isReadOnly = isReadOnly
   }
@@ -33,35 +30,49 @@ export class LocalRows implements RowSource {
   load(storedKey: ByteString, group: GroupId): CommittedKey {
     if (group !== this.#replica.group) interrupt(ELSEWHERE)
     const key = toBytes(storedKey)
-    const { state } = this.#replica
-    // The time of a long write can be earlier than that of the state.
-    const stored = this.#isReadOnly ? state.read(key) : state.transactions.read(key, this.time)
-    const record = stored && unlessExpired(stored, this.time)
-    if (this.#isHeld(key, record !== stored)) interrupt({ type: 'held', storedKey })
+    const record = this.#isReadOnly ? this.#read(key) : this.#readToWrite(key)
+    if (record === 'held') return interrupt({ type: 'held', storedKey })
     const revision = record?.revision ?? 0
     const pageSet = record?.attributes?.pageSet ?? ''
     return { storedKey, key, revision, head: record && headOf(record), pageSet, pages: undefined }
   }
 
   loadPage({ pageSet }: CommittedKey, page: number): Uint8Array | undefined {
-    return this.#replica.state.pages.read(pageSet, page)
+    return this.#view.page(pageSet, page)
   }
 
   absentSince({ key }: CommittedKey): number {
-    return this.#replica.state.absentSince(key)
+    return this.#view.absentSince(key)
   }
 
   /**
-   * Whether access to `key` must wait for a transaction or an expiry. A read of a just-expired key
-   * waits until the expiry is committed; otherwise a new leader with a slower clock could revive
-   * the key. A write need not, because its own log entry commits the expiry.
+   * A read of a just-expired key waits until the expiry is committed. Otherwise a new leader with a
+   * slower clock could revive the key.
    */
-  #isHeld(key: Uint8Array, hasJustExpired: boolean): boolean {
-    const { transactions } = this.#replica.state
-    if (this.#pause?.covers(key)) return true
-    if (this.#isReadOnly) return hasJustExpired || transactions.intentOn(key) !== undefined
-    if (this.#replica.lockSets.blocks(key)) return true
-    return transactions.holdsAny && transactions.blockerOf(key) !== undefined
+  #read(key: Uint8Array): KeyRecord | undefined | 'held' {
+    const read = this.#view.get(key)
+    if (isObstacle(read)) return 'held'
+    return read && (unlessExpired(read, this.time) ?? 'held')
+  }
+
+  /** A write need not wait for an expiry, because its own log entry commits that. */
+  #readToWrite(key: Uint8Array): KeyRecord | undefined | 'held' {
+    const work = { checks: [], writes: [{ type: 'delete', key }] } as const
+    const obstacle = obstacleOf(this.#replica, { work })
+    switch (obstacle?.type) {
+      case undefined:
+        // The time of a long write can be earlier than that of the state.
+        return this.#view.peek(key, this.time)
+      case 'chunks':
+      case 'expiry':
+      case 'backup':
+      case 'lock-set':
+      case 'intent':
+      case 'logged-lock':
+        return 'held'
+      default:
+        return unreachable(obstacle)
+    }
   }
 }
 

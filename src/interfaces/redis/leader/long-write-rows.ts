@@ -5,6 +5,7 @@ import { toByteString } from '../../../client/redis/byte-string.ts'
 import type { Outcome } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
+import { type ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { ExpiryPause } from '../../../core/replication/redis/expiry-pause.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { KeyChange } from '../../../core/state/keys.ts'
@@ -26,6 +27,8 @@ export class LongWriteRows implements AsyncRows {
   readonly #replica: Replica
   readonly #layout: KeyLayout
   readonly #pause: ExpiryPause
+  /** It is kept over many entries, but is used only while `hasChanged` is false. */
+  readonly #view: ReadView
   readonly #rows: LocalRows
   readonly #term: number
   readonly #flushes: number
@@ -34,11 +37,12 @@ export class LongWriteRows implements AsyncRows {
   #firstExpiryAt = Number.POSITIVE_INFINITY
   #hasChanged = false
 
-  constructor(replica: Replica, layout: KeyLayout, pause: ExpiryPause) {
-    this.#pause = pause
+  constructor(replica: Replica, view: ReadView, layout: KeyLayout) {
+    this.#pause = replica.expiryPause
+    this.#view = view
     this.#replica = replica
     this.#layout = layout
-    this.#rows = new LocalRows(replica, false)
+    this.#rows = new LocalRows(replica, view, false)
     this.#term = replica.raft.currentTerm
     this.#flushes = replica.state.databases.flushCount
     this.time = this.#rows.time
@@ -49,7 +53,7 @@ export class LongWriteRows implements AsyncRows {
   get hasChanged(): boolean {
     const { isLeader, raft, state } = this.#replica
     const wasFlushed = state.databases.flushCount !== this.#flushes
-    this.#hasChanged ||= state.chunks.pending !== undefined
+    this.#hasChanged ||= this.#replica.tryRead() === undefined
     if ((this.#pause.since ?? state.time) >= this.#firstExpiryAt) return true
     return this.#hasChanged || wasFlushed || !isLeader || raft.currentTerm !== this.#term
   }
@@ -77,6 +81,7 @@ export class LongWriteRows implements AsyncRows {
   }
 
   loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {
+    if (this.hasChanged) return done(undefined)
     const keys: (FetchedKey | Outcome)[] = []
     let bytes = 0
     for (const storedKey of storedKeys) {
@@ -99,7 +104,7 @@ export class LongWriteRows implements AsyncRows {
     let bytes = 0
     for (const number of numbers) {
       if (bytes >= ANSWER_BYTES_TARGET) break
-      const page = this.#replica.state.pages.read(pageSet, number)
+      const page = this.#view.page(pageSet, number)
       pages.push(page)
       bytes += page?.length ?? 0
     }

@@ -6,7 +6,7 @@ import type { Result } from '../../../base/protocol/result.ts'
 import { type Call, completed, TICKET } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { errorReply } from '../../../client/redis/reply.ts'
-import type { ExpiryPause } from '../../../core/replication/redis/expiry-pause.ts'
+import { type ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { ReplyContent } from '../../../core/replication/replies.ts'
 import { newSeed } from '../evaluation/evaluation.ts'
@@ -47,7 +47,6 @@ interface Owner {
   readonly replica: Replica
   readonly layout: KeyLayout
   readonly times: TimeSequence
-  readonly pause: ExpiryPause
   /** Holds back the commands of other interfaces until the write has ended. */
   postponeOthers(): void
   onEnded(end: LongWriteEnd): void
@@ -90,18 +89,18 @@ export class LongWrite {
   #isFinishing = false
   #awaitsCommit = false
 
-  constructor(deps: LongCallDeps, owner: Owner, request: Queued) {
+  constructor(deps: LongCallDeps, owner: Owner, view: ReadView, request: Queued) {
     probe('redis: a write runs in a worker')
-    const { replica, layout, times, pause } = owner
+    const { replica, layout, times } = owner
     const { settings, runs, reservedBytes } = request.program
     this.#deps = deps
     this.#owner = owner
     this.#request = request
     this.#startedAt = deps.clock.monotonic()
     this.#attempt = ++request.longAttempts
-    const rows = new LongWriteRows(replica, layout, pause)
+    const rows = new LongWriteRows(replica, view, layout)
     this.rows = rows
-    if (this.#attempt > 1) pause.begin(rows.time)
+    if (this.#attempt > 1) replica.expiryPause.begin(rows.time)
     const call = {
       call: runs[0]?.[0] as Call,
       settings,
@@ -146,7 +145,8 @@ export class LongWrite {
 
   tick(now: number): void {
     if (this.#isFinishing) return
-    const { replica, pause } = this.#owner
+    const { replica } = this.#owner
+    const pause = replica.expiryPause
     this.#request.responder.park?.({ mustRun: true })
     if (pause.since === undefined && now - this.#startedAt >= UNPAUSED_MS_MAX)
       pause.begin(replica.clock.now())
@@ -176,6 +176,11 @@ export class LongWrite {
     this.#owner.onEnded({ type: 'abandoned' })
   }
 
+  /** Lets keys expire again. Call when the write's batch has ended. */
+  close(): void {
+    this.#owner.replica.expiryPause.end()
+  }
+
   /** Does nothing until there is both a result and a request for it. */
   #finish(): void {
     const result = this.#result
@@ -188,7 +193,7 @@ export class LongWrite {
       const excess = excessText(result.changes.bytes + result.outcome.length)
       if (excess !== undefined) this.#refuse(excess)
       // A replica's own check would fail for a key that has expired during the pause.
-      else if (result.omitsReads || this.#owner.pause.since !== undefined)
+      else if (result.omitsReads || this.#owner.replica.expiryPause.since !== undefined)
         this.#storeUnlisted(result)
       else if (this.rows.isCurrent(result.changes)) this.#store(result)
       else this.#onOutdated()

@@ -8,9 +8,9 @@ import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import type { Query } from '../../../client/redis/messages.ts'
 import { encodeNewKeys, type NewKeysPage } from '../../../client/redis/new-keys.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
+import { isObstacle, type ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { ok, type Responder } from '../../../core/replication/replies.ts'
-import { runUnlessDamaged } from '../../../core/state/damage.ts'
 import { changedKey, type KeyChange, unlessExpired } from '../../../core/state/keys.ts'
 
 type NewKeysQuery = Extract<Query, { readonly type: 'new-keys' }>
@@ -63,18 +63,8 @@ export class NewKeys {
 
   /** The answer includes all writes that were acknowledged before the query. */
   answer(replica: Replica, query: NewKeysQuery, responder: Responder): void {
-    const respond = (): void => {
-      runUnlessDamaged(() =>
-        responder.respond(
-          replica.isReadable
-            ? ok(0, encodeNewKeys(this.#page(replica, query)))
-            : replica.notLeader()
-        )
-      )
-    }
-    const retry = (): void => this.answer(replica, query, responder)
-    replica.leaderReads.confirm(responder, () =>
-      replica.intentWaits.afterCommitted(responder, respond, retry)
+    replica.leaderReads.confirmResolved(responder, (view) =>
+      responder.respond(ok(0, encodeNewKeys(this.#page(replica, view, query))))
     )
   }
 
@@ -103,7 +93,11 @@ export class NewKeys {
     return all.flat()
   }
 
-  #page(replica: Replica, { start, end, limit }: NewKeysQuery): NewKeysPage | undefined {
+  #page(
+    replica: Replica,
+    view: ReadView,
+    { start, end, limit }: NewKeysQuery
+  ): NewKeysPage | undefined {
     const sorted = this.#allKeys(replica, start)
       ?.filter((key) => key >= start && key < end)
       .sort()
@@ -112,8 +106,10 @@ export class NewKeys {
     const now = replica.clock.peek()
     const keys: ByteString[] = []
     for (const key of sorted.slice(0, count)) {
-      if (replica.expiryPause.covers(toBytes(key))) return undefined
-      const record = replica.state.read(toBytes(key))
+      const read = view.get(toBytes(key))
+      // An intent that is left had not committed when the query arrived.
+      const record = isObstacle(read) && read.type === 'intent' ? read.old : read
+      if (isObstacle(record)) return undefined
       if (record === undefined) continue
       // A scan commits this expiry before it omits the key.
       if (unlessExpired(record, now) === undefined) return undefined

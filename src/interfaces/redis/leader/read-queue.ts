@@ -1,6 +1,6 @@
 import type { Timers } from '../../../base/platform/clock.ts'
 import { type BeginRound, Rounds } from '../../../base/platform/rounds.ts'
-import type { LeaderReads } from '../../../core/replication/reads/leader-reads.ts'
+import { type Replica } from '../../../core/replication/replica.ts'
 import type { Responder } from '../../../core/replication/replies.ts'
 
 interface Read {
@@ -13,10 +13,10 @@ interface Read {
  * arrive in small groups from all nodes, and a round for each would cost more than the commands.
  */
 export class ReadQueue {
-  readonly #leader: Pick<LeaderReads, 'confirm'>
+  readonly #leader: Pick<Replica, 'read'>
   readonly #rounds: Rounds<ReadQueue, Read>
 
-  constructor(leader: Pick<LeaderReads, 'confirm'>, timers: Pick<Timers, 'soon'>) {
+  constructor(leader: Pick<Replica, 'read'>, timers: Pick<Timers, 'soon'>) {
     this.#leader = leader
     this.#rounds = new Rounds((begin) => timers.soon(begin))
   }
@@ -40,7 +40,7 @@ export class ReadQueue {
       for (const { responder } of [...reads, ...(this.#rounds.waiting(this) ?? [])])
         responder.park?.()
     }
-    this.#leader.confirm({ respond, park, isExpired: () => false }, () => {
+    this.#leader.read('strong', { respond, park, isExpired: () => false }, () => {
       for (const read of reads) read.run()
       end()
     })

@@ -2,11 +2,11 @@ import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { ELSEWHERE } from '../../../client/redis/call.ts'
 import { encodeOutcomes, type Program, type Query } from '../../../client/redis/messages.ts'
-import type { ExpiryPause } from '../../../core/replication/redis/expiry-pause.ts'
+import { isObstacle, type ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { ok, type ReplyContent, type Responder } from '../../../core/replication/replies.ts'
 import { runUnlessDamaged } from '../../../core/state/damage.ts'
-import { unlessExpired } from '../../../core/state/keys.ts'
+import { type KeyRecord, unlessExpired } from '../../../core/state/keys.ts'
 import type { Evaluation } from '../evaluation/evaluation.ts'
 import { ABSENT_KEY, encodeFetchedRows, type FetchedKey } from '../evaluation/fetched-rows.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf, wantsLookups } from './batch.ts'
@@ -36,15 +36,16 @@ export function evaluateReads(evaluation: Evaluation, program: Program): ReplyCo
  */
 export function fetchRows(
   replica: Replica,
-  pause: ExpiryPause,
+  view: ReadView,
   query: Fetch,
   responder: Responder
 ): void {
-  if (!replica.isReadable) return responder.respond(replica.notLeader())
-  const { state } = replica
+  const { state, leaderReads } = replica
   const time = replica.clock.now()
   const retry = (): void => {
-    runUnlessDamaged(() => fetchRows(replica, pause, query, responder))
+    runUnlessDamaged(() =>
+      leaderReads.resume(responder, (later) => fetchRows(replica, later, query, responder))
+    )
   }
   const keys: FetchedKey[] = []
   let bytes = 0
@@ -52,9 +53,10 @@ export function fetchRows(
     if (bytes >= FETCH_BYTES_TARGET) break
     const key = toBytes(storedKey)
     const isValid = key.length <= KEY_BYTES_MAX
-    if (isValid && pause.covers(key)) return pause.wait(responder, retry)
-    const fetched = isValid ? readKey(replica, key, time) : ABSENT_KEY
-    if (fetched === undefined) return awaitKey(replica, key, responder, retry)
+    const read = isValid ? view.get(key) : undefined
+    if (isObstacle(read)) return leaderReads.waitFor(read, responder, retry)
+    if (read && !unlessExpired(read, time)) return commitExpiry(replica, key, responder, retry)
+    const fetched = isValid ? fetchedKey(view, key, read) : ABSENT_KEY
     if (query.mode === 'watch' && fetched.revision === 0) state.trackAbsence(key)
     const head = query.mode === 'heads' ? fetched.head : undefined
     keys.push({ ...fetched, head })
@@ -64,42 +66,30 @@ export function fetchRows(
   const pageSet = keys[0]?.pageSet
   for (const page of query.pages.slice(0, FETCH_PAGES_MAX)) {
     if (!pageSet || bytes >= FETCH_BYTES_TARGET) break
-    const row = state.pages.read(pageSet, page)
+    const row = view.page(pageSet, page)
     pages.push(row)
     bytes += (row?.length ?? 0) + 8
   }
-  const applied = state.applied.index
+  const { applied } = view
   responder.respond(ok(applied, encodeFetchedRows({ time, applied, keys, pages })))
 }
 
-/**
- * Returns undefined if the key has an intent, or if it has expired by `time` but the expiry is not
- * committed yet.
- */
-function readKey({ state }: Replica, key: Uint8Array, time: number): FetchedKey | undefined {
-  if (state.transactions.intentOn(key) !== undefined) return undefined
-  const record = state.read(key)
-  if (record === undefined) return { ...ABSENT_KEY, absentSince: state.absentSince(key) }
-  if (unlessExpired(record, time) === undefined) return undefined
+function fetchedKey(view: ReadView, key: Uint8Array, record: KeyRecord | undefined): FetchedKey {
+  if (record === undefined) return { ...ABSENT_KEY, absentSince: view.absentSince(key) }
   const { revision, attributes } = record
   return { revision, absentSince: 0, head: headOf(record), pageSet: attributes?.pageSet ?? '' }
 }
 
-function awaitKey(
+/** Reads an expired key in the ordinary way, which commits the current time, and then retries. */
+function commitExpiry(
   replica: Replica,
   key: Uint8Array,
   responder: Responder,
   retry: () => void
 ): void {
-  const holder = replica.state.transactions.holderOf(key)
-  if (!replica.isLeader) responder.respond(replica.notLeader())
-  else if (holder !== undefined) replica.intentWaits.wait(holder, responder, retry)
-  else {
-    // Read the expired key in the ordinary way, then retry. That read commits the current time,
-    // which makes the expiry final.
-    replica.leaderReads.serve(key, {
-      respond: (reply) => (reply.outcome === 'ok' ? retry() : responder.respond(reply)),
-      isExpired: (now) => responder.isExpired(now)
-    })
-  }
+  replica.leaderReads.serve(key, {
+    respond: (reply) => (reply.outcome === 'ok' ? retry() : responder.respond(reply)),
+    park: () => responder.park?.(),
+    isExpired: (now) => responder.isExpired(now)
+  })
 }

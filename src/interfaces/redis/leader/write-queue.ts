@@ -5,6 +5,7 @@ import { type Call, completed } from '../../../client/redis/call.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { callBytes, encodeOutcomes } from '../../../client/redis/messages.ts'
 import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
+import { type ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { ok, type ReplyContent } from '../../../core/replication/replies.ts'
 import type { KeyChange } from '../../../core/state/keys.ts'
@@ -102,7 +103,7 @@ export class WriteQueue {
    * leave the node's admission limits to the other partitions.
    */
   get isDelayed(): boolean {
-    return this.#long !== undefined || (this.#replica.mayServe && !this.#replica.isReadable)
+    return this.#long !== undefined || (this.#replica.mayServe && !this.#replica.tryRead())
   }
 
   submit({ id, program, responder, waits, since, isLocal, timeoutMs }: WriteRequest): void {
@@ -162,6 +163,11 @@ export class WriteQueue {
     this.#blocked.tick(now)
   }
 
+  /** Call before dropping the queue. */
+  close(): void {
+    this.#long?.close()
+  }
+
   /** Keeps the requests behind a long write, or behind its chunks, from timing out. */
   #answerBehind(now: number): void {
     for (const request of this.#queue.splice(0)) {
@@ -209,21 +215,26 @@ export class WriteQueue {
 
   #runBatch(lastNumber: number): void {
     if (this.#deps.host.isStopped) return
-    if (!this.#replica.mayServe) this.#redirectAll()
-    else if (this.#waitsForChunks()) return
-    else if (this.#queue[0]?.isSlow ? this.#startLong() : this.#propose(this.#evaluate(lastNumber)))
-      return
+    const view = this.#replica.tryRead()
+    if (!this.#replica.mayServe || !this.#replica.hasState) this.#redirectAll()
+    else if (view === undefined) return this.#awaitView()
+    else if (this.#start(view, lastNumber)) return
     this.#endBatch()
   }
 
-  #waitsForChunks(): boolean {
+  /** Returns false if there is nothing to evaluate or to log. */
+  #start(view: ReadView, lastNumber: number): boolean {
+    if (this.#queue[0]?.isSlow) return this.#startLong(view)
+    return this.#propose(this.#evaluate(view, lastNumber))
+  }
+
+  #awaitView(): void {
     const resume = (): void => this.#endBatch()
-    const responder = { respond: resume, isExpired: () => false }
-    return this.#replica.chunkWaits.holds({ responder, resume })
+    this.#replica.awaitView({ responder: { respond: resume, isExpired: () => false }, resume })
   }
 
   #endBatch(): void {
-    if (this.#long !== undefined) this.#replica.expiryPause.end()
+    this.#long?.close()
     this.#long = undefined
     this.#isBusy = false
     this.#schedule()
@@ -257,10 +268,10 @@ export class WriteQueue {
     }
   }
 
-  #evaluate(lastNumber: number): OpenBatch {
+  #evaluate(view: ReadView, lastNumber: number): OpenBatch {
     this.#updateLayout()
     const { placements } = this.#layout
-    const source = new LocalRows(this.#replica, false)
+    const source = new LocalRows(this.#replica, view, false)
     const { inlineUnitsMax } = this.#deps
     const options = {
       source,
@@ -331,7 +342,7 @@ export class WriteQueue {
   }
 
   /** Returns false if the request need not run. */
-  #startLong(): boolean {
+  #startLong(view: ReadView): boolean {
     this.#updateLayout()
     const request = this.#queue.shift() as Queued
     if (!this.#mustRun(request, this.#deps.clock.monotonic())) return false
@@ -340,11 +351,10 @@ export class WriteQueue {
       replica: this.#replica,
       layout: this.#layout,
       times: this.#times,
-      pause: this.#replica.expiryPause,
       postponeOthers: () => this.#postponeOthers(),
       onEnded: (end: LongWriteEnd) => this.#onLongEnded(end)
     }
-    this.#long = new LongWrite(this.#deps, owner, request)
+    this.#long = new LongWrite(this.#deps, owner, view, request)
     return true
   }
 

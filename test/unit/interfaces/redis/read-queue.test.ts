@@ -6,7 +6,7 @@ test('reads that arrive during a round share the next one, also after a failure'
   const rounds: { responder: Responder; run: () => void }[] = []
   const events: string[] = []
   const queue = new ReadQueue(
-    { confirm: (responder, run) => void rounds.push({ responder, run }) },
+    { read: (_, responder, run) => void rounds.push({ responder, run: run as () => void }) },
     { soon: (run) => run() }
   )
   const add = (name: string): void => {

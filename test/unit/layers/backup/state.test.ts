@@ -130,13 +130,17 @@ test('the pages of an abandoned restore are swept, and their key is then refused
 
 test('backups that never confirm leave most of the time to writes', () => {
   let [now, deferred, resumed] = [0, 0, 0]
-  const pause = new WritePause(() => now, new HeldRequests(1, () => now))
+  const held = new HeldRequests(1, () => now)
+  const pause = new WritePause(() => now, held)
   const responder = { respond: () => {}, isExpired: () => false }
   const command = decodeCommand(leaderCommand(put('key', 'value')))
   const write = { bytes: utf8(''), command, responder, submit: () => resumed++ }
   for (; now < 100_000; now += 100) {
     pause.onProposed(step('begin', `${now}`))
-    if (pause.defers(write)) deferred++
+    if (pause.stops(command.operation)) {
+      held.hold({ type: 'backup' }, write)
+      deferred++
+    }
     expect(deferred - resumed).toBeLessThanOrEqual(30)
   }
   expect(deferred).toBeGreaterThan(30)

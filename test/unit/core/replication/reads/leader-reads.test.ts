@@ -17,17 +17,10 @@ test('a former leader rejects the read of an expired key', () => {
   const replica = {
     isLeader: true,
     notLeader: () => rejected('not_leader', 'not the leader'),
-    commitTime: () => void timeCommits++,
+    writes: { commitTime: () => void timeCommits++ },
     clock: { now: () => 1_000 },
-    expiryPause: { covers: () => false },
-    state: {
-      time: 1_000,
-      chunks: {},
-      applied: { index: 7, term: 1 },
-      read: () => undefined,
-      absentSince: () => 0,
-      transactions: { intentOn: () => ({}), holderOf: () => undefined }
-    },
+    tryRead: () => ({ applied: 7, get: () => ({ type: 'intent' }), absentSince: () => 0 }),
+    state: { time: 1_000, transactions: { holderOf: () => undefined } },
     intentWaits: {
       read: (_conflict: unknown, _responder: unknown, { answer }: { answer: Answer }) => {
         deliver = answer

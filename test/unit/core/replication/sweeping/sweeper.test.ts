@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import { compareBytes, utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { decodeCommand } from '../../../../../src/base/protocol/command.ts'
+import { type ReadView } from '../../../../../src/core/replication/reads/read-view.ts'
 import type { Replica } from '../../../../../src/core/replication/replica.ts'
 import type { ReplicaHost } from '../../../../../src/core/replication/replica-host.ts'
 import type { Responder } from '../../../../../src/core/replication/replies.ts'
 import { EXPIRED_KEYS } from '../../../../../src/core/replication/sweeping/expired-keys.ts'
 import { Sweeper } from '../../../../../src/core/replication/sweeping/sweeper.ts'
 import { expiryKey } from '../../../../../src/core/state/row-keys.ts'
-import type { WriteBackCache } from '../../../../../src/core/storage/cache/write-back-cache.ts'
 
 const NOW = 1_000
 
@@ -31,41 +31,31 @@ class Group {
     const replica = {
       group: 1,
       mayServe: true,
-      isReadable: true,
-      expiryPause: {},
+      tryRead: () => view,
+      expiryPause: { stops: () => false },
+      writePause: { stops: () => false },
       raft: { committedInTerm: true },
       clock: { peek: () => NOW },
       state: {
+        chunks: {},
         expiries: { soonest: 0, schedule: expectIn },
         transactions: { holderOf: (key: Uint8Array) => isHeld(utf8Text(key) ?? '') || undefined }
       },
-      mutate: (bytes: Uint8Array, responder: Responder) => this.#sweep(bytes, responder)
+      propose: (bytes: Uint8Array, responder: Responder) => this.#sweep(bytes, responder)
     } as unknown as Replica
     const host = {
       clock: { monotonic: () => this.#now },
       replicas: () => [replica],
       clusterVersion: () => 3
     }
-    const cache = {
-      readRange: (
-        _: number,
-        { range, limit }: Parameters<WriteBackCache['readRange']>[1],
-        done: unknown
-      ) => {
+    const view: Pick<ReadView, 'range'> = {
+      range: ({ range, limit }, done) => {
         const found = this.#rows.filter((row) => compareBytes(row, range.gte) >= 0)
-        const entries = found.slice(0, limit).map((row) => [row, new Uint8Array(0)])
-        const onRange = done as (fault: undefined, page: object) => void
-        onRange(undefined, { entries, next: found[limit] })
+        const entries = found.slice(0, limit).map((row) => [row, new Uint8Array(0)] as const)
+        done({ entries, next: found[limit] })
       }
     }
-    const fail = (fault: Error): never => {
-      throw fault
-    }
-    this.#sweeper = new Sweeper(EXPIRED_KEYS, {
-      host: host as unknown as ReplicaHost,
-      cache: cache as unknown as WriteBackCache,
-      onFault: fail
-    })
+    this.#sweeper = new Sweeper(EXPIRED_KEYS, host as unknown as ReplicaHost)
   }
 
   tick(times: number): void {

@@ -65,7 +65,7 @@ class Fixture {
           return self.clusterVersion
         },
         notLeader: () => rejected('not_leader', ''),
-        mutate: (bytes, responder) => {
+        propose: (bytes, responder) => {
           const { operation } = decodeCommand(bytes)
           this.proposed.push(operation)
           if (this.isStalled) return

@@ -1,10 +1,6 @@
-import { probe } from '../../../base/platform/code-probe.ts'
-import { runsBesideChunks } from '../../state/redis/chunked-write.ts'
 import type { LogView, ReplicaView } from '../replica-view.ts'
 import { leaderCommand } from '../replies.ts'
-import type { HeldRequest } from '../writes/held-requests.ts'
 import type { LargeWrites } from '../writes/large-writes.ts'
-import type { Write } from '../writes/write.ts'
 
 const CHUNKS_IN_FLIGHT_MAX = 8
 
@@ -13,33 +9,16 @@ interface ChunkReplica extends ReplicaView {
 }
 
 /**
- * Drives a chunked write at the leader, and holds the partition's requests until it is complete.
+ * Drives a chunked write at the leader, and then releases the requests that waited for it.
  * One chunk is in flight at a time, so the log's other commands wait for one at most. Where commits
  * are slow, as between regions, an entry has a few.
  */
-export class ChunkWaits {
+export class ChunkDriver {
   readonly #replica: ChunkReplica
   #inFlight = 0
 
   constructor(replica: ChunkReplica) {
     this.#replica = replica
-  }
-
-  /** Returns true if the write is held. */
-  defers(write: Write): boolean {
-    return !runsBesideChunks(write.command.operation) && this.holds(write)
-  }
-
-  /** Returns true if the request is held or, on a replica that does not lead, has been rejected. */
-  holds(request: HeldRequest): boolean {
-    const replica = this.#replica
-    if (replica.state.chunks.pending === undefined) return false
-    probe('replication: a request waits for the chunks of a large write')
-    if (replica.isLeader) {
-      replica.held.hold('chunks', '', undefined, request)
-      request.responder.park?.()
-    } else request.responder.respond(replica.notLeader())
-    return true
   }
 
   /** Call at each tick, and after entries are applied. */
@@ -59,6 +38,6 @@ export class ChunkWaits {
       this.#inFlight--
     }
     for (let i = 0; i < count; i++)
-      replica.mutate(leaderCommand({ type: 'apply-chunk' }), { respond, isExpired: () => false })
+      replica.propose(leaderCommand({ type: 'apply-chunk' }), { respond, isExpired: () => false })
   }
 }

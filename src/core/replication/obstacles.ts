@@ -1,0 +1,88 @@
+import type { Operation } from '../../base/protocol/command.ts'
+import type { AnchoredTransaction, Work } from '../../base/protocol/transaction.ts'
+import { runsBesideChunks } from '../state/redis/chunked-write.ts'
+import type { StateMachine } from '../state/state-machine.ts'
+import type { Responder } from './replies.ts'
+import type { HeldSet } from './writes/claims.ts'
+
+/**
+ * What keeps a request out of a partition for a while. Each path reacts in its own way, in a
+ * `switch` over all types. test/simulation/requests/obstacles.test.ts has the table of reactions.
+ */
+export type Obstacle =
+  /** A large write is being applied in chunks. */
+  | { readonly type: 'chunks' }
+  /** A long write has paused the expiry of keys, because it may renew them. */
+  | { readonly type: 'expiry' }
+  /** A backup has paused the writes, to find one moment in all partitions. */
+  | { readonly type: 'backup' }
+  /** An older transaction has locked a key in the leader's memory. */
+  | { readonly type: 'lock-set'; readonly set: HeldSet }
+  /** A prepared transaction holds a key or a lock. */
+  | { readonly type: 'intent'; readonly ref: AnchoredTransaction }
+  /** A transaction of an older client has locked a key through the log. */
+  | { readonly type: 'logged-lock'; readonly key: Uint8Array }
+
+export const CHUNKS = { type: 'chunks' } as const
+export const EXPIRY = { type: 'expiry' } as const
+const BACKUP = { type: 'backup' } as const
+
+/** What a writer is about to do in one partition. */
+export interface Access {
+  /** The operation to propose. A Redis command that is still being evaluated has none. */
+  readonly operation?: Operation
+  /** The keys that it checks and writes here. */
+  readonly work?: Work | undefined
+  /** Identifies a write that has waited before, and so keeps its place among the lock sets. */
+  readonly responder?: Responder
+}
+
+/** The members of Replica that can stand in the way of a write. */
+export interface ObstacleSources {
+  readonly state: StateMachine
+  readonly expiryPause: { stops(operation: Operation): boolean }
+  readonly writePause: { stops(operation: Operation): boolean }
+  readonly lockSets: { blockerOf(work: Work, responder?: Responder): HeldSet | undefined }
+}
+
+/**
+ * The first obstacle to a write, in the order of `Obstacle`. A caller that goes on despite one
+ * passes those after it as well.
+ */
+export function obstacleOf(replica: ObstacleSources, access: Access): Obstacle | undefined {
+  const { state, expiryPause, writePause, lockSets } = replica
+  const { operation, work, responder } = access
+  if (state.chunks.pending && !(operation && runsBesideChunks(operation))) return CHUNKS
+  if (operation && expiryPause.stops(operation)) return EXPIRY
+  if (operation && writePause.stops(operation)) return BACKUP
+  const set = work && lockSets.blockerOf(work, responder)
+  if (set !== undefined) return { type: 'lock-set', set }
+  if (!state.transactions.holdsAny) return undefined
+  const ref = awaitedTransaction(state, access)
+  if (ref !== undefined) return { type: 'intent', ref }
+  const key = work && keyWithLoggedLock(state, work)
+  return key && { type: 'logged-lock', key }
+}
+
+/**
+ * A transaction over several partitions never waits for another, because the two could deadlock.
+ * The state machine aborts it instead.
+ */
+function awaitedTransaction(
+  { transactions }: StateMachine,
+  { operation, work }: Access
+): AnchoredTransaction | undefined {
+  if (operation?.type === 'release') return transactions.blockerOfLock(operation)
+  if (work === undefined || (operation && spansPartitions(operation))) return undefined
+  return transactions.blockerOfWork(work)
+}
+
+const spansPartitions = (operation: Operation): boolean =>
+  'work' in operation || (operation.type === 'transact' && operation.parts.length > 1)
+
+function keyWithLoggedLock({ locks }: StateMachine, work: Work): Uint8Array | undefined {
+  if (!locks.hasLoggedLocks) return undefined
+  for (const item of [...work.writes, ...work.checks])
+    if ('key' in item && locks.pessimisticLockOn(item.key) !== undefined) return item.key
+  return undefined
+}

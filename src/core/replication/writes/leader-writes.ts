@@ -1,0 +1,268 @@
+import { unreachable } from '../../../base/platform/assert.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import { type Command, encodeCommand, type Operation } from '../../../base/protocol/command.ts'
+import { DECIDE_SINCE } from '../../../base/protocol/formats.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { partsOf, singleWriteOf } from '../../../base/protocol/operations.ts'
+import type { Part } from '../../../base/protocol/transaction.ts'
+import type { ApplyResult } from '../../state/state-machine.ts'
+import type { Blocker } from '../../state/transactions.ts'
+import type { WritePause } from '../backup/write-pause.ts'
+import type { Proposal, Proposer } from '../log/proposals.ts'
+import { type Access, type ObstacleSources, obstacleOf } from '../obstacles.ts'
+import type { LogView, ReplicaView } from '../replica-view.ts'
+import {
+  commandReply,
+  lookupResult,
+  type ReplyContent,
+  type Responder,
+  rejected,
+  resultReply,
+  type Transact
+} from '../replies.ts'
+import type { HeldSet } from './claims.ts'
+import { type DiskSpace, diskSpaceRejection } from './disk-space.ts'
+import type { IntentWaits } from './intent-waits.ts'
+import type { LockSets } from './lock-sets.ts'
+import type { LockWaits } from './lock-waits.ts'
+import type { Write } from './write.ts'
+
+/** The members of LogReplica that take a partition's writes. */
+export interface WrittenLog extends LogView {
+  get(group: GroupId): WrittenReplica | undefined
+  /** Adds a write to the next entry, or without one only asks for the entry's time. */
+  add(proposer: Proposer, responder: Responder, write?: Write): Proposal
+}
+
+interface WrittenReplica extends ReplicaView, ObstacleSources {
+  readonly log: WrittenLog
+  readonly clusterVersion: number
+  readonly writes: LeaderWrites
+  readonly intentWaits: IntentWaits
+  readonly lockWaits: LockWaits
+  readonly lockSets: LockSets
+  readonly writePause: WritePause
+}
+
+export interface WriteDeps {
+  readonly diskSpace: DiskSpace
+  /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
+  checkOperation(operation: Operation): string | undefined
+}
+
+/** Decides when a command of one partition may be proposed. The log does the rest. */
+export class LeaderWrites implements Proposer {
+  readonly group: GroupId
+  readonly #replica: WrittenReplica
+  readonly #deps: WriteDeps
+  #last: Proposal | undefined
+
+  constructor(replica: WrittenReplica, deps: WriteDeps) {
+    this.group = replica.group
+    this.#replica = replica
+    this.#deps = deps
+  }
+
+  /** The last proposal with a command of this partition other than a RESOLVE. */
+  get last(): Proposal | undefined {
+    return this.#last
+  }
+
+  readonly submit = (write: Write): void => {
+    if (this.admits(write)) this.#propose(write)
+  }
+
+  /** Whether the write may be proposed now. Otherwise it has been answered or is held. */
+  admits(write: Write): boolean {
+    const replica = this.#replica
+    if (!replica.mayServe) {
+      write.responder.respond(replica.notLeader())
+      return false
+    }
+    if (replica.clusterVersion >= DECIDE_SINCE && replica.intentWaits.defers(write)) return false
+    const reply = this.#replyWithoutEntry(write.command)
+    if (reply === undefined) return this.#passes(write)
+    write.responder.respond(reply)
+    return false
+  }
+
+  /**
+   * Proposes an admitted transaction as a single command, if its partitions share this log. Returns
+   * false if it needs two phases. Like a step of two-phase commit, it aborts instead of waiting for
+   * a lock set in another partition.
+   */
+  commitsInOneEntry({ operation }: Transact, write: Write): boolean {
+    const { log } = this.#replica
+    const { responder } = write
+    const { parts } = operation
+    if (parts.length < 2 || !log.states.canCommit(this.group, parts)) return false
+    const participants = parts.map(({ group }) => log.get(group) as WrittenReplica)
+    let needsTwoPhases = false
+    let mustAbort = false
+    for (const [i, participant] of participants.entries()) {
+      const obstacle = obstacleOf(participant, { operation, work: parts[i], responder })
+      switch (obstacle?.type) {
+        case 'chunks':
+        case 'expiry':
+          participant.held.hold(obstacle, write)
+          return true
+        // The participant needs a command of its own, to wait or to pass the lock on.
+        case 'backup':
+        case 'logged-lock':
+          needsTwoPhases = true
+          break
+        case 'lock-set':
+        case 'intent':
+          mustAbort = true
+          break
+        case undefined:
+          break
+        default:
+          unreachable(obstacle)
+      }
+    }
+    if (needsTwoPhases) return false
+    if (mustAbort) {
+      probe('replication: a lock set aborts a transaction within a log')
+      this.#decline(write)
+    } else this.#proposeInAll(participants, parts, write)
+    return true
+  }
+
+  /** Replies `ok` once an entry with the current time has been applied to this partition. */
+  commitTime(responder: Responder): void {
+    this.#replica.log.add(this, responder)
+  }
+
+  onResult(result: ApplyResult, responder: Responder, write: Write | undefined): void {
+    if (result.type === 'result') write?.onResult?.(result.result)
+    if (result.type !== 'blocked' && result.type !== 'skipped')
+      responder.respond(commandReply(this.#replica.state.applied.index, result))
+    else if (write === undefined) responder.respond(this.#replica.notLeader())
+    else if (result.type === 'blocked') this.#waitFor(result.by, write)
+    else write.submit({ ...write, wasSkipped: true })
+  }
+
+  /** Returns the stored result of a retry, or the rejection of a command that must not run now. */
+  #replyWithoutEntry(command: Command): ReplyContent | undefined {
+    const { state, log, intentWaits } = this.#replica
+    const storedResult = lookupResult(state, command)
+    if (storedResult !== undefined) {
+      probe('replication: a retry is answered from the session')
+      return commandReply(state.applied.index, storedResult)
+    }
+    const problem = this.#deps.checkOperation(command.operation)
+    if (problem !== undefined) return rejected('too_few_nodes', problem)
+    const { diskSpace } = this.#deps
+    const noSpace = diskSpace.isLow
+      ? diskSpaceRejection(log, command.operation, diskSpace)
+      : undefined
+    return noSpace ?? intentWaits.rejectionOf(command.operation)
+  }
+
+  /** Returns false if the write waits for an obstacle, or has been aborted by one. */
+  #passes(write: Write): boolean {
+    const { held, intentWaits, lockWaits } = this.#replica
+    const obstacle = obstacleOf(this.#replica, accessOf(write))
+    switch (obstacle?.type) {
+      case undefined:
+        return true
+      case 'chunks':
+      case 'expiry':
+      case 'backup':
+        held.hold(obstacle, write)
+        return false
+      case 'lock-set':
+        return this.#passesLockSet(obstacle.set, write)
+      case 'intent':
+        if (intentWaits.canFollow(obstacle.ref, write.responder)) return true
+        intentWaits.waitToWrite(obstacle.ref, write)
+        return false
+      case 'logged-lock':
+        // A transaction may be the holder. If it is not, the state machine aborts it.
+        if (singleWriteOf(write.command.operation) === undefined) return true
+        lockWaits.waitForUnlock(obstacle.key, write)
+        return false
+      default:
+        return unreachable(obstacle)
+    }
+  }
+
+  /** A write waits. A step of two-phase commit aborts, because it holds keys in other groups. */
+  #passesLockSet(set: HeldSet, write: Write): boolean {
+    const { state, lockSets } = this.#replica
+    const { command, responder } = write
+    const { type } = command.operation
+    // A CREATE directly follows its `transact`, which was checked.
+    if (type === 'create') return true
+    if (type !== 'prepare' && type !== 'decide') {
+      lockSets.waitFor(set, write)
+      return false
+    }
+    const isPreparedAlready = state.transactions.part(command) !== undefined
+    if (isPreparedAlready) return true
+    probe('replication: a lock set aborts a transaction')
+    // A participant may always vote no, but only the anchor's log can decide.
+    if (type === 'decide') this.#decline(write)
+    else responder.respond(resultReply(state.applied.index, { type: 'aborted', why: 'guarded' }))
+    return false
+  }
+
+  #decline({ command, responder }: Write): void {
+    const operation = { type: 'decline', why: 'guarded' } as const
+    this.#replica.propose(encodeCommand({ ...command, operation }), responder)
+  }
+
+  #propose(write: Write): void {
+    const { log, writePause, lockWaits, lockSets } = this.#replica
+    const { command } = write
+    const proposal = log.add(this, write.responder, write)
+    if (command.operation.type !== 'resolve') this.#last = proposal
+    writePause.onProposed(command.operation)
+    for (const unblocked of lockWaits.takeUnblocked(command)) this.#proposeUnblocked(unblocked)
+    lockSets.onProposed(command)
+  }
+
+  /** Proposes a write directly behind the command that releases its logged lock. */
+  #proposeUnblocked(write: Write): void {
+    const { log, held, lockSets } = this.#replica
+    const obstacle = obstacleOf(this.#replica, accessOf(write))
+    switch (obstacle?.type) {
+      case 'chunks':
+      case 'expiry':
+      case 'backup':
+        return held.hold(obstacle, write)
+      case 'lock-set':
+        return lockSets.waitFor(obstacle.set, write)
+      // The applied state still has the lock, and perhaps the intent of its holder.
+      case 'intent':
+      case 'logged-lock':
+      case undefined:
+        this.#last = log.add(this, write.responder, write)
+        return
+      default:
+        unreachable(obstacle)
+    }
+  }
+
+  #proposeInAll(
+    participants: readonly WrittenReplica[],
+    parts: readonly Part[],
+    write: Write
+  ): void {
+    for (const { intentWaits } of participants) intentWaits.onWrite()
+    const proposal = this.#replica.log.add(this, write.responder, write)
+    for (const { writes } of participants) writes.#last = proposal
+    for (const [i, { lockSets }] of participants.entries()) lockSets.onCommit(parts[i] as Part)
+  }
+
+  /** Holds a write that the state machine has found blocked. */
+  #waitFor(blocker: Blocker, write: Write): void {
+    if ('lockedKey' in blocker) this.#replica.lockWaits.waitForUnlock(blocker.lockedKey, write)
+    else this.#replica.intentWaits.waitToWrite(blocker, write)
+  }
+}
+
+function accessOf({ command: { operation }, responder }: Write): Access {
+  return { operation, work: partsOf(operation)[0], responder }
+}
