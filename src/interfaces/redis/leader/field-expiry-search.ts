@@ -40,7 +40,7 @@ export class FieldExpirySearch {
     for (const replica of this.#deps.host.replicas()) {
       if (this.#isRunning) return
       if (!replica.mayServe || !replica.tryRead()) continue
-      const term = replica.raft.currentTerm
+      const term = replica.term
       const latest = this.#searches.get(replica)
       if (latest?.term === term && replica.clock.peek() < latest.repeatAt) continue
       this.#searches.set(replica, { term, repeatAt: Infinity })

@@ -43,7 +43,7 @@ export class LongWriteRows implements AsyncRows {
     this.#replica = replica
     this.#layout = layout
     this.#rows = new LocalRows(replica, view, false)
-    this.#term = replica.raft.currentTerm
+    this.#term = replica.term
     this.#flushes = replica.state.databases.flushCount
     this.time = this.#rows.time
     this.applied = this.#rows.applied
@@ -51,11 +51,11 @@ export class LongWriteRows implements AsyncRows {
 
   /** Changes are reported only while the replica leads. */
   get hasChanged(): boolean {
-    const { isLeader, raft, state } = this.#replica
+    const { isLeader, term, state } = this.#replica
     const wasFlushed = state.databases.flushCount !== this.#flushes
     this.#hasChanged ||= this.#replica.tryRead() === undefined
     if ((this.#pause.since ?? state.time) >= this.#firstExpiryAt) return true
-    return this.#hasChanged || wasFlushed || !isLeader || raft.currentTerm !== this.#term
+    return this.#hasChanged || wasFlushed || !isLeader || term !== this.#term
   }
 
   onChange(change: KeyChange): void {

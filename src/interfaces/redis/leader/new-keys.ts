@@ -44,7 +44,7 @@ export class NewKeys {
     if (floor === undefined) return
     let written = this.#of(replica, section)
     if (written === undefined) {
-      written = { floor, term: replica.raft.currentTerm, keys: new Set(), bytes: 0 }
+      written = { floor, term: replica.term, keys: new Set(), bytes: 0 }
       this.#written.set(replica, (this.#written.get(replica) ?? new Map()).set(section, written))
     }
     const { keys } = written
@@ -71,9 +71,7 @@ export class NewKeys {
   #of(replica: Replica, section: Section): Written | undefined {
     const written = this.#written.get(replica)?.get(section)
     const floor = replica.state.databases.flushed.floors.get(section)
-    return written?.term === replica.raft.currentTerm && written.floor === floor
-      ? written
-      : undefined
+    return written?.term === replica.term && written.floor === floor ? written : undefined
   }
 
   /** All keys under the prefix with which `start` begins, if they are known. */
