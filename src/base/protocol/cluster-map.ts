@@ -1,6 +1,6 @@
 import { assert } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
-import type { ClusterId, GroupId, NodeId, ReplicaId, StoreId } from './ids.ts'
+import type { ClusterId, GroupId, LogId, NodeId, ReplicaId, StoreId } from './ids.ts'
 import type { SETTING_BOUNDS } from './limits.ts'
 import { asHexId } from './msgpack.ts'
 import { readWeight, readZones, writeWeight, writeZones } from './preferences.ts'
@@ -69,7 +69,7 @@ export interface Placement {
   /** The first voters of the partition's own log, if a split has created it. */
   readonly initialMembers?: readonly Member[] | undefined
   /** Set if the partition is a guest in the log of this group, whose members it then repeats. */
-  readonly log?: GroupId | undefined
+  readonly log?: LogId | undefined
   /** Set while the partition's own log is being split from `log`, or merged into `log`. */
   readonly change?: PendingLogChange | undefined
   /** The data of the partition's own log, in units of which LOG_SIZE_MAX cause a split. */
@@ -78,7 +78,7 @@ export interface Placement {
 
 export interface PendingLogChange {
   readonly type: 'split' | 'merge'
-  readonly log: GroupId
+  readonly log: LogId
   /** The epoch of the map that began the change. */
   readonly epoch: number
 }

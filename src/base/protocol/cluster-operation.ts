@@ -2,7 +2,7 @@ import { unreachable } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { GROUPS_MAX, ID_BYTES_MAX, MEMBERS_MAX, type SettingName } from './cluster-map.ts'
 import { type ClusterView, decodeClusterView, encodeClusterView } from './cluster-view.ts'
-import type { GroupId, NodeId } from './ids.ts'
+import type { GroupId, LogId, NodeId } from './ids.ts'
 import { readGroups, writeGroups } from './log-change.ts'
 import type { Codec } from './operation-codec.ts'
 import { readWeight, readZones, writeWeight, writeZones } from './preferences.ts'
@@ -33,12 +33,12 @@ export type OperatorChange =
 
 /** Creates a log for each of `parts`, with partitions of `log`. The first partition hosts it. */
 export interface Split {
-  readonly log: GroupId
+  readonly log: LogId
   readonly parts: readonly (readonly GroupId[])[]
 }
 
 export interface Merge {
-  readonly log: GroupId
+  readonly log: LogId
   readonly into: GroupId
 }
 
@@ -62,10 +62,10 @@ export type LogReport =
   | {
       readonly type: 'end-log-changes'
       readonly epoch: number
-      readonly logs: readonly GroupId[]
+      readonly logs: readonly LogId[]
       readonly isMerged: boolean
     }
-  | { readonly type: 'log-size'; readonly log: GroupId; readonly size: number }
+  | { readonly type: 'log-size'; readonly log: LogId; readonly size: number }
 
 export type ClusterChange = OperatorChange | PlacementChange | LogReport
 

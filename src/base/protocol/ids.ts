@@ -7,8 +7,10 @@ export type NodeId = string
 export type StoreId = string
 /** 32 hex digits, generated when the cluster is formed. */
 export type ClusterId = string
-/** A Raft group: 0 is the system group, p + 1 is partition p. */
+/** A replicated state machine: 0 is the system group, p + 1 is partition p. */
 export type GroupId = number
+/** A Raft log, which several groups may share. It has the id of one of them, its host. */
+export type LogId = GroupId
 /** Allocated by the system group and never reused. */
 export type ReplicaId = number
 /** The scope of command sequence numbers: 32 random hex digits, chosen by the client. */

@@ -1,7 +1,7 @@
 import { type ByteReader, type ByteWriter, Malformed } from './bytes.ts'
 import type { Member } from './cluster-map.ts'
 import { checkMembers, GROUPS_MAX, ID_BYTES_MAX, MEMBERS_MAX } from './cluster-map.ts'
-import type { GroupId, NodeId } from './ids.ts'
+import type { GroupId, LogId, NodeId } from './ids.ts'
 import type { Codec } from './operation-codec.ts'
 
 /** A log that a split creates. Its id is that of its first partition, which hosts it. */
@@ -18,11 +18,11 @@ export interface NewLog {
 export type LogChange = { readonly epoch: number } & (
   | { readonly step: 'split'; readonly logs: readonly NewLog[] }
   /** In the source of a merge: stops writing its partitions, for `target` to adopt them. */
-  | { readonly step: 'release'; readonly target: GroupId }
+  | { readonly step: 'release'; readonly target: LogId }
   /** In the target: `node` has flushed the release. The last member's offer adopts the source. */
-  | { readonly step: 'offer'; readonly source: GroupId; readonly node: NodeId }
+  | { readonly step: 'offer'; readonly source: LogId; readonly node: NodeId }
   /** In the target: makes sure that `source` is never adopted, unless it already is. */
-  | { readonly step: 'refuse'; readonly source: GroupId }
+  | { readonly step: 'refuse'; readonly source: LogId }
   /** In the source, after the target has refused it. */
   | { readonly step: 'resume' }
 )

@@ -1,6 +1,6 @@
 import type { ClusterMap, Placement } from './cluster-map.ts'
 import { SHARED_LOGS_SINCE } from './formats.ts'
-import type { GroupId, NodeId } from './ids.ts'
+import type { GroupId, LogId, NodeId } from './ids.ts'
 
 /** A log whose `size` in the cluster map reaches this value is split. */
 export const LOG_SIZE_MAX = 1_000
@@ -13,7 +13,7 @@ export function logsWanted({ settings, clusterVersion }: ClusterMap): number {
 }
 
 /** The id of the log that holds the partition. */
-export const logOf = ({ group, log }: Placement): GroupId => log ?? group
+export const logOf = ({ group, log }: Placement): LogId => log ?? group
 
 export function placementOf({ placements }: ClusterMap, group: GroupId): Placement | undefined {
   const found = placements[group]
@@ -21,7 +21,7 @@ export function placementOf({ placements }: ClusterMap, group: GroupId): Placeme
 }
 
 /** The groups in each log, with the host first. */
-export function groupsByLog({ placements }: ClusterMap): ReadonlyMap<GroupId, readonly GroupId[]> {
+export function groupsByLog({ placements }: ClusterMap): ReadonlyMap<LogId, readonly GroupId[]> {
   const logs = new Map<GroupId, GroupId[]>()
   for (const { group, log } of placements) if (log === undefined) logs.set(group, [group])
   for (const { group, log } of placements) if (log !== undefined) logs.get(log)?.push(group)
@@ -29,7 +29,7 @@ export function groupsByLog({ placements }: ClusterMap): ReadonlyMap<GroupId, re
 }
 
 /** The logs that take part in a split or a merge. */
-export function changingLogs({ placements }: ClusterMap): ReadonlySet<GroupId> {
+export function changingLogs({ placements }: ClusterMap): ReadonlySet<LogId> {
   return new Set(placements.flatMap(({ group, change }) => (change ? [group, change.log] : [])))
 }
 

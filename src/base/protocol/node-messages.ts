@@ -2,7 +2,7 @@ import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { ADDRESSES_MAX, checkMembers, MEMBERS_MAX, type Member } from './cluster-map.ts'
 import type { GroupMove } from './cluster-view.ts'
 import { encodeFrame, FRAME } from './frame.ts'
-import type { GroupId, NodeId, ReplicaId } from './ids.ts'
+import type { GroupId, LogId, NodeId, ReplicaId } from './ids.ts'
 import { DISK_LEVELS, type DiskLevel, LOG_NUMBER_MAX } from './limits.ts'
 import { asArray, asBoolean, asChoice, asInteger, asPeerId, asText, asTuple } from './msgpack.ts'
 
@@ -19,7 +19,7 @@ export const STATUS_MOVES_MAX = 32
 
 /** Asks replica `to` to confirm that `from` is still its leader in `term` (ReadIndex). */
 export interface ConfirmGroup {
-  readonly group: GroupId
+  readonly group: LogId
   readonly from: ReplicaId
   readonly to: ReplicaId
   readonly term: number
@@ -59,7 +59,7 @@ export function decodeConfirm(head: Head): Confirm {
 interface ConfirmReply {
   readonly nonce: number
   readonly round: number
-  readonly failed: readonly GroupId[]
+  readonly failed: readonly LogId[]
 }
 
 export function encodeConfirmReply({ nonce, round, failed }: ConfirmReply): Parts {

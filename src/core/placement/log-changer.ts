@@ -2,7 +2,7 @@ import { probe } from '../../base/platform/code-probe.ts'
 import type { ClusterMap, PendingLogChange, Placement } from '../../base/protocol/cluster-map.ts'
 import type { LogReport } from '../../base/protocol/cluster-operation.ts'
 import type { Operation } from '../../base/protocol/command.ts'
-import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import type { LogId, NodeId } from '../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { LogChange } from '../../base/protocol/log-change.ts'
 import { groupsByLog } from '../../base/protocol/log-placement.ts'
@@ -21,7 +21,7 @@ export interface LogChangerDeps {
   readonly host: ReplicaHost
   readonly flusher: Pick<Flusher, 'durableIndex'>
   /** Sends a command to the leader of `group`. `done` gets its result, if it has one. */
-  readonly send: (group: GroupId, operation: Operation, done: (result?: Result) => void) => void
+  readonly send: (group: LogId, operation: Operation, done: (result?: Result) => void) => void
 }
 
 /** What this node has done about one release. */
@@ -131,7 +131,7 @@ export class LogChanger {
 
   #change(
     log: LogReplica,
-    to: GroupId,
+    to: LogId,
     change: LogChange,
     onResult?: (result?: Result) => void
   ): void {

@@ -1,7 +1,7 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import type { ClusterMap, Member, Placement } from '../../base/protocol/cluster-map.ts'
 import { JOINT_CONSENSUS_SINCE, REPAIR_IN_PLACE_SINCE } from '../../base/protocol/formats.ts'
-import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
+import type { LogId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import { placementOf } from '../../base/protocol/log-placement.ts'
 import { encodeConfiguration } from '../raft/codec.ts'
 import { voterSetsOf, votersOf } from '../raft/configuration.ts'
@@ -20,7 +20,7 @@ type NodeTest = (node: NodeId) => boolean
 
 interface ChangerDeps extends Pick<GroupStatus, 'isWorking' | 'isVerified'> {
   readonly host: ReplicaHost
-  readonly isDamaged: (node: NodeId, group: GroupId) => boolean
+  readonly isDamaged: (node: NodeId, group: LogId) => boolean
 }
 
 /** An empty entry that the replicas on which the next step relies must store first. */
@@ -237,7 +237,7 @@ export function mayRemoveReplica(
  */
 export function mayConfirmRemoval(
   self: ReplicaId,
-  other: { readonly group: GroupId; readonly replica: ReplicaId },
+  other: { readonly group: LogId; readonly replica: ReplicaId },
   map: ClusterMap
 ): boolean {
   const firstId = placementOf(map, other.group)?.initialMembers?.[0]?.replica ?? 0

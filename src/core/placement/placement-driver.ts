@@ -3,8 +3,8 @@ import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import type { PlacementChange, PlacementTarget } from '../../base/protocol/cluster-operation.ts'
 import { REPAIR_IN_PLACE_SINCE, SHARED_LOGS_SINCE } from '../../base/protocol/formats.ts'
 import {
-  type GroupId,
   groupOfPartition,
+  type LogId,
   type NodeId,
   type ReplicaId,
   SYSTEM_GROUP
@@ -24,8 +24,8 @@ export interface ClusterHealth {
   /** Whether the node is reachable, directly or through another node, and its disk responds. */
   readonly isWorking: (node: NodeId) => boolean
   /** Whether the group has the members in `map`; undefined if it has no known leader. */
-  readonly isSettled: (group: GroupId) => boolean | undefined
-  readonly isDamaged: (node: NodeId, group: GroupId) => boolean
+  readonly isSettled: (group: LogId) => boolean | undefined
+  readonly isDamaged: (node: NodeId, group: LogId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
   /** Whether two other nodes reach each other only through this one. */
   readonly isLastRelay: (map: ClusterMap, node: NodeId) => boolean
@@ -65,13 +65,13 @@ export class PlacementDriver {
   #observedAt = 0
   #target: { readonly cacheKey: string; readonly groups: Target } | undefined
   /** The nodes that the latest move of each group added. */
-  readonly #addedNodes = new Map<GroupId, readonly NodeId[]>()
+  readonly #addedNodes = new Map<LogId, readonly NodeId[]>()
   /** By group and node: the replica id that the map had when its damage was first seen. */
   #damaged = new Map<string, { readonly replica: ReplicaId; readonly seenAt: number }>()
   #plan: { readonly map: ClusterMap; readonly plan: LogPlan } | undefined
   #sharesSince: number | undefined
   /** For each log that this driver has tried to merge: when it may try again. */
-  readonly #merges = new Map<GroupId, { readonly at: number; readonly waitMs: number }>()
+  readonly #merges = new Map<LogId, { readonly at: number; readonly waitMs: number }>()
 
   /** Called on loss of leadership, because the observations will be outdated by the next term. */
   reset(): void {
@@ -222,14 +222,14 @@ export class PlacementDriver {
       if (placementOf(map, group)?.log !== undefined) this.#merges.delete(group)
     const plan = this.#planOf(map)
     const changing = changingLogs(map)
-    const isIdle = (log: GroupId): boolean => isSettled(log) === true && !changing.has(log)
+    const isIdle = (log: LogId): boolean => isSettled(log) === true && !changing.has(log)
     const splits = plan.splits.filter(({ log }) => isIdle(log))
     const isWorking = (node: NodeId): boolean =>
       health.isWorking(node) &&
       now - (this.#unreachableAt.get(node) ?? Number.NEGATIVE_INFINITY) >= MERGE_AFTER_RETURN_MS
-    const mayMerge = (log: GroupId): boolean =>
+    const mayMerge = (log: LogId): boolean =>
       isIdle(log) && hasHealthyMembers({ ...health, isWorking }, log)
-    const isDue = (log: GroupId): boolean =>
+    const isDue = (log: LogId): boolean =>
       now >= (this.#merges.get(log)?.at ?? (this.#sharesSince ?? now) + FIRST_MERGE_MS)
     const merges = plan.merges
       .filter(({ log, into }) => isDue(log) && mayMerge(log) && mayMerge(into))
@@ -268,7 +268,7 @@ export class PlacementDriver {
 /** A merge needs an answer from every member. */
 function hasHealthyMembers(
   { map, isWorking, hasDiskSpace, isDamaged }: ClusterHealth,
-  log: GroupId
+  log: LogId
 ): boolean {
   const { members = [] } = placementOf(map, log) ?? {}
   return members.every(({ node }) => isWorking(node) && hasDiskSpace(node) && !isDamaged(node, log))

@@ -1,7 +1,7 @@
 import { unreachable } from '../../base/platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import type { Member } from '../../base/protocol/cluster-map.ts'
-import type { GroupId, ReplicaId } from '../../base/protocol/ids.ts'
+import type { LogId, ReplicaId } from '../../base/protocol/ids.ts'
 import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
 import type {
   Configuration,
@@ -51,7 +51,7 @@ const TYPES: readonly Message['type'][] = [
 type Append = Extract<Message, { type: 'append' }>
 
 export interface GroupMessage {
-  readonly group: GroupId
+  readonly group: LogId
   readonly message: Message
 }
 

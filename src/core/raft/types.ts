@@ -1,6 +1,6 @@
 import type { Random } from '../../base/platform/random.ts'
 import type { Member } from '../../base/protocol/cluster-map.ts'
-import type { GroupId, ReplicaId } from '../../base/protocol/ids.ts'
+import type { LogId, ReplicaId } from '../../base/protocol/ids.ts'
 
 export type Term = number
 export type Index = number
@@ -63,7 +63,7 @@ export interface RaftStart {
 }
 
 export interface RaftOptions {
-  readonly group: GroupId
+  readonly group: LogId
   readonly self: ReplicaId
   readonly random: Random
   /** Election timeouts are random in [electionTicks + 1, 2 * electionTicks]. */

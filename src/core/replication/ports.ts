@@ -1,5 +1,5 @@
 import { BATCH_SIZES, Histogram, RecentSpans } from '../../base/platform/metrics.ts'
-import type { GroupId } from '../../base/protocol/ids.ts'
+import type { GroupId, LogId } from '../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../base/protocol/node-messages.ts'
 import type { Entry, Message, Ready } from '../raft/types.ts'
 import type { AppliedEntry } from '../state/log-state.ts'
@@ -25,7 +25,7 @@ export interface ReplicaObserver {
   wrapResolver(resolver: IntentResolver): IntentResolver
   /** Called when `log` confirms that it still follows the leader in `request`. */
   onConfirm(log: LogView, request: ConfirmGroup): void
-  onSend(group: GroupId, message: Message): void
+  onSend(group: LogId, message: Message): void
   /** Called after each entry, before the logs that it has created are opened. */
   onExecuted(log: LogView, entry: Entry, applied: AppliedEntry): void
   /** Called after each batch of applied entries. */

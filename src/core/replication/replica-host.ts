@@ -2,7 +2,7 @@ import { assert } from '../../base/platform/assert.ts'
 import type { Clock, Timers } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { DiskFault } from '../../base/platform/disk.ts'
-import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
+import type { GroupId, LogId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import { groupName } from '../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../base/protocol/node-messages.ts'
 import type { Entry, Message } from '../raft/types.ts'
@@ -21,7 +21,7 @@ import type { IntentResolver } from './writes/intent-waits.ts'
 
 /** Batches outgoing messages per peer. */
 export interface Outbox {
-  raft(node: NodeId, group: GroupId, message: Message): void
+  raft(node: NodeId, group: LogId, message: Message): void
   confirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void
   /** Sends everything queued. Called at the end of each turn. */
   flush(): void
@@ -80,7 +80,7 @@ export class ReplicaHost implements LogDeps {
   readonly clusterVersion: ReplicaDeps['clusterVersion']
   readonly #options: HostOptions
   readonly #replicas = new Map<GroupId, Replica>()
-  readonly #logs = new Map<GroupId, LogReplica>()
+  readonly #logs = new Map<LogId, LogReplica>()
   readonly #installing = new Set<LogReplica>()
   #dirty: LogReplica[] = []
   #batches: { readonly log: LogReplica; readonly batch: PersistBatch }[] = []
@@ -127,7 +127,7 @@ export class ReplicaHost implements LogDeps {
   }
 
   /** The replica of the log with the id `group`. */
-  getLog(group: GroupId): LogReplica | undefined {
+  getLog(group: LogId): LogReplica | undefined {
     return this.#logs.get(group)
   }
 
@@ -262,7 +262,7 @@ export class ReplicaHost implements LogDeps {
     return true
   }
 
-  onConfirmReply(node: NodeId, round: number, failed: readonly GroupId[]): void {
+  onConfirmReply(node: NodeId, round: number, failed: readonly LogId[]): void {
     this.readIndex.onReply(node, round, new Set(failed), this.clock.monotonic())
     this.#scheduleTurn()
   }
@@ -281,7 +281,7 @@ export class ReplicaHost implements LogDeps {
     this.#stopped = true
   }
 
-  send(node: NodeId, group: GroupId, message: Message): void {
+  send(node: NodeId, group: LogId, message: Message): void {
     this.observer?.onSend(group, message)
     this.#options.outbox.raft(node, group, message)
   }

@@ -1,4 +1,4 @@
-import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
+import type { GroupId, LogId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { LogState } from '../state/log-state.ts'
 import type { StateMachine } from '../state/state-machine.ts'
@@ -10,7 +10,7 @@ import type { HeldRequests } from './writes/held-requests.ts'
 /** The members of LogReplica that its components and observers use. */
 export interface LogView {
   /** The id of the log, which is that of its host partition. */
-  readonly group: GroupId
+  readonly group: LogId
   readonly id: ReplicaId
   readonly raft: Raft
   /** Replaced when a snapshot is installed. */

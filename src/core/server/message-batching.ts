@@ -1,5 +1,5 @@
 import { encodeFrame, FRAME } from '../../base/protocol/frame.ts'
-import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import type { LogId, NodeId } from '../../base/protocol/ids.ts'
 import { type ConfirmGroup, encodeConfirm } from '../../base/protocol/node-messages.ts'
 import type { Transport } from '../../base/transport/transport.ts'
 import { encodeGroupMessages, type GroupMessage, headBytesMax } from '../raft/codec.ts'
@@ -43,7 +43,7 @@ export class MessageBatcher implements Outbox {
     this.#nonce = nonce
   }
 
-  raft(node: NodeId, group: GroupId, message: Message): void {
+  raft(node: NodeId, group: LogId, message: Message): void {
     let buffer = this.#buffers.get(node)
     if (buffer === undefined) {
       buffer = { messages: [], bodyBytes: 0, headBytes: 0, deferred: [], deferredBytes: 0 }

@@ -1,6 +1,6 @@
 import { type ByteReader, type ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import { GROUPS_MAX, ID_BYTES_MAX, MEMBERS_MAX } from '../../base/protocol/cluster-map.ts'
-import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import type { GroupId, LogId, NodeId } from '../../base/protocol/ids.ts'
 import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
 import { readGroups, writeGroups } from '../../base/protocol/log-change.ts'
 import type { Index, Term } from '../raft/types.ts'
@@ -21,7 +21,7 @@ export interface Guest {
 
 /** The log has stopped writing its partitions, so that `target` may adopt them. */
 export interface Release extends LogPosition {
-  readonly target: GroupId
+  readonly target: LogId
 }
 
 /**
@@ -38,8 +38,8 @@ export interface LogLayout {
   readonly lastSplit: LogPosition
   readonly release: Release | undefined
   /** The merges of `epoch` into this log: the nodes that have offered each source. */
-  readonly offers: ReadonlyMap<GroupId, readonly NodeId[]>
-  readonly refused: readonly GroupId[]
+  readonly offers: ReadonlyMap<LogId, readonly NodeId[]>
+  readonly refused: readonly LogId[]
 }
 
 /** What a partition is in its log: a guest, or the host. */
@@ -47,7 +47,7 @@ export type LogRole = 'guest' | LogLayout | undefined
 
 /** A log's last guest stores its layout too, so that `keymesh recover` does not need the host. */
 export interface LayoutCopy {
-  readonly log: GroupId
+  readonly log: LogId
   readonly layout: LogLayout
 }
 

@@ -1,7 +1,7 @@
 import { panic, unreachable } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import type { Command } from '../../base/protocol/command.ts'
-import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import type { GroupId, LogId, NodeId } from '../../base/protocol/ids.ts'
 import { groupName, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { LogChange, NewLog } from '../../base/protocol/log-change.ts'
 import type { Part } from '../../base/protocol/transaction.ts'
@@ -28,7 +28,7 @@ export interface AppliedEntry {
 }
 
 /** Returns the intact local replica of a log. */
-export type FindLog = (group: GroupId) => LogState | undefined
+export type FindLog = (group: LogId) => LogState | undefined
 
 interface Partition {
   readonly state: StateMachine
@@ -56,7 +56,7 @@ const NO_CONFIGURATION = new Uint8Array(0)
  * and configuration. The protocol is model-checked in test/model/shared-logs.ts.
  */
 export class LogState {
-  readonly group: GroupId
+  readonly group: LogId
   readonly host: StateMachine
   readonly #partitions = new Map<GroupId, Partition>()
   #applied: LogPosition
@@ -347,6 +347,6 @@ function guestOf({ state, termOffset }: Omit<Partition, 'touchedAt'>): Guest {
   return { group: state.group, termOffset, index: state.applied.index }
 }
 
-function without(offers: LogLayout['offers'], source: GroupId): Map<GroupId, readonly NodeId[]> {
+function without(offers: LogLayout['offers'], source: LogId): Map<LogId, readonly NodeId[]> {
   return new Map([...offers].filter(([group]) => group !== source))
 }

@@ -5,7 +5,7 @@ import {
   type Operation,
   operationTypeOf
 } from '../../base/protocol/command.ts'
-import type { GroupId } from '../../base/protocol/ids.ts'
+import type { GroupId, LogId } from '../../base/protocol/ids.ts'
 import type { Vote } from '../../base/protocol/result.ts'
 import type { AnchoredTransaction, TransactionId } from '../../base/protocol/transaction.ts'
 import type { PreparedPart } from '../state/intents.ts'
@@ -62,7 +62,7 @@ export class Decisions {
    * Call for each command entry in log order. Set `isCommitted` if Raft is known to have committed
    * the entry. `log` is the id of its log.
    */
-  add(log: GroupId, body: Uint8Array, isCommitted: boolean): void {
+  add(log: LogId, body: Uint8Array, isCommitted: boolean): void {
     const { commands } = decodeBody(body)
     this.#addForgotten(commands)
     // A RESOLVE counts even if its entry is uncommitted, because RESOLVE is sent only after the

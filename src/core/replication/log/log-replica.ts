@@ -2,7 +2,13 @@ import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Placement } from '../../../base/protocol/cluster-map.ts'
 import { decodeCommand } from '../../../base/protocol/command.ts'
-import { type GroupId, groupName, type NodeId, type ReplicaId } from '../../../base/protocol/ids.ts'
+import {
+  type GroupId,
+  groupName,
+  type LogId,
+  type NodeId,
+  type ReplicaId
+} from '../../../base/protocol/ids.ts'
 import type { LogChange } from '../../../base/protocol/log-change.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, Term } from '../../raft/types.ts'
@@ -39,14 +45,14 @@ export interface LogDeps extends ReplicaDeps {
   readonly log: NodeLog
   readonly observer: ReplicaObserver | undefined
   /** Queues a message for the end of this turn. */
-  send(node: NodeId, group: GroupId, message: Message): void
+  send(node: NodeId, group: LogId, message: Message): void
   /** Schedules `log.advance` for the end of this turn. */
   markDirty(log: LogReplica): void
   /** Syncs the node's log at the end of this turn, then calls `log.onPersisted`. */
   persist(log: LogReplica, batch: PersistBatch): void
   snapshotsNeeded(log: LogReplica, to: readonly ReplicaId[]): void
   /** The local replica of the log `group`. */
-  getLog(group: GroupId): LogReplica | undefined
+  getLog(group: LogId): LogReplica | undefined
   /** Whether a log that `log` may adopt is switching to a snapshot. */
   awaitsSource(log: LogReplica): boolean
   /** `replicas` are those that `entries` have advanced. */
@@ -72,7 +78,7 @@ interface LogOptions {
  * applies committed entries. All methods are synchronous; the host calls `advance` to end a turn.
  */
 export class LogReplica implements ReplicaLog {
-  readonly group: GroupId
+  readonly group: LogId
   readonly id: ReplicaId
   readonly raft: Raft
   readonly locations: ReplicaLocations
@@ -502,7 +508,7 @@ export class LogReplica implements ReplicaLog {
     this.waits.onApplied(this.states.applied.index)
   }
 
-  readonly #findLog = (group: GroupId): LogState | undefined => {
+  readonly #findLog = (group: LogId): LogState | undefined => {
     const log = this.#deps.getLog(group)
     return log?.damage === undefined ? log?.states : undefined
   }

@@ -1,6 +1,6 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import type { LogId, NodeId } from '../../../base/protocol/ids.ts'
 import type { Index } from '../../raft/types.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
 import type { ReplicaHost } from '../replica-host.ts'
@@ -59,7 +59,7 @@ export class LogTruncator {
   readonly #durableIndex: (log: LogReplica) => Index
   readonly #options: TruncationOptions
   /** The snapshot indexes of outgoing transfers, by transfer id. */
-  readonly #pins = new Map<number, { readonly group: GroupId; readonly index: Index }>()
+  readonly #pins = new Map<number, { readonly group: LogId; readonly index: Index }>()
   /** `log.bytesWritten` over time, oldest first. Only the first can be older than `logAgeMsMax`. */
   readonly #history: { readonly at: number; readonly bytes: number }[] = []
   /**
@@ -84,7 +84,7 @@ export class LogTruncator {
   }
 
   /** Keeps the entries after `index`, which the follower will need once it has the snapshot. */
-  pin(transfer: number, group: GroupId, index: Index): void {
+  pin(transfer: number, group: LogId, index: Index): void {
     this.#pins.set(transfer, { group, index })
   }
 
@@ -193,7 +193,7 @@ export class LogTruncator {
     return true
   }
 
-  #pinnedIndex(group: GroupId): Index {
+  #pinnedIndex(group: LogId): Index {
     let from = Number.POSITIVE_INFINITY
     if (this.#host.log.bytes >= this.#bytesMax * PINNED_FACTOR_MAX) return from
     for (const pin of this.#pins.values()) {

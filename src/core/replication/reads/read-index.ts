@@ -2,7 +2,7 @@ import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { Histogram, RecentSpans } from '../../../base/platform/metrics.ts'
 import type { Member } from '../../../base/protocol/cluster-map.ts'
-import type { GroupId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../../base/protocol/node-messages.ts'
 import type { Confirmation } from '../../../base/protocol/read.ts'
 import type { Index, Term } from '../../raft/types.ts'
@@ -209,7 +209,7 @@ export class ReadIndex {
   }
 
   /** `failed` lists the groups that `node` did not confirm. */
-  onReply(node: NodeId, number: number, failed: ReadonlySet<GroupId>, now: number): void {
+  onReply(node: NodeId, number: number, failed: ReadonlySet<LogId>, now: number): void {
     const round = this.#inFlight.get(number)
     if (round === undefined) return
     // Record the round's start and end before answering its reads, because the request log needs

@@ -1,6 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import type { GroupId, LogId, NodeId } from '../../../base/protocol/ids.ts'
 import type { SnapshotChunk, SnapshotReply } from '../../../base/protocol/node-messages.ts'
 import { encodeSnapshotReply } from '../../../base/protocol/node-messages.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
@@ -39,7 +39,7 @@ interface IncomingDeps {
   readonly owners: () => PartitionOwners
   readonly sendReply: (node: NodeId, parts: readonly Uint8Array[]) => void
   /** If a state is damaged, marks the replica and calls `done` without states. */
-  readonly openStates: (group: GroupId, done: (states?: LogState) => void) => void
+  readonly openStates: (group: LogId, done: (states?: LogState) => void) => void
   readonly fatal: (fault: Error) => void
 }
 
@@ -52,7 +52,7 @@ export class IncomingSnapshots {
   readonly counts = { received: 0, receivedBytes: 0 }
   readonly #deps: IncomingDeps
   readonly #host: ReplicaHost
-  readonly #receiving = new Map<GroupId, SnapshotReceiver>()
+  readonly #receiving = new Map<LogId, SnapshotReceiver>()
   #repaired: LogReplica[] = []
 
   constructor(deps: IncomingDeps) {
@@ -94,7 +94,7 @@ export class IncomingSnapshots {
   /**
    * Aborts the snapshot of a log. Returns false if it is too late, because it is being installed.
    */
-  forget(group: GroupId): boolean {
+  forget(group: LogId): boolean {
     const receiver = this.#receiving.get(group)
     if (receiver?.isComplete) return false
     receiver?.abort()
@@ -302,4 +302,4 @@ function isMergedInto({ states }: LogReplica, log: LogReplica, { layout }: Manif
 }
 
 /** The id under which an incoming snapshot pins the log. Outgoing transfers have positive ids. */
-const incomingPin = (group: GroupId): number => -1 - group
+const incomingPin = (group: LogId): number => -1 - group

@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter, compareBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { GroupId, LogId } from '../../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { readGroups, writeGroups } from '../../../base/protocol/log-change.ts'
 import {
@@ -37,7 +37,7 @@ export function encodeManifest(manifest: Manifest): Uint8Array {
 }
 
 /** `log` is the id of the snapshot's log. Throws Malformed. */
-export function decodeManifest(log: GroupId, bytes: Uint8Array): Manifest {
+export function decodeManifest(log: LogId, bytes: Uint8Array): Manifest {
   if (bytes[0] !== 0) return { ...decodeSnapshotMetadata(bytes), groups: [log], layout: undefined }
   const reader = new ByteReader(bytes.subarray(1))
   const metadata = decodeSnapshotMetadata(reader.bytes())
@@ -56,13 +56,13 @@ export function decodeManifest(log: GroupId, bytes: Uint8Array): Manifest {
  * manifest describes. Both sides use it, so that disk damage cannot spread.
  */
 export class SnapshotCheck {
-  readonly #log: GroupId
+  readonly #log: LogId
   readonly #manifest: Manifest
   readonly #metas = new Map<GroupId, Meta>()
   #check = new IntegrityCheck()
   #previousKey: Uint8Array | undefined
 
-  constructor(log: GroupId, manifest: Manifest) {
+  constructor(log: LogId, manifest: Manifest) {
     this.#log = log
     this.#manifest = manifest
   }

@@ -1,6 +1,6 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { GroupId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { SnapshotReply } from '../../../base/protocol/node-messages.ts'
 import type { Index } from '../../raft/types.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
@@ -80,7 +80,7 @@ export class Snapshots {
   }
 
   /** The acknowledged bytes of the group's transfers in progress. */
-  sentBytes(group: GroupId): number {
+  sentBytes(group: LogId): number {
     let bytes = 0
     for (const { options, acknowledgedBytes } of this.#sending.values()) {
       if (options.replica.group === group) bytes += acknowledgedBytes

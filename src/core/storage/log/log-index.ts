@@ -1,5 +1,5 @@
 import { assert, panic } from '../../../base/platform/assert.ts'
-import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
+import type { LogId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type {
   Configuration,
@@ -38,7 +38,7 @@ const DEAD_MAX = 1024
  * needs to start. Recovery and appends update it through the same methods.
  */
 export class GroupIndex {
-  readonly group: GroupId
+  readonly group: LogId
   replica: ReplicaId = 0
   minReplica: ReplicaId = 0
   hardState: HardState = NO_HARD_STATE
@@ -60,7 +60,7 @@ export class GroupIndex {
   /** One past the highest entry index that was moved out of an old segment. */
   #movedEnd: Index = 0
 
-  constructor(group: GroupId, usage: SegmentUsage) {
+  constructor(group: LogId, usage: SegmentUsage) {
     this.group = group
     this.#usage = usage
   }

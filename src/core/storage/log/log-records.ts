@@ -1,7 +1,7 @@
 import { crc32 } from 'node:zlib'
 import { assert } from '../../../base/platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
-import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
+import type { LogId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { decodeSnapshotMetadata, encodeSnapshotMetadata } from '../../raft/codec.ts'
 import type {
   Entry,
@@ -59,7 +59,7 @@ export interface RecordHeader {
   readonly kind: number
   readonly sequence: number
   readonly batch: number
-  readonly group: GroupId
+  readonly group: LogId
 }
 
 const HIGH = 0x1_0000_0000
@@ -148,7 +148,7 @@ export class RecordBuffer {
     return this.#length
   }
 
-  begin(kind: RecordKind, group: GroupId): void {
+  begin(kind: RecordKind, group: LogId): void {
     assert(this.#start < 0, 'the previous record is not finished')
     if (this.#length === 0) this.#batch = this.#sequence + 1
     this.#start = this.#length
@@ -248,7 +248,7 @@ const EMPTY = new Uint8Array(0)
 
 /** One group in a checkpoint. `replica` is 0 if only a tombstone is left. */
 export interface GroupSummary {
-  readonly group: GroupId
+  readonly group: LogId
   readonly minReplica: ReplicaId
   readonly replica: ReplicaId
   readonly hardState: HardState

@@ -2,7 +2,7 @@ import { AssertionError, assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Disk } from '../../../base/platform/disk.ts'
 import { equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { LogId } from '../../../base/protocol/ids.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
 import { decodeSnapshotMetadata } from '../../raft/codec.ts'
 import type { Entry, Index } from '../../raft/types.ts'
@@ -24,7 +24,7 @@ import {
 import { type Segment, Segments } from './log-segments.ts'
 
 export interface RecoveredLog {
-  readonly groups: Map<GroupId, GroupIndex>
+  readonly groups: Map<LogId, GroupIndex>
   readonly segments: Segments
   /** The sequence and checksum of the last record. Both are 0 for an empty log. */
   readonly sequence: number
@@ -68,7 +68,7 @@ function findSegments(disk: Disk): Segment[] {
 }
 
 class Replay {
-  readonly groups = new Map<GroupId, GroupIndex>()
+  readonly groups = new Map<LogId, GroupIndex>()
   sequence = 0
   crc = 0
   /** The offset of the newest batch in the segment read last. */
@@ -305,7 +305,7 @@ class Replay {
     }
   }
 
-  #index(group: GroupId): GroupIndex {
+  #index(group: LogId): GroupIndex {
     let index = this.groups.get(group)
     if (index === undefined) {
       index = new GroupIndex(group, this.#segments)

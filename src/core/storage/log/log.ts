@@ -1,6 +1,6 @@
 import { assert, panic } from '../../../base/platform/assert.ts'
 import { type AppendFile, type Disk, DiskFault } from '../../../base/platform/disk.ts'
-import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
+import type { LogId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { encodeSnapshotMetadata } from '../../raft/codec.ts'
 import type { Entry, HardState, Index, RaftStart, SnapshotMetadata } from '../../raft/types.ts'
 import { GroupIndex, type IndexRange, type RecordPosition, type RecordRun } from './log-index.ts'
@@ -25,7 +25,7 @@ const SEGMENT_BYTES = 64 * 1024 * 1024
 const RECORD_DATA_BYTES = 64 * 1024
 
 export interface RecoveredGroup {
-  readonly group: GroupId
+  readonly group: LogId
   /** 0 when only a tombstone is left. */
   readonly replica: ReplicaId
   /** No replica of this group with a smaller id may ever run here again. */
@@ -44,21 +44,21 @@ export interface NodeLog {
   readonly newestSegmentBytes: number
   groups(): readonly RecoveredGroup[]
   /** The lowest replica id with which the group may be created, now or after a tombstone. */
-  firstUnusedReplica(group: GroupId): ReplicaId
+  firstUnusedReplica(group: LogId): ReplicaId
   /** Starts a group's log at an initial configuration or a received snapshot. */
-  create(group: GroupId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void
+  create(group: LogId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void
   /** Appends consecutive entries, replacing any existing entries from the first index on. */
-  append(group: GroupId, entries: readonly Entry[]): void
-  setHardState(group: GroupId, hardState: HardState): void
+  append(group: LogId, entries: readonly Entry[]): void
+  setHardState(group: LogId, hardState: HardState): void
   /** Discards all entries of the group and continues after `snapshot`. */
-  reset(group: GroupId, snapshot: SnapshotMetadata): void
+  reset(group: LogId, snapshot: SnapshotMetadata): void
   /** Drops the entries up to `snapshot.index`. The state at that index must be durable. */
-  compact(group: GroupId, snapshot: SnapshotMetadata): void
+  compact(group: LogId, snapshot: SnapshotMetadata): void
   /**
    * Returns, for each group, the highest entry index in the old segments. A segment is old if the
    * segments after it total at least `bytes`. The newest segment is never old.
    */
-  oldEntries(bytes: number): ReadonlyMap<GroupId, Index>
+  oldEntries(bytes: number): ReadonlyMap<LogId, Index>
   /**
    * Copies about `bytesMax` of live entries from the oldest segment in use to the end of the log,
    * so that the segment can be deleted. Only old segments qualify (see `oldEntries`), and only if
@@ -70,14 +70,14 @@ export interface NodeLog {
   /** Appends a record that changes nothing, so that the next commit raises `durableSequence`. */
   touch(): void
   /** Removes the group permanently. Replica ids below `minReplica` may not return. */
-  tombstone(group: GroupId, minReplica: ReplicaId): void
+  tombstone(group: LogId, minReplica: ReplicaId): void
   /** Calls `done` when all earlier changes are durable. After a fault, every commit fails. */
   commit(done: (fault: DiskFault | undefined) => void): void
   /**
    * Returns the entries [from, to) that fit into `bytesMax`, but at least one, even if not yet
    * durable.
    */
-  entries(group: GroupId, from: Index, to: Index, bytesMax: number): readonly Entry[]
+  entries(group: LogId, from: Index, to: Index, bytesMax: number): readonly Entry[]
   /** Reads all files again, a part in each step. A step throws LogCorrupt or DiskFault. */
   verify(): Iterator<undefined>
   close(done: () => void): void
@@ -106,7 +106,7 @@ export function openLog(disk: Disk, options: LogOptions = {}): NodeLog {
 class SegmentedLog implements NodeLog {
   readonly #disk: Disk
   readonly #segmentBytes: number
-  readonly #groups: Map<GroupId, GroupIndex>
+  readonly #groups: Map<LogId, GroupIndex>
   /** The records in `#buffer` will be written to the newest of these segments. */
   readonly #segments: Segments
   readonly #buffer: RecordBuffer
@@ -174,49 +174,44 @@ class SegmentedLog implements NodeLog {
     }))
   }
 
-  firstUnusedReplica(group: GroupId): ReplicaId {
+  firstUnusedReplica(group: LogId): ReplicaId {
     const { replica = 0, minReplica = 0 } = this.#groups.get(group) ?? {}
     return Math.max(replica + 1, minReplica)
   }
 
-  create(
-    group: GroupId,
-    replica: ReplicaId,
-    snapshot: SnapshotMetadata,
-    hardState: HardState
-  ): void {
+  create(group: LogId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void {
     const creation = { replica, snapshot, hardState }
     this.#write(RecordKind.create, group, encodeCreate(creation))
     this.#index(group).create(creation)
   }
 
-  append(group: GroupId, entries: readonly Entry[]): void {
+  append(group: LogId, entries: readonly Entry[]): void {
     const index = this.#live(group)
     for (let next = 0; next < entries.length; ) next = this.#appendRecord(index, entries, next)
   }
 
-  setHardState(group: GroupId, hardState: HardState): void {
+  setHardState(group: LogId, hardState: HardState): void {
     const index = this.#live(group)
     this.#write(RecordKind.hardState, group, encodeHardState(hardState))
     index.hardState = hardState
   }
 
-  reset(group: GroupId, snapshot: SnapshotMetadata): void {
+  reset(group: LogId, snapshot: SnapshotMetadata): void {
     const index = this.#live(group)
     this.#write(RecordKind.reset, group, encodeSnapshotMetadata(snapshot))
     index.reset(snapshot)
   }
 
-  compact(group: GroupId, snapshot: SnapshotMetadata): void {
+  compact(group: LogId, snapshot: SnapshotMetadata): void {
     const index = this.#live(group)
     if (snapshot.index <= index.snapshot.index) return
     this.#write(RecordKind.compact, group, encodeSnapshotMetadata(snapshot))
     index.compact(snapshot)
   }
 
-  oldEntries(bytes: number): ReadonlyMap<GroupId, Index> {
+  oldEntries(bytes: number): ReadonlyMap<LogId, Index> {
     const first = this.#segments.firstOfNewest(bytes)
-    const old = new Map<GroupId, Index>()
+    const old = new Map<LogId, Index>()
     if (this.#segments.oldestNeeded >= first) return old
     for (const index of this.#groups.values()) {
       const last = index.lastBefore(first)
@@ -254,7 +249,7 @@ class SegmentedLog implements NodeLog {
     this.#write(RecordKind.checkpoint, 0, encodeCheckpoint(summaries))
   }
 
-  tombstone(group: GroupId, minReplica: ReplicaId): void {
+  tombstone(group: LogId, minReplica: ReplicaId): void {
     this.#write(RecordKind.tombstone, group, encodeTombstone(minReplica))
     this.#index(group).tombstone(minReplica)
   }
@@ -268,7 +263,7 @@ class SegmentedLog implements NodeLog {
     else done(undefined)
   }
 
-  entries(group: GroupId, from: Index, to: Index, bytesMax: number): readonly Entry[] {
+  entries(group: LogId, from: Index, to: Index, bytesMax: number): readonly Entry[] {
     const index = this.#live(group)
     assert(
       from > index.snapshot.index && to <= index.last + 1,
@@ -303,7 +298,7 @@ class SegmentedLog implements NodeLog {
     if (this.#inFlight === undefined && !this.#removing) this.#closeFile()
   }
 
-  #index(group: GroupId): GroupIndex {
+  #index(group: LogId): GroupIndex {
     let index = this.#groups.get(group)
     if (index === undefined) {
       index = new GroupIndex(group, this.#segments)
@@ -312,7 +307,7 @@ class SegmentedLog implements NodeLog {
     return index
   }
 
-  #live(group: GroupId): GroupIndex {
+  #live(group: LogId): GroupIndex {
     const index = this.#groups.get(group)
     if (!index?.alive) panic(`the log has no replica of group ${group}`)
     return index
@@ -352,7 +347,7 @@ class SegmentedLog implements NodeLog {
   }
 
   /** `entries` must not be empty. */
-  #writeEntries(kind: RecordKind, group: GroupId, entries: readonly Entry[]): RecordPosition {
+  #writeEntries(kind: RecordKind, group: LogId, entries: readonly Entry[]): RecordPosition {
     const buffer = this.#buffer
     const at = this.#begin(kind, group)
     buffer.u64((entries[0] as Entry).index)
@@ -362,14 +357,14 @@ class SegmentedLog implements NodeLog {
     return { segment: number, offset: bytes + at, length: buffer.end() }
   }
 
-  #write(kind: RecordKind, group: GroupId, payload: Uint8Array): void {
+  #write(kind: RecordKind, group: LogId, payload: Uint8Array): void {
     this.#begin(kind, group)
     this.#buffer.raw(payload)
     this.#buffer.end()
   }
 
   /** Starts a record and returns its offset in the buffer. */
-  #begin(kind: RecordKind, group: GroupId): number {
+  #begin(kind: RecordKind, group: LogId): number {
     assert(!this.#closed, 'the log is closed')
     if (this.#buffer.length === 0) this.#rotateAt(this.#segmentBytes)
     const at = this.#buffer.length

@@ -3,8 +3,8 @@ import type { OperatorChange, PlacementStatus } from '../../../base/protocol/clu
 import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
 import { errorOf, failure, invalid } from '../../../base/protocol/errors.ts'
 import {
-  type GroupId,
   groupOfPartition,
+  type LogId,
   type NodeId,
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
@@ -83,7 +83,7 @@ function prepare(placement: PlacementStatus, zones: readonly string[]): Placemen
   return { ...placement, view: { ...view, map, moving } }
 }
 
-const logOfMove = ({ placements }: ClusterMap, { partition }: SizedMove): GroupId =>
+const logOfMove = ({ placements }: ClusterMap, { partition }: SizedMove): LogId =>
   placements[groupOf(partition)]?.log ?? groupOf(partition)
 
 /** A log's host reports the bytes of its snapshots, which carry one partition after another. */

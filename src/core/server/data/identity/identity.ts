@@ -16,6 +16,7 @@ import {
   type ClusterId,
   type GroupId,
   hex,
+  type LogId,
   type NodeId,
   type StoreId
 } from '../../../../base/protocol/ids.ts'
@@ -53,7 +54,7 @@ export interface Identity {
   /** Groups whose local replica diverged from the others and must not serve again. */
   readonly damaged: readonly GroupId[]
   /** The partitions of those logs in which the damage was found. Only from cluster version 3 on. */
-  readonly damageFoundIn?: readonly (readonly [log: GroupId, partition: GroupId])[] | undefined
+  readonly damageFoundIn?: readonly (readonly [log: LogId, partition: GroupId])[] | undefined
 }
 
 export type DamageMarks = Pick<Identity, 'damaged' | 'damageFoundIn'>

@@ -1,7 +1,7 @@
 import { panic } from '../../../../base/platform/assert.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../../../base/protocol/command.ts'
-import type { GroupId } from '../../../../base/protocol/ids.ts'
+import type { GroupId, LogId } from '../../../../base/protocol/ids.ts'
 import { groupName } from '../../../../base/protocol/ids.ts'
 import { encodeConfiguration } from '../../../raft/codec.ts'
 import type { Entry, Index } from '../../../raft/types.ts'
@@ -48,7 +48,7 @@ export class LogReplay {
   skippedTransactions = 0
   /** The partitions that may lack entries which this disk had stored. */
   readonly outdated = new Set<GroupId>()
-  readonly #logs = new Map<GroupId, LogState>()
+  readonly #logs = new Map<LogId, LogState>()
   readonly #open: OpenLog[] = []
 
   /**

@@ -1,7 +1,7 @@
 import type { Disk, DiskFault } from '../../../../base/platform/disk.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
 import type { ClusterMap } from '../../../../base/protocol/cluster-map.ts'
-import type { GroupId } from '../../../../base/protocol/ids.ts'
+import type { GroupId, LogId } from '../../../../base/protocol/ids.ts'
 import { isIntactRow } from '../../../state/keys.ts'
 import type { LogLayout } from '../../../state/log-layout.ts'
 import type { Meta } from '../../../state/meta.ts'
@@ -34,7 +34,7 @@ export interface RecoverySource {
   readonly disk: Disk
   readonly identity: Identity
   readonly map: ClusterMap
-  readonly logs: ReadonlyMap<GroupId, RecoveredGroup>
+  readonly logs: ReadonlyMap<LogId, RecoveredGroup>
   readonly cache: WriteBackCache
 }
 
@@ -148,7 +148,7 @@ function copiedLayout(
     .sort((a, b) => b.epoch - a.epoch || b.applied.index - a.applied.index)[0]
 }
 
-function differs({ damaged, damageFoundIn = [] }: Identity, log: GroupId, group: GroupId): boolean {
+function differs({ damaged, damageFoundIn = [] }: Identity, log: LogId, group: GroupId): boolean {
   const found = damageFoundIn.filter(([one]) => one === log)
   return found.length === 0 ? damaged.includes(log) : found.some(([, one]) => one === group)
 }

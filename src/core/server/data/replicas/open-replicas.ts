@@ -5,6 +5,7 @@ import type { ClusterMap, Placement } from '../../../../base/protocol/cluster-ma
 import {
   type GroupId,
   groupName,
+  type LogId,
   type NodeId,
   type ReplicaId
 } from '../../../../base/protocol/ids.ts'
@@ -260,7 +261,7 @@ export function splitReplica(
   return createReplica(deps, { placement, id, start, states, parent })
 }
 
-const stableLog = (log: NodeLog, group: GroupId): StableLog => ({
+const stableLog = (log: NodeLog, group: LogId): StableLog => ({
   entries: log.entries.bind(log, group)
 })
 
