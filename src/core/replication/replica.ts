@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { decodeCommand } from '../../base/protocol/command.ts'
 import { type GroupId, groupName, type NodeId, type ReplicaId } from '../../base/protocol/ids.ts'
-import { type Consistency } from '../../base/protocol/request.ts'
+import type { Consistency } from '../../base/protocol/request.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { Index, Term } from '../raft/types.ts'
 import type { StateMachine } from '../state/state-machine.ts'

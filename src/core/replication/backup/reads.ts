@@ -24,7 +24,7 @@ import type { FlushedKeys } from '../../state/redis/databases.ts'
 import { pageSpan } from '../../state/redis/pages.ts'
 import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX, userKeyOf } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
-import { type ReadView } from '../reads/read-view.ts'
+import type { ReadView } from '../reads/read-view.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
 

@@ -29,7 +29,7 @@ import type { ReplicaHost } from '../replica-host.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from '../replies.ts'
 import { redirectToLeader } from './follower-reads.ts'
 import { type KeyCounts, MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
-import { type ReadView } from './read-view.ts'
+import type { ReadView } from './read-view.ts'
 
 /** Limits concurrent page reads to 4 large or 16 small. Each uses a thread and up to 1 MiB. */
 const READ_COST_MAX = 16

@@ -1,5 +1,5 @@
-import { type Operation } from '../../../base/protocol/command.ts'
-import { type HeldRequests } from '../writes/held-requests.ts'
+import type { Operation } from '../../../base/protocol/command.ts'
+import type { HeldRequests } from '../writes/held-requests.ts'
 
 /**
  * Lets a long Redis write use the keys as of one moment, although some expire before it commits.

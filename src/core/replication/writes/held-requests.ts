@@ -3,7 +3,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
 import { keyText, transactionName } from '../../state/row-keys.ts'
-import { type Obstacle } from '../obstacles.ts'
+import type { Obstacle } from '../obstacles.ts'
 import { keepsWaiting, type ReplyContent, type Responder, rejected } from '../replies.ts'
 import type { Write } from './write.ts'
 

@@ -1,7 +1,7 @@
 import type { Timers } from '../../../base/platform/clock.ts'
 import { hasExpiryHeader, prefixOfSection } from '../../../base/protocol/redis/databases.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
-import { type ReadView } from '../../../core/replication/reads/read-view.ts'
+import type { ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { ReplicaHost } from '../../../core/replication/replica-host.ts'
 import { runUnlessDamaged } from '../../../core/state/damage.ts'

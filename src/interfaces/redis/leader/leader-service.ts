@@ -20,7 +20,7 @@ import {
 import type { Argv, ByteString } from '../../../client/redis/reply.ts'
 import type { AccessControl } from '../../../core/auth/access-control.ts'
 import { isConfirmedBy } from '../../../core/replication/reads/read-index.ts'
-import { type ReadView } from '../../../core/replication/reads/read-view.ts'
+import type { ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/replies.ts'
 import type { Caller } from '../../../core/server/cluster/peer-links.ts'

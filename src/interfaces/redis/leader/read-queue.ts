@@ -1,6 +1,6 @@
 import type { Timers } from '../../../base/platform/clock.ts'
 import { type BeginRound, Rounds } from '../../../base/platform/rounds.ts'
-import { type Replica } from '../../../core/replication/replica.ts'
+import type { Replica } from '../../../core/replication/replica.ts'
 import type { Responder } from '../../../core/replication/replies.ts'
 
 interface Read {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { compareBytes, utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { decodeCommand } from '../../../../../src/base/protocol/command.ts'
-import { type ReadView } from '../../../../../src/core/replication/reads/read-view.ts'
+import type { ReadView } from '../../../../../src/core/replication/reads/read-view.ts'
 import type { Replica } from '../../../../../src/core/replication/replica.ts'
 import type { ReplicaHost } from '../../../../../src/core/replication/replica-host.ts'
 import type { Responder } from '../../../../../src/core/replication/replies.ts'
