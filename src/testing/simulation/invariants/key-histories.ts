@@ -1,3 +1,4 @@
+import TinyQueue from 'tinyqueue'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { Violation } from '../violation.ts'
 
@@ -13,10 +14,21 @@ export interface KeyChange {
   readonly key: string
   readonly revision: number
   readonly exists: boolean
-  /** Keys with a TTL are not checked, because they can expire without a write. */
-  readonly hasTtl: boolean
+  readonly expiry?: GroupTime | undefined
   /** The grant with which the key ends. `kept` leaves that as it was. */
   readonly lease?: Grant | 'kept' | undefined
+}
+
+/** A time on the clock of a partition, which advances only with its log entries. */
+export interface GroupTime {
+  readonly group: GroupId
+  readonly time: number
+}
+
+interface Expiry {
+  readonly key: string
+  readonly revision: number
+  readonly time: number
 }
 
 export interface Grant {
@@ -36,11 +48,13 @@ const NEVER: Version = { at: 0, revision: 0, exists: false }
 /**
  * The versions of every key in logical time. A version starts when the first replica applies the
  * write, or the COMMIT of its transaction. No read may see the version earlier, and no strong read
- * that starts later may miss it.
+ * that starts later may miss it. An expiry counts as a deletion by the first entry that reaches its
+ * time, not by the sweep.
  */
 export class KeyHistories {
   readonly #versions = new Map<string, Version[]>()
-  readonly #withTtl = new Set<string>()
+  /** Earliest first. Includes the expiries of versions that have been replaced since. */
+  readonly #expiries = new Map<GroupId, TinyQueue<Expiry>>()
   readonly #leases = new Map<string, Lease>()
   #moment = 0
 
@@ -51,9 +65,9 @@ export class KeyHistories {
   /** Records the changes as one atomic step. */
   record(changes: readonly KeyChange[]): void {
     const at = this.now()
-    for (const { key, revision, exists, hasTtl, lease } of changes) {
+    for (const { key, revision, exists, expiry, lease } of changes) {
       this.#setLease(key, lease)
-      if (hasTtl) this.#withTtl.add(key)
+      if (expiry) this.#expiriesOf(expiry.group).push({ key, revision, time: expiry.time })
       const versions = this.#of(key)
       const before = (versions.at(-1) as Version).revision
       if (revision <= before) {
@@ -89,6 +103,32 @@ export class KeyHistories {
     }
   }
 
+  /**
+   * Deletes the keys whose TTL has ended, and returns the revisions that they had. A key that
+   * `isHeld` stays until a later call.
+   */
+  expire({ group, time }: GroupTime, isHeld: (key: string) => boolean): Map<string, number> {
+    const expiries = this.#expiriesOf(group)
+    const expired = new Map<string, number>()
+    const held: Expiry[] = []
+    while ((expiries.peek()?.time ?? Number.POSITIVE_INFINITY) <= time) {
+      const due = expiries.pop() as Expiry
+      if (this.revisionOf(due.key) !== due.revision) continue
+      if (isHeld(due.key)) held.push(due)
+      else expired.set(due.key, due.revision)
+    }
+    for (const due of held) expiries.push(due)
+    for (const key of expired.keys()) this.remove(key)
+    return expired
+  }
+
+  #expiriesOf(group: GroupId): TinyQueue<Expiry> {
+    const expiries =
+      this.#expiries.get(group) ?? new TinyQueue<Expiry>([], (a, b) => a.time - b.time)
+    this.#expiries.set(group, expiries)
+    return expiries
+  }
+
   #setLease(key: string, lease: KeyChange['lease']): void {
     if (lease === undefined) this.#leases.delete(key)
     else if (lease !== 'kept') this.#leases.set(key, { ...lease, hasEnded: false })
@@ -98,24 +138,22 @@ export class KeyHistories {
     return this.#of(key).some((version) => version.revision === revision)
   }
 
-  /** Returns 0 for an absent key and undefined for a key that had a TTL. */
-  revisionOf(key: string): number | undefined {
-    if (this.#withTtl.has(key)) return undefined
+  /** Returns 0 for an absent key. */
+  revisionOf(key: string): number {
     const { revision, exists } = this.#of(key).at(-1) as Version
     return exists ? revision : 0
   }
 
   /** Checks that at some moment since `startedAt`, all keys had the revisions in `reads`. */
   checkRead(reads: readonly KeyRead[], startedAt: number): void {
-    const checked = reads.filter(([key]) => !this.#withTtl.has(key))
-    const spans = checked.map((one) => this.#spansOf(one, startedAt))
+    const spans = reads.map((one) => this.#spansOf(one, startedAt))
     const starts = [startedAt, ...spans.flatMap((some) => some.map(([from]) => from))]
     const isWithin = (moment: number): boolean =>
       spans.every((some) => some.some(([from, to]) => from <= moment && moment < to))
     if (starts.some(isWithin)) return
-    const [alone] = checked.filter((_, i) => spans[i]?.length === 0)
+    const [alone] = reads.filter((_, i) => spans[i]?.length === 0)
     if (alone !== undefined) throw new Violation(this.#describeBadRead(alone))
-    const all = checked.map(([key, revision]) => `${key} at ${revision}`).join(', ')
+    const all = reads.map(([key, revision]) => `${key} at ${revision}`).join(', ')
     throw new Violation(
       `a snapshot returned revisions that never coexisted during the read: ${all}`
     )

@@ -4,7 +4,7 @@ import { type Section, sectionOfKey } from '../../../base/protocol/redis/databas
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import type { Check, Work } from '../../../base/protocol/transaction.ts'
 import type { Index } from '../../../core/raft/types.ts'
-import type { Grant, KeyChange } from './key-histories.ts'
+import type { Grant, GroupTime, KeyChange } from './key-histories.ts'
 
 /** The part of a condition that can be evaluated from revisions alone. */
 interface KeyCheck {
@@ -26,6 +26,8 @@ export class Parts {
   checkedIndex: Index = 0
   /** The revision counter at `checkedIndex`. */
   counter = 0
+  /** The partition's time at `checkedIndex`. */
+  time = 0
   readonly group: GroupId
   readonly redisKeys = new Map<string, Section>()
   readonly #open = new Map<string, Part>()
@@ -56,12 +58,12 @@ export class Parts {
   }
 
   /** A flush settles the conditions of the prepared parts on `key`, and discards their writes. */
-  onFlushed(key: string, revision: number | undefined): void {
+  onFlushed(key: string, revision: number): void {
     for (const [name, part] of this.#open) {
       const settle =
         ({ holds }: KeyCheck) =>
         () =>
-          revision === undefined || holds(revision)
+          holds(revision)
       const checks = part.checks.map((one) => (one.key === key ? { key, holds: settle(one) } : one))
       const changes = part.changes.filter((change) => change.key !== key)
       this.#open.set(name, { ...part, checks, changes })
@@ -98,7 +100,7 @@ export const keyNameOf = (key: Uint8Array): string =>
   Buffer.prototype.latin1Slice.call(key, 0, key.length)
 
 export function partOf(
-  group: GroupId,
+  now: GroupTime,
   { checks, writes }: Work,
   results: readonly KeyResult[]
 ): Part {
@@ -106,11 +108,11 @@ export function partOf(
   const grants = new Map<string, Grant>()
   for (const check of checks) {
     if (check.type === 'lock' && check.leasedKey)
-      grants.set(keyNameOf(check.leasedKey), { group, token: check.token })
+      grants.set(keyNameOf(check.leasedKey), { group: now.group, token: check.token })
   }
   writes.forEach((operation, i) => {
     const result = results[i]
-    const change = result === undefined ? undefined : changeOf(operation, result)
+    const change = result === undefined ? undefined : changeOf(now, operation, result)
     if (change === undefined) return
     const earlier = changes.get(change.key)
     const own = change.lease === 'kept' && earlier !== undefined ? earlier.lease : change.lease
@@ -125,22 +127,34 @@ export function partOf(
   }
 }
 
-export function changeOf(operation: DataOperation, result: KeyResult): KeyChange | undefined {
+export function changeOf(
+  now: GroupTime,
+  operation: DataOperation,
+  result: KeyResult
+): KeyChange | undefined {
   const key = keyNameOf(operation.key)
   switch (result.type) {
     case 'written':
     case 'counted': {
       const { revision } = result
-      const expires = operation.type === 'put' && operation.paged?.expiresAt !== undefined
-      const hasTtl = expires || ('ttlMs' in operation && operation.ttlMs !== undefined)
+      const time = expiryOf(now.time, operation, result)
+      const expiry = time === undefined ? undefined : { group: now.group, time }
       const lease = operation.type === 'put' ? undefined : 'kept'
-      return { key, revision, exists: true, hasTtl, lease }
+      return { key, revision, exists: true, expiry, lease }
     }
     case 'deleted':
-      return { key, revision: result.revision, exists: false, hasTtl: false }
+      return { key, revision: result.revision, exists: false }
     default:
       return undefined
   }
+}
+
+function expiryOf(now: number, operation: DataOperation, result: KeyResult): number | undefined {
+  if (operation.type === 'put' && operation.paged !== undefined) return operation.paged.expiresAt
+  const requestedMs = 'ttlMs' in operation ? operation.ttlMs : undefined
+  // An increment keeps the TTL of an existing key, and reports what is left of it.
+  const ttlMs = result.type === 'counted' ? result.expiresInMs : requestedMs
+  return ttlMs === undefined ? undefined : now + ttlMs
 }
 
 function checkOf(check: Check): KeyCheck {

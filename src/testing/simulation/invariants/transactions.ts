@@ -29,7 +29,7 @@ import type { ApplyResult, StateMachine } from '../../../core/state/state-machin
 import { Violation } from '../violation.ts'
 import { endedTokens } from './grant-ends.ts'
 import { KeyHistories } from './key-histories.ts'
-import { changeOf, type Part, Parts, partOf } from './transaction-parts.ts'
+import { changeOf, keyNameOf, type Part, Parts, partOf } from './transaction-parts.ts'
 
 /** The operations that this invariant ignores. */
 type Unchecked =
@@ -60,7 +60,7 @@ interface TransactionState {
   others: readonly GroupId[]
 }
 
-type State = Pick<StateMachine, 'group' | 'applied' | 'counter' | 'lookup' | 'locks'>
+type State = Pick<StateMachine, 'group' | 'applied' | 'counter' | 'time' | 'lookup' | 'locks'>
 
 interface ReplicaState {
   readonly group: GroupId
@@ -81,6 +81,8 @@ interface ExecutedCommand {
   readonly result: Result
   /** The revision counter before the entry. New changes have higher revisions. */
   readonly before: number
+  /** The revisions of the keys that expired when the entry advanced the time. */
+  readonly expired: ReadonlyMap<string, number>
   /**
    * Whether other sessions have later commands in the entry. Those may evict this command's
    * session.
@@ -111,12 +113,17 @@ export class TransactionInvariants {
 
   /** Checks an entry's commands. `isIntact` is false if the replica was corrupted on purpose. */
   onExecuted(log: GroupId, { kind, data }: Entry, { touched, results, isIntact }: Execution): void {
-    const fresh = new Map<GroupId, Pick<ExecutedCommand, 'replica' | 'parts' | 'before'>>()
+    const fresh = new Map<
+      GroupId,
+      Pick<ExecutedCommand, 'replica' | 'parts' | 'before' | 'expired'>
+    >()
     for (const state of touched) {
       const { group } = state
       const parts = this.#partsOf(group)
       if (group === SYSTEM_GROUP || state.applied.index <= parts.checkedIndex) continue
-      fresh.set(group, { replica: { group, state }, parts, before: parts.counter })
+      parts.time = state.time
+      const expired = this.#expire(parts)
+      fresh.set(group, { replica: { group, state }, parts, before: parts.counter, expired })
       parts.checkedIndex = state.applied.index
       parts.counter = state.counter
       if (!isIntact) this.#isDisabled = true
@@ -132,6 +139,7 @@ export class TransactionInvariants {
       this.#checkStep({ ...at, command, result: answer.result, isFollowed, replicaOf })
       const ended = endedTokens(command.operation, answer.result)
       this.#endLeases(at.parts, (token) => ended.includes(token))
+      this.#expire(at.parts)
     })
     // A restore ends grants too, and no grant may keep its keys by ending unreported.
     for (const { parts, replica } of fresh.values()) {
@@ -145,6 +153,10 @@ export class TransactionInvariants {
   /** Deletes the keys whose grants have ended, except those that a prepared transaction holds. */
   #endLeases(parts: Parts, hasEnded: (token: number) => boolean): void {
     this.keys.endLeases(parts.group, hasEnded, (key) => parts.isHeld(key))
+  }
+
+  #expire(parts: Parts): ReadonlyMap<string, number> {
+    return this.keys.expire(parts, (key) => parts.isHeld(key))
   }
 
   /** Returns the logical time to pass to `checkRead`. */
@@ -219,7 +231,7 @@ export class TransactionInvariants {
 
   /** Records a single-key write, unless the command is a duplicate. */
   #onWrite({ parts, command, result, before }: ExecutedCommand, operation: DataOperation): void {
-    const change = changeOf(operation, result as KeyResult)
+    const change = changeOf(parts, operation, result as KeyResult)
     if (change === undefined || change.revision <= before) return
     if (this.keys.isKnown(change)) return
     const part: Part = { checks: [], changes: [change], written: new Set([change.key]) }
@@ -228,7 +240,7 @@ export class TransactionInvariants {
   }
 
   /** A batch of Redis commands must satisfy the rules of a transaction in one group. */
-  #onBatch({ parts, command, result, before }: ExecutedCommand, batch: StoreBatch): void {
+  #onBatch({ parts, command, result, before, expired }: ExecutedCommand, batch: StoreBatch): void {
     if (result.type !== 'written') return
     const { writes, revisions } = batch
     const isUnlisted = batch.reads[0]?.revision === ONLY_IF_UNCHANGED.revision
@@ -239,10 +251,14 @@ export class TransactionInvariants {
       key: (writes[at] as DataOperation).key,
       revision
     }))
-    const checks = [...reads, ...overwritten].map((read): Check => ({ type: 'revision', ...read }))
+    const checks = [...reads, ...overwritten].map(({ key, revision }): Check => {
+      // A batch that directly follows its evaluation precedes the expiries of its own entry.
+      const hasExpired = before === batch.counter && expired.get(keyNameOf(key)) === revision
+      return { type: 'revision', key, revision: hasExpired ? 0 : revision }
+    })
     const deleted = { type: 'deleted', revision: result.revision } as const
     const results = writes.map(({ type }) => (type === 'delete' ? deleted : result))
-    const part = partOf(parts.group, { checks, writes }, results)
+    const part = partOf(parts, { checks, writes }, results)
     this.#checkFree(parts, 'a batch', part)
     this.#applyParts(this.#of(command), [part])
   }
@@ -267,7 +283,7 @@ export class TransactionInvariants {
       return
     }
     const all = operation.parts.map((work, i) =>
-      partOf(work.group, work, result.votes[i]?.results ?? [])
+      partOf(this.#partsOf(work.group), work, result.votes[i]?.results ?? [])
     )
     const isCopy = all[0]?.changes.some(({ revision }) => revision <= before)
     if (isCopy || txn.decision === 'committed') return
@@ -304,7 +320,7 @@ export class TransactionInvariants {
       fail(this.#of(command), `was prepared in group ${parts.group} after it finished there`)
     }
     if (parts.get(name) !== undefined) return
-    const part = partOf(parts.group, work, vote.results)
+    const part = partOf(parts, work, vote.results)
     this.#checkFree(parts, name, part)
     parts.open(name, part)
   }
@@ -396,7 +412,7 @@ export class TransactionInvariants {
   #applyParts(txn: TransactionState, parts: readonly Part[]): void {
     for (const { key, holds } of parts.flatMap(({ checks }) => checks)) {
       const revision = this.keys.revisionOf(key)
-      if (revision === undefined || holds(revision)) continue
+      if (holds(revision)) continue
       fail(txn, `was committed although a condition fails: ${key} has revision ${revision}`)
     }
     this.keys.record(parts.flatMap(({ changes }) => changes))

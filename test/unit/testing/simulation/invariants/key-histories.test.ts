@@ -6,12 +6,7 @@ import {
 
 // Goal: KeyHistories accepts a read exactly if its values coexisted at a moment after its start.
 
-const is = (key: string, revision: number): KeyChange => ({
-  key,
-  revision,
-  exists: true,
-  hasTtl: false
-})
+const is = (key: string, revision: number): KeyChange => ({ key, revision, exists: true })
 const gone = (key: string, revision: number): KeyChange => ({
   ...is(key, revision),
   exists: false
@@ -110,12 +105,4 @@ test('revisions must increase, also across deletions', () => {
   keys.record([is('a', 4)])
   keys.record([gone('a', 7)])
   expect(() => keys.record([is('a', 7)])).toThrow(/of a did not increase: 7 was followed by 7/)
-})
-
-test('keys with a TTL are not checked', () => {
-  const keys = new KeyHistories()
-  keys.record([{ ...is('a', 1), hasTtl: true }])
-  expect(keys.revisionOf('a')).toBeUndefined()
-  keys.checkRead([['a', 0]], keys.now())
-  keys.checkRead([['a', 9]], keys.now())
 })

@@ -24,6 +24,7 @@ let invariants: TransactionInvariants
 let isKept: boolean
 let counters: Map<number, number>
 let sequence: number
+let time: number
 /** Extra revisions that each command consumes. */
 let draws: number
 /** The fencing tokens of the grants that are held. */
@@ -36,6 +37,7 @@ beforeEach(() => {
   isKept = true
   counters = new Map()
   sequence = 100
+  time = 0
   draws = 0
   tokens = []
 })
@@ -50,12 +52,18 @@ function run(
   const number = (counters.get(group) ?? 0) + 1
   counters.set(group, number + draws)
   const command = encodeCommand({ session: SESSION, seq, ackedUpTo: 0, knownApplied: 0, operation })
-  const entry = { index: number, term: 1, kind: 'command', data: encodeBody(0, [command]) } as const
+  const entry = {
+    index: number,
+    term: 1,
+    kind: 'command',
+    data: encodeBody(time, [command])
+  } as const
   const actual = typeof result === 'function' ? result(number) : result
   const kept: ApplyResult = { type: 'result', result: actual }
   const lookup = (): ApplyResult | undefined => (isKept ? kept : undefined)
   const state = {
     locks,
+    time,
     group,
     applied: entry,
     counter: number + draws,
@@ -246,6 +254,7 @@ test('accepts commands that consume several revisions, and their duplicates', ()
 test('ignores the results of a corrupted replica', () => {
   const state = {
     locks,
+    time,
     group: ANCHOR,
     applied: { index: 1, term: 1 },
     counter: 1,
@@ -286,4 +295,50 @@ test('a flush removes what a prepared transaction writes, and the key is still c
   expect(read(key, 1)).toThrow('never committed')
   plainPut(OTHER, key)
   expect(read(key, 0)).toThrow('was stale')
+})
+
+const putWithTtl = (key: string, ttlMs: number): void =>
+  run(OTHER, { type: 'put', key: utf8(key), value: utf8('v'), ttlMs }, written, ++sequence)
+
+function advanceTo(now: number): void {
+  time = now
+  plainPut(OTHER, 'other')
+}
+
+test('a key must be present until its TTL ends, and absent from then on', () => {
+  time = 5
+  putWithTtl('k', 100)
+  advanceTo(104)
+  expect(read('k', 1)).not.toThrow()
+  expect(read('k', 0)).toThrow('was stale')
+  advanceTo(105)
+  expect(read('k', 0)).not.toThrow()
+  expect(read('k', 1)).toThrow('was stale')
+})
+
+test('a key that once had a TTL is checked like any other', () => {
+  putWithTtl('k', 100)
+  plainPut(OTHER, 'k')
+  advanceTo(100)
+  expect(read('k', 2)).not.toThrow()
+  for (const revision of [0, 1]) expect(read('k', revision)).toThrow('was stale')
+})
+
+test('detects a commit whose condition sees an expired key', () => {
+  putWithTtl('k', 100)
+  time = 100
+  create()
+  prepare([{ type: 'revision', key: utf8('k'), revision: 1 }])
+  expect(commit).toThrow('a condition fails: k has revision 0')
+})
+
+test('a key that a transaction holds expires when the transaction is resolved', () => {
+  putWithTtl('k', 100)
+  create()
+  prepare([{ type: 'revision', key: utf8('k'), revision: 1 }])
+  advanceTo(100)
+  expect(read('k', 0)).toThrow('was stale')
+  commit()
+  resolve(true)
+  expect(read('k', 1)).toThrow('was stale')
 })
