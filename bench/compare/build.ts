@@ -47,7 +47,8 @@ function build(hash: string, directory: string): void {
     execFileSync('tar', ['-x'], { cwd, input: archive })
     const sharesPackages = sharePackages(cwd, partial)
     if (!sharesPackages) execFileSync('npm', ['ci'], { cwd, stdio: ['ignore', 2, 2] })
-    execFileSync('npm', ['run', '--silent', 'build'], { cwd, stdio: ['ignore', 2, 2] })
+    const withoutTypeCheck = ['run', '--silent', 'build', '--', '--noCheck']
+    execFileSync('npm', withoutTypeCheck, { cwd, stdio: ['ignore', 2, 2] })
     for (const name of sharesPackages ? SHIPPED : [...SHIPPED, 'node_modules']) {
       cpSync(join(cwd, name), join(partial, name), { recursive: true, verbatimSymlinks: true })
     }

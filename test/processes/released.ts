@@ -1,3 +1,6 @@
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import process from 'node:process'
 import { pathToFileURL } from 'node:url'
@@ -5,32 +8,69 @@ import { buildCommit, resolveCommit } from '../../bench/compare/build.ts'
 import { reportOmitted } from '../report/facts.ts'
 
 /** The released commit of each protocol version. */
-const RELEASES = { 1: 'e760921', 2: 'd96e6599' } as const
+const RELEASES = { 1: 'e760921', 2: 'd96e6599', 3: '1991772d' } as const
+const ROOT = join(import.meta.dirname, '..', '..')
 
-export interface ReleasedBuild {
+export type Release = keyof typeof RELEASES
+
+export const LATEST_RELEASE: Release = 3
+
+export interface Build {
   /** The path of `bin/keymesh.js`. */
   readonly program: string
+  readonly programUrl: string
   /** Returns the import URL of a file in `dist`. */
   module(file: string): string
 }
 
+export const CURRENT_BUILD = buildIn(ROOT)
+
+/** Builds the release of `version` unless it is cached. Undefined if the history lacks it. */
+export function releasedBuild(version: Release): Build | undefined {
+  const hash = findRelease(version)
+  return hash === undefined ? undefined : buildIn(buildCommit(hash))
+}
+
 /**
- * Builds the release of `version` unless it is cached. If the git history lacks that commit, warns
- * and returns undefined; in CI it throws instead, so that the update tests cannot be skipped
- * unnoticed.
+ * Lets `load` import files from the `src` of a release. From version 3 on, a build is bundled and
+ * hides its internal classes.
  */
-export function releasedBuild(version: keyof typeof RELEASES): ReleasedBuild | undefined {
-  const commit = RELEASES[version]
-  const hash = resolveCommit(commit)
-  if (hash === undefined) {
-    const advice = `the update tests need commit ${commit}; fetch the full git history`
-    if (process.env.CI === 'true') throw new Error(advice)
-    reportOmitted(`the tests of version ${version}: ${advice}`)
-    return undefined
+export async function withReleasedSource<T>(
+  version: Release,
+  load: (module: Build['module']) => Promise<T>
+): Promise<T | undefined> {
+  const hash = findRelease(version)
+  if (hash === undefined) return undefined
+  const cwd = mkdtempSync(join(tmpdir(), 'keymesh-source-'))
+  try {
+    const args = ['archive', hash, 'src', 'package.json']
+    const input = execFileSync('git', args, { cwd: ROOT, maxBuffer: 2 ** 28 })
+    execFileSync('tar', ['-x'], { cwd, input })
+    symlinkSync(join(ROOT, 'node_modules'), join(cwd, 'node_modules'))
+    return await load((file) => pathToFileURL(join(cwd, 'src', file)).href)
+  } finally {
+    rmSync(cwd, { recursive: true })
   }
-  const directory = buildCommit(hash)
+}
+
+/**
+ * If the git history lacks the commit, warns and returns undefined. In CI it throws instead, so
+ * that the update tests cannot be skipped unnoticed.
+ */
+function findRelease(version: Release): string | undefined {
+  const hash = resolveCommit(RELEASES[version])
+  if (hash !== undefined) return hash
+  const advice = `the update tests need commit ${RELEASES[version]}; fetch the full git history`
+  if (process.env.CI === 'true') throw new Error(advice)
+  reportOmitted(`the tests of version ${version}: ${advice}`)
+  return undefined
+}
+
+function buildIn(directory: string): Build {
+  const program = join(directory, 'bin', 'keymesh.js')
   return {
-    program: join(directory, 'bin', 'keymesh.js'),
+    program,
+    programUrl: pathToFileURL(program).href,
     module: (file) => pathToFileURL(join(directory, 'dist', file)).href
   }
 }

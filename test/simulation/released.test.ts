@@ -13,11 +13,11 @@ import type { NodeDeps } from '../../src/core/server/ports.ts'
 import type { ApplyResult, StateMachine } from '../../src/core/state/state-machine.ts'
 import type { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
 import { addressOf, type SimulatedNode } from '../../src/testing/simulation/node.ts'
-import { releasedBuild } from '../processes/released.ts'
+import { releasedBuild, withReleasedSource } from '../processes/released.ts'
 import { IS_LONG } from '../scale.ts'
 import { awaitResult, fill, missingKeys, requestChange, startCluster } from './harness/cluster.ts'
 
-// Goal: the released builds interoperate with this one. Method: run their compiled nodes and
+// Goal: the released builds interoperate with this one. Method: run their nodes and
 // clients in simulated clusters, with all invariant checks.
 
 interface Released {
@@ -50,9 +50,10 @@ const RENAMED = [
   ['push', 'settle']
 ] as const
 
-const [firstBuild, previousBuild] = [IS_LONG ? releasedBuild(1) : undefined, releasedBuild(2)]
+const [firstBuild, secondBuild] = [IS_LONG ? releasedBuild(1) : undefined, releasedBuild(2)]
 const first = firstBuild && (await loadFirst(firstBuild.module))
-const previous = previousBuild && (await loadPrevious(previousBuild.module))
+const second = secondBuild && (await loadSecond(secondBuild.module))
+const third = await withReleasedSource(3, loadThird)
 
 /** Makes each renamed member of `object` available under both names. */
 function withAliases<T extends object>(object: T): T {
@@ -114,7 +115,7 @@ async function loadFirst(module: (file: string) => string): Promise<Released> {
   return { version: 1, Node, Driver: (await import(module('client/driver.js'))).ClientDriver }
 }
 
-async function loadPrevious(module: (file: string) => string): Promise<Released> {
+async function loadSecond(module: (file: string) => string): Promise<Released> {
   const Base: typeof NodeServer = (await import(module('server/node.js'))).NodeServer
   const Node = new Proxy(Base, {
     construct: (_, [deps]: [NodeDeps]) =>
@@ -123,6 +124,14 @@ async function loadPrevious(module: (file: string) => string): Promise<Released>
   const { RequestRouter: Driver } = await import(module('routing/request-router.js'))
   await (await import(module('protocol/partitioning.js'))).loadHash()
   return { version: 2, Node, Driver }
+}
+
+/** Loads the store without Redis, inspection and queues, which these tests do not call. */
+async function loadThird(module: (file: string) => string): Promise<Released> {
+  const { NodeServer: Node } = await import(module('core/server/node.ts'))
+  const { RequestRouter: Driver } = await import(module('client/routing/request-router.ts'))
+  await (await import(module('base/protocol/partitioning.ts'))).loadHash()
+  return { version: 3, Node, Driver }
 }
 
 function startReleasedCluster(seed: string, { version, Node }: Released): SimulatedCluster {
@@ -172,10 +181,10 @@ function count(cluster: SimulatedCluster, { Driver }: Released): () => object {
   }
 }
 
-test.skipIf(previous === undefined)(
+test.skipIf(second === undefined)(
   'a released client loses no write during a rolling update, rollback and upgrade',
   () => {
-    const old = previous as Released
+    const old = second as Released
     const cluster = startReleasedCluster('updates', old)
     fill(cluster, 20)
     const stop = count(cluster, old)
@@ -200,6 +209,24 @@ test.skipIf(previous === undefined)(
   }
 )
 
+test.skipIf(third === undefined)('nodes of version 3 are updated and rolled back', () => {
+  const old = third as Released
+  const cluster = startReleasedCluster('same version', old)
+  fill(cluster, 20)
+  const stop = count(cluster, old)
+  for (const program of [undefined, old.Node]) {
+    for (const node of cluster.nodes) {
+      replace(cluster, node, program)
+      cluster.run(500)
+    }
+  }
+  expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
+  expect(missingKeys(cluster, 20)).toEqual([])
+  cluster.runTo(1_000, () => cluster.divergence === undefined)
+  expect(cluster.divergence).toBe(undefined)
+  expect(cluster.network.malformed).toEqual([])
+})
+
 test.skipIf(first === undefined)('all nodes of version 1 are updated at once', () => {
   const old = first as Released
   const cluster = startReleasedCluster('at once', old)
@@ -222,8 +249,8 @@ test.skipIf(first === undefined)('all nodes of version 1 are updated at once', (
   expect(cluster.network.malformed).toEqual([])
 })
 
-test.skipIf(previous === undefined)('an upgrade fails under a released leader', () => {
-  const cluster = startReleasedCluster('old leader', previous as Released)
+test.skipIf(second === undefined)('an upgrade fails under a released leader', () => {
+  const cluster = startReleasedCluster('old leader', second as Released)
   const isLeader = ({ server }: SimulatedNode): boolean =>
     server?.host.get(SYSTEM_GROUP)?.isLeader === true
   const leader = cluster.nodes.find(isLeader)

@@ -1,25 +1,25 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
+import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { ClientLoad } from '../client-load.ts'
 import { BIN, runCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
-import { releasedBuild } from '../released.ts'
+import { CURRENT_BUILD, type Release, releasedBuild } from '../released.ts'
 
-// Runs nodes, data and clients of the released build together with the current build. `npm test --
+// Runs nodes, data and clients of the released builds together with the current build. `npm test --
 // rolling-update` tests a complete rolling update, a rollback and the cluster upgrade.
 
-const CURRENT = new URL('../../../dist/client/index.js', import.meta.url).href
+const CURRENT = CURRENT_BUILD.module('client/index.js')
 
 /** Allows for a busy machine. */
 const LONG_TIMEOUT = ['--timeout', '60s']
 
 const KEYS = scaled(40, 300)
 
-const released = releasedBuild(2)
 const sandbox = new NodeSandbox()
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
@@ -45,33 +45,44 @@ async function encodingOf(url: string): Promise<string | null> {
   return (await fetch(page)).headers.get('content-encoding')
 }
 
-describe.skipIf(released === undefined)('updates', () => {
+const isMissing = releasedBuild(2) === undefined
+
+describe.skipIf(isMissing).each(scaled<Release[]>([3], [2, 3]))('from version %i', (version) => {
   // This code also runs when the suite is skipped.
+  const released = releasedBuild(version)
   const program = released?.program ?? ''
   const client = released?.module('client/index.js') ?? ''
   let cluster: ProcessCluster
   let load: ClientLoad
 
   beforeAll(async () => {
-    cluster = await sandbox.cluster({ partitions: 8, program }).start()
+    cluster = await sandbox.cluster({ name: `version-${version}`, partitions: 8, program }).start()
     load = await ClientLoad.start(client, cluster.seeds, scaled(150, 0))
   })
+  afterAll(() => Promise.all(cluster.nodes.map((_, i) => cluster.kill(i))))
 
-  test('one of three nodes is updated under load, and an upgrade is rejected', async () => {
+  test('one of three nodes is updated under load', async () => {
     await load.waitForCalls(100)
     await cluster.update(1, BIN)
     await load.waitForCalls(100)
     expect(load.failures).toEqual([])
-    const [seed = ''] = cluster.seeds
-    const { code, stderr } = await runCommand([
-      'cluster',
-      'upgrade',
-      '--seed',
-      seed,
-      ...LONG_TIMEOUT
-    ])
-    expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 2.*\(too_few_nodes\)/)])
   })
+
+  if (version < PROTOCOL_VERSION)
+    test('an upgrade is rejected', async () => {
+      const [seed = ''] = cluster.seeds
+      const { code, stderr } = await runCommand([
+        'cluster',
+        'upgrade',
+        '--seed',
+        seed,
+        ...LONG_TIMEOUT
+      ])
+      expect([code, stderr]).toEqual([
+        1,
+        expect.stringMatching(/runs version 2.*\(too_few_nodes\)/)
+      ])
+    })
 
   longTest('the node is rolled back under load', async () => {
     await cluster.update(1, program)
@@ -86,11 +97,11 @@ describe.skipIf(released === undefined)('updates', () => {
     expect(await load.lost(client, seeds)).toEqual([])
     expect(await load.lost(CURRENT, seeds)).toEqual([])
   })
+})
 
-  test('data of version 2 is readable, and an upgrade locks out that build', () => openData(2))
-  longTest('data of version 1 is readable, and an upgrade locks out that build', () => openData(1))
-
-  async function openData(version: 1 | 2): Promise<void> {
+test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2]))(
+  'data of version %i is readable, and an upgrade locks out that build',
+  async (version) => {
     const environment = { MEMBER_PROGRAM: releasedBuild(version)?.program ?? '' }
     const name = `single-${version}`
     const old = sandbox.start(name, ['--bootstrap', '--partitions', '4'], environment)
@@ -139,4 +150,4 @@ describe.skipIf(released === undefined)('updates', () => {
     expect(await downgraded.exited()).toBe(2)
     expect(downgraded.log).toMatch('written by a newer version')
   }
-})
+)

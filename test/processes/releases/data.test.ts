@@ -1,0 +1,61 @@
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { scaled } from '../../scale.ts'
+import { NodeSandbox } from '../harness.ts'
+import { type Build, CURRENT_BUILD, releasedBuild } from '../released.ts'
+import { withSampleData } from './sample-data.ts'
+
+// The current build opens the data directories and backups of version 3, with every kind of data.
+
+const BACKUPS = join(import.meta.dirname, 'backups')
+const released = releasedBuild(3)
+const portsOf = () => ({ redis: 0 })
+
+test.skipIf(released === undefined)('the data directories of version 3 open', async () => {
+  const old = released as Build
+  await using sandbox = new NodeSandbox()
+  const options = { nodes: scaled(1, 3), partitions: 8, logs: 2, portsOf }
+  const before = await sandbox.cluster({ ...options, program: old.programUrl }).start()
+  const token = await withSampleData(old, before.nodes[0], (data) => data.write())
+  // A shutdown flushes the first writes to the state store. The kill leaves later ones in the log.
+  await before.stop()
+  await before.restartExited()
+  const fence = await acquireLock(before.urls[0])
+  const leased = await withSampleData(old, before.nodes[0], async (data) => {
+    await data.change()
+    return await data.kv.put('lock', 'leased', { lease: fence })
+  })
+  await Promise.all(before.nodes.map((_, i) => before.kill(i)))
+  expect(readdirSync(join(before.directoryOf(0), 'state')).join()).toMatch(/value-\d+\.data/)
+
+  const after = sandbox.cluster(options)
+  await after.restartExited()
+  const { partitions } = await after.status(0)
+  expect(new Set(partitions.map(({ log }) => log)).size).toBe(options.logs)
+  await withSampleData(old, after.nodes[0], (data) => data.check(token))
+  await withSampleData(CURRENT_BUILD, after.nodes[0], async (data) => {
+    await data.check(token)
+    const { kv } = data
+    expect(await kv.getEntry('lock')).toMatchObject({ value: 'leased', ...leased })
+    expect(await kv.increment('counter', 1, { fence })).toMatchObject({ value: 9 })
+    await fetch(`${after.urls[0]}/v1/locks/lock?token=${fence.token}`, { method: 'DELETE' })
+    expect(await kv.get('lock')).toBeUndefined()
+  })
+})
+
+test.each(readdirSync(BACKUPS))('the backups in %s are restored', async (name) => {
+  await using sandbox = new NodeSandbox()
+  const cluster = await sandbox.cluster({ nodes: 1, partitions: 4, portsOf }).start()
+  await cluster.run('restore', join(BACKUPS, name, 'increment.backup'), '--timeout', '60s')
+  const token = readFileSync(join(BACKUPS, name, 'sample-token.txt'), 'utf8')
+  await withSampleData(CURRENT_BUILD, cluster.nodes[0], (data) => data.check(token))
+})
+
+/** Uses HTTP, because a client releases its locks when it closes. */
+async function acquireLock(url: string | undefined) {
+  const request = { method: 'POST', body: JSON.stringify({ ttl: 600_000 }) }
+  const response = await fetch(`${url}/v1/locks/lock`, request)
+  const { token } = (await response.json()) as { readonly token: number }
+  return { key: 'lock', token }
+}

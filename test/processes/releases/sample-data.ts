@@ -1,0 +1,138 @@
+import { deepEqual, equal, ok, rejects } from 'node:assert/strict'
+import { createHash } from 'node:crypto'
+import { Redis } from 'ioredis'
+import { z } from 'zod'
+import type { NodeProcess } from '../../../cluster/nodes.ts'
+import type * as ClientModule from '../../../src/client/index.ts'
+import type * as FilesModule from '../../../src/layers/files/index.ts'
+import type * as TablesModule from '../../../src/layers/tables/index.ts'
+import { runCommand } from '../command.ts'
+import { READY_MS_MAX } from '../harness.ts'
+import type { Build } from '../released.ts'
+
+/** The committed backups must not expire. */
+const TTL_MS = 500 * 365 * 24 * 3_600_000
+/** Enough to reach every partition. */
+const KEYS = Array.from({ length: 40 }, (_, i) => `app/${i}`)
+/** Stored in a value file, even if compressed. */
+const LARGE_VALUE = createHash('shake128', { outputLength: 18_000 }).digest('base64')
+/** Stored in several chunks. */
+const LARGE_FILE = '0123456'.repeat(50_000)
+/** Stored in several pages. */
+const LARGE_LIST = Array.from({ length: 2_000 }, (_, i) => `item ${i}`)
+
+/** Writes and checks one example of each kind of data, with the library and command of a build. */
+export class SampleData {
+  readonly kv: ClientModule.KeyMesh
+  readonly #redis: Redis
+  readonly #build: Build
+  readonly #node: NodeProcess
+
+  static async connect(build: Build, node: NodeProcess): Promise<SampleData> {
+    const { connect }: typeof ClientModule = await import(build.module('client/index.js'))
+    const kv = await connect({ seeds: await node.listening(), timeout: READY_MS_MAX })
+    return new SampleData(build, node, kv, new Redis(await node.listening('redis')))
+  }
+
+  constructor(build: Build, node: NodeProcess, kv: ClientModule.KeyMesh, redis: Redis) {
+    this.#build = build
+    this.#node = node
+    this.kv = kv
+    this.#redis = redis
+  }
+
+  /** Returns the token of a user who may read `app/`. */
+  async write(): Promise<string> {
+    const [kv, redis, files, people] = await this.#stores()
+    await kv.batch([...KEYS, 'deleted'].map((put) => ({ put, value: 'first' })))
+    await kv.put('large', LARGE_VALUE)
+    await kv.put('expiring', 1, { ttl: TTL_MS })
+    await kv.put('expired', 1, { ttl: 1 })
+    await kv.increment('counter', 7)
+    await redis.set('string', 'text', 'PX', TTL_MS)
+    await redis.rpush('list', 'popped', ...LARGE_LIST)
+    await redis.hset('hash', 'a', '1')
+    await redis.sadd('set', 'a')
+    await redis.zadd('zset', 0.5, 'a')
+    await redis.xadd('stream', '1-1', 'a', 'b')
+    await files.write('large', LARGE_FILE)
+    await files.write('replaced', 'first')
+    await people.insert({ id: 1, email: 'a' })
+    await this.run('role', 'add', 'reader', '--read', 'app/')
+    return await this.run('user', 'add', 'ada', '--role', 'reader')
+  }
+
+  /** Overwrites, extends and deletes some of what `write` stored. */
+  async change(): Promise<void> {
+    const [kv, redis, files, people] = await this.#stores()
+    await kv.batch([...KEYS.map((put) => ({ put, value: put })), { delete: 'deleted' }])
+    await kv.increment('counter')
+    await redis.lpop('list')
+    await redis.hset('hash', 'b', '2')
+    await files.write('replaced', 'second')
+    await people.insert({ id: 2, email: 'b' })
+  }
+
+  /** Checks the result of `write` and `change`. */
+  async check(token: string): Promise<void> {
+    const [kv, redis, files, people] = await this.#stores()
+    deepEqual(await kv.getMany(KEYS), KEYS)
+    equal(await kv.count({ prefix: 'app/' }), KEYS.length)
+    deepEqual(await kv.getMany(['large', 'counter']), [LARGE_VALUE, 8])
+    deepEqual(await kv.getMany(['deleted', 'expired']), [undefined, undefined])
+    for (const ms of [(await kv.getEntry('expiring'))?.expiresIn ?? 0, await redis.pttl('string')])
+      ok(ms > 0.9 * TTL_MS && ms <= TTL_MS, `a TTL of ${TTL_MS} ms has become ${ms} ms`)
+
+    equal(await redis.dbsize(), 6)
+    equal(await redis.get('string'), 'text')
+    deepEqual(await redis.lrange('list', 0, -1), LARGE_LIST)
+    deepEqual(await redis.hgetall('hash'), { a: '1', b: '2' })
+    deepEqual(await redis.smembers('set'), ['a'])
+    equal(await redis.zscore('zset', 'a'), '0.5')
+    deepEqual(await redis.xrange('stream', '-', '+'), [['1-1', ['a', 'b']]])
+
+    equal(await (await files.open('large'))?.text(), LARGE_FILE)
+    equal(await (await files.open('replaced'))?.text(), 'second')
+    deepEqual(await people.get({ email: 'b' }), { id: 2, email: 'b' })
+    await rejects(people.insert({ id: 3, email: 'a' }), { code: 'conflict', index: 'byEmail' })
+
+    const url = await this.#node.ready(READY_MS_MAX)
+    const headers = { authorization: `Bearer ${token}` }
+    equal((await fetch(`${url}/v1/kv/app/0`, { headers })).status, 200)
+    equal((await fetch(`${url}/v1/kv/counter`, { headers })).status, 403)
+  }
+
+  /** Runs a `keymesh` command, and returns its output. */
+  async run(...args: readonly string[]): Promise<string> {
+    const environment = { KEYMESH_SEED: await this.#node.listening(), KEYMESH_TIMEOUT: '60s' }
+    const run = await runCommand(args, { program: this.#build.program, environment })
+    equal(run.code, 0, run.stderr)
+    return run.stdout.toString().trim()
+  }
+
+  async close(): Promise<void> {
+    this.#redis.disconnect()
+    await this.kv.close()
+  }
+
+  async #stores() {
+    const { module } = this.#build
+    const files: typeof FilesModule = await import(module('layers/files/index.js'))
+    const tables: typeof TablesModule = await import(module('layers/tables/index.js'))
+    const schema = z.object({ id: z.number(), email: z.string() })
+    const indexes = { byEmail: { on: ['email'], unique: true } } as const
+    const definition = tables.defineTable({ schema, key: 'id', indexes })
+    const { people } = await tables.openTables(this.kv, { people: definition })
+    return [this.kv, this.#redis, await files.openFiles(this.kv), people] as const
+  }
+}
+
+export async function withSampleData<T>(
+  build: Build,
+  node: NodeProcess | undefined,
+  use: (data: SampleData) => Promise<T>
+): Promise<T> {
+  ok(node, 'the cluster has not started')
+  const data = await SampleData.connect(build, node)
+  return await use(data).finally(() => data.close())
+}
