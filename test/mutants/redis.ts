@@ -2,7 +2,7 @@ import type { Edit, Mutant } from './mutant.ts'
 import { JOIN_BEGUN_ROUND } from './rounds.ts'
 
 const FAULTS = 'test/simulation/redis/faults.long.test.ts'
-const COMMANDS = 'test/simulation/redis/commands.test.ts'
+const COMMANDS = 'test/simulation/redis/commands.long.test.ts'
 const DATABASES = 'test/unit/core/state/redis/databases.test.ts'
 const FIELDS = 'test/simulation/redis/field-expiry.test.ts'
 const CACHE = 'test/unit/core/storage/cache/write-back-cache.test.ts'

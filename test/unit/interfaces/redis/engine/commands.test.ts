@@ -16,7 +16,7 @@ import {
 import { MemoryEngine } from '../../../../compatibility/redis/memory-engine.ts'
 import { scaled } from '../../../../scale.ts'
 
-// These tests cover what replies.test.ts cannot: the clock, chance, waiting and invalid input.
+// Covers what replies.long.test.ts cannot: the clock, chance, waiting and invalid input.
 
 const run = (engine: MemoryEngine, script: string): Reply[] =>
   script.split('; ').map((command) => engine.call(...command.split(' ')))

@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
+import { scaled } from '../../scale.ts'
 import { get, NodeSandbox, put } from '../harness.ts'
 
 // Watches must not miss, repeat or reorder changes when nodes are killed or the watch moves to
@@ -42,7 +43,7 @@ async function write(kv: ClientModule.KeyMesh, round: number): Promise<void> {
 test('a client watch continues across leader failures', async () => {
   await using kv = await connect({ seeds: await seedsOf(), timeout: 20_000 })
   const seen = new Map<string, number[]>()
-  const rounds = 6
+  const rounds = scaled(3, 6)
   const begun = Promise.withResolvers<void>()
   const reading = (async () => {
     let count = 0

@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { longTest } from '../../long-test.ts'
 import { get, NodeSandbox, put } from '../harness.ts'
 
 // Tests the program behind `npm run cluster`.
@@ -42,7 +41,7 @@ function isAlive(pid: number): boolean {
   }
 }
 
-longTest('the cluster serves, stops with its parent, and keeps its topology', async () => {
+test('the cluster serves, stops with its parent, and keeps its topology', async () => {
   await using sandbox = new NodeSandbox()
   const topology = ['--nodes', '3', '--partitions', '8', '--data', sandbox.directory, ...PORTS]
   const first = local(...topology)
@@ -69,7 +68,7 @@ longTest('the cluster serves, stops with its parent, and keeps its topology', as
   await expect(get(url, 'kept')).rejects.toThrow()
 })
 
-longTest('Ctrl-C during startup stops the cluster silently', async () => {
+test('Ctrl-C during startup stops the cluster silently', async () => {
   await using sandbox = new NodeSandbox()
   // A terminal sends SIGINT to all processes of the group.
   const child = spawn(

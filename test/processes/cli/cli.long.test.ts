@@ -14,7 +14,6 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import { COMMANDS } from '../../../src/cli/commands.ts'
-import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { type RunOptions, runCommand, spawnCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
@@ -55,7 +54,7 @@ test('put, get and delete print results to stdout and errors to stderr', async (
     expect(await keymesh(line), line.join(' ')).toEqual(expected)
 })
 
-longTest('scan and delete by prefix cover exactly the matching keys, in order', async () => {
+test('scan and delete by prefix cover exactly the matching keys, in order', async () => {
   for (const name of ['b', 'a', 'c']) await keymesh(['put', `scan:${name}`, `of ${name}`])
   const steps: readonly (readonly [line: string[], ReturnType<typeof output>])[] = [
     [['scan', '--prefix', 'scan:'], output(0, 'scan:a\tof a\nscan:b\tof b\nscan:c\tof c\n')],
@@ -103,7 +102,7 @@ test('a failed condition exits with 1 and writes nothing', async () => {
   expect(await keymesh(['get', 'cas'])).toEqual(output(0, 'mine'))
 })
 
-longTest('get reports the remaining TTL in milliseconds', async () => {
+test('get reports the remaining TTL in milliseconds', async () => {
   await keymesh(['put', 'brief', 'x', '--ttl', '5m'])
   const { expiresIn } = JSON.parse((await keymesh(['get', 'brief', '--json'])).stdout)
   expect(expiresIn).toBeGreaterThan(200_000)
@@ -112,7 +111,7 @@ longTest('get reports the remaining TTL in milliseconds', async () => {
   expect(await keymesh(['get', 'brief'])).toMatchObject({ code: 1 })
 })
 
-longTest('binary keys and values survive a round trip', async () => {
+test('binary keys and values survive a round trip', async () => {
   const value = Uint8Array.from({ length: 1_048_576 }, (_, i) => (i * 7) % 256)
   expect(await keymesh(['put', 'bytes', '-'], { stdin: value })).toMatchObject({ code: 0 })
   const { stdout } = await runCommand(['get', 'bytes'], { environment: { KEYMESH_SEED: seed } })
@@ -137,7 +136,7 @@ test('a directory as standard input is rejected instead of read as empty', async
   expect(await keymesh(['get', 'directory'])).toMatchObject({ code: 1 })
 })
 
-longTest('arguments after -- are not parsed as options', async () => {
+test('arguments after -- are not parsed as options', async () => {
   expect(await keymesh(['put', '--', '--json', '-v --x'])).toMatchObject({ code: 0 })
   expect(await keymesh(['get', '--', '--json'])).toEqual(output(0, '-v --x'))
   expect(await keymesh(['put', 'minus', '-5'])).toMatchObject({ code: 0 })
@@ -199,7 +198,7 @@ test('settings are read from the environment and from a file', async () => {
   )
 })
 
-longTest('an unreachable seed or a wrong cluster key exits with 3', async () => {
+test('an unreachable seed or a wrong cluster key exits with 3', async () => {
   // Open and close a server to get a port without a listener.
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -259,7 +258,7 @@ test('status, nodes and partitions describe a one-node cluster', async () => {
   )
 })
 
-longTest('the last running node reports that the cluster has no majority', async () => {
+test('the last running node reports that the cluster has no majority', async () => {
   await using clusterSandbox = new NodeSandbox()
   const cluster = await clusterSandbox.cluster({ partitions: 4 }).start()
   const environment = { KEYMESH_SEED: (await cluster.nodes[0]?.listening()) ?? '' }
@@ -347,7 +346,7 @@ test('a client command loads no server modules', async () => {
   expect(usageModules).not.toContain('libp2p')
 })
 
-longTest('the code cache is reused, and replaced if it is damaged or not private', async () => {
+test('the code cache is reused, and replaced if it is damaged or not private', async () => {
   const directory = mkdtempSync(join(sandbox.directory, 'cache-'))
   const get = async (TMPDIR = directory) => {
     const environment = { TMPDIR, NODE_DISABLE_COMPILE_CACHE: '' }

@@ -5,7 +5,6 @@ import { createServer } from 'node:net'
 import { join, resolve } from 'node:path'
 import process from 'node:process'
 import { afterAll, beforeEach, expect, test } from 'vitest'
-import { longTest } from '../../long-test.ts'
 import { NodeSandbox } from '../harness.ts'
 
 // Runs `keymesh dev` in a project that has the package installed, and runs the examples it prints.
@@ -116,7 +115,7 @@ test('the printed examples work, and the data persists and is ignored by git', a
   await again.stop()
 })
 
-longTest('a busy default port is avoided, and a busy explicit port is an error', async () => {
+test('a busy default port is avoided, and a busy explicit port is an error', async () => {
   const other = createServer()
   // The test also works if another process already uses the default port.
   other.once('error', () => {})
@@ -148,58 +147,50 @@ function isAlive({ pid }: { readonly pid: number }): boolean {
   }
 }
 
-longTest(
-  'three nodes tolerate a killed node, which can be restarted',
-  async () => {
-    const first = new DevProcess()
-    run(lines(await first.ready(), /^ {2}curl -X .*$/gm)[0] ?? '')
-    await first.stop()
+test('three nodes tolerate a killed node, which can be restarted', async () => {
+  const first = new DevProcess()
+  run(lines(await first.ready(), /^ {2}curl -X .*$/gm)[0] ?? '')
+  await first.stop()
 
-    const grown = new DevProcess('--nodes', '3')
-    const text = await grown.ready()
-    expect(text).toMatch(/^3 nodes are running/)
-    await expect.poll(() => grown.stdout, { timeout: 100_000 }).toMatch(/^ {2}kill .*$/m)
-    run(lines(grown.stdout, /^ {2}kill .*$/gm)[0] ?? '')
-    await expect
-      .poll(() => grown.stderr)
-      .toMatch(/^keymesh: to start it again: npx keymesh start /m)
-    expect(grown.stderr).toContain(
-      'node 3 exited: its exit status is SIGKILL; the others keep serving'
-    )
-    const [write = '', read = ''] = lines(text, /^ {2}curl .*$/gm)
-    expect(run(read)).toBe('hello')
-    expect(run(write)).toContain('"revision":2')
+  const grown = new DevProcess('--nodes', '3')
+  const text = await grown.ready()
+  expect(text).toMatch(/^3 nodes are running/)
+  await expect.poll(() => grown.stdout, { timeout: 100_000 }).toMatch(/^ {2}kill .*$/m)
+  run(lines(grown.stdout, /^ {2}kill .*$/gm)[0] ?? '')
+  await expect.poll(() => grown.stderr).toMatch(/^keymesh: to start it again: npx keymesh start /m)
+  expect(grown.stderr).toContain(
+    'node 3 exited: its exit status is SIGKILL; the others keep serving'
+  )
+  const [write = '', read = ''] = lines(text, /^ {2}curl .*$/gm)
+  expect(run(read)).toBe('hello')
+  expect(run(write)).toContain('"revision":2')
 
-    const [, words = ''] = /npx keymesh (start .*)/.exec(grown.stderr) ?? []
-    const restarted = spawn(process.execPath, [BIN, ...words.split(' ')], {
-      cwd: folder,
-      env: ENVIRONMENT,
-      detached: true,
-      stdio: ['ignore', 'pipe', 'ignore']
-    })
-    started.push(restarted)
-    await once(restarted.stdout, 'data')
-    restarted.kill('SIGINT')
-    await once(restarted, 'exit')
-    expect(await grown.stop()).toBe(0)
+  const [, words = ''] = /npx keymesh (start .*)/.exec(grown.stderr) ?? []
+  const restarted = spawn(process.execPath, [BIN, ...words.split(' ')], {
+    cwd: folder,
+    env: ENVIRONMENT,
+    detached: true,
+    stdio: ['ignore', 'pipe', 'ignore']
+  })
+  started.push(restarted)
+  await once(restarted.stdout, 'data')
+  restarted.kill('SIGINT')
+  await once(restarted, 'exit')
+  expect(await grown.stop()).toBe(0)
 
-    const fewer = new DevProcess('--nodes', '1')
-    expect(await fewer.exited()).toBe(2)
-    expect(fewer.stderr).toMatch(
-      /holds a cluster of 3 nodes, which cannot run with 1; omit --nodes/
-    )
-    const same = new DevProcess('--json')
-    const { nodes } = JSON.parse(await same.ready())
-    expect(nodes.length).toBe(3)
-    // The other nodes exit even if their parent is killed.
-    same.child.kill('SIGKILL')
-    await expect.poll(() => nodes.some(isAlive)).toBe(false)
-    // Copying every partition to two nodes is slow on a busy machine.
-  },
-  300_000
-)
+  const fewer = new DevProcess('--nodes', '1')
+  expect(await fewer.exited()).toBe(2)
+  expect(fewer.stderr).toMatch(/holds a cluster of 3 nodes, which cannot run with 1; omit --nodes/)
+  const same = new DevProcess('--json')
+  const { nodes } = JSON.parse(await same.ready())
+  expect(nodes.length).toBe(3)
+  // The other nodes exit even if their parent is killed.
+  same.child.kill('SIGKILL')
+  await expect.poll(() => nodes.some(isAlive)).toBe(false)
+  // Copying every partition to two nodes is slow on a busy machine.
+}, 300_000)
 
-longTest('an interrupted start exits silently, and the next start works', async () => {
+test('an interrupted start exits silently, and the next start works', async () => {
   const files = ['.gitignore', 'node.key', 'format']
   for (const file of files) {
     const dev = new DevProcess('--nodes', '2', '--data', `data-${file}`)

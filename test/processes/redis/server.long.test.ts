@@ -4,7 +4,6 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { allCommands } from '../../../src/interfaces/redis/server/redis-server.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
-import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { createCertificate } from '../certificates.ts'
 import { NodeSandbox } from '../harness.ts'
@@ -151,7 +150,7 @@ test('after the end of the input, commands run until one blocks', async () => {
   await reader.expect(/ 1-1 /)
 })
 
-longTest('a client may send a whole pipeline before it reads', async () => {
+test('a client may send a whole pipeline before it reads', async () => {
   using client = new RawClient(node.redis)
   const pipeline = `${`echo ${'a'.repeat(50_000)}\r\n`.repeat(1_000)}incr unread\r\nquit\r\n`
   await new Promise((resolve) => client.socket.pause().write(pipeline, resolve))
@@ -161,7 +160,7 @@ longTest('a client may send a whole pipeline before it reads', async () => {
   await client.expect(/ :1 \+OK$/)
 })
 
-longTest('a subscriber that does not read is disconnected', async () => {
+test('a subscriber that does not read is disconnected', async () => {
   using client = new RawClient(node.redis)
   await client.send('subscribe flood').expect(/:1$/)
   client.socket.pause()
@@ -212,7 +211,7 @@ test('commands are counted in the metrics', async () => {
   expect(metrics).toContain('keymesh_redis_commands_total{command="strlen",outcome="ok"} 1\n')
 })
 
-longTest('a stopping node answers a blocked client before it closes the connection', async () => {
+test('a stopping node answers a blocked client before it closes the connection', async () => {
   await using stopping = await start('stopping')
   using client = new RawClient(stopping.redis).send('blpop jobs 0')
   const observer = new Redis(String(stopping.redis))
@@ -222,7 +221,7 @@ longTest('a stopping node answers a blocked client before it closes the connecti
   await client.expect('*-1')
 })
 
-longTest('every connection and server command answers arbitrary arguments', async () => {
+test('every connection and server command answers arbitrary arguments', async () => {
   await using target = await start('arguments')
   const client = new Redis(String(target.redis))
   const random = seededRandom('arguments')

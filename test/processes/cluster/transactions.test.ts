@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
+import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox } from '../harness.ts'
@@ -155,7 +156,7 @@ test(
   TEST_MS_MAX
 )
 
-test('`keymesh txn` runs transactions from standard input', async () => {
+longTest('`keymesh txn` runs transactions from standard input', async () => {
   const seed = (await cluster.nodes[0]?.listening()) ?? ''
   const keymesh = async (args: readonly string[], stdin: string | Uint8Array) => {
     const environment = { KEYMESH_SEED: seed, KEYMESH_TIMEOUT: '60s' }

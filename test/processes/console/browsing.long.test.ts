@@ -19,7 +19,6 @@ import { clientOf } from '../../../src/interfaces/backend/client.ts'
 import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { type RunningNode, startNode } from '../../../src/node/start-node.ts'
-import { longTest } from '../../long-test.ts'
 import { roleOf, tokenOf, USERS, userOf } from '../../unit/core/auth/users.ts'
 
 // The HTTP calls behind the console's views of tables, Redis and nodes.
@@ -155,7 +154,7 @@ test('a Redis database is one sorted list, with the sizes of the values', async 
   expect(await get('redis?database=1')).toEqual({ databases: [0], keys: [] })
 })
 
-longTest('a search for a rare Redis key reads only a part of the database per call', async () => {
+test('a search for a rare Redis key reads only a part of the database per call', async () => {
   await redis.select(2)
   await redis.mset(numbers(25_000).flatMap((i) => [`k${100_000 + i}`, '']))
   const first = await get<RedisKeyList>('redis?database=2&match=*24999')

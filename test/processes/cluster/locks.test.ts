@@ -7,6 +7,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
+import { longTest } from '../../long-test.ts'
+import { IS_LONG, scaled } from '../../scale.ts'
 import { runCommand, spawnCommand, WAITING_NOTICE } from '../command.ts'
 import { NodeSandbox } from '../harness.ts'
 
@@ -16,7 +18,7 @@ const dist = new URL('../../../dist/client/index.js', import.meta.url).href
 const { connect } = (await import(dist)) as typeof ClientModule
 const WORKER = fileURLToPath(new URL('./lock-worker.ts', import.meta.url))
 const TEST_MS_MAX = 120_000
-const WAITERS = 500
+const WAITERS = scaled(50, 500)
 /** Short, so that paused holders lose the lock. */
 const TTL_MS = 1_000
 const STOPS = 8
@@ -113,7 +115,7 @@ test(
     const took = performance.now() - startedAt
     expect(order).toEqual(Array.from({ length: WAITERS }, (_, i) => i))
     expect(tokens).toEqual(tokens.toSorted((a, b) => a - b))
-    expect(took / WAITERS).toBeLessThan(100)
+    if (IS_LONG) expect(took / WAITERS).toBeLessThan(100)
   },
   TEST_MS_MAX
 )
@@ -144,7 +146,7 @@ class Worker {
 
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
-test(
+longTest(
   'a fenced counter loses no update when holders pause and nodes crash',
   async () => {
     const random = seededRandom('locks')
@@ -178,7 +180,7 @@ test(
   TEST_MS_MAX
 )
 
-test('`keymesh lock` runs a command and returns its exit code', async () => {
+longTest('`keymesh lock` runs a command and returns its exit code', async () => {
   const script = 'echo "$KEYMESH_LOCK_KEY:$KEYMESH_LOCK_TOKEN"; exit 7'
   const run = await keymesh('lock', 'cli', '--', 'sh', '-c', script)
   const { token } = (await http(0, 'GET /v1/locks/cli')).json
@@ -196,7 +198,7 @@ test('`keymesh lock` runs a command and returns its exit code', async () => {
   await http(0, `DELETE /v1/locks/cli?token=${held.token}`)
 })
 
-test('`keymesh lock` sends SIGTERM to the command when the lock is lost', async () => {
+longTest('`keymesh lock` sends SIGTERM to the command when the lock is lost', async () => {
   const line = ['lock', 'lost', '--ttl', '5s', '--', 'sleep', '60']
   const child = spawnCommand(line, { environment: { KEYMESH_SEED: seeds.join(',') } })
   let output = ''
@@ -213,7 +215,7 @@ test('`keymesh lock` sends SIGTERM to the command when the lock is lost', async 
   ])
 })
 
-test('`keymesh lock` forwards a signal and releases the lock', async () => {
+longTest('`keymesh lock` forwards a signal and releases the lock', async () => {
   const script = 'trap "exit 5" TERM; echo up; while :; do sleep 0.05; done'
   const line = ['lock', 'signal', '--', 'sh', '-c', script]
   const child = spawnCommand(line, { environment: { KEYMESH_SEED: seeds.join(',') } })
@@ -224,7 +226,7 @@ test('`keymesh lock` forwards a signal and releases the lock', async () => {
   expect((await http(2, 'GET /v1/locks/signal')).json.held).toBe(false)
 })
 
-test('`keymesh lock` leaves the queue on SIGHUP', async () => {
+longTest('`keymesh lock` leaves the queue on SIGHUP', async () => {
   const { token } = (await http(0, 'POST /v1/locks/line', { ttl: 60_000 })).json
   const line = ['lock', 'line', '--', 'echo', 'never']
   const child = spawnCommand(line, { environment: { KEYMESH_SEED: seeds.join(',') } })

@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { connect } from '../../../src/client/connect.ts'
-import { longTest } from '../../long-test.ts'
 import { NodeSandbox } from '../harness.ts'
 import { numbered, type SampleNode, startSampleNode, writeSamples } from './sample-node.ts'
 
@@ -76,7 +75,7 @@ test('a long collection is refused with the name of the call that pages', async 
   expect(await lastPage.json()).toEqual({ type: 'list', value: ['10000'] })
 })
 
-longTest('pages cover every type, and shrink if the elements are large', async () => {
+test('pages cover every type, and shrink if the elements are large', async () => {
   const members = numbered(1100)
   await node.redis.sadd(
     's',
@@ -98,7 +97,7 @@ longTest('pages cover every type, and shrink if the elements are large', async (
   }
 })
 
-longTest('keymesh redis get prints strings as they are and collections as JSON', async () => {
+test('keymesh redis get prints strings as they are and collections as JSON', async () => {
   const get = (...args: string[]) => node.keymesh('redis', 'get', ...args)
   expect(await get('string')).toMatchObject({ code: 0, stdout: '"Grüße"' })
   expect((await get('{set}', '--json')).stdout).toBe('{"key":"{set}","type":"set","value":["a"]}\n')
