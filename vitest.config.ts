@@ -46,6 +46,7 @@ export default defineConfig({
     maxWorkers: 2,
     projects: [
       suite('tidy', 60_000, ['test/tidy.test.ts', 'test/tidy/*.test.ts']),
+      suite('ci', 20_000),
       suite('unit', scaled(20_000, 120_000)),
       suite('scenario', 20_000),
       suite('model', scaled(60_000, 300_000)),

@@ -1,9 +1,10 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { getPriority, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseChoices, parseCommandLine, parseFlags, UserError } from '../cluster/arguments.ts'
+import { groupOf, longParts, PART_MINUTES } from './long-parts.ts'
 import { FACTS_FILE, sumFacts } from './report/facts.ts'
 import {
   countReport,
@@ -12,16 +13,7 @@ import {
   type SuiteResult,
   type VitestReport
 } from './report/summary.ts'
-import {
-  BUILD,
-  longParts,
-  SHORT_SEEDS,
-  type Step,
-  SUITES,
-  type Suite,
-  SYSTEM_PACKAGES,
-  shortSteps
-} from './steps.ts'
+import { BUILD, SHORT_SEEDS, type Step, SUITES, type Suite, shortSteps } from './steps.ts'
 
 // Runs `npm test` and `npm run test:long`. A step's output is printed only if the step fails. The
 // remaining steps still run, so one run shows every failure.
@@ -47,40 +39,34 @@ const STEP_MINUTES_MAX = 25
 /** About a fifth of the normal CPU share. A lower share would starve the step on a busy machine. */
 const BACKGROUND_NICE = 7
 const PARTS = longParts()
-const PART_NAMES = PARTS.map(({ name }) => name)
+const GROUPS = [...new Set(PARTS.map(groupOf))]
+const PART_NAMES = [...new Set(PARTS.flatMap((part) => [groupOf(part), part.name]))]
 
 const HELP = `npm test -- [--seeds ${SHORT_SEEDS}]
 npm test -- SUITE [ARGUMENTS]
-npm run test:long -- [--part NAME,NAME | --commit HASH] [--packages]
+npm run test:long -- [--part NAME,NAME] [--packages]
   SUITE            one of ${Object.keys(SUITES).join(', ')}
   ARGUMENTS        for vitest, such as a part of a file's path, or for the suite's program
   --seeds N        number of simulated seeds, at least ${SHORT_SEEDS}
-  --part NAME      default: all of ${PART_NAMES.join(', ')}
-  --commit HASH    run the one part that CI runs for this commit
+  --part NAME      default: all of ${GROUPS.join(', ')};
+                   some are divided further, as in seeds:1 or simulation:redis
   --packages       only print the Debian packages that these parts need`
 
 const FLAGS = {
   seeds: { type: 'string', default: String(SHORT_SEEDS) },
   long: { type: 'boolean', default: false },
   part: { type: 'string' },
-  commit: { type: 'string' },
   packages: { type: 'boolean', default: false },
   help: { type: 'boolean', default: false }
 } as const
 
 function parseOptions(args: readonly string[]): Options | undefined {
-  const { seeds, long, part, commit, help } = parseFlags(args, FLAGS, HELP)
+  const { seeds, long, part, help } = parseFlags(args, FLAGS, HELP)
   if (help) return undefined
   if (part !== undefined) {
     const names = parseChoices('part', part, PART_NAMES)
-    return { steps: PARTS.filter(({ name }) => names.includes(name)), isLong: true }
-  }
-  if (commit !== undefined) {
-    if (!/^[0-9a-f]{7,}$/.test(commit)) {
-      throw new UserError(`--commit must be a hash of at least 7 hex digits; got ${commit}`)
-    }
-    const index = Number.parseInt(commit.slice(0, 7), 16) % PARTS.length
-    return { steps: PARTS.slice(index, index + 1), isLong: true }
+    const steps = PARTS.filter((one) => names.includes(one.name) || names.includes(groupOf(one)))
+    return { steps, isLong: true }
   }
   if (!/^\d+$/.test(seeds) || Number(seeds) < SHORT_SEEDS)
     throw new UserError(`--seeds must be an integer of at least ${SHORT_SEEDS}; got ${seeds}`)
@@ -107,9 +93,17 @@ async function main({ steps, isLong }: Options): Promise<number> {
   const byLane = Map.groupBy(steps, ({ lane }) => lane)
   const lanes = await Promise.all([...byLane.values()].map((lane) => runSteps(lane, context)))
   const results = [...build, ...lanes.flat()]
-  console.log(formatSummary(results, sumFacts(factsFile), performance.now() - startedAt))
+  const facts = sumFacts(factsFile)
+  const omitted = isLong ? facts.omitted : [...facts.omitted, describeLongFiles()]
+  console.log(formatSummary(results, { ...facts, omitted }, performance.now() - startedAt))
   rmSync(directory, { recursive: true })
   return results.some((suite) => suite.failed > 0) ? 1 : 0
+}
+
+function describeLongFiles(): string {
+  const files = readdirSync(import.meta.dirname, { recursive: true, encoding: 'utf8' })
+  const count = (suffix: string): number => files.filter((file) => file.endsWith(suffix)).length
+  return `${count('.long.test.ts')} of ${count('.test.ts')} test files; npm run test:long runs them`
 }
 
 async function runSteps(steps: readonly Step[], context: RunContext): Promise<SuiteResult[]> {
@@ -131,6 +125,8 @@ async function runStep(step: Step, { directory, env }: RunContext): Promise<Suit
   const hasFailed = results.some((suite) => suite.failed > 0)
   if (hasFailed) console.log(result.output)
   console.log(`${name} ${hasFailed ? 'FAILED' : 'ok'} (${formatDuration(ms)})`)
+  if (PARTS.some((part) => part === step) && ms > PART_MINUTES * 60_000)
+    console.log(`${name} took over ${PART_MINUTES} minutes; if the machine was idle, split it`)
   return results.length === 1 ? results.map((suite) => ({ ...suite, name, ms })) : results
 }
 
@@ -212,7 +208,8 @@ async function runAll(): Promise<number> {
   const options = parseCommandLine(parseOptions, HELP)
   if (options === undefined) return 0
   if (!process.argv.includes('--packages')) return await main(options)
-  console.log(options.steps.flatMap(({ name }) => SYSTEM_PACKAGES[name] ?? []).join(' '))
+  const parts = PARTS.filter((part) => options.steps.includes(part))
+  console.log(parts.flatMap(({ packages = [] }) => packages).join(' '))
   return 0
 }
 

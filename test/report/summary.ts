@@ -64,9 +64,9 @@ export function formatSummary(
   facts: Required<Facts>,
   ms: number
 ): string {
-  const lines = ['', 'suite            passed  failed          time']
+  const lines = ['', 'suite                 passed  failed          time']
   for (const { name, passed, failed, skipped, ms: suiteMs } of results) {
-    const counts = `${name.padEnd(15)}${formatCount(passed, 8)}${formatCount(failed, 8)}`
+    const counts = `${name.padEnd(20)}${formatCount(passed, 8)}${formatCount(failed, 8)}`
     const notes = skipped === 0 ? '' : `  (${skipped} skipped)`
     lines.push(`${counts}${formatDuration(suiteMs).padStart(14)}${notes}`)
   }

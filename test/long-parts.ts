@@ -1,0 +1,178 @@
+import { readdirSync } from 'node:fs'
+import { MUTANTS } from './mutants/all.ts'
+import type { Mutant } from './mutants/mutant.ts'
+import { REAL_SIZE, ROLLING_UPDATE, SHORT_SEEDS, type Step, seeds, vitest } from './steps.ts'
+
+/** A step of `npm run test:long`. Parts named `GROUP:NAME` can be selected together as `GROUP`. */
+export interface Part extends Step {
+  /** Prefixes of the paths that the part is about. CI prefers it after a change to one of them. */
+  readonly paths: readonly string[]
+  /** The Debian packages that it needs. */
+  readonly packages?: readonly string[]
+}
+
+interface ProcessFolder extends Pick<Part, 'paths' | 'packages'> {
+  /** The number of parts that share the folder's files. */
+  readonly shards?: number
+  readonly args?: readonly string[]
+}
+
+/** CI plans this much time for a part on two cores. The runner reports one that takes longer. */
+export const PART_MINUTES = 4
+
+const SEEDS_PER_PART = 66
+const TEXTBOOK_SEEDS_PER_PART = 250
+/** Rough averages for a mutant that names a test file, and for one that seeds must find. */
+const MUTANT_SECONDS = { byFile: 8, bySeeds: 32 }
+/** Leaves room for mutants that take longer than the average. */
+const MUTANT_PART_SECONDS = 0.75 * PART_MINUTES * 60
+
+const src = (...folders: string[]): string[] => folders.map((folder) => `src/${folder}/`)
+const CLUSTER = src('core/raft', 'core/placement', 'core/server')
+const COMMITS = src('core/state', 'core/two-phase-commit', 'client/operations')
+const REQUESTS = [...COMMITS, ...src('core/replication', 'core/server', 'client/routing')]
+const STORAGE = src('core/storage')
+const FORMATS = [...STORAGE, ...src('base/protocol', 'core/state')]
+const BACKUP = src('layers/backup', 'cli/backup', 'core/state/backup', 'core/replication/backup')
+const REDIS = src('interfaces/redis', 'client/redis', 'core/state/redis', 'core/replication/redis')
+const PACKAGE = ['package.json', 'package-lock.json', 'scripts/', 'bin/']
+
+/** Every folder of test/processes. Each is also about its own files. */
+const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
+  backup: { paths: BACKUP },
+  cli: { paths: src('cli') },
+  cluster: { paths: [...CLUSTER, ...REQUESTS], shards: 2 },
+  console: { paths: src('interfaces/console', 'interfaces/inspection'), packages: ['chromium'] },
+  deployment: { paths: [...PACKAGE, 'cluster/deploy/'] },
+  docs: { paths: ['README.md', 'docs/', 'test/docs/'] },
+  files: {
+    paths: src('layers/files', 'interfaces/s3', 'cli/files'),
+    packages: ['rclone', 'restic']
+  },
+  'flow-control': {
+    paths: src('base/platform', 'base/transport', 'interfaces/http', 'interfaces/redis/server'),
+    shards: 2,
+    // Each file loads two cores fully, and limits the latency of other calls.
+    args: ['--maxWorkers=1']
+  },
+  installed: { paths: [...PACKAGE, 'README.md', ...src('client/browser', 'client/connectors')] },
+  mqtt: { paths: src('layers/aedes') },
+  node: { paths: src('node', 'core/auth', 'interfaces/backend', 'interfaces/queues'), shards: 2 },
+  redis: { paths: REDIS },
+  'redis-programs': {
+    paths: REDIS,
+    packages: ['lua5.1', 'python3-celery', 'python3-redis', 'redis-tools', 'ruby-sidekiq']
+  },
+  releases: { paths: [...FORMATS, ...src('client', 'cli', 'interfaces/http')] },
+  storage: { paths: STORAGE },
+  tables: { paths: src('layers/tables', 'cli/tables') },
+  tools: { paths: ['bench/', 'cluster/'] },
+  torture: { paths: [...CLUSTER, ...STORAGE, 'test/torture/'] }
+}
+
+/** The folders of test/simulation, grouped by subject. `simulation:other` runs all the rest. */
+const SIMULATIONS = [
+  { name: 'cluster', folders: ['cluster', 'health', 'logs'], paths: CLUSTER },
+  { name: 'requests', folders: ['requests', 'fairness'], paths: REQUESTS },
+  { name: 'storage', folders: ['storage', 'backup'], paths: [...STORAGE, ...BACKUP] },
+  { name: 'redis', folders: ['redis'], paths: REDIS },
+  { name: 'tables', folders: ['tables'], paths: src('layers/tables') },
+  {
+    name: 'layers',
+    folders: ['files', 'mqtt', 'recipes'],
+    paths: src('layers/files', 'layers/aedes', 'layers/queue', 'interfaces/queues')
+  }
+]
+
+/** The parts of `npm run test:long`, which run with KEYMESH_LONG=1. */
+export function longParts(): Part[] {
+  const modules = ['unit', 'scenario', 'contract', 'fuzz']
+  const moduleTests = [...modules, 'compatibility'].map((suite) => `test/${suite}/`)
+  return [
+    { ...vitest('models', ['model']), paths: ['test/model/'] },
+    { ...vitest('modules', modules), paths: ['src/', ...moduleTests] },
+    ...simulations(),
+    ...[1, 2, 3].map(seedPart),
+    ...[1, 2].map(textbook),
+    ...readdirSync(new URL('processes', import.meta.url), { withFileTypes: true })
+      .filter((entry) => entry.isDirectory())
+      .flatMap(({ name }) => processTests(name)),
+    ...[2, 3].map(rollingUpdate),
+    { name: 'real-size', command: REAL_SIZE, paths: [...STORAGE, 'test/real-size/'] },
+    ...mutantGroups().map(mutantPart)
+  ]
+}
+
+export const groupOf = ({ name }: Pick<Part, 'name'>): string => name.replace(/:.*/, '')
+
+function simulations(): Part[] {
+  const pathOf = (folder: string): string => `test/simulation/${folder}/`
+  const grouped = SIMULATIONS.map(({ name, folders, paths }) => ({
+    ...vitest(`simulation:${name}`, ['simulation'], ...folders.map(pathOf)),
+    paths: [...paths, ...folders.map(pathOf)]
+  }))
+  const rest = readdirSync(new URL('simulation', import.meta.url))
+    .filter((name) => !SIMULATIONS.some(({ folders }) => folders.includes(name)))
+    .map((name) => `test/simulation/${name}`)
+  const paths = [...src('testing', 'client', 'core/auth'), ...rest]
+  return [...grouped, { ...vitest('simulation:other', ['simulation'], ...rest), paths }]
+}
+
+function seedPart(shard: number): Part {
+  const first = SHORT_SEEDS + 1 + (shard - 1) * SEEDS_PER_PART
+  const tests = ['harness', 'workloads', 'checkers'].map((name) => `test/simulation/${name}/`)
+  const paths = [...src('core', 'client', 'testing/simulation'), ...tests]
+  return { ...seeds(first, SEEDS_PER_PART), name: `seeds:${shard}`, paths }
+}
+
+/** Runs the correct example programs for `keymesh/testing` with many seeds. */
+function textbook(shard: number): Part {
+  const file = 'test/simulation/testing/textbook.test.ts'
+  const step = vitest(`textbook:${shard}`, ['simulation'], file)
+  const first = 1 + (shard - 1) * TEXTBOOK_SEEDS_PER_PART
+  const range = [`TEST_FIRST_SEED=${first}`, `TEST_SEEDS=${TEXTBOOK_SEEDS_PER_PART}`]
+  return { ...step, command: ['env', ...range, ...step.command], paths: [...src('testing'), file] }
+}
+
+function processTests(folder: string): Part[] {
+  const path = `test/processes/${folder}/`
+  const entry = PROCESS_FOLDERS[folder]
+  if (entry === undefined) throw new Error(`${path} is in no part; add it to test/long-parts.ts`)
+  const { paths, packages = [], shards = 1, args = [] } = entry
+  return Array.from({ length: shards }, (_, i) => {
+    const name = shards === 1 ? folder : `${folder}:${i + 1}`
+    const step = vitest(name, ['processes'], path, `--shard=${i + 1}/${shards}`, ...args)
+    return { ...step, paths: [...paths, path], packages }
+  })
+}
+
+function rollingUpdate(version: number): Part {
+  return {
+    name: `rolling-update:${version}`,
+    command: [...ROLLING_UPDATE, '--from', `${version}`],
+    paths: [...FORMATS, ...src('base/transport'), 'test/torture/updates.ts']
+  }
+}
+
+/** Keeps the mutants of neighbouring files together, so that a change concerns few parts. */
+function mutantGroups(): Mutant[][] {
+  const byFile = Map.groupBy(MUTANTS, ({ edits }) => edits[0]?.file)
+  const sorted = [...byFile.keys()].sort().flatMap((file) => byFile.get(file) ?? [])
+  let seconds = 0
+  const groups = Map.groupBy(sorted, ({ detectedBy }) => {
+    seconds += detectedBy === undefined ? MUTANT_SECONDS.bySeeds : MUTANT_SECONDS.byFile
+    return Math.floor(seconds / MUTANT_PART_SECONDS)
+  })
+  return [...groups.values()]
+}
+
+function mutantPart(mutants: readonly Mutant[], index: number): Part {
+  const ids = mutants.map(({ id }) => id).join()
+  const sources = mutants.flatMap(({ edits }) => edits.map(({ file }) => file))
+  return {
+    name: `mutants:${index + 1}`,
+    command: ['npm', 'run', '--silent', 'mutants', '--', '--only', ids],
+    printsCounts: true,
+    paths: [...sources, ...mutants.flatMap(({ detectedBy }) => detectedBy ?? [])]
+  }
+}
