@@ -29,6 +29,10 @@ export class Resolver {
     this.#source = source
   }
 
+  isQuerying(ref: TransactionRef): boolean {
+    return this.#queries.waiting(transactionName(ref)) !== undefined
+  }
+
   queryOutcome(ref: TransactionRef, onOutcome: OutcomeCallback): void {
     this.#queries.join(transactionName(ref), onOutcome, (waiters, end) =>
       this.#source.outcome(ref, (outcome) => {
@@ -65,18 +69,6 @@ export class Resolver {
       const committed = decision === 'committed'
       const resolve = decisionCommand(ref, { type: 'resolve', committed })
       this.#sender.send(group, resolve, PUSH_MS, done)
-    })
-  }
-
-  /**
-   * Ends the transaction with `push`, unless its anchor reports it as pending. Participants must do
-   * this, because a coordinator that fails before DECIDE leaves no record for the anchor's next
-   * leader.
-   */
-  pushIfOrphaned(ref: AnchoredTransaction, group: GroupId): void {
-    if (this.#queries.waiting(transactionName(ref)) !== undefined) return
-    this.queryOutcome(ref, (outcome) => {
-      if (outcome.type === 'result' && outcome.result.type !== 'pending') this.push(ref, group)
     })
   }
 }

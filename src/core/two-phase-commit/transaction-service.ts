@@ -1,4 +1,3 @@
-import type { Clock } from '../../base/platform/clock.ts'
 import { ByteReader, ByteWriter } from '../../base/protocol/bytes.ts'
 import { isDecisionType, operationTypeOf } from '../../base/protocol/command.ts'
 import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
@@ -34,6 +33,7 @@ import {
   decisionOf,
   type OutcomeCallback
 } from './coordinator.ts'
+import { OrphanChecks } from './orphan-checks.ts'
 import { Resolver } from './resolver.ts'
 import type { StepBatchDeps } from './step-batches.ts'
 import { StepBatches } from './step-batches.ts'
@@ -44,16 +44,6 @@ const STATUS_TIMEOUT_MS = 2_000
  * meanwhile.
  */
 const VERIFY_TIMEOUT_MS = 2_000
-/**
- * How often a participant checks that transactions it prepared a while ago still have a
- * coordinator.
- */
-const ORPHAN_CHECK_MS_MAX = 250
-/**
- * The most transactions per partition that one orphan check queries. Without a limit, it would
- * query all prepared transactions under overload, because all of them are old then.
- */
-const ORPHAN_QUERIES_MAX = 16
 
 /** These timeouts affect only liveness; any values are safe. */
 export interface TransactionTimeouts {
@@ -71,18 +61,14 @@ export class TransactionService implements TransactionDeps {
   readonly coordinator: Coordinator
   readonly resolver: Resolver
   readonly pushAfterMs: number
-  readonly #clock: Clock
-  readonly #partAgeMsMax: number
+  readonly #orphanChecks: OrphanChecks
   readonly #anchors = new WeakMap<Replica, ReplicaAnchor>()
-  #orphanCheckAt = 0
 
   constructor(node: StepBatchDeps, timeouts: TransactionTimeouts) {
     const { clock, call } = node
     const sender = createCommandSender(call, timeouts.stepMsMax)
     const batches = new StepBatches(sender, node)
-    this.#clock = clock
     this.pushAfterMs = timeouts.waitedForMsMax
-    this.#partAgeMsMax = timeouts.partAgeMsMax
     const deps: CoordinatorDeps = {
       send: (group, command, timeoutMs, done) =>
         batches.send(group, command, Math.min(timeoutMs, timeouts.stepMsMax), done),
@@ -97,6 +83,7 @@ export class TransactionService implements TransactionDeps {
         call({ kind: 'outcome', of }, { timeoutMs }, (outcome) => done(outcomeOfCall(outcome)))
       }
     })
+    this.#orphanChecks = new OrphanChecks(this.resolver, clock, timeouts.partAgeMsMax)
   }
 
   /**
@@ -146,9 +133,7 @@ export class TransactionService implements TransactionDeps {
   /** Resumes and resolves abandoned transactions. Call it at each tick. */
   tick(host: ReplicaHost): void {
     const anchors: Anchor[] = []
-    const now = this.#clock.monotonic()
-    const checksOrphans = now >= this.#orphanCheckAt
-    if (checksOrphans) this.#orphanCheckAt = now + Math.min(ORPHAN_CHECK_MS_MAX, this.#partAgeMsMax)
+    const participants: Replica[] = []
     for (const replica of host.replicas()) {
       const { transactions } = replica.state
       const { records, parts } = transactions.counts
@@ -156,23 +141,10 @@ export class TransactionService implements TransactionDeps {
       // Until it commits in its own term, a leader may not have applied earlier decisions.
       if (!replica.isLeader || !replica.raft.committedInTerm) continue
       if (records > 0) anchors.push(this.#anchorOf(replica))
-      if (checksOrphans && parts > 0) this.#resolveOrphans(replica)
+      if (parts > 0) participants.push(replica)
     }
+    this.#orphanChecks.tick(participants)
     this.coordinator.tick(anchors)
-  }
-
-  #resolveOrphans(replica: Replica): void {
-    const { group, state, clock } = replica
-    const now = clock.peek()
-    let queriesLeft = replica.clusterVersion < DECIDE_SINCE ? 0 : ORPHAN_QUERIES_MAX
-    for (const { ref, time: since } of state.transactions.parts()) {
-      // Skip transactions that this group coordinates; the coordinator recovers those itself.
-      if (ref.anchor === group) continue
-      const ageMs = now - since
-      if (ageMs > this.#partAgeMsMax) this.resolver.push(ref, group)
-      else if (ageMs > ORPHAN_CHECK_MS_MAX && queriesLeft-- > 0)
-        this.resolver.pushIfOrphaned(ref, group)
-    }
   }
 
   #anchorOf(replica: Replica): Anchor {

@@ -1,5 +1,5 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { encodeCommand } from '../../../src/base/protocol/command.ts'
+import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import type { Request } from '../../../src/base/protocol/request.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
@@ -48,6 +48,22 @@ export class Sender {
   }
 
   send(kind: 'get' | 'mutate', timeoutMs: number, valueBytes = 0): number {
+    const body = kind === 'get' ? KEY : command(this.#lastId + 1, put(this.#lastId + 1, valueBytes))
+    return this.#request('sender', { kind, timeoutMs, body })
+  }
+
+  /** Sends a PREPARE as the node `from`. */
+  prepare(from: SimulatedNode): number {
+    const work = { checks: [], writes: [put(0, 0)] }
+    const operation = { type: 'prepare', anchor: GROUP + 1, anchorKnownApplied: 0, work } as const
+    const body = command(this.#lastId + 1, operation)
+    return this.#request(from.name, { kind: 'mutate', timeoutMs: 4_000, body })
+  }
+
+  #request(
+    from: string,
+    { kind, timeoutMs, body }: Pick<Request, 'kind' | 'timeoutMs' | 'body'>
+  ): number {
     const map = this.#node.server?.view()?.map
     const id = ++this.#lastId
     const request: Request = {
@@ -61,10 +77,10 @@ export class Sender {
       minApplied: 0,
       principal: '',
       trace: '',
-      body: kind === 'get' ? KEY : put(id, valueBytes)
+      body
     }
     this.#node.server?.requestHandler.handle(
-      'sender',
+      from,
       request,
       (answer) => void this.answers.push(answer)
     )
@@ -105,7 +121,9 @@ export class Sender {
   }
 }
 
-function put(seq: number, valueBytes: number): Uint8Array {
-  const operation = { type: 'put', key: KEY, value: utf8(String(seq).padEnd(valueBytes)) } as const
+const put = (seq: number, valueBytes: number) =>
+  ({ type: 'put', key: KEY, value: utf8(String(seq).padEnd(valueBytes)) }) as const
+
+function command(seq: number, operation: Operation): Uint8Array {
   return encodeCommand({ session: 'a'.repeat(32), seq, ackedUpTo: 0, knownApplied: 0, operation })
 }

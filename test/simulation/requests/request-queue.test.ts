@@ -25,6 +25,15 @@ test('queued requests are served in arrival order', () => {
   expect(replica.raft.status.lastIndex).toBeGreaterThan(before + 1)
 })
 
+test('a PREPARE does not queue behind writes, which may be waiting for such a step', () => {
+  const { cluster, leader } = startSinglePartition('prepare')
+  const sender = new Sender(leader)
+  sender.reportLag()
+  for (let i = 0; i < MANY; i++) sender.send('mutate', 4_000)
+  sender.prepare(cluster.nodes.find((node) => node !== leader) as SimulatedNode)
+  expect([sender.answers, sender.inFlight, sender.waiting]).toEqual([[], MANY + 1, 240])
+})
+
 test('queued reads are answered and do not delay writes', () => {
   const { cluster, leader } = startSinglePartition('reads')
   const sender = new Sender(leader)

@@ -297,9 +297,8 @@ export class RequestHandler implements RequestTracker {
       queue.waiting > 0 && limiter.expectedLatencyMs > LATENCY_SHARE_MAX * request.timeoutMs
     if (isLate || !limiter.admit(costOf(request))) return 'requests'
     if (!isMutation) return undefined
-    const isPrepare = operationTypeOf(request.body) === 'prepare'
-    const isAcceptable = isPrepare || !this.#deps.isStoreBehind()
-    const extra = isPrepare ? PREPARE_EXTRA_BYTES : 0
+    const isAcceptable = isPrepare(request) || !this.#deps.isStoreBehind()
+    const extra = isPrepare(request) ? PREPARE_EXTRA_BYTES : 0
     if (isAcceptable && this.#byteLimiterOf(request).admit(request.body.length, extra))
       return undefined
     limiter.release(1, false)
@@ -344,7 +343,8 @@ export class RequestHandler implements RequestTracker {
     if (this.#limiterOf(request) === undefined || !this.#deps.host.get(group)?.isLeader) {
       return undefined
     }
-    if (kind === 'mutate') return this.#writeQueueOf(request)
+    // The running writes may all be transactions whose PREPAREs are queued on other nodes.
+    if (kind === 'mutate') return isPrepare(request) ? undefined : this.#writeQueueOf(request)
     return kind === 'get' && consistency === 'strong' ? this.#queues.get : undefined
   }
 
@@ -528,6 +528,8 @@ export class RequestHandler implements RequestTracker {
     }
   }
 }
+
+const isPrepare = ({ body }: Request): boolean => operationTypeOf(body) === 'prepare'
 
 function missingFeature(kind: RequestKind): ReplyContent {
   return rejected('invalid_argument', `this node has no feature that serves "${kind}" requests`)
