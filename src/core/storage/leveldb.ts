@@ -7,6 +7,7 @@ import { StoreLocked, StoreUnsupported } from './errors.ts'
 import { spaceUnder } from './files.ts'
 import { Database } from './level/database.ts'
 import { toDiskFault } from './level/faults.ts'
+import type { RunLimits } from './level/tombstone-runs.ts'
 import { Views } from './level/views.ts'
 
 type Done = (fault: DiskFault | undefined) => void
@@ -22,6 +23,8 @@ export interface LevelOptions {
   readonly writeBufferBytes?: number
   /** Views expire rather than leave less than twice this much disk space. Default 0. */
   readonly diskFullBytes?: number
+  /** Overrides RUN_LIMITS, for tests. */
+  readonly runLimits?: RunLimits
 }
 
 /**
@@ -30,11 +33,12 @@ export interface LevelOptions {
  */
 export async function openLevel(
   directory: string,
-  { writeBufferBytes = WRITE_BUFFER_BYTES, diskFullBytes = 0 }: LevelOptions = {}
+  { writeBufferBytes = WRITE_BUFFER_BYTES, diskFullBytes = 0, runLimits }: LevelOptions = {}
 ): Promise<StateStore> {
   // After a power failure, an unsynced LevelDB may not even hold a prefix of its writes.
-  const database = await Database.open(directory, { writeBufferBytes, sync: true }).catch(
-    (error: unknown) => Promise.reject(toOpenError(directory, error))
+  const options = { writeBufferBytes, sync: true, runLimits }
+  const database = await Database.open(directory, options).catch((error: unknown) =>
+    Promise.reject(toOpenError(directory, error))
   )
   const views = new Views(database, { directory, freeBytesMin: 2 * diskFullBytes })
   let isClosed = false

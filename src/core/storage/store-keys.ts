@@ -109,3 +109,9 @@ export function rangeAfter(range: KeyRange, key: Uint8Array): KeyRange {
   const rest = reverse ? { gte, lt: key, reverse } : { gte: keyAfter(key), lt }
   return isRechecked || isHeadEnough ? { ...rest, isRechecked, isHeadEnough } : rest
 }
+
+/** The part of `range` up to and including `last`, in the direction of the range. */
+export function rangeUpTo(range: KeyRange, last: Uint8Array | undefined): KeyRange {
+  if (last === undefined) return range
+  return range.reverse ? { ...range, gte: last } : { ...range, lt: keyAfter(last) }
+}

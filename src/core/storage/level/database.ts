@@ -4,6 +4,8 @@ import { assert } from '../../../base/platform/assert.ts'
 import { type KeyRange, PAGE_BYTES, type StateWrite } from '../../../base/platform/state-store.ts'
 import { toDiskFault } from './faults.ts'
 import { type Entry, readPage, toUint8Array } from './pages.ts'
+import type { LevelReader } from './run-finder.ts'
+import { RUN_LIMITS, type RunLimits, TombstoneRuns } from './tombstone-runs.ts'
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>
 export type ReadPage = (range: KeyRange, limit: number) => Promise<Entry[]>
@@ -20,6 +22,8 @@ interface DatabaseOptions {
   readonly sync: boolean
   /** Fail if the database exists, after taking its lock and before reading any file. */
   readonly errorIfExists?: boolean
+  /** Default RUN_LIMITS. */
+  readonly runLimits?: RunLimits | undefined
 }
 
 /** Lets a caller of `write` act between the last read and the batch. */
@@ -49,14 +53,25 @@ interface WriteHooks {
 export class Database {
   readonly #level: Level
   readonly #sync: boolean
+  readonly #runs: TombstoneRuns
   #readCount = 0
   /** The reads that wait for the current write. Undefined if there is no write. */
   #waitingReads: (() => void)[] | undefined
   #onReadsEnded: (() => void) | undefined
 
-  private constructor(level: Level, sync: boolean) {
+  private constructor(level: Level, options: DatabaseOptions) {
     this.#level = level
-    this.#sync = sync
+    this.#sync = options.sync
+    const reader: LevelReader = {
+      get: (key) => this.get(key),
+      page: (range, limit) => this.#iterate(range, limit).catch(failRead),
+      estimateBytes: (range) => this.estimateBytes(range).catch(failRead)
+    }
+    this.#runs = new TombstoneRuns(reader, {
+      ...(options.runLimits ?? RUN_LIMITS),
+      memtableBytes: options.writeBufferBytes,
+      now: () => performance.now()
+    })
   }
 
   static async open(directory: string, options: DatabaseOptions): Promise<Database> {
@@ -67,7 +82,7 @@ export class Database {
       writeBufferSize: options.writeBufferBytes
     })
     await level.open()
-    return new Database(level, options.sync)
+    return new Database(level, options)
   }
 
   /** Throws DiskFault. */
@@ -76,7 +91,7 @@ export class Database {
       const value = this.#level.getSync(key)
       return value === undefined ? undefined : toUint8Array(value)
     } catch (cause) {
-      throw toDiskFault('read the state store', cause)
+      return failRead(cause)
     }
   }
 
@@ -102,7 +117,7 @@ export class Database {
       hooks?.onWaiting()
       if (this.#readCount > 0) await this.#readsEnded()
       await hooks?.beforeBatch(this.#readPage)
-      await commit()
+      await this.#runs.write(batch, commit)
     } finally {
       this.#waitingReads = undefined
       this.#readCount += waiting.length
@@ -128,13 +143,17 @@ export class Database {
     return this.#level.approximateSize(gte, lt)
   }
 
-  close(): Promise<void> {
-    return this.#level.close()
+  async close(): Promise<void> {
+    await this.#runs.endSearch()
+    await this.#level.close()
   }
 
-  readonly #readPage: ReadPage = async ({ gte, lt, reverse = false, skip }, limit) => {
+  readonly #readPage: ReadPage = (range, limit) => this.#runs.page(range, limit)
+
+  async #iterate(range: KeyRange, limit: number): Promise<Entry[]> {
+    const { gte, lt, reverse = false } = range
     const iterator = this.#level.iterator({ gte, lt, reverse, highWaterMarkBytes: PAGE_BYTES })
-    return await readPage(iterator, limit, skip)
+    return await readPage(iterator, limit, range)
   }
 
   async #readsEnded(): Promise<void> {
@@ -166,4 +185,8 @@ export class Database {
     }
     return () => chain.write(options)
   }
+}
+
+function failRead(cause: unknown): never {
+  throw toDiskFault('read the state store', cause)
 }

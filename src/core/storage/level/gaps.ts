@@ -1,7 +1,7 @@
-import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { ReadPage } from './database.ts'
+import { firstEndingAfter, firstSection, type Section } from './sections.ts'
 
 /** A new key weighs this much plus its value, because it also takes a reader time per row. */
 const ROW_BYTES = 2_048
@@ -9,14 +9,6 @@ const ROW_BYTES = 2_048
 const GAP_WEIGHT_MIN = 128 * 1024
 const SEEKS_PER_BATCH_MAX = 16
 const GAPS_MAX = 1_024
-
-/** The first part of a range in its direction, which lies either within one gap or outside all. */
-export interface Section {
-  readonly range: KeyRange
-  readonly isGap: boolean
-  /** What follows the section, if anything. */
-  readonly rest: KeyRange | undefined
-}
 
 /**
  * Key ranges in which the store had no rows at some moment after a view was opened. Any row that
@@ -29,7 +21,7 @@ export class Gaps {
   readonly #gaps: KeyRange[] = []
 
   contains(key: Uint8Array): boolean {
-    const gap = this.#gaps[this.#firstEndingAfter(key)]
+    const gap = this.#gaps[firstEndingAfter(this.#gaps, key)]
     return gap !== undefined && compareBytes(gap.gte, key) <= 0
   }
 
@@ -52,22 +44,8 @@ export class Gaps {
     }
   }
 
-  firstSection(range: KeyRange): Section {
-    const { gte, lt, reverse } = range
-    const gap = reverse
-      ? this.#gaps.findLast((one) => compareBytes(one.gte, lt) < 0)
-      : this.#gaps[this.#firstEndingAfter(gte)]
-    if (gap === undefined) return { range, isGap: false, rest: undefined }
-    const isGap = reverse ? compareBytes(gap.lt, lt) >= 0 : compareBytes(gap.gte, gte) <= 0
-    const bound = isGap === Boolean(reverse) ? gap.gte : gap.lt
-    if (compareBytes(bound, gte) <= 0 || compareBytes(bound, lt) >= 0) {
-      return { range, isGap, rest: undefined }
-    }
-    const [low, high] = [
-      { ...range, lt: bound },
-      { ...range, gte: bound }
-    ]
-    return reverse ? { range: high, isGap, rest: low } : { range: low, isGap, rest: high }
+  firstSection(range: KeyRange): Section<KeyRange> {
+    return firstSection(this.#gaps, range)
   }
 
   /** Adds the gap that begins at the first of `puts`, if they put enough into it. */
@@ -77,17 +55,13 @@ export class Gaps {
     readPage: ReadPage
   ): Promise<void> {
     const gte = (puts[0] as StateWrite).key.slice()
-    const at = this.#firstEndingAfter(gte)
+    const at = firstEndingAfter(this.#gaps, gte)
     const bound = this.#gaps[at]?.gte ?? end
     const [next] = await readPage({ gte, lt: bound }, 1)
     const lt = next?.[0] ?? bound
     const count = puts.findIndex(({ key }) => compareBytes(key, lt) >= 0)
     const inside = count < 0 ? puts : puts.slice(0, count)
     if (weightOf(inside) >= GAP_WEIGHT_MIN) this.#gaps.splice(at, 0, { gte, lt })
-  }
-
-  #firstEndingAfter(key: Uint8Array): number {
-    return indexOfFirst(this.#gaps, ({ lt }) => compareBytes(lt, key) > 0)
   }
 }
 

@@ -8,7 +8,7 @@ import {
 } from '../../../base/platform/state-store.ts'
 import { compareBytes, concatBytes } from '../../../base/protocol/bytes.ts'
 import { ignoringFileErrors, isFileError } from '../checksums/file-errors.ts'
-import { rangeAfter } from '../store-keys.ts'
+import { rangeAfter, rangeUpTo } from '../store-keys.ts'
 import { Database, type ReadPage } from './database.ts'
 import { Gaps } from './gaps.ts'
 import type { Entry } from './pages.ts'
@@ -76,7 +76,7 @@ export class OldValues {
       const from: KeyRange = rest
       const step = await this.#store.read(async (readPage) => {
         const section = this.gaps.firstSection(from)
-        const readCurrent: ReadPage = section.isGap ? async () => [] : readPage
+        const readCurrent: ReadPage = section.gap ? async () => [] : readPage
         const { entries, last } = await readStep(readCurrent, saved, section.range, rows)
         return { entries, rest: last === undefined ? section.rest : rangeAfter(from, last) }
       })
@@ -145,10 +145,4 @@ async function readStep(
   const last = lastOf(old)
   if (last !== undefined) return { entries, last }
   return { entries: entries.concat(current.slice(at)), last: lastOf(current) }
-}
-
-/** The part of `range` up to and including `last`, in the direction of the range. */
-function rangeUpTo(range: KeyRange, last: Uint8Array | undefined): KeyRange {
-  if (last === undefined) return range
-  return range.reverse ? { ...range, gte: last } : { ...range, lt: rangeAfter(range, last).gte }
 }

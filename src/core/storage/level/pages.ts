@@ -27,13 +27,13 @@ export function toUint8Array(bytes: Uint8Array): Uint8Array {
 export async function readPage(
   iterator: LevelIterator,
   limit: number,
-  skip: KeyRange['skip']
+  { skip, lt }: KeyRange
 ): Promise<Entry[]> {
   try {
     const entries: Entry[] = []
     const bytes = await (skip === undefined
       ? readRows(iterator, limit, entries)
-      : readSkipping(iterator, limit, entries, skip))
+      : readSkipping(iterator, limit, entries, { skip, lt }))
     const last = entries.at(-1)
     if (last !== undefined && bytes > RETAINED_BYTES_MAX) {
       iterator.seek(last[0])
@@ -69,7 +69,7 @@ async function readSkipping(
   iterator: LevelIterator,
   limit: number,
   entries: Entry[],
-  skip: NonNullable<KeyRange['skip']>
+  { skip, lt }: { readonly skip: NonNullable<KeyRange['skip']>; readonly lt: Uint8Array }
 ): Promise<number> {
   let bytes = 0
   let next: Uint8Array | undefined
@@ -86,7 +86,10 @@ async function readSkipping(
       next = skip(...entry)
     }
     count = isSkipping ? PROBE_ROWS : READ_AHEAD_ROWS
-    if (isSkipping && next !== undefined) iterator.seek(next)
+    if (!isSkipping || next === undefined) continue
+    // A seek beyond the range would step over the tombstones at the end of the store.
+    if (compareBytes(next, lt) >= 0) break
+    iterator.seek(next)
   }
   return bytes
 }

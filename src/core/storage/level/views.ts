@@ -7,12 +7,12 @@ import {
   type StateWrite,
   ViewExpired
 } from '../../../base/platform/state-store.ts'
-import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { spaceUnder } from '../files.ts'
 import type { Database, ReadPage } from './database.ts'
 import { toDiskFault } from './faults.ts'
 import { OldValues, removeOldValues } from './old-values.ts'
 import type { Entry } from './pages.ts'
+import { isInRange } from './sections.ts'
 
 /** The most views that have old values. Each needs up to 16 MiB of memory for LevelDB. */
 const SAVING_VIEWS_MAX = 8
@@ -160,9 +160,7 @@ class View implements StateView {
   }
 
   needs(key: Uint8Array): boolean {
-    const range = this.#range
-    if (range === undefined) return true
-    return compareBytes(key, range.gte) >= 0 && compareBytes(key, range.lt) < 0
+    return this.#range === undefined || isInRange(key, this.#range)
   }
 
   async #serve(request: PageRequest): Promise<void> {

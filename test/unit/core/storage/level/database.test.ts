@@ -2,7 +2,9 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
+import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { Database } from '../../../../../src/core/storage/level/database.ts'
+import { scaled, seeds } from '../../../../scale.ts'
 
 const KEY = Uint8Array.of(1)
 const ALL = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff) }
@@ -50,3 +52,43 @@ test('a failed read or write does not block the next one', async () => {
   await database.write(batch)
   expect(database.get(KEY)).toEqual(KEY)
 })
+
+test.each(seeds(scaled(2, 40)))(
+  'pages match a model among runs of tombstones, seed %i',
+  async (seed) => {
+    await database.close()
+    const runLimits = { tombstonesMin: seed, deletesPerSample: 1, readMsPerSearch: 0, runsMax: 12 }
+    database = await Database.open(directory, { writeBufferBytes: 65_536, sync: false, runLimits })
+    const random = seededRandom(`runs ${seed}`)
+    // Each odd key is the immediate successor of the one before.
+    const keyOf = (n: number): Uint8Array =>
+      n % 2 === 0 ? Uint8Array.of(n) : Uint8Array.of(n - 1, 0)
+    const model = new Array<Uint8Array | undefined>(40).fill(undefined)
+    const check = (): Promise<void> => {
+      const from = random.below(model.length)
+      const to = from + random.below(model.length)
+      const [reverse, limit] = [random.below(2) === 0, 1 + random.below(10)]
+      const rows = model.flatMap((value, n) =>
+        value && n >= from && n < to ? [[keyOf(n), value]] : []
+      )
+      const expected = (reverse ? rows.reverse() : rows).slice(0, limit)
+      return database.read(async (readPage) => {
+        const page = await readPage({ gte: keyOf(from), lt: keyOf(to), reverse }, limit)
+        expect(page.join(' ')).toBe(expected.join(' '))
+      })
+    }
+    for (let round = 0; round < 100; round++) {
+      const earlier = [check(), check()]
+      const batch = Array.from({ length: 1 + random.below(30) }, () => {
+        const n = random.below(model.length)
+        model[n] = random.below(4) === 0 ? Uint8Array.of(round) : undefined
+        return { key: keyOf(n), value: model[n] }
+      })
+      const later: Promise<void>[] = []
+      const hooks = { onWaiting: () => later.push(check(), check()), beforeBatch: async () => {} }
+      await Promise.all([...earlier, database.write(batch, hooks)])
+      await Promise.all(later)
+      if (round === 50) await database.compact(ALL.gte, ALL.lt)
+    }
+  }
+)

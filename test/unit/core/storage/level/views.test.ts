@@ -105,29 +105,31 @@ test('neither scans nor writes starve', async () => {
 })
 
 const KEYS = 40
-const change = fc.record({
-  key: fc.nat(KEYS - 1),
-  // -1 deletes the key. Three of the large values fill a page.
-  length: fc.constantFrom(-1, -1, 0, 3, 3, 3, 400_000)
-})
-const step = fc.record({
-  changes: fc.array(change, { minLength: 1, maxLength: 25 }),
-  reader: fc.option(
-    fc.record({
-      from: fc.nat(KEYS / 2),
-      to: fc.integer({ min: KEYS / 2, max: KEYS }),
-      reverse: fc.boolean(),
-      limit: fc.constantFrom(1, 2, 5, 100),
-      /** How many batches are written before the view is read. */
-      delay: fc.nat(3)
-    })
-  )
-})
+const changeOf = (lengths: readonly number[]) =>
+  fc.record({
+    key: fc.nat(KEYS - 1),
+    length: fc.constantFrom(...lengths)
+  })
+const stepOf = (lengths: readonly number[]) =>
+  fc.record({
+    changes: fc.array(changeOf(lengths), { minLength: 1, maxLength: 25 }),
+    reader: fc.option(
+      fc.record({
+        from: fc.nat(KEYS / 2),
+        to: fc.integer({ min: KEYS / 2, max: KEYS }),
+        reverse: fc.boolean(),
+        limit: fc.constantFrom(1, 2, 5, 100),
+        /** How many batches are written before the view is read. */
+        delay: fc.nat(3)
+      })
+    )
+  })
 
-test('a view shows the moment of its creation, whatever is written meanwhile', async () => {
+/** Compares views with a model, while values of these lengths are written. -1 deletes a key. */
+async function checkViews(lengths: readonly number[]): Promise<void> {
   const model = new Map<number, Uint8Array>()
   let version = 0
-  const property = fc.asyncProperty(fc.array(step, { maxLength: 8 }), async (steps) => {
+  const property = fc.asyncProperty(fc.array(stepOf(lengths), { maxLength: 8 }), async (steps) => {
     const written = steps.map(() => Promise.withResolvers<void>())
     const checks: Promise<unknown>[] = []
     for (const [i, { changes, reader }] of steps.entries()) {
@@ -154,6 +156,18 @@ test('a view shows the moment of its creation, whatever is written meanwhile', a
     await Promise.all(checks)
   })
   await fc.assert(property, { numRuns: scaled(20, 150), endOnFailure: true })
+}
+
+test('a view shows the moment of its creation, whatever is written meanwhile', async () => {
+  // Three of the large values fill a page.
+  await checkViews([-1, -1, 0, 3, 3, 3, 400_000])
+}, 120_000)
+
+test('a view misses no key, although every tombstone counts as a run to avoid', async () => {
+  await reopen({
+    runLimits: { tombstonesMin: 1, deletesPerSample: 1, readMsPerSearch: 0, runsMax: 8 }
+  })
+  await checkViews([-1, -1, -1, 0, 3])
 }, 120_000)
 
 test('a view that is opened during a write shows all of it or nothing', async () => {
