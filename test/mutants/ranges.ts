@@ -69,9 +69,9 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M605',
     detectedBy: 'test/unit/core/storage/cache/key-order-cache.test.ts',
-    description: 'the keys of a page are cached although a write overtook the read',
+    description: 'the keys of a page are cached without the writes that overtook the read',
     edits: [
-      { file: 'src/core/storage/cache/key-order-cache.ts', from: ' || fill.isOutdated', to: '' }
+      { file: 'src/core/storage/cache/key-order-cache.ts', from: 'of fill.changes)', to: 'of [])' }
     ]
   },
   {

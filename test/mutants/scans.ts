@@ -8,8 +8,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/cache/group-cache.ts',
-        from: '    collect(this.#flushing ?? NONE, true)\n',
-        to: ''
+        from: '    this.#flushing = slots\n',
+        to: '    this.#flushing = slots\n    this.unflushed.reset([])\n'
       }
     ]
   },
@@ -21,7 +21,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/core/storage/cache/range-read.ts',
         from: '    const page = merge(entries, changes, { last, order, reverse })',
-        to: `    const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
+        to: `    const { changes } = group.unflushed.first(range, limit)
     const page = merge(entries, changes, { last, order, reverse })`
       }
     ]
@@ -138,5 +138,61 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
     description: 'a merged scan skips a group whose only key in the span is an intent',
     edits: [{ file: 'src/core/replication/reads/merged-scan.ts', from: ' && !hasHolds', to: '' }]
+  },
+  {
+    id: 'M1950',
+    detectedBy: 'test/unit/core/storage/level/database.test.ts',
+    description: 'a new row within a run of tombstones is not noticed',
+    edits: [
+      { file: 'src/core/storage/level/tombstone-runs.ts', from: 'inserted.has(run) || ', to: '' }
+    ]
+  },
+  {
+    id: 'M1951',
+    detectedBy: 'test/unit/core/storage/level/tombstone-runs.test.ts',
+    description: 'a run of tombstones keeps a deleted upper bound',
+    edits: [
+      {
+        file: 'src/core/storage/level/tombstone-runs.ts',
+        from: 'inserted.has(run) || isDeleted(run.last)',
+        to: 'inserted.has(run)'
+      }
+    ]
+  },
+  {
+    id: 'M1952',
+    detectedBy: 'test/unit/core/storage/level/tombstone-runs.test.ts',
+    description: 'a run of tombstones keeps a deleted lower bound',
+    edits: [
+      {
+        file: 'src/core/storage/level/tombstone-runs.ts',
+        from: 'if (!isDeleted(gte)) return gte',
+        to: 'if (gte) return gte'
+      }
+    ]
+  },
+  {
+    id: 'M1953',
+    detectedBy: 'test/unit/core/storage/level/tombstone-runs.test.ts',
+    description: 'an unreadable row counts as part of a run of tombstones',
+    edits: [
+      {
+        file: 'src/core/storage/level/run-finder.ts',
+        from: 'this.#level.page(between(...bounds), 1)',
+        to: '[]'
+      }
+    ]
+  },
+  {
+    id: 'M1954',
+    detectedBy: 'test/unit/core/storage/cache/range-read.test.ts',
+    description: 'a page that omits later unflushed changes counts as the last',
+    edits: [
+      {
+        file: 'src/core/storage/cache/range-read.ts',
+        from: 'end(lastChanged)',
+        to: 'end(undefined)'
+      }
+    ]
   }
 ]

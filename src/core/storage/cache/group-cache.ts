@@ -1,6 +1,5 @@
 import { assert, panic } from '../../../base/platform/assert.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
-import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { Table } from '../../state/rows.ts'
@@ -14,12 +13,10 @@ import {
   stateKey,
   statePrefix
 } from '../store-keys.ts'
+import { ChangeOrder } from './change-order.ts'
 import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
 import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
 import { isCacheable, type RecordCache, RecordMap, type Slot, slotBytes } from './record-cache.ts'
-
-/** A key without its group prefix, and its new value, which is undefined for a delete. */
-export type Change = readonly [key: Uint8Array, value: Uint8Array | undefined]
 
 const NONE: readonly Slot[] = []
 
@@ -38,6 +35,8 @@ export interface GroupCacheDeps {
 export class GroupCache implements Table {
   readonly group: GroupId
   readonly keyOrder: KeyOrderCache
+  /** The changes of the next flush and of the one in progress. */
+  readonly unflushed: ChangeOrder = new ChangeOrder()
   readonly #store: StateStore
   readonly #records: RecordMap
   readonly #storedKeys: KeyFilter
@@ -133,24 +132,9 @@ export class GroupCache implements Table {
       const isUncached = slot === undefined && added.mayBeStored
       added.replacedBytes = isUncached ? this.#largeRowSizes.get(added.hash) : before
       this.#dirty.push(added)
+      this.unflushed.add(added)
       this.#dirtyBytes += slotBytes(added)
     }
-  }
-
-  /** A copy of the unflushed changes whose keys are in [gte, lt), in no particular order. */
-  changesIn(gte: Uint8Array, lt: Uint8Array): readonly Change[] {
-    const found: Change[] = []
-    const collect = (slots: readonly Slot[], isOlder: boolean): void => {
-      for (const { key, value, flush } of slots) {
-        // Skip a key that changed again after the running flush began. It is collected from
-        // `#dirty` instead.
-        if (isOlder && flush === this.#flushNumber) continue
-        if (compareBytes(key, gte) >= 0 && compareBytes(key, lt) < 0) found.push([key, value])
-      }
-    }
-    collect(this.#flushing ?? NONE, true)
-    collect(this.#dirty, false)
-    return found
   }
 
   /** Starts a flush by appending the changes to `batch`. */
@@ -182,6 +166,7 @@ export class GroupCache implements Table {
   onFlushed(): void {
     if (this.#flushing !== undefined) this.#records.onFlushed(this.#flushing, this.#flushNumber - 1)
     this.#flushing = undefined
+    this.unflushed.reset(this.#dirty)
   }
 
   isIntact(key: Uint8Array, record: Uint8Array): boolean {
@@ -224,6 +209,7 @@ export class GroupCache implements Table {
     this.#dirty = []
     this.#dirtyBytes = 0
     this.#flushing = undefined
+    this.unflushed.reset(this.#dirty)
     this.#records.clear()
     this.#missingKey = undefined
     this.#storedKeys.clear()

@@ -23,8 +23,20 @@ export interface FirstKeys {
   readonly counts: readonly (number | undefined)[]
 }
 
+/** What a cache knows about the beginning of a range, in the direction of the range. */
+export interface KnownStart {
+  /** All keys that come before `rest`. */
+  readonly keys: readonly string[]
+  readonly rest: KeyRange
+}
+
+/** A run holds no key whose value is too large for the record cache. */
+type ChangeKind = 'delete' | 'put' | 'largePut'
+
 /** A range that is being read from the store. */
 interface Fill extends Omit<Run, 'keys'> {
+  /** The latest change of each key since the read began. */
+  readonly changes: Map<string, ChangeKind>
   isOutdated: boolean
 }
 
@@ -55,7 +67,8 @@ export class KeyOrderBudget {
 
 /**
  * Caches the keys of the ranges that short scans have read in one group. This avoids LevelDB
- * iterators: each costs about 100 µs, and a scan without a hash tag needs one per partition.
+ * iterators: each costs about 100 µs, and a scan without a hash tag needs one per partition. It
+ * also lets a read begin after the stored rows whose deletion is not flushed yet.
  */
 export class KeyOrderCache {
   readonly #budget: KeyOrderBudget
@@ -75,6 +88,21 @@ export class KeyOrderCache {
     return run && keys && (keys.length === limit || covers(run, span)) ? keys : undefined
   }
 
+  /** Divides `range` where the known keys end, or after `keysMax` of them. */
+  knownStart(range: KeyRange, keysMax: number): KnownStart {
+    const span = spanOf(range)
+    const run = this.runAt(span)
+    if (run === undefined) return { keys: [], rest: range }
+    const found = firstKeys(run, span, keysMax + 1)
+    const [keys, next] = [found.slice(0, keysMax), found[keysMax]]
+    if (span.reverse) {
+      const lt = next === undefined ? (run.gte > span.gte ? run : span).gte : `${next}\0`
+      return { keys, rest: { ...range, lt: keyOfText(lt) } }
+    }
+    const gte = next ?? (run.lt < span.lt ? run : span).lt
+    return { keys, rest: { ...range, gte: keyOfText(gte) } }
+  }
+
   /** The run in which a read of `span` begins. */
   runAt({ gte, lt, reverse }: Span): Run | undefined {
     const origin = reverse ? lt : gte
@@ -87,15 +115,16 @@ export class KeyOrderCache {
    * page, pass that function the page's keys and the bound of the next page.
    */
   beginFill(range: KeyRange): (keys?: readonly Uint8Array[], next?: Uint8Array) => void {
-    const fill = { gte: keyText(range.gte), lt: keyText(range.lt), isOutdated: false }
+    const fill: Fill = { ...spanOf(range), changes: new Map(), isOutdated: false }
     this.#fills.add(fill)
     return (found, next) => {
       this.#fills.delete(fill)
-      if (found === undefined || fill.isOutdated || fill.gte >= fill.lt) return
+      if (found === undefined || fill.isOutdated) return
       const keys = found.map(keyText)
       const bound = next && keyText(next)
       if (range.reverse) this.#add({ gte: bound ?? fill.gte, lt: fill.lt, keys: keys.reverse() })
       else this.#add({ gte: fill.gte, lt: bound ?? fill.lt, keys })
+      for (const [key, kind] of fill.changes) this.#apply(key, kind)
     }
   }
 
@@ -103,18 +132,12 @@ export class KeyOrderCache {
   onChange(rowKey: Uint8Array, value: Uint8Array | undefined): void {
     if (this.#runs.length === 0 && this.#fills.size === 0) return
     const key = keyText(rowKey)
-    for (const fill of this.#fills) fill.isOutdated ||= fill.gte <= key && key < fill.lt
-    const index = indexOfFirst(this.#runs, ({ lt }) => lt > key)
-    const run = this.#runs[index]
-    if (run === undefined || run.gte > key) return
-    const at = indexOfFirst(run.keys, (other) => other >= key)
-    const isKnown = run.keys[at] === key
-    if (value === undefined) run.keys.splice(at, isKnown ? 1 : 0)
-    else if (!isCacheable(value) || run.keys.length >= RUN_KEYS_MAX) this.#runs.splice(index, 1)
-    else if (!isKnown) {
-      run.keys.splice(at, 0, key)
-      this.#budget.charge(this, [key])
+    const kind = value === undefined ? 'delete' : isCacheable(value) ? 'put' : 'largePut'
+    for (const fill of this.#fills) {
+      if (fill.isOutdated || key < fill.gte || key >= fill.lt) continue
+      fill.isOutdated = fill.changes.set(key, kind).size > RUN_KEYS_MAX
     }
+    this.#apply(key, kind)
   }
 
   clear(): void {
@@ -122,7 +145,22 @@ export class KeyOrderCache {
     for (const fill of this.#fills) fill.isOutdated = true
   }
 
+  #apply(key: string, kind: ChangeKind): void {
+    const index = indexOfFirst(this.#runs, ({ lt }) => lt > key)
+    const run = this.#runs[index]
+    if (run === undefined || run.gte > key) return
+    const at = indexOfFirst(run.keys, (other) => other >= key)
+    const isKnown = run.keys[at] === key
+    if (kind === 'delete') run.keys.splice(at, isKnown ? 1 : 0)
+    else if (kind === 'largePut' || run.keys.length >= RUN_KEYS_MAX) this.#runs.splice(index, 1)
+    else if (!isKnown) {
+      run.keys.splice(at, 0, key)
+      this.#budget.charge(this, [key])
+    }
+  }
+
   #add(run: Run): void {
+    if (run.gte >= run.lt) return
     const from = indexOfFirst(this.#runs, ({ lt }) => lt >= run.gte)
     const to = indexOfFirst(this.#runs, ({ gte }) => gte > run.lt)
     const touched = this.#runs.slice(from, to)

@@ -1,4 +1,5 @@
-import type { DiskFault } from '../../../base/platform/disk.ts'
+import { indexOfFirst } from '../../../base/platform/binary-search.ts'
+import { DiskFault } from '../../../base/platform/disk.ts'
 import {
   CONSECUTIVE_PAGES_MAX,
   isLastPage,
@@ -11,9 +12,10 @@ import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import { PREFIX_BYTES, rangeAfter, stateKey, subKeyOf } from '../store-keys.ts'
-import type { Change, GroupCache } from './group-cache.ts'
-import { isCacheable, keyOfText, keyText } from './record-cache.ts'
+import { PREFIX_BYTES, rangeAfter, rangeUpTo, stateKey, subKeyOf } from '../store-keys.ts'
+import type { Change } from './change-order.ts'
+import type { GroupCache } from './group-cache.ts'
+import { isCacheable, keyOfText } from './record-cache.ts'
 
 /** One page of a key range, read at a single moment and sorted in the range's direction. */
 export interface RangePage {
@@ -57,8 +59,8 @@ const FIRST_ROWS = 128
 const ROWS_PER_STEP_MAX = 1_024
 
 /**
- * Reads the first page of `range` as it is at this call, including unflushed changes. Takes at most
- * `limit` entries from the store.
+ * Reads the first page of `range` as it is at this call, including unflushed changes. The page may
+ * have more than `limit` entries, or fewer although it is not the last.
  */
 export function readRange(
   store: StateStore,
@@ -66,13 +68,42 @@ export function readRange(
   options: RangeOptions,
   done: RangeCallback
 ): void {
-  const { range, project } = options
-  const { gte, lt, reverse = false } = range
+  const { entries, rest } = readKnownStart(group, options)
+  readStored(store, group, { ...options, range: rest }, (fault, page) => {
+    if (entries instanceof DiskFault) done(entries, EMPTY_PAGE)
+    else if (fault !== undefined || entries.length === 0) done(fault, page)
+    else done(undefined, { entries: entries.concat(page.entries), next: page.next })
+  })
+}
+
+/** Reads as much of the beginning of the range as needs no iterator. */
+function readKnownStart(
+  group: GroupCache,
+  { range, limit, cachesKeys }: RangeOptions
+): { readonly entries: RangePage['entries'] | DiskFault; readonly rest: KeyRange } {
+  if (range.isRechecked) return { entries: [], rest: range }
+  const { keys, rest } = group.keyOrder.knownStart(range, cachesKeys ? limit - 1 : 0)
+  try {
+    return { entries: readKeys(group, keys), rest }
+  } catch (error) {
+    if (!(error instanceof DiskFault)) throw error
+    return { entries: error, rest }
+  }
+}
+
+function readStored(
+  store: StateStore,
+  group: GroupCache,
+  options: RangeOptions,
+  done: RangeCallback
+): void {
+  const { range, limit, project } = options
+  const { reverse = false } = range
   const order = reverse ? descending : ascending
-  const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
+  const { changes, last: lastChanged } = group.unflushed.first(range, limit)
   const budget = new ReadBudget(options, changes)
-  const endFill = options.cachesKeys && !range.skip ? group.keyOrder.beginFill(range) : undefined
-  const stored = storedRange(group, range, changes)
+  const endFill = beginFill(group, options, changes)
+  const stored = storedRange(group, rangeUpTo(range, lastChanged), changes)
   const view = store.view(stored)
   const entries: (readonly [Uint8Array, Uint8Array])[] = []
   const fail = (fault: DiskFault | undefined): void => {
@@ -83,7 +114,7 @@ export function readRange(
   const end = (last: Uint8Array | undefined): void => {
     view.release()
     const page = merge(entries, changes, { last, order, reverse })
-    endFill?.(budget.hasLargeValues ? undefined : page.entries.map(([key]) => key), page.next)
+    endFill?.(page, budget.hasLargeValues)
     done(undefined, page)
   }
   const read = (rest: KeyRange, pageCount: number): void => {
@@ -99,12 +130,44 @@ export function readRange(
         budget.hasLargeValues ||= part !== undefined
       }
       const last = isLastPage(found, pageLimit) ? undefined : found.at(-1)?.[0]
-      if (last === undefined) end(undefined)
+      if (last === undefined) end(lastChanged)
       else if (budget.nextRows === 0 || pageCount === CONSECUTIVE_PAGES_MAX) end(subKeyOf(last))
       else read(rangeAfter(rest, last), pageCount + 1)
     })
   }
   read(stored, 1)
+}
+
+/**
+ * Returns the function that passes a page to the key order cache. Even if its keys are not to be
+ * cached, the next read can begin after the deleted rows that precede them.
+ */
+function beginFill(
+  { keyOrder }: GroupCache,
+  { range, cachesKeys }: RangeOptions,
+  changes: readonly Change[]
+): ((page?: RangePage, hasLargeValues?: boolean) => void) | undefined {
+  const hasDeletes = changes.some(([, value]) => value === undefined)
+  if (range.skip || !(cachesKeys || hasDeletes)) return undefined
+  const end = keyOrder.beginFill(range)
+  return (page, hasLargeValues) => {
+    const keys = page?.entries.map(([key]) => key)
+    const first = keys?.[0]
+    if (first === undefined || (cachesKeys && !hasLargeValues)) end(keys, page?.next)
+    else end(hasDeletes ? [] : undefined, range.reverse ? keyAfter(first) : first)
+  }
+}
+
+/** Finds the change of `key` among `changes`, which are in the direction of the range. */
+function changeOf(
+  key: Uint8Array,
+  changes: readonly Change[],
+  { reverse }: KeyRange
+): Change | undefined {
+  if (changes.length === 0) return undefined
+  const order = reverse ? descending : ascending
+  const change = changes[indexOfFirst(changes, ([other]) => order(other, key) >= 0)]
+  return change !== undefined && order(change[0], key) === 0 ? change : undefined
 }
 
 /** Returns the fault of a page, if it has one, and reports any damage. */
@@ -155,14 +218,13 @@ function storedRange(group: GroupCache, range: KeyRange, changes: readonly Chang
     isHeadEnough
   }
   if (skip === undefined) return stored
-  const changed = new Set(changes.map(([key]) => keyText(key)))
   return {
     ...stored,
     skip: (key, value) => {
       const subKey = subKeyOf(key)
       // Do not skip ahead from a stored row that is outdated or damaged. That row is not returned,
       // so the caller may still need the rows after it.
-      if (changed.has(keyText(subKey)) || !group.isIntact(subKey, value)) return undefined
+      if (changeOf(subKey, changes, range) || !group.isIntact(subKey, value)) return undefined
       const next = skip(subKey, value)
       return next && stateKey(prefix, next)
     }
@@ -174,25 +236,30 @@ export function readCachedRange(
   group: GroupCache,
   { range, limit }: RangeOptions
 ): RangePage | undefined {
-  const entries = group.keyOrder.find(range, limit)?.map((text) => {
+  const keys = group.keyOrder.find(range, limit)
+  const entries = keys && readKeys(group, keys)
+  const last = entries?.[limit - 1]?.[0]
+  return entries && { entries, next: last === undefined || range.reverse ? last : keyAfter(last) }
+}
+
+/** Reads keys that the key order cache lists. Throws DiskFault. */
+function readKeys(group: GroupCache, texts: readonly string[]): RangePage['entries'] {
+  return texts.map((text) => {
     const key = keyOfText(text)
     const value = group.get(key)
     if (value === undefined) throw group.reportDamage()
-    return [key, value] as const
+    return [key, value]
   })
-  const last = entries?.[limit - 1]?.[0]
-  return entries && { entries, next: last === undefined || range.reverse ? last : keyAfter(last) }
 }
 
 /** Tracks how much one range read has taken from the store. */
 class ReadBudget {
   readonly #options: RangeOptions
-  /**
-   * The keys with unflushed changes. Their stored rows are outdated, and do not count towards the
-   * page size.
-   */
-  readonly #changed: ReadonlySet<string>
+  /** The stored rows of these keys are outdated, and do not count towards the page size. */
+  readonly #changes: readonly Change[]
   #rows = 0
+  /** The stored rows whose deletion is not flushed yet. They are not among `#rows`. */
+  #deletedRows = 0
   #bytes = 0
   #size = 0
   hasLargeValues: boolean
@@ -200,22 +267,25 @@ class ReadBudget {
   constructor(options: RangeOptions, changes: readonly Change[]) {
     this.#options = options
     this.hasLargeValues = changes.some(([, value]) => value !== undefined && !isCacheable(value))
-    this.#changed = new Set(options.size && changes.map(([key]) => keyText(key)))
+    this.#changes = changes
   }
 
   count(subKey: Uint8Array, value: Uint8Array): void {
-    this.#rows++
+    const change = changeOf(subKey, this.#changes, this.#options.range)
+    if (change !== undefined && change[1] === undefined) this.#deletedRows++
+    else this.#rows++
     this.hasLargeValues ||= !isCacheable(value)
     this.#bytes += PREFIX_BYTES + subKey.length + value.length
-    if (this.#changed.size > 0 && this.#changed.has(keyText(subKey))) return
-    this.#size += this.#options.size?.of(subKey, value) ?? 0
+    if (change === undefined) this.#size += this.#options.size?.of(subKey, value) ?? 0
   }
 
   /** How many rows to read next; 0 if the page is full. */
   get nextRows(): number {
     const { limit, size, project } = this.#options
     if (this.#bytes >= (project === undefined ? PAGE_BYTES : PROJECTED_BYTES_MAX)) return 0
-    const rows = Math.min(limit - this.#rows, ROWS_PER_STEP_MAX)
+    if (this.#rows >= limit) return 0
+    // The steps double in size while they find only deleted rows.
+    const rows = Math.min(limit - this.#rows + this.#deletedRows, ROWS_PER_STEP_MAX)
     if (size === undefined) return rows
     if (this.#size === 0) return Math.min(rows, FIRST_ROWS)
     const fitting = Math.floor(((size.max - this.#size) * this.#rows) / this.#size)

@@ -52,7 +52,7 @@ test('a range read shows the state at the time of the call', () => {
         const range = { gte: utf8(keyOf(low)), lt: utf8(keyOf(high)), reverse }
         const then = [...model].sort(([a], [b]) => (a < b ? -1 : 1))
         begun++
-        readBothWays(harness, { range, limit, cachesKeys: true }, (page, isCached) => {
+        readBothWays(harness, { range, limit, cachesKeys: step % 3 > 0 }, (page, isCached) => {
           const span = spanOf(page, { low: keyOf(low), high: keyOf(high), reverse })
           const within = then.filter(([key]) => key >= span.low && key < span.high)
           expect(textOf(page)).toEqual(reverse ? within.reverse() : within)
@@ -94,6 +94,48 @@ test('a projected read spans several store pages in both directions', () => {
     expect(some && textOf(some)).toEqual(expected.slice(0, 9))
     expect(some?.next).toBeDefined()
   }
+})
+
+const jobKey = (n: number): string => `q${String(n).padStart(5, '0')}`
+const JOBS = { gte: utf8('q'), lt: utf8('r') }
+
+test.each([
+  { reverse: false, cachesKeys: false },
+  { reverse: false, cachesKeys: true },
+  { reverse: true, cachesKeys: false },
+  { reverse: true, cachesKeys: true }
+])('the head of a queue is read without its unflushed deletes: %j', ({ reverse, cachesKeys }) => {
+  let rowsRead = 0
+  const harness = new CacheHarness('queue', { isIntact: () => ++rowsRead > 0 })
+  const job = (n: number): string => jobKey(reverse ? 9_999 - n : n)
+  for (let n = 0; n < 500; n++) harness.set(1, job(n), 'job')
+  harness.flush()
+  for (let n = 0; n < 100; n++) harness.set(1, job(n), undefined)
+  for (let head = 100; head < 400; head++) {
+    const page = harness.wait<RangePage>((done) => {
+      const options = { range: { ...JOBS, reverse }, limit: 1, cachesKeys }
+      harness.cache.readRange(1, options, (_, found) => done(found))
+      harness.set(1, job(head + 400), 'job')
+    })
+    expect(textOf(page)[0]).toEqual([job(head), 'job'])
+    harness.set(1, job(head), undefined)
+  }
+  expect(rowsRead).toBeLessThan(1_200)
+})
+
+test('a page takes a bounded number of unflushed changes, and the next pages take the rest', () => {
+  const harness = new CacheHarness('bounded')
+  for (let n = 0; n < 3_000; n++) harness.set(1, jobKey(n), n < 2_988 ? undefined : 'job')
+  const lengths: number[] = []
+  for (let gte: Uint8Array | undefined = JOBS.gte; gte !== undefined; ) {
+    const options: RangeOptions = { range: { ...JOBS, gte }, limit: 5 }
+    const page = harness.wait<RangePage>((done) =>
+      harness.cache.readRange(1, options, (_, found) => done(found))
+    )
+    lengths.push(page.entries.length)
+    gte = page.next
+  }
+  expect(lengths).toEqual([0, 0, 5, 5, 2])
 })
 
 function spanOf(

@@ -1,0 +1,68 @@
+import { indexOfFirst } from '../../../base/platform/binary-search.ts'
+import type { KeyRange } from '../../../base/platform/state-store.ts'
+import { compareBytes } from '../../../base/protocol/bytes.ts'
+import type { Slot } from './record-cache.ts'
+
+/** A key without its group prefix, and its new value, which is undefined for a delete. */
+export type Change = readonly [key: Uint8Array, value: Uint8Array | undefined]
+
+export interface FirstChanges {
+  /** In the direction of the range. */
+  readonly changes: readonly Change[]
+  /** The key of the last of them, if the range has further changes. */
+  readonly last: Uint8Array | undefined
+}
+
+/** Up to this many new slots are inserted one by one, which is faster than sorting all. */
+const INSERTS_MAX = 128
+/** A page passes over this many unflushed deletes, or over as many as its limit. */
+const DELETES_PER_PAGE = 1_024
+
+/** One group's unflushed changes in key order. They are sorted only when a range is read. */
+export class ChangeOrder {
+  #sorted: Slot[] = []
+  #unsorted: Slot[] = []
+
+  /** A slot may be added again. */
+  add(slot: Slot): void {
+    this.#unsorted.push(slot)
+  }
+
+  reset(slots: readonly Slot[]): void {
+    this.#sorted = []
+    this.#unsorted = [...slots]
+  }
+
+  /** A copy of the changes that the first page of `range` needs, of which `limit` may be puts. */
+  first({ gte, lt, reverse }: KeyRange, limit: number): FirstChanges {
+    this.#sort()
+    const [from, to] = [this.#countBelow(gte), this.#countBelow(lt)]
+    const step = reverse ? -1 : 1
+    const deletesMax = Math.max(limit, DELETES_PER_PAGE)
+    const changes: Change[] = []
+    let puts = 0
+    for (let at = reverse ? to - 1 : from; at >= from && at < to; at += step) {
+      const slot = this.#sorted[at] as Slot
+      const hasEffect = slot.value !== undefined || slot.mayBeStored
+      if (!hasEffect || slot === this.#sorted[at - step]) continue
+      if (puts === limit || changes.length - puts === deletesMax) {
+        return { changes, last: changes.at(-1)?.[0] }
+      }
+      changes.push([slot.key, slot.value])
+      if (slot.value !== undefined) puts++
+    }
+    return { changes, last: undefined }
+  }
+
+  #sort(): void {
+    const added = this.#unsorted
+    this.#unsorted = []
+    if (added.length > INSERTS_MAX) {
+      this.#sorted = this.#sorted.concat(added).sort((a, b) => compareBytes(a.key, b.key))
+    } else for (const slot of added) this.#sorted.splice(this.#countBelow(slot.key), 0, slot)
+  }
+
+  #countBelow(bound: Uint8Array): number {
+    return indexOfFirst(this.#sorted, ({ key }) => compareBytes(key, bound) >= 0)
+  }
+}
