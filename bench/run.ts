@@ -35,6 +35,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     program: 'redis/large/run.ts'
   },
   scan: { about: 'long scans, and the memory of the nodes' },
+  'scan:deleted': { about: 'scans near many deleted keys', program: 'scan/deleted.ts' },
   'scan:short': { about: 'scans of 20 keys', program: 'scan/short.ts' },
   watch: { about: 'a watch while nodes are killed' },
   tables: { about: 'the calls of tables' },
