@@ -25,7 +25,7 @@ const STAGING = '.dist'
 function compile(directory) {
   const flags = ['-p', 'tsconfig.build.json', '--outDir', STAGING, ...process.argv.slice(2)]
   run(process.execPath, [COMPILER, ...flags], directory)
-  for (const script of ['declarations.js', 'bundle.js', 'console.js']) {
+  for (const script of ['declarations.js', 'bundle.js']) {
     run(process.execPath, [join('scripts', script), STAGING], directory)
   }
 }

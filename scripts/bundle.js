@@ -3,11 +3,15 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve, sep } from 'node:path'
 import { build } from 'esbuild'
+import { bundledPackages } from './bundled-packages.js'
+import { bundleConsole } from './console.js'
 import { licenseNotices } from './licenses.js'
+import { billOfMaterials } from './sbom.js'
 
 const DIST = resolve(process.argv[2])
 const SRC = resolve('src')
-const { dependencies, exports } = JSON.parse(readFileSync('package.json', 'utf8'))
+const manifest = JSON.parse(readFileSync('package.json', 'utf8'))
+const { dependencies, exports } = manifest
 const sourceOf = (file) => file?.replace(/^\.\/dist\/(?:browser\/)?(.*)\.js$/, 'src/$1.ts') ?? []
 const entryPointsFor = (condition) =>
   Object.values(exports).flatMap((files) => sourceOf(files[condition]))
@@ -152,7 +156,9 @@ const results = await Promise.all([
   bundleLibrary(),
   bundleForBrowsers(),
   bundleCommand(),
-  bundleScripts()
+  bundleScripts(),
+  bundleConsole(DIST)
 ])
-const inputs = results.flatMap(({ metafile }) => Object.keys(metafile.inputs))
-writeFileSync(join(DIST, 'licenses.txt'), licenseNotices(inputs))
+const packages = bundledPackages(results)
+writeFileSync(join(DIST, 'licenses.txt'), licenseNotices(packages))
+writeFileSync(join(DIST, 'sbom.cdx.json'), billOfMaterials(manifest, packages))

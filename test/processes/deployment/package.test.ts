@@ -79,6 +79,25 @@ test('the package names the licenses and the tested versions of what it bundles'
   }
 })
 
+test('the bill of materials lists exactly the packages in the bundles', () => {
+  const { packages, version } = JSON.parse(readFileSync('package-lock.json', 'utf8'))
+  // esbuild puts the path of each module above its code, except in the minified console.
+  const modulePath = /^ *(?:\/\/ |")(?:\.\.\/)*((?:node_modules\/(?:@[^/]+\/)?[^/]+\/)+)/gm
+  const directories = packedFiles()
+    .filter((file) => /^dist.*\.js$/.test(file))
+    .flatMap((file) => Array.from(packed(file).matchAll(modulePath), ([, path = '']) => path))
+    .map((path) => path.slice(0, -1))
+    .concat('node_modules/preact', 'node_modules/@fontsource-variable/inter')
+  const expected = directories.map((directory) => {
+    const name = directory.replace(/.*node_modules\//, '').replace('@', '%40')
+    return `pkg:npm/${name}@${packages[directory].version}`
+  })
+  const bom = JSON.parse(packed('dist/sbom.cdx.json'))
+  expect(bom).toMatchObject({ bomFormat: 'CycloneDX', metadata: { component: { version } } })
+  const listed = bom.components.map(({ purl }: { purl: string }) => purl)
+  expect(listed.sort()).toEqual([...new Set(expected)].sort())
+})
+
 test('the command loads its hash functions and libp2p from its bundle', () => {
   const bundle = readFileSync(join(consumer.installed, 'dist', 'cli', 'bundle.js'), 'latin1')
   const loaded = Array.from(bundle.matchAll(/require\("([^"]+)"\)/g), ([, name = '']) => name)
