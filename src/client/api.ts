@@ -7,7 +7,10 @@ import type { RedisEntry, RedisValue } from './redis/value-types.ts'
  * that contain the same `{tag}` are stored in the same partition.
  */
 export type Key = string | Uint8Array
-/** A node address: `HOST:PORT`, or a multiaddr such as `/ip4/127.0.0.1/tcp/7101[/p2p/ID]`. */
+/**
+ * A node address: `HOST:PORT`, a multiaddr such as `/ip4/127.0.0.1/tcp/7101[/p2p/ID]`, or the
+ * `ws://` or `wss://` URL of an HTTP port.
+ */
 export type Multiaddr = string
 
 /**
@@ -15,7 +18,9 @@ export type Multiaddr = string
  * and one from `decode` as `UndecodableError`. A codec may keep the arrays it receives or returns.
  */
 export interface Codec<V> {
+  /** Returns the bytes to store for a value. */
   encode(value: V): Uint8Array
+  /** Returns the value that stored bytes represent. */
   decode(bytes: Uint8Array): V
   /**
    * Converts a counter written by `increment`. If omitted, `decode` gets the counter as decimal
@@ -84,10 +89,11 @@ export interface PutOptions extends KeyOptions, Condition {
 /** Options of a `put` whose key lives as long as a lock. */
 export interface LeasedPutOptions extends Omit<PutOptions, 'fence' | 'lease'> {
   /**
-   * Like `fence`, and deletes the key when this grant of the lock ends. The key needs the lock's
-   * name or `{tag}`. A `put` without `lease` removes any previous lease.
+   * Like `fence`, and deletes the key when this grant of the lock ends. The key must equal the
+   * lock's name or share its `{tag}`. A `put` without `lease` removes any previous lease.
    */
   lease: Fence
+  /** Not allowed, because `lease` already fences the write. */
   fence?: never
 }
 
@@ -121,6 +127,7 @@ export interface IncrementOptions extends TouchOptions, CounterOptions {}
  * `{ key, token }`, the namespace that you pass it to adds its prefix to `key`.
  */
 export interface Fence {
+  /** The name of the lock. */
   readonly key: Key
   /** The fencing token, which increases with every grant of the lock. */
   readonly token: number
@@ -130,7 +137,9 @@ export interface Fence {
 export interface Entry<V> {
   /** The key decoded as UTF-8, without the namespace prefix. Use `keyBytes` for binary keys. */
   readonly key: string
+  /** The key as bytes, without the namespace prefix. */
   readonly keyBytes: Uint8Array
+  /** The value, decoded by the codec. */
   readonly value: V
   /** Increases with every change of the key. Pass it as `ifRevision` for a compare-and-swap. */
   readonly revision: number
@@ -223,9 +232,9 @@ export type InitialWatchOptions = WatchOptions & {
 /** An event of a watch with `initial`. Its `cursor` is empty until `synced`. */
 export type WatchEvent<V> =
   | Change<V>
-  /** Forget all keys, or build a new copy of them. */
+  /** The watch starts over. Discard what you have built from its earlier events. */
   | { readonly type: 'reset'; readonly cursor: string }
-  /** The events since `reset` add up to the current keys. */
+  /** All keys that existed at the start have been delivered. Changes follow. */
   | { readonly type: 'synced'; readonly cursor: string }
 
 /** Options of `count`. `timeout` applies to each request. */
@@ -236,6 +245,7 @@ export interface ClearOptions extends Range, CallOptions {}
 
 /** The result of `clear`. */
 export interface Cleared {
+  /** The number of keys that were deleted. */
   readonly deleted: number
 }
 
@@ -247,6 +257,7 @@ export interface Written {
 
 /** The result of `delete`. */
 export interface Deleted {
+  /** Whether the key existed before the call. */
   readonly existed: boolean
   /** The revision of the deletion; absent if the key did not exist. */
   readonly revision?: number
@@ -254,7 +265,9 @@ export interface Deleted {
 
 /** The result of `increment`: the new value and revision of the counter. */
 export interface Counted {
+  /** The counter after the increment. */
   readonly value: number
+  /** The new revision of the key. */
   readonly revision: number
   /** Remaining time to live in milliseconds; absent if the counter has no TTL. */
   readonly expiresIn?: number
@@ -505,7 +518,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   watch<T extends V = V>(
     options: OneOf<WatchOptions> & { initial?: false }
   ): AsyncIterableIterator<Change<T>>
-  /** Iterates over the current keys, and then over their changes. No key goes back in time. */
+  /** Iterates over the current keys, and then their changes. A key's revision never decreases. */
   watch<T extends V = V>(options: OneOf<InitialWatchOptions>): AsyncIterableIterator<WatchEvent<T>>
   /**
    * Acquires the advisory lock named `key`, which is independent of any value under that key.

@@ -8,7 +8,8 @@ export type MirrorOptions = (
   | { key: Key; prefix?: never; start?: never; end?: never }
 ) & {
   /**
-   * The mirror ends with `too_large` above this size. Each key counts 256 more. Default: 64 MiB.
+   * The mirror ends with `too_large` above this size. Each key counts as 256 additional bytes.
+   * Default: 64 MiB.
    */
   maxBytes?: number
   /** Time limit in milliseconds for the first load, at most 600,000. Default: 30,000. */
@@ -25,13 +26,20 @@ export type MirrorChanges<V> = ReadonlyMap<string, Entry<V> | undefined>
  * so do not modify them. Once the mirror has ended, reads throw the reason.
  */
 export interface Mirror<V> extends AsyncDisposable, Iterable<[string, V]> {
-  /** Throws `invalid_argument` for a key outside the range, and `UndecodableError`. */
+  /**
+   * Returns a value, or undefined if the key does not exist. Throws `invalid_argument` for a key
+   * outside the range, and `UndecodableError` if the codec cannot read the value.
+   */
   get<T extends V = V>(key: Key): T | undefined
   /** Like `get`, with the revision. An undecodable value throws only when it is accessed. */
   getEntry<T extends V = V>(key: Key): Entry<T> | undefined
+  /** Checks whether the key exists. */
   has(key: Key): boolean
+  /** The number of keys. */
   readonly size: number
+  /** Iterates over the keys, as text. */
   keys(): IterableIterator<string>
+  /** Iterates over the values. */
   values(): IterableIterator<V>
   /**
    * How many ms ago the mirror last heard from all its partitions. It is a few seconds at most,

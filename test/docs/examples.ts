@@ -6,6 +6,8 @@ import type { Page } from '../tidy/pages.ts'
 // - `sh` has commands that must succeed. Indented lines continue a command.
 // - `console` has commands after `$ `, each followed by its output. `…` matches any text.
 // - `sh long=NAME` and `console long=NAME` need their own nodes; see SCENARIOS.
+// - `ts file=NAME` and `sh file=NAME` are the files of the tutorial, which its commands run.
+// - `ts fragment` is compiled but not run. `ts declaration` is generated from the sources.
 // - `text diagram` is not code.
 // npm commands, and blocks that use docker, kubectl or sudo, are checked but not run.
 
@@ -31,7 +33,8 @@ export const SCENARIOS = [
   'lost-tokens',
   'export',
   'backup',
-  'names'
+  'names',
+  'tutorial'
 ] as const
 
 const FENCE = /^([ \t]*)(```+|~~~+)([^\n]*)\n(.*?)^[ \t]*\2$/gms
@@ -39,7 +42,15 @@ const FENCE = /^([ \t]*)(```+|~~~+)([^\n]*)\n(.*?)^[ \t]*\2$/gms
 export interface Example {
   /** The page and line. */
   readonly location: string
-  readonly kind: 'program' | 'commands' | 'scenario' | 'privileged' | 'diagram' | 'untested'
+  readonly kind:
+    | 'program'
+    | 'commands'
+    | 'scenario'
+    | 'privileged'
+    | 'fragment'
+    | 'declaration'
+    | 'diagram'
+    | 'untested'
   readonly info: string
   readonly code: string
   /** What a program must print. */
@@ -55,7 +66,12 @@ export interface Command {
 /** README.md comes first, because its output is that of an empty cluster. */
 export function readManual(): Page[] {
   const names = readdirSync('docs').filter((name) => name.endsWith('.md'))
-  const paths = ['README.md', 'CONTRIBUTING.md', ...names.sort().map((name) => `docs/${name}`)]
+  const paths = [
+    'README.md',
+    'CONTRIBUTING.md',
+    'SECURITY.md',
+    ...names.sort().map((name) => `docs/${name}`)
+  ]
   return paths.map((path) => ({ path, text: readFileSync(path, 'utf8') }))
 }
 
@@ -69,14 +85,17 @@ export function parseExamples({ path, text }: Page): Example[] {
       previous.output = code
     } else {
       const location = `${path}:${text.slice(0, match.index).split('\n').length}`
-      examples.push({ location, kind: classify(info, code), info, code, output: '' })
+      examples.push({ location, kind: classify(path, info, code), info, code, output: '' })
     }
   }
   return examples
 }
 
-function classify(info: string, code: string): Example['kind'] {
+function classify(path: string, info: string, code: string): Example['kind'] {
   if (info === 'ts') return 'program'
+  if (info === 'ts fragment') return 'fragment'
+  if (info === 'ts declaration' && path === 'docs/client-reference.md') return 'declaration'
+  if (/^(ts|sh) file=/.test(info) && path === 'docs/tutorial.md') return 'scenario'
   if (info === 'js long=web-application') return 'scenario'
   if (info === 'text diagram') return 'diagram'
   const [language, tag] = info.split(' ')

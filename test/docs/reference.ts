@@ -13,6 +13,8 @@ import { REDIS_DATABASE_METRICS } from '../../src/interfaces/redis/feature.ts'
 import { scriptCommands } from '../../src/interfaces/redis/scripting/commands.ts'
 import { REDIS_SERVER_METRICS } from '../../src/interfaces/redis/server/metrics.ts'
 import { allCommands } from '../../src/interfaces/redis/server/redis-server.ts'
+import { formatClientReference } from './client-reference.ts'
+import { code, formatTable } from './markdown.ts'
 
 /** An argument, an option or an HTTP call. */
 interface Item {
@@ -50,8 +52,8 @@ const PAGES: Readonly<Record<string, string>> = {
   user: 'security.md#users',
   auth: 'security.md#users',
   redis: 'redis.md',
-  cluster: 'operations.md#changing-a-cluster',
-  recover: 'operations.md#recovering-from-the-loss-of-a-majority'
+  cluster: 'changing-a-cluster.md',
+  recover: 'repairing-a-cluster.md#recovering-from-the-loss-of-a-majority'
 }
 
 /** Precedes the advice of a code, unless that already states the cause. */
@@ -70,7 +72,8 @@ const CAUSES: Readonly<Partial<Record<Code, string>>> = {
   overloaded: 'The node is [overloaded](operations.md#overload), or a queue or table is full.',
   internal: 'KeyMesh has a bug.',
   unavailable:
-    'No node or leader is reachable, or too many [disks are full](operations.md#a-full-disk).',
+    'No node or leader is reachable, or too many ' +
+    '[disks are full](repairing-a-cluster.md#a-full-disk).',
   timeout: 'A read got no response in time.',
   unknown_outcome: 'A write was sent but not confirmed.',
   wrong_cluster: 'Client library only.',
@@ -80,6 +83,7 @@ const CAUSES: Readonly<Partial<Record<Code, string>>> = {
 
 export const GENERATORS: Readonly<Record<string, () => string>> = {
   calls: () => formatList(Object.values(API).map(callItem)),
+  client: formatClientReference,
   commands: formatCommands,
   errors: () =>
     formatTable(
@@ -210,16 +214,6 @@ function formatList(items: readonly Item[]): string {
   return items.map(({ term, text }) => `- ${term}: ${text}`).join('\n')
 }
 
-function formatTable(columns: readonly string[], rows: readonly (readonly string[])[]): string {
-  return [columns, columns.map(() => '---'), ...rows]
-    .map((row) => `| ${columns.map((_, i) => row[i]?.replaceAll('|', '\\|') ?? '').join(' | ')} |`)
-    .join('\n')
-}
-
 function markFlags(text: string): string {
   return text.replace(/--[a-z][\w-]*( auto\b)?|KEYMESH_\w+/g, code)
-}
-
-function code(text: string): string {
-  return `\`${text}\``
 }

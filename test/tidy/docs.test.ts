@@ -93,6 +93,56 @@ test('the source files that the manual names exist', () => {
   expect(paths.filter((path) => !existsSync(path) && !existsSync(`src/${path}`))).toEqual([])
 })
 
+test('the folders that the manual names exist', () => {
+  // Key prefixes and the folders of a data directory look alike, but begin with other names.
+  const roots = ['src', 'test', 'bench', 'cluster', 'scripts', 'docs', ...FOLDERS.flat()]
+  const paths = findAll(/`([\w/-]+\/|(?:src|test)\/[\w/-]+)`/g).filter((path) =>
+    roots.some((root) => path.startsWith(`${root}/`))
+  )
+  expect(paths.filter((path) => !existsSync(path) && !existsSync(`src/${path}`))).toEqual([])
+})
+
+test('the pages and sections that messages, comments and alerts name exist', () => {
+  const text = ['src', 'cluster']
+    .flatMap((folder) => filesUnder(folder))
+    .map((path) => readFileSync(path, 'utf8'))
+    .join('\n')
+  expect(findAll(/\b(docs\/[\w-]+\.md)/g, text).filter((path) => !existsSync(path))).toEqual([])
+  for (const reference of findAll(/"([^"\n]+" in docs\/[\w-]+\.md)/g, text)) {
+    const [heading, path = ''] = reference.split('" in ')
+    expect(readFileSync(path, 'utf8'), reference).toContain(`# ${heading}\n`)
+  }
+})
+
+/** Returns each number in the tables of `text` as "row, column: number". */
+function figuresIn(text: string): string[] {
+  return findAll(/((?:^\|.*\n)+)/gm, text).flatMap((table) => {
+    const [head = [], , ...rows] = table.split('\n').map((line) => line.split(/ ?\| ?/).slice(1))
+    return rows.flatMap(([label, ...cells]) =>
+      cells.flatMap((cell, i) => {
+        const figure = /\d[\d,.]*/.exec(cell)
+        return figure === null ? [] : `${label}, ${head[i + 1]}: ${figure}`
+      })
+    )
+  })
+}
+
+test('the speed figures of the README are those of docs/performance.md', () => {
+  const readme = readFileSync('README.md', 'utf8')
+  const performance = readFileSync('docs/performance.md', 'utf8')
+  const figures = figuresIn(findAll(/^## Speed\n(.*?)^## /gms, readme).join())
+  const measured = figuresIn(performance)
+  expect(figures).not.toEqual([])
+  expect(figures.filter((figure) => !measured.includes(figure))).toEqual([])
+  for (const pattern of [
+    /(\S+ requests in \S+s)/g,
+    /(\S+)\swrites\sper\ssecond,/g,
+    /median\slatency\sof\s(\d+)/g
+  ]) {
+    expect(findAll(pattern, readme)).toEqual(findAll(pattern, performance))
+  }
+})
+
 test('the documented log messages exist', () => {
   const source = filesUnder('src')
     .map((path) => readFileSync(path, 'utf8'))
@@ -102,13 +152,19 @@ test('the documented log messages exist', () => {
   expect(messages.filter((message) => !source.includes(`'${message}'`))).toEqual([])
 })
 
-test.each(['', 'js', 'text', 'text output', 'console', 'sh long=unknown'])(
-  'a block with the info string "%s" counts as untested',
-  (info) => {
-    const text = `- item\n  \`\`\`${info}\n  ls\n  \`\`\`\n`
-    expect(parseExamples({ path: 'a.md', text })).toMatchObject([{ kind: 'untested' }])
-  }
-)
+test.each([
+  '',
+  'js',
+  'text',
+  'text output',
+  'console',
+  'sh long=unknown',
+  'ts declaration',
+  'ts file=a'
+])('a block with the info string "%s" counts as untested', (info) => {
+  const text = `- item\n  \`\`\`${info}\n  ls\n  \`\`\`\n`
+  expect(parseExamples({ path: 'a.md', text })).toMatchObject([{ kind: 'untested' }])
+})
 
 test('output must match exactly, except at an ellipsis', () => {
   expect('{"a":17}\nb\nc\n').toMatch(outputPattern('{"a":…}\n…\n'))

@@ -19,6 +19,10 @@ import { OutOfBoundsError } from 'keymesh'
 import { queue } from 'keymesh/queue'
 import { kv } from './shared.js'
 `
+/** The other names that the examples in doc comments use. */
+const FRAGMENT_PRELUDE = `${PRELUDE}import { connect, type Lock } from 'keymesh'
+declare const address: string, signal: AbortSignal, schedule: (lock: Lock) => void
+`
 /** The declarations of the package `mqtt` refer to these. */
 const BROWSER_TYPES = '/// <reference lib="dom" />'
 const SHARED = `import { connect } from 'keymesh'
@@ -79,6 +83,12 @@ test('the programs compile against the package and work as shown', async () => {
     write(`example-${i}.ts`, code.startsWith('import ') ? code : PRELUDE + code)
     main.push(`await import('./example-${i}.js')`, `console.log('${SEPARATOR}')`)
   }
+  // Fragments are only compiled, so nothing calls these functions.
+  const fragments = examples
+    .filter(({ kind }) => kind === 'fragment')
+    .map(({ code }, i) => `export async function fragment${i}() {\n${code}}`)
+  writeFileSync(join(consumer.directory, 'fragments.ts'), FRAGMENT_PRELUDE + fragments.join('\n'))
+  main.push("import type {} from './fragments.js'")
   await consumer.compile('main', [...main, 'await kv.close()'].join('\n'))
   const outputs = (await consumer.start('main', [], 90_000)).split(`${SEPARATOR}\n`)
   expect(programs).not.toEqual([])

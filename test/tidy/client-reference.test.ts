@@ -1,0 +1,51 @@
+import { readFileSync } from 'node:fs'
+import { expect, test } from 'vitest'
+import { CLIENT_ENTRY_POINT } from '../docs/client-reference.ts'
+import { readApi, typeNamesIn } from '../docs/declarations.ts'
+
+// docs.test.ts checks that the reference is current. These tests check that it is complete. The
+// first two read the sources as text, so that they share no mistake with the generator.
+
+/** The types of JavaScript and TypeScript, and the type parameters that have long names. */
+const BUILT_IN = `AbortSignal AsyncDisposable AsyncIterableIterator Error Exclude Field Iterable
+  IterableIterator Omit Other Pick Promise PropertyKey ReadonlyMap Record Uint8Array`.split(/\s+/)
+
+const page = readFileSync('docs/client-reference.md', 'utf8')
+const { exported, supporting } = readApi(CLIENT_ENTRY_POINT)
+
+function findAll(pattern: RegExp, text: string): string[] {
+  const found = Array.from(text.matchAll(pattern), ([, group = '']) => group)
+  expect(found, `nothing matches ${pattern}`).not.toEqual([])
+  return found
+}
+
+test('the reference has a section for each export', () => {
+  const lists = findAll(/\{([^}]+)\}/g, readFileSync(CLIENT_ENTRY_POINT, 'utf8'))
+  const names = findAll(/(?:type )?(\w+)/g, lists.join())
+  const [sections = ''] = page.split('\n## Types that are not exported')
+  expect(findAll(/^### \w+ (\w+)$/gm, sections).sort()).toEqual(names.sort())
+})
+
+test.each(['api.ts', 'mirror-api.ts'])('the reference has each member in %s', (file) => {
+  const source = readFileSync(`src/client/${file}`, 'utf8')
+  for (const declaration of findAll(/^export (interface [^\n]*\{\n.*?)^\}/gms, source)) {
+    const heading = `${/^interface \w+/.exec(declaration)}\n`
+    const section = page.split('\n### ').find((text) => text.startsWith(heading)) ?? ''
+    const documented = findAll(/^(?:#### \w+\.|\| `(?:readonly )?)(\w+)/gm, section)
+    const members = findAll(/^ {2}(?:readonly )?(\w+)/gm, declaration)
+    expect(new Set(documented), heading).toEqual(new Set(members))
+  }
+})
+
+test('the reference defines each type that it uses', () => {
+  const all = [...exported, ...supporting]
+  const defined = [...BUILT_IN, ...all.map(({ name }) => name)]
+  const used = all.flatMap((one) => [one, ...one.members]).flatMap(typeNamesIn)
+  expect(used.filter((name) => !defined.includes(name))).toEqual([])
+})
+
+test('each export and each method has a doc comment', () => {
+  const methods = exported.flatMap(({ members }) => members.filter(({ isMethod }) => isMethod))
+  const missing = [...exported, ...methods].filter(({ comment }) => comment === '')
+  expect(missing.map(({ code }) => code)).toEqual([])
+})
