@@ -216,7 +216,7 @@ function refusedError(peer: NodeId): UnusableData {
     `node ${peer} refuses this node because its data directory is an older copy, or a copy ` +
       'of it runs elsewhere. Replace the whole directory with the latest copy, or start with an ' +
       'empty data directory to rejoin as a new node. If all nodes were restored from disk ' +
-      'snapshots, see "The data directory" in docs/operations.md',
+      'snapshots, see "Restoring disk snapshots" in docs/repairing-a-cluster.md',
     { refusal: 'stale_disk' }
   )
 }
