@@ -21,7 +21,6 @@ interface ProcessFolder extends Pick<Part, 'paths' | 'packages'> {
 export const PART_MINUTES = 4
 
 const SEEDS_PER_PART = 66
-const TEXTBOOK_SEEDS_PER_PART = 250
 /** Rough averages for a mutant that names a test file, and for one that seeds must find. */
 const MUTANT_SECONDS = { byFile: 8, bySeeds: 32 }
 /** Leaves room for mutants that take longer than the average. */
@@ -84,6 +83,12 @@ const SIMULATIONS = [
   }
 ]
 
+/** Simulations with so many seeds that two parts of their own each run `count` of them. */
+const SEEDED_FILES = [
+  { name: 'moves', file: 'cluster/move-seeds.test.ts', count: 150, paths: CLUSTER },
+  { name: 'textbook', file: 'testing/textbook.test.ts', count: 250, paths: src('testing') }
+]
+
 /** The parts of `npm run test:long`, which run with KEYMESH_LONG=1. */
 export function longParts(): Part[] {
   const modules = ['unit', 'scenario', 'contract', 'fuzz']
@@ -93,7 +98,7 @@ export function longParts(): Part[] {
     { ...vitest('modules', modules), paths: ['src/', ...moduleTests] },
     ...simulations(),
     ...[1, 2, 3].map(seedPart),
-    ...[1, 2].map(textbook),
+    ...SEEDED_FILES.flatMap(seededParts),
     ...readdirSync(new URL('processes', import.meta.url), { withFileTypes: true })
       .filter((entry) => entry.isDirectory())
       .flatMap(({ name }) => processTests(name)),
@@ -125,13 +130,13 @@ function seedPart(shard: number): Part {
   return { ...seeds(first, SEEDS_PER_PART), name: `seeds:${shard}`, paths }
 }
 
-/** Runs the correct example programs for `keymesh/testing` with many seeds. */
-function textbook(shard: number): Part {
-  const file = 'test/simulation/testing/textbook.test.ts'
-  const step = vitest(`textbook:${shard}`, ['simulation'], file)
-  const first = 1 + (shard - 1) * TEXTBOOK_SEEDS_PER_PART
-  const range = [`TEST_FIRST_SEED=${first}`, `TEST_SEEDS=${TEXTBOOK_SEEDS_PER_PART}`]
-  return { ...step, command: ['env', ...range, ...step.command], paths: [...src('testing'), file] }
+function seededParts({ name, file, count, paths }: (typeof SEEDED_FILES)[number]): Part[] {
+  const path = `test/simulation/${file}`
+  return [0, 1].map((i) => {
+    const step = vitest(`${name}:${i + 1}`, ['simulation'], path)
+    const range = [`TEST_FIRST_SEED=${1 + i * count}`, `TEST_SEEDS=${count}`]
+    return { ...step, command: ['env', ...range, ...step.command], paths: [...paths, path] }
+  })
 }
 
 function processTests(folder: string): Part[] {
