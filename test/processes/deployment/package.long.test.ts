@@ -3,7 +3,6 @@ import { isBuiltin } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as NodeModule from '../../../src/node/index.ts'
-import { longTest } from '../../long-test.ts'
 import { brokenLinks } from '../../tidy/pages.ts'
 import { Consumer } from '../consumer.ts'
 import { NodeSandbox } from '../harness.ts'
@@ -26,7 +25,7 @@ beforeAll(async () => {
 })
 afterAll(() => consumer[Symbol.dispose]())
 
-longTest('publint and attw report no problems', async () => {
+test('publint and attw report no problems', async () => {
   expect(await consumer.check('publint', ['--strict', consumer.tarball])).toContain('All good')
   const config = resolve(import.meta.dirname, '../../../.attw.json')
   // attw exits with 1 for any problem that .attw.json does not ignore. Its text output depends on
@@ -283,7 +282,7 @@ test('a strict TypeScript program compiles, runs and exits', async () => {
   }
 })
 
-longTest('require() and esbuild bundles work for the client and the node', async () => {
+test('require() and esbuild bundles work for the client and the node', async () => {
   await using sandbox = new NodeSandbox()
   writeFileSync(join(consumer.directory, 'plain.cjs'), COMMONJS)
   expect(await consumer.run('plain.cjs', [join(sandbox.directory, 'plain')])).toBe('1\n')
@@ -305,7 +304,7 @@ longTest('require() and esbuild bundles work for the client and the node', async
   }
 })
 
-longTest('the types compile with the settings of a new project', async () => {
+test('the types compile with the settings of a new project', async () => {
   const plain = `
     import { connect } from 'keymesh'
     import { createNode } from 'keymesh/node'
@@ -319,7 +318,7 @@ longTest('the types compile with the settings of a new project', async () => {
   await expect(consumer.compile('plain-settings', plain, options)).resolves.toBeUndefined()
 })
 
-longTest('a node runs in an ESM bundle with the documented banner', async () => {
+test('a node runs in an ESM bundle with the documented banner', async () => {
   await using sandbox = new NodeSandbox()
   writeFileSync(join(consumer.directory, 'plain.cjs'), COMMONJS)
   const banner =
