@@ -69,11 +69,12 @@ export const LISTENERS: { readonly [N in ListenerName]: OpenListener<N> } = {
     const socketsMax = socketLimit('redis', options)
     const listener = await RedisListener.open({ address, socketsMax, certificates, logger })
     const { url } = listener
-    const serve: Listener['serve'] = ({ access, output, map }, { redis }) =>
+    const serve: Listener['serve'] = ({ access, input, output, map }, { redis }) =>
       redis.use((executor) =>
         listener.serve({
           executor,
           access,
+          input,
           output,
           map,
           logger,

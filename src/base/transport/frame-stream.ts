@@ -1,9 +1,11 @@
 import type { Stream } from '@libp2p/interface'
+import type { Cancel } from '../platform/clock.ts'
 import { errorMessage } from '../platform/errors.ts'
+import { GUARANTEED_BYTES } from '../platform/output-budget.ts'
 import { turnEnd } from '../platform/system.ts'
 import { Malformed, putU32 } from '../protocol/bytes.ts'
 import type { Traffic } from './traffic.ts'
-import { DRAINED_BYTES } from './transport.ts'
+import { DRAINED_BYTES, type FrameGate } from './transport.ts'
 
 /** Frames queued in one event-loop turn are joined into writes of about this size. */
 const WRITE_BYTES = 256 * 1024
@@ -84,6 +86,10 @@ export class FrameStream {
     stream.addEventListener('message', (event) => this.#receive(event.data))
   }
 
+  set gate(gate: FrameGate | undefined) {
+    this.#reader.gate = gate
+  }
+
   set frameBytesMax(bytesMax: number) {
     this.#reader.bytesMax = bytesMax
   }
@@ -123,6 +129,7 @@ export class FrameStream {
   async finish(signal: AbortSignal): Promise<void> {
     this.#flush()
     this.#ended = true
+    this.#reader.reset()
     await this.#stream.close({ signal })
   }
 
@@ -222,6 +229,7 @@ export class FrameStream {
     this.#ended = true
     this.#queue = []
     this.#queuedBytes = 0
+    this.#reader.reset()
     runOrCrash(() => this.#handlers.onEnd(reason, complete))
   }
 }
@@ -276,11 +284,16 @@ const sizeOf = (part: number | Uint8Array): number => (typeof part === 'number' 
 export class FrameReader {
   /** Longer frames throw Malformed. The limit may change between frames. */
   bytesMax: number
+  gate: FrameGate | undefined
   /** Bytes of an unfinished prefix or frame, in order. */
   #parts: Uint8Array[] = []
   #bufferedBytes = 0
   /** The size of the current frame including its prefix, or 0 while the prefix is incomplete. */
   #neededBytes = 0
+  /** Set once the gate has admitted the current frame. */
+  #release: Cancel | undefined
+  /** Set once the gate has refused it. Further bytes are then only counted. */
+  #skippedStart: Uint8Array | undefined
 
   constructor(bytesMax: number) {
     this.bytesMax = bytesMax
@@ -299,12 +312,8 @@ export class FrameReader {
         this.#neededBytes = 4 + this.#length(this.#concat(), 0)
       }
       rest = this.#bufferUpTo(this.#neededBytes, rest)
-      if (this.#bufferedBytes < this.#neededBytes) return
-      const whole = this.#concat()
-      this.#parts = []
-      this.#bufferedBytes = 0
-      this.#neededBytes = 0
-      if (!frame(sliceFrame(whole, 4, whole.length))) return
+      if (this.#bufferedBytes < this.#neededBytes) return this.#askGate()
+      if (!this.#complete(frame)) return
     }
     let offset = 0
     while (rest.length - offset >= 4) {
@@ -319,13 +328,44 @@ export class FrameReader {
     if (offset < rest.length) {
       this.#parts = [rest.subarray(offset)]
       this.#bufferedBytes = rest.length - offset
+      this.#askGate()
     }
+  }
+
+  /** Drops the current frame. */
+  reset(): void {
+    this.#parts = []
+    this.#bufferedBytes = 0
+    this.#neededBytes = 0
+    this.#skippedStart = undefined
+    this.#release?.()
+    this.#release = undefined
+  }
+
+  #complete(frame: (frame: Uint8Array) => boolean): boolean {
+    const isSkipped = this.#skippedStart !== undefined
+    const bytes = this.#skippedStart ?? this.#concat()
+    this.reset()
+    if (!isSkipped) return frame(sliceFrame(bytes, 4, bytes.length))
+    this.gate?.onSkipped(bytes)
+    return true
+  }
+
+  /** A length alone reserves nothing, because its frame may never follow. */
+  #askGate(): void {
+    const startBytes = 4 + GUARANTEED_BYTES
+    if (this.gate === undefined || this.#bufferedBytes < startBytes) return
+    if (this.#release !== undefined || this.#skippedStart !== undefined) return
+    this.#release = this.gate.admit(this.#neededBytes, () => this.#bufferedBytes)
+    if (this.#release !== undefined) return
+    this.#skippedStart = new Uint8Array(this.#concat().subarray(4, startBytes))
+    this.#parts = []
   }
 
   /** Buffers the start of `chunk` until `total` bytes are buffered, and returns the rest. */
   #bufferUpTo(total: number, chunk: Uint8Array): Uint8Array {
     const taken = chunk.subarray(0, total - this.#bufferedBytes)
-    if (taken.length > 0) this.#parts.push(taken)
+    if (taken.length > 0 && this.#skippedStart === undefined) this.#parts.push(taken)
     this.#bufferedBytes += taken.length
     return chunk.subarray(taken.length)
   }

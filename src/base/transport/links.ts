@@ -424,6 +424,8 @@ export class Links implements Transport {
   #assignLink(conn: PeerConnection, link: Link | undefined): void {
     if (conn.main !== undefined) conn.main.frameBytesMax = FRAME_BYTES_MAX
     if (conn.bulk !== undefined) conn.bulk.frameBytesMax = FRAME_BYTES_MAX
+    if (conn.main !== undefined && conn.role === 'client')
+      conn.main.gate = this.#handlers?.gate?.(conn.peer)
     conn.link = link
     this.#links.set(conn.peer, conn)
   }

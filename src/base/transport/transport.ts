@@ -1,3 +1,4 @@
+import type { Cancel } from '../platform/clock.ts'
 import { toUint8Array } from '../protocol/bytes.ts'
 
 /** A libp2p PeerId in text form. Nodes and clients each have one; a node's never changes. */
@@ -47,6 +48,17 @@ export interface Link {
   readonly address: string | undefined
 }
 
+/** Decides whether a link may buffer a large frame that arrives in several pieces. */
+export interface FrameGate {
+  /**
+   * Returns undefined to skip the frame. Otherwise the result is called once the frame is complete
+   * or its link has ended. `progress` returns how much has arrived.
+   */
+  admit(bytes: number, progress: () => number): Cancel | undefined
+  /** Gets the first 16 KiB of a skipped frame, after its end. May throw Malformed. */
+  onSkipped(start: Uint8Array): void
+}
+
 /** Never called synchronously from a Transport method. An exception crashes the process. */
 export interface TransportHandlers {
   /** Returns this side's hello (at most 64 KiB). `peerHello` is set for inbound connections. */
@@ -57,6 +69,8 @@ export interface TransportHandlers {
    * The handler may keep the frame. It is a view into a buffer that is at most four times its size.
    */
   frame(peer: PeerId, frame: Uint8Array, channel: Channel): void
+  /** Called for each connection of a client. Frames from nodes pass no gate. */
+  gate?(peer: PeerId): FrameGate | undefined
   /** A send queue of the link has fallen below DRAINED_BYTES. */
   drained?(peer: PeerId): void
   /** The link has ended. Frames in flight may be lost. */

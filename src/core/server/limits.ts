@@ -31,6 +31,8 @@ export interface NodeLimits extends ValueLimits {
   readonly flushBytes: number
   /** Writes are rejected while more than this many bytes are waiting to be flushed. */
   readonly unflushedBytesMax: number
+  /** The size of the InputBudget. A request takes several times its size while it runs. */
+  readonly inputBytesMax: number
   /** The size of the OutputBudget. */
   readonly outputBytesMax: number
   /** A group gets a Bloom filter of its keys after this many lookups of absent ones. */
@@ -99,6 +101,7 @@ export const NODE_LIMITS: NodeLimits = {
   flushMs: 1_000,
   flushBytes: 2 * MIB,
   unflushedBytesMax: 96 * MIB,
+  inputBytesMax: 128 * MIB,
   outputBytesMax: 256 * MIB,
   keyFilterMisses: 4_096,
   waitedForMsMax: 2_000,
@@ -169,22 +172,26 @@ const MEMORY_BYTES_AMPLE = 2048 * MIB
 /** The memory for code, thread stacks and the caches that have a fixed size. */
 const MEMORY_BYTES_FIXED = 256 * MIB
 const MEMORY_FACTOR_MIN = 1 / 8
+/** LevelDB's default. It holds two write buffers during a compaction. */
+const WRITE_BUFFER_BYTES_MIN = 4 * MIB
 
 /**
- * Lowers the limits on unflushed changes and on replies for a process with little memory. Unflushed
- * changes need several times their size, because LevelDB copies each flush twice while new changes
- * accumulate.
+ * Lowers the limits on unflushed changes, requests and replies for a process with little memory.
+ * Unflushed changes need several times their size, because LevelDB copies each flush twice while
+ * new changes accumulate.
  */
 export function limitsForMemory(memoryBytes: number): NodeLimits {
   if (memoryBytes >= MEMORY_BYTES_AMPLE) return NODE_LIMITS
   const factor = (memoryBytes - MEMORY_BYTES_FIXED) / (MEMORY_BYTES_AMPLE - MEMORY_BYTES_FIXED)
   const scale = (bytes: number): number => Math.floor(bytes * Math.max(factor, MEMORY_FACTOR_MIN))
-  const { unflushedBytesMax, outputBytesMax, redisReplyBytesMax } = NODE_LIMITS
+  const { unflushedBytesMax, inputBytesMax, outputBytesMax, redisReplyBytesMax } = NODE_LIMITS
   return {
     ...NODE_LIMITS,
     unflushedBytesMax: scale(unflushedBytesMax),
+    inputBytesMax: scale(inputBytesMax),
     outputBytesMax: scale(outputBytesMax),
     redisReplyBytesMax: scale(redisReplyBytesMax),
+    writeBufferBytes: Math.max(WRITE_BUFFER_BYTES_MIN, scale(NODE_LIMITS.writeBufferBytes)),
     redisThreadsMax: Math.max(1, scale(NODE_LIMITS.redisThreadsMax))
   }
 }

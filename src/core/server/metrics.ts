@@ -15,6 +15,7 @@ import type { Caller } from './cluster/peer-links.ts'
 import { HEALTH_METRICS } from './health/metrics.ts'
 import { readinessProblems } from './node.ts'
 import { GROUP_METRICS, type MetricsSource, replicaMax, replicaSum } from './replica-metrics.ts'
+import { INPUT_METRICS } from './requests/input-metrics.ts'
 import { OUTPUT_METRICS } from './requests/output-metrics.ts'
 import type { RequestLog } from './requests/request-log.ts'
 
@@ -433,6 +434,7 @@ export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
   ...CLUSTER_METRICS,
   ...HEALTH_METRICS,
   ...REQUEST_METRICS,
+  ...INPUT_METRICS,
   ...OUTPUT_METRICS,
   ...GROUP_METRICS,
   ...STORAGE_METRICS,

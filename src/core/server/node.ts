@@ -1,3 +1,4 @@
+import { InputBudget } from '../../base/platform/input-budget.ts'
 import { OutputBudget } from '../../base/platform/output-budget.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
@@ -84,6 +85,7 @@ export class NodeServer implements NodeComponents {
   readonly versions: Versions
   readonly requestHandler: RequestHandler
   readonly forwarder: Forwarder
+  readonly input: InputBudget
   readonly output: OutputBudget
   readonly leaders = new LeaderTable()
   readonly moveTracker = new MoveTracker()
@@ -148,6 +150,7 @@ export class NodeServer implements NodeComponents {
     this.maps = this.#createMapManager(fatal)
     this.access = createAccessControl(options, () => this.time.now())
     this.clientLinks = new ClientLinks(options, this.access)
+    this.input = new InputBudget(options.limits.inputBytesMax, timers)
     this.output = new OutputBudget(options.limits.outputBytesMax, clock, timers)
     this.#messages = new MessageHandler(this, this.#bootNonce)
     const isClosed = (): boolean => this.#isClosed
@@ -429,6 +432,7 @@ export class NodeServer implements NodeComponents {
       hello: (peerHello?: Uint8Array) => this.#messages.hello(this.#location(), peerHello),
       up: (link: Link) => this.#onLinkUp(link),
       frame: this.#messages.onFrame.bind(this.#messages),
+      gate: (peer: PeerId) => this.#messages.requests.gateFor(peer, this.input),
       drained: (peer: PeerId) => this.linkOutput.onDrained(peer),
       down: this.#messages.onLinkDown.bind(this.#messages),
       dialFailed: this.#messages.onDialFailed.bind(this.#messages),
@@ -479,6 +483,7 @@ export class NodeServer implements NodeComponents {
     this.host.tick()
     this.forwarder.tick(now)
     this.linkOutput.tick(now)
+    this.input.tick(now)
     this.output.tick(now)
     this.requestHandler.tick(now, now - this.#tickDue)
     this.#tickDue = now + limits.tickMs

@@ -1,4 +1,5 @@
 import type { Cancel } from '../../base/platform/clock.ts'
+import { InputBudget } from '../../base/platform/input-budget.ts'
 import { OutputBudget } from '../../base/platform/output-budget.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
@@ -28,6 +29,7 @@ export interface Backend {
   /** Undefined while the node is starting. */
   readonly access?: AccessControl | undefined
   readonly nodeId?: NodeId | undefined
+  readonly input: InputBudget
   readonly output: OutputBudget
   /** The caller whose permissions this backend enforces. Absent if it enforces none. */
   readonly caller?: Caller
@@ -95,6 +97,7 @@ const STARTING = failure(
 /** The backend in use while the node starts. It fails every operation with `unavailable`. */
 export const STARTING_BACKEND: Backend = {
   // Nothing ever waits for an unlimited budget, so it needs no real clock.
+  input: new InputBudget(Number.POSITIVE_INFINITY, { soon: () => {} }),
   output: new OutputBudget(Number.POSITIVE_INFINITY, { monotonic: () => 0 }, { soon: () => {} }),
   call: (_operation, _options, done) => {
     done({ ok: false, failure: STARTING })

@@ -85,6 +85,7 @@ function uncheckedMethodsOf(backend: Backend) {
   return {
     access: backend.access,
     nodeId: backend.nodeId,
+    input: backend.input,
     output: backend.output,
     onStopping: () => backend.onStopping(),
     isShedding: () => backend.isShedding(),

@@ -24,6 +24,7 @@ export function createBackend(server: NodeServer): NodeBackend {
   return {
     access: server.access,
     nodeId: server.membership.identity.nodeId,
+    input: server.input,
     output: server.output,
     sockets: () => (server.access.epoch === 0 ? undefined : server.clientLinks.sockets),
     call: server.call,

@@ -1,161 +1,165 @@
-import type { IncomingMessage } from 'node:http'
+import type { ServerResponse } from 'node:http'
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import { unreachable } from '../../base/platform/assert.ts'
+import type { Cancel } from '../../base/platform/clock.ts'
+import type { InputBudget, Sender } from '../../base/platform/input-budget.ts'
+import { GUARANTEED_BYTES } from '../../base/platform/output-budget.ts'
 import { realClock, realTimers } from '../../base/platform/system.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { uploading } from './files/uploading.ts'
+import { ABORT_FAILURES, DISCONNECTED, RequestInput } from './request-input.ts'
 import { catchBadRequest, echoSessionToken, sendError } from './response.ts'
-
-/** Limits the total size of the bodies of all requests in progress. */
-const BODIES_BYTES_MAX = 64 * 1024 * 1024
 
 interface BodyLimits {
   readonly bytesMax: number
   readonly timeoutMs: number
 }
 
-/** `aborted` means that the client disconnected. */
-type Body =
-  | { readonly type: 'bytes'; readonly bytes: Uint8Array }
-  | { readonly type: 'too-large' | 'overloaded' | 'late' | 'aborted' }
+type OnBody = (body: Uint8Array | Failure) => void
 
 const EMPTY = new Uint8Array(0)
+const ignore = (): void => {}
+/** A request that has arrived and does not wait for the budget is never aborted. */
+const COMPLETE: Sender = { kind: 'http', progress: () => undefined, abort: ignore }
 
+/** Reads whole request bodies within the input budget. */
 export class RequestBodies {
-  readonly #reader = new BodyReader(BODIES_BYTES_MAX)
+  readonly #budget: () => InputBudget
+
+  constructor(budget: () => InputBudget) {
+    this.#budget = budget
+  }
 
   /**
-   * Counts a body that was read elsewhere toward BODIES_BYTES_MAX. Returns false if it does not
-   * fit.
+   * Counts a body that was read elsewhere. Returns the function that releases it, or undefined if
+   * it does not fit.
    */
-  tryReserve(bytes: number): boolean {
-    return this.#reader.tryReserve(bytes)
+  tryReserve(bytes: number): Cancel | undefined {
+    if (bytes <= GUARANTEED_BYTES) return ignore
+    const budget = this.#budget()
+    const claim = budget.open(COMPLETE)
+    return budget.tryResize(claim, bytes) ? () => budget.release(claim) : undefined
   }
 
-  release(bytes: number): void {
-    this.#reader.release(bytes)
-  }
-
-  /** Reads the body, which then counts toward `BODIES_BYTES_MAX` until the response closes. */
+  /** Reads the body, which counts against the budget until the response closes. */
   read(
-    request: FastifyRequest,
+    { raw }: FastifyRequest,
     reply: FastifyReply,
     limits: BodyLimits,
     onBody: (bytes: Uint8Array, remainingMs: number) => void
   ): void {
-    const { timeoutMs } = limits
     const startedAt = realClock.monotonic()
-    this.#reader.read(request.raw, limits, (body: Body) => {
-      if (body.type === 'bytes') {
-        const { length } = body.bytes
-        if (length > 0) reply.raw.on('close', () => this.#reader.release(length))
-        const elapsedMs = length === 0 ? 0 : Math.floor(realClock.monotonic() - startedAt)
-        catchBadRequest(reply, () => onBody(body.bytes, Math.max(1, timeoutMs - elapsedMs)))
-      } else if (body.type === 'aborted') {
+    const done: OnBody = (body) => {
+      if (body instanceof Uint8Array) {
+        const elapsedMs = body.length === 0 ? 0 : Math.floor(realClock.monotonic() - startedAt)
+        catchBadRequest(reply, () => onBody(body, Math.max(1, limits.timeoutMs - elapsedMs)))
+      } else if (body === DISCONNECTED) {
         reply.hijack()
       } else {
+        // Discard the rest. Closing while the client is sending would lose the response.
+        raw.resume()
         echoSessionToken(reply)
-        sendError(reply, bodyFailure(body.type, limits))
+        sendError(reply, body)
       }
-    })
+    }
+    const expectedBytes = Number(raw.headers['content-length'] ?? 0)
+    if (expectedBytes === 0 && raw.headers['transfer-encoding'] === undefined) done(EMPTY)
+    else if (expectedBytes > limits.bytesMax) done(tooLarge(limits))
+    else new BodyReader(this.#budget(), reply.raw, limits, done).start(expectedBytes)
   }
 }
 
-function bodyFailure(
-  reason: 'too-large' | 'overloaded' | 'late',
-  { bytesMax, timeoutMs }: BodyLimits
-): Failure {
-  switch (reason) {
-    case 'too-large':
-      return failure('too_large', `the body exceeds the maximum of ${bytesMax} bytes`)
-    case 'overloaded':
-      return failure(
-        'overloaded',
-        `this node has reached its limit of ${BODIES_BYTES_MAX} bytes of request bodies in ` +
-          'progress; retry later'
-      )
-    case 'late':
-      return failure(
-        'unavailable',
-        `the body did not arrive within ${timeoutMs} ms; retry with a longer timeout`
-      )
-    default:
-      return unreachable(reason)
-  }
-}
+const tooLarge = ({ bytesMax }: BodyLimits): Failure =>
+  failure('too_large', `the body exceeds the maximum of ${bytesMax} bytes`)
 
+/** Copies one body into a buffer, and pauses the request while the budget has no room for that. */
 class BodyReader {
-  readonly #bytesMax: number
-  #bufferedBytes = 0
+  readonly #budget: InputBudget
+  readonly #response: ServerResponse
+  readonly #limits: BodyLimits
+  readonly #done: OnBody
+  #input: RequestInput | undefined
+  /** 0 for a chunked body. */
+  #expectedBytes = 0
+  #buffer = EMPTY
+  #length = 0
+  #stopTimer: Cancel = ignore
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax
+  constructor(budget: InputBudget, response: ServerResponse, limits: BodyLimits, done: OnBody) {
+    this.#budget = budget
+    this.#response = response
+    this.#limits = limits
+    this.#done = done
   }
 
-  /**
-   * Calls `done` once. The caller must `release` the bytes of a complete body. A body that exceeds
-   * a limit fails immediately, and the rest is read and discarded: closing the connection while the
-   * client is sending would lose the response.
-   */
-  read(request: IncomingMessage, limits: BodyLimits, done: (body: Body) => void): void {
-    const { bytesMax, timeoutMs } = limits
-    const { 'content-length': contentLength, 'transfer-encoding': coding } = request.headers
-    const expectedBytes = contentLength === undefined ? 0 : Number(contentLength)
-    if (expectedBytes === 0 && coding === undefined) {
-      done({ type: 'bytes', bytes: EMPTY })
-      return
-    }
-    if (expectedBytes > bytesMax) {
-      request.resume()
-      done({ type: 'too-large' })
-      return
-    }
-    const chunks: Buffer[] = []
-    let length = 0
-    const finish = (body: Body): void => {
-      stopTimer()
-      request.off('data', onData).off('end', onEnd).off('close', onClose)
-      if (body.type !== 'bytes') this.release(length)
-      request.resume()
-      done(body)
-    }
-    const onData = (chunk: Buffer): void => {
-      length += chunk.length
-      this.#bufferedBytes += chunk.length
-      if (length > bytesMax) finish({ type: 'too-large' })
-      else if (this.#bufferedBytes > this.#bytesMax) finish({ type: 'overloaded' })
-      else chunks.push(chunk)
-    }
-    const onEnd = (): void => finish({ type: 'bytes', bytes: copyChunks(chunks, length) })
-    const onClose = (): void => finish({ type: 'aborted' })
-    let stopTimer = (): void => clearImmediate(immediate)
+  start(expectedBytes: number): void {
+    this.#expectedBytes = expectedBytes
     // Start the timer one event-loop turn later. Most bodies are complete by then, which saves the
     // timer.
     const immediate = setImmediate(() => {
-      stopTimer = realTimers.after(timeoutMs, () => finish({ type: 'late' }))
+      this.#stopTimer = realTimers.after(this.#limits.timeoutMs, () => this.#onTimeout())
     })
-    request.on('data', onData).on('end', onEnd).on('close', onClose)
-    // A 'close' event follows every error and is handled above.
-    request.on('error', () => {})
+    this.#stopTimer = () => clearImmediate(immediate)
+    const request = this.#response.req
+    request.on('data', this.#onData).on('end', this.#onEnd).on('close', this.#onClose)
+    // A 'close' event follows every error.
+    request.on('error', ignore)
   }
 
-  tryReserve(bytes: number): boolean {
-    if (this.#bufferedBytes + bytes > this.#bytesMax) return false
-    this.#bufferedBytes += bytes
+  readonly #onData = (chunk: Buffer): void => {
+    const length = this.#length + chunk.length
+    if (length > this.#limits.bytesMax) this.#finish(tooLarge(this.#limits))
+    else if (length > this.#buffer.length && !this.#tryGrow(length))
+      this.#response.req.pause().unshift(chunk)
+    else {
+      this.#buffer.set(chunk, this.#length)
+      this.#length = length
+    }
+  }
+
+  readonly #onEnd = (): void => {
+    const isFull = this.#length === this.#buffer.length
+    this.#finish(isFull ? this.#buffer : this.#buffer.slice(0, this.#length))
+  }
+
+  readonly #onClose = (): void => this.#finish(DISCONNECTED)
+
+  #onTimeout(): void {
+    const { timeoutMs } = this.#limits
+    const late = `the body did not arrive within ${timeoutMs} ms; retry with a longer timeout`
+    const isWaiting = this.#response.req.isPaused()
+    this.#finish(isWaiting ? ABORT_FAILURES.overloaded : failure('unavailable', late))
+  }
+
+  #tryGrow(neededBytes: number): boolean {
+    // Content-Length alone reserves nothing, because the body may never follow.
+    const bytesMax = neededBytes <= GUARANTEED_BYTES ? GUARANTEED_BYTES : this.#limits.bytesMax
+    const wantedBytes = this.#expectedBytes || Math.max(neededBytes, 2 * this.#length)
+    const bytes = Math.min(bytesMax, wantedBytes)
+    if (bytes > GUARANTEED_BYTES && !this.#reserve(bytes)) return false
+    const buffer = new Uint8Array(bytes)
+    if (this.#length > 0) buffer.set(this.#buffer)
+    this.#buffer = buffer
     return true
   }
 
-  release(bytes: number): void {
-    this.#bufferedBytes -= bytes
+  #reserve(bytes: number): boolean {
+    const request = this.#response.req
+    this.#input ??= new RequestInput(this.#budget, this.#response, 'http')
+    this.#input.onFailure = (failed) => this.#finish(failed)
+    if (this.#input.resizeOrWait(bytes, () => request.resume())) return true
+    uploading.add(request.socket)
+    return false
   }
-}
 
-/** Even one chunk is copied, so that the socket buffer can be freed. */
-function copyChunks(chunks: readonly Buffer[], length: number): Uint8Array {
-  const bytes = new Uint8Array(length)
-  let offset = 0
-  for (const chunk of chunks) {
-    bytes.set(chunk, offset)
-    offset += chunk.length
+  #finish(body: Uint8Array | Failure): void {
+    const request = this.#response.req
+    this.#stopTimer()
+    this.#buffer = EMPTY
+    request.off('data', this.#onData).off('end', this.#onEnd).off('close', this.#onClose)
+    if (this.#input !== undefined) {
+      this.#input.onFailure = undefined
+      uploading.delete(request.socket)
+    }
+    this.#done(body)
   }
-  return bytes
 }

@@ -36,7 +36,9 @@ interface ConnectionQueue {
   /** The running write, if any. No other request on the connection runs at the same time. */
   write: IncomingMessage | undefined
   readonly waiting: QueuedExchange[]
+  /** Dropped once it has ended, because an idle connection would keep its body in memory. */
   last: Exchange | undefined
+  hasHadRequest: boolean
   /** Called after the last response is sent. Set when the connection can take no more requests. */
   onDrained: (() => void) | undefined
 }
@@ -59,6 +61,7 @@ export class RequestPipeline {
     const queue = this.#queueOf(request.socket)
     const exchange = { request, response, run }
     queue.last = exchange
+    queue.hasHadRequest = true
     if (!request.socket.writable) return
     if (queue.waiting.length === 0 && canStart(queue, request)) start(queue, exchange)
     else {
@@ -85,7 +88,9 @@ export class RequestPipeline {
 
   /** Records a request that was answered without `enqueue`. */
   markAnswered(request: IncomingMessage, response: ServerResponse): void {
-    this.#queueOf(request.socket).last = { request, response }
+    const queue = this.#queueOf(request.socket)
+    queue.last = { request, response }
+    queue.hasHadRequest = true
   }
 
   active(socket: Socket): Iterable<ServerResponse> {
@@ -109,8 +114,8 @@ export class RequestPipeline {
    */
   isBetweenRequests(socket: Socket): boolean {
     const queue = this.#queues.get(socket)
-    if (queue?.last === undefined || queue.active.size > 0) return false
-    return queue.last.response.closed && socket.writable && socket.writableLength === 0
+    if (!queue?.hasHadRequest || queue.active.size > 0) return false
+    return (queue.last?.response.closed ?? true) && socket.writable && socket.writableLength === 0
   }
 
   setDirect(socket: Socket, isDirect: boolean): void {
@@ -136,6 +141,7 @@ export class RequestPipeline {
       write: undefined,
       waiting: [],
       last: undefined,
+      hasHadRequest: false,
       onDrained: undefined
     }
     this.#queues.set(socket, queue)
@@ -158,6 +164,7 @@ function start(queue: ConnectionQueue, { request, response, run }: QueuedExchang
   // 'close' fires once, after the response is sent or the client disconnects.
   response.on('close', () => {
     queue.active.delete(response)
+    if (queue.last?.request === request && request.complete) queue.last = undefined
     if (reads) queue.reads--
     else queue.write = undefined
     startQueued(queue)

@@ -115,11 +115,9 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   shortenSessionTokens(app, () => backend)
   addRequestChecks(app, access, origins)
   if (origins !== undefined) serveConsole(app, origins, address.host)
-  const { watches, bodies, inspection } = addAllRoutes(app, backendOf, metrics, logger)
-  const routes = new DirectRoutes(
-    (socket, headers, url) => access.known(socket, headers, url),
-    logger
-  )
+  const bodies = new RequestBodies(() => backend.input)
+  const { watches, inspection } = addAllRoutes(app, backendOf, { metrics, bodies, logger })
+  const routes = new DirectRoutes(access.known.bind(access), logger)
   const parts = { server: app.server, pipeline, connections }
   serveDirectly({ ...parts, routes, bodies, metrics })
   const sockets = new SocketUpgrades({ ...options, ...parts, backend: () => backend })
@@ -145,18 +143,16 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
 function addAllRoutes(
   app: FastifyInstance,
   backendOf: BackendOf,
-  metrics: HttpMetrics,
-  logger: Logger
+  { metrics, bodies, logger }: { metrics: HttpMetrics; bodies: RequestBodies; logger: Logger }
 ) {
   const watches = new WatchRoutes(backendOf)
-  const bodies = new RequestBodies()
   const inspection = new InspectionLoader({ backend: backendOf, bodies, logger })
   addRoutes(app, { ...createKeyHandlers(backendOf, bodies, inspection), ...inspection.handlers })
   addRoutes(app, createHandlers(backendOf, metrics, watches, bodies))
   addRoutes(app, createFileHandlers(backendOf, logger))
   addRoutes(app, createQueueHandlers(backendOf, bodies))
   addErrorHandlers(app, logger)
-  return { watches, bodies, inspection }
+  return { watches, inspection }
 }
 
 /** Starts listening, and resolves to `host:port` for use in a URL. */

@@ -7,6 +7,7 @@ import { guardBackend } from '../backend/guarded-backend.ts'
 import { Stores } from '../http/files/stores.ts'
 import { discardBody, Transfers } from '../http/files/transfers.ts'
 import { checkFraming } from '../http/request-checks.ts'
+import { RequestInput } from '../http/request-input.ts'
 import { internalFailure } from '../http/response.ts'
 import { newTraceId, parseTraceId } from '../http/tracing.ts'
 import type { MasterKeys } from './access-keys.ts'
@@ -67,24 +68,26 @@ export class S3Handler {
     if (misframed !== undefined) throw errorOf(misframed)
     if (raw.method === 'OPTIONS') return PREFLIGHT
     const request = parseRequest(raw, this.#domains)
-    const form = await this.#readForm(request, response)
+    const input = new RequestInput(this.#backend.input, response, 's3')
+    const form = await this.#readForm(request, input, response)
     const { caller, prefix, signatures } = await this.#authenticator.authenticate(
       request,
       form,
       trace
     )
     const kv = clientOf(guardBackend(this.#backend, caller), trace)
-    const store = await this.#stores.open(kv, { prefix, response })
+    const store = await this.#stores.open(kv, { prefix, response, input })
     await this.#hosts.check(store, request)
     const operation = operationOf(request)
     const transfers = this.#transfers
-    const payload = new Payload(request, signatures, this.#receive(raw, response))
+    const payload = new Payload(request, signatures, this.#receive(input, response))
     const budget = this.#backend.output
     const clusterVersion = this.#backend.map()?.clusterVersion ?? 0
     return await operation({
       ...request,
       store,
       payload,
+      input,
       form,
       response,
       transfers,
@@ -97,14 +100,14 @@ export class S3Handler {
    * Reads the fields of a form upload. Its sender is not yet authenticated, so it gets no transfer
    * slot and only a limited time.
    */
-  async #readForm({ raw, key, query }: S3Request, response: ServerResponse) {
+  async #readForm({ raw, key, query }: S3Request, input: RequestInput, response: ServerResponse) {
     if (raw.method !== 'POST' || key !== '' || query.has('delete')) return undefined
     const boundary = boundaryOf(raw.headers['content-type'])
     if (boundary === undefined) return undefined
     const form = new Form(boundary)
     const timer = setTimeout(() => raw.socket.destroy(), FIELDS_MS_MAX)
     await form
-      .readFields(this.#receive(raw, response, FIELDS_BYTES_MAX))
+      .readFields(this.#receive(input, response, FIELDS_BYTES_MAX))
       .finally(() => clearTimeout(timer))
     return form
   }
@@ -114,12 +117,13 @@ export class S3Handler {
    * clients such as boto3 would upload a whole large body before noticing a refusal.
    */
   async *#receive(
-    raw: IncomingMessage,
+    input: RequestInput,
     response: ServerResponse,
     size?: number
   ): AsyncGenerator<Uint8Array> {
-    if (raw.headers.expect !== undefined && raw.httpVersion === '1.1') response.writeContinue()
-    yield* this.#transfers.receive(raw, size)
+    const { headers, httpVersion } = response.req
+    if (headers.expect !== undefined && httpVersion === '1.1') response.writeContinue()
+    yield* this.#transfers.receive(input, size)
   }
 
   #fail(response: ServerResponse, error: unknown, trace: string): void {

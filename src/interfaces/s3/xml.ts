@@ -1,6 +1,7 @@
 import { parseXml, XmlElement } from '@rgrove/parse-xml'
 import { errorMessage } from '../../base/platform/errors.ts'
 import { quote } from '../http/bad-request.ts'
+import type { RequestInput } from '../http/request-input.ts'
 import { notImplemented, S3Error } from './errors.ts'
 
 /**
@@ -41,7 +42,13 @@ const escapeText = (text: string): string =>
   text.replace(/[&<>"\p{Cc}]/gu, (c) => ENTITIES[c] ?? `&#x${c.charCodeAt(0).toString(16)};`)
 
 /** Returns the root element, which must be called `name`. The parser expands no custom entities. */
-export async function readXml(body: AsyncIterable<Uint8Array>, name: string): Promise<XmlElement> {
+export async function readXml(
+  input: RequestInput,
+  body: AsyncIterable<Uint8Array>,
+  name: string
+): Promise<XmlElement> {
+  // The reservation lasts until the response, as the parsed document does.
+  await input.reserve(Math.min(input.contentLength || BODY_BYTES_MAX, BODY_BYTES_MAX))
   const pieces: Uint8Array[] = []
   let size = 0
   for await (const piece of body) {

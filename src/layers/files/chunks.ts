@@ -21,12 +21,14 @@ export function isIntact(key: string, chunk: Uint8Array): boolean {
 
 /** Copies `source` into chunks, whose hashes are not set yet. The source may reuse its buffers. */
 export async function* splitIntoChunks(
-  source: AsyncIterable<Uint8Array>
+  source: AsyncIterable<Uint8Array>,
+  beforeChunk: () => Promise<void>
 ): AsyncGenerator<Uint8Array> {
   let chunk: Uint8Array | undefined
   let length = HASH_BYTES
   for await (let rest of source) {
     while (rest.length > 0) {
+      if (chunk === undefined) await beforeChunk()
       chunk ??= Buffer.allocUnsafe(HASH_BYTES + CHUNK_BYTES)
       const piece = rest.subarray(0, chunk.length - length)
       chunk.set(piece, length)

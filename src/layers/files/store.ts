@@ -32,6 +32,8 @@ export class Store {
   readonly call: CallOptions
   /** `call` with strong consistency, so that reads do not depend on the client's default. */
   readonly strong: CallOptions & { readonly consistency: 'strong' }
+  /** Lets a node limit the chunks of all its uploads. Resolves to the function that releases. */
+  reserveMemory: ((bytes: number) => Promise<() => void>) | undefined
   readonly #root: KeyMesh
 
   constructor(kv: KeyMesh, state: StoreState, call: CallOptions = {}) {

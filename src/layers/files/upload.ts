@@ -99,7 +99,7 @@ async function writeContent(
   const md5 = createMd5()
   let size = 0
   let inline = ''
-  for await (const chunk of splitIntoChunks(source)) {
+  for await (const chunk of splitIntoChunks(source, () => writer.reserveChunk())) {
     const data = dataOf(chunk)
     if (size + data.length <= inlineBytesMax) inline = Buffer.from(data).toString('base64')
     else await writer.write(chunk, size)
@@ -124,11 +124,17 @@ class ExtentWriter {
   #reserved: readonly Extent[] = []
   /** Covers all chunks that have been sent. */
   #sent: readonly Extent[] = []
+  #releaseChunk: (() => void) | undefined
   stopRenewing = (): void => {}
 
   constructor(store: Store) {
     this.id = store.newId()
     this.#store = store
+  }
+
+  /** Waits for the memory of the next chunk, which is released when that has been stored. */
+  async reserveChunk(): Promise<void> {
+    this.#releaseChunk = await this.#store.reserveMemory?.(CHUNK_BYTES)
   }
 
   async write(chunk: Uint8Array, offset: number): Promise<void> {
@@ -179,7 +185,9 @@ class ExtentWriter {
   async #send(key: string, chunk: Uint8Array): Promise<void> {
     setHash(key, chunk)
     if (this.#writes.size === WRITES_IN_FLIGHT_MAX) await this.#writes.take()
-    this.#writes.add(this.#store.chunks.put(key, chunk, this.#store.call))
+    this.#writes.add(
+      this.#store.chunks.put(key, chunk, this.#store.call).finally(this.#releaseChunk)
+    )
   }
 
   async #reserve(extents: readonly Extent[]): Promise<void> {

@@ -11,7 +11,7 @@ export const MIB = 1024 * 1024
 export const PATIENT_MS = 150_000
 const SMALL_CALL_MS_MAX = 1_000
 
-/** Nodes that the kernel limits to 512 MiB each. Readers use the first one. */
+/** Nodes that the kernel limits to 512 MiB each by default. Readers use the first one. */
 export class LimitedCluster implements AsyncDisposable {
   readonly sandbox = new NodeSandbox()
   readonly nodes: NodeProcess[] = []
@@ -22,6 +22,11 @@ export class LimitedCluster implements AsyncDisposable {
   seed = ''
   redis = ''
   s3 = ''
+  readonly #memoryBytes: number
+
+  constructor(memoryBytes = 512 * MIB) {
+    this.#memoryBytes = memoryBytes
+  }
 
   get http(): string {
     return this.urls[0] ?? ''
@@ -33,7 +38,8 @@ export class LimitedCluster implements AsyncDisposable {
     argsOf = (_node: number) => ['--listen', '127.0.0.1:0']
   ): Promise<this> {
     writeFileSync(this.environment.KEYMESH_S3_MASTER_KEY_FILE ?? '', 'ab'.repeat(32))
-    const options = { environment: this.environment, launcher: ['prlimit', `--data=${512 * MIB}`] }
+    const launcher = ['prlimit', `--data=${this.#memoryBytes}`]
+    const options = { environment: this.environment, launcher }
     const shape = ['--expect', `${count}`, '--replicas', `${count}`, '--partitions', '8']
     for (let i = 0; i < count; i++) {
       const args = [
@@ -101,6 +107,8 @@ export class LimitedCluster implements AsyncDisposable {
       caller.kill()
     }
     await expect.poll(() => this.metric('keymesh_output_bytes')).toBe(0)
+    await expect.poll(() => this.metric('keymesh_input_bytes')).toBe(0)
+    expect(await this.metric('keymesh_input_waiting_connections')).toBe(0)
     expect(await this.metric('keymesh_peer_dropped_frames_total')).toBe(0)
   }
 

@@ -163,6 +163,7 @@ export class TokenListener {
         if (client?.caller !== undefined) handlers.frame(client.id, frame, channel)
         else if (client?.hasSentToken === false) this.#login(transport, client, frame)
       },
+      gate: (peer) => handlers.gate?.(PEER_PREFIX + peer),
       drained: (peer) => handlers.drained?.(PEER_PREFIX + peer),
       down: (peer, reason) => {
         const client = this.#byPeer.get(peer)

@@ -1,4 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
+import { ABORT_MESSAGES, type InputBudget } from '../../../base/platform/input-budget.ts'
 import type { OutputBudget } from '../../../base/platform/output-budget.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeNodeRecord } from '../../../base/protocol/cluster-map.ts'
@@ -10,7 +11,7 @@ import {
   RELAYS_SINCE,
   requestSince
 } from '../../../base/protocol/formats.ts'
-import type { Frame } from '../../../base/protocol/frame.ts'
+import { decodeFrame, FRAME, type Frame } from '../../../base/protocol/frame.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { isNodeOnly } from '../../../base/protocol/operations.ts'
 import {
@@ -21,7 +22,7 @@ import {
   type Reply,
   type Request
 } from '../../../base/protocol/request.ts'
-import type { Link, PeerId } from '../../../base/transport/transport.ts'
+import type { FrameGate, Link, PeerId } from '../../../base/transport/transport.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import { type ReplyContent, rejected } from '../../replication/replies.ts'
 import type { ClientLinks } from '../access/client-links.ts'
@@ -47,6 +48,8 @@ interface RequestFramesDeps {
   readonly requestHandler: RequestHandler
   readonly versions: Versions
 }
+
+const NO_MEMORY = rejected('overloaded', ABORT_MESSAGES.overloaded, { waitMs: 250 })
 
 type Run = (request: Request, respond: (answer: Answer) => void) => void
 
@@ -87,6 +90,33 @@ export class RequestFrames {
     requestHandler.onLinkDown(clientsOf(peer))
     forwarder.onLinkDown(peer)
     this.#redirects.onLinkDown(peer)
+  }
+
+  /**
+   * Counts a client's incomplete frame against the input budget. Admission control takes over once
+   * it is complete. A request that does not fit is rejected, and the client repeats it. Pausing the
+   * link instead would delay its lock renewals, and leave a window of up to 4 MiB in memory.
+   */
+  gateFor(peer: PeerId, input: InputBudget): FrameGate {
+    const { clientLinks } = this.#node
+    return {
+      admit: (bytes, progress) => {
+        const claim = input.open({
+          kind: 'libp2p',
+          progress,
+          abort: (reason) => clientLinks.close(peer, ABORT_MESSAGES[reason])
+        })
+        return input.resizeOrReject(claim, bytes) ? () => input.release(claim) : undefined
+      },
+      onSkipped: (start) => {
+        const { kind, head, body } = decodeFrame(start)
+        if (kind !== FRAME.request && kind !== FRAME.relay)
+          throw new Malformed(`clients may not send large frames of kind ${kind}`)
+        const isRelay = kind === FRAME.relay
+        const request = isRelay ? decodeRelay(head, body).request : decodeRequest(head, body)
+        this.#refuse(peer, request, NO_MEMORY)
+      }
+    }
   }
 
   onLocalRequest(request: Request, onReply: (reply: Reply) => void): void {

@@ -123,7 +123,8 @@ class DirectConnection {
     const { headBytes, bodyBytes } = head
     const body = new Uint8Array(chunk.buffer, chunk.byteOffset + headBytes, bodyBytes)
     const call = routes.prepare(socket, head, body)
-    if (call === undefined || !bodies.tryReserve(bodyBytes)) return false
+    const release = call && bodies.tryReserve(bodyBytes)
+    if (call === undefined || release === undefined) return false
     const startedAt = realClock.monotonic()
     this.#call = call
     metrics.inFlight++
@@ -131,7 +132,7 @@ class DirectConnection {
     connections.markUsed(socket)
     const cancel = routes.run(call, (response, output) => {
       if (this.#call !== call) return
-      bodies.release(bodyBytes)
+      release()
       metrics.recordDirect(call.path, socket.writable ? response : undefined, startedAt)
       this.#finish(response, output)
     })

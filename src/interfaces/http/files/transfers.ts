@@ -1,4 +1,4 @@
-import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
+import type { IncomingHttpHeaders, ServerResponse } from 'node:http'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { OutputBudget, OutputKind } from '../../../base/platform/output-budget.ts'
 import { errorOf, failure } from '../../../base/protocol/errors.ts'
@@ -11,8 +11,8 @@ import {
 import { CHUNK_BYTES, type FileRecord } from '../../../layers/files/layout.ts'
 import type { Store } from '../../../layers/files/store.ts'
 import { type OutputTarget, ResponseOutput, targetOf } from '../output/response-output.ts'
+import { DISCONNECTED, type RequestInput } from '../request-input.ts'
 import { evaluateConditions, rangeOf } from './conditions.ts'
-import { DISCONNECTED } from './stores.ts'
 import { uploading } from './uploading.ts'
 
 /**
@@ -55,23 +55,18 @@ export class Transfers {
    * Yields the request body, of which the consumer reads up to `size` bytes. If it stops early, a
    * response can still be sent, or another call can yield the rest.
    */
-  async *receive(
-    request: IncomingMessage,
-    size = Number(request.headers['content-length'])
-  ): AsyncGenerator<Uint8Array> {
-    const { socket } = request
+  async *receive(input: RequestInput, size = input.contentLength): AsyncGenerator<Uint8Array> {
+    const { socket } = input
     const release = this.#admit(size)
     const disconnect = (): void => void socket.destroy()
     let timer = setTimeout(disconnect, PAUSE_MS_MAX)
     uploading.add(socket)
     try {
-      for await (const piece of request.iterator({ destroyOnReturn: false })) {
+      for (let piece = await input.read(); piece !== undefined; piece = await input.read()) {
         clearTimeout(timer)
         yield piece
         timer = setTimeout(disconnect, PAUSE_MS_MAX)
       }
-    } catch (cause) {
-      throw errorOf(DISCONNECTED, { cause })
     } finally {
       clearTimeout(timer)
       uploading.delete(socket)

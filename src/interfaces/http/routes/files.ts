@@ -24,6 +24,7 @@ import { Stores } from '../files/stores.ts'
 import { discardBody, pickHeaders, Transfers, withListingBudget } from '../files/transfers.ts'
 import { targetOf } from '../output/response-output.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
+import { RequestInput } from '../request-input.ts'
 import { echoSessionToken, failureResponse, send } from '../response.ts'
 import { traceOf } from '../tracing.ts'
 
@@ -84,7 +85,7 @@ export class FileRoutes {
 
   async #put(request: FastifyRequest, reply: FastifyReply): Promise<void> {
     const { query } = readPut(withoutDateCondition(request))
-    const { headers, raw } = request
+    const { headers } = request
     const path = checkNewPath(pathOf(request))
     const type = headers['content-type'] === CURL_TYPE ? undefined : headers['content-type']
     if (type?.startsWith('multipart/form-data')) {
@@ -95,8 +96,9 @@ export class FileRoutes {
       headers: pickHeaders(headers, ['content-encoding', 'content-disposition', 'content-language'])
     }
     const file = { path, attributes, condition: writeConditionOf(headers) }
-    const store = await this.#open(reply, query)
-    const source = verifyDigests(this.#transfers.receive(raw), headers)
+    const input = new RequestInput(this.#backend(request).input, reply.raw, 'http')
+    const store = await this.#open(reply, query, input)
+    const source = verifyDigests(this.#transfers.receive(input), headers)
     const record = await writeFile(store, { ...file, source })
     reply.header('etag', `"${record.etag}"`).send(infoOf(path, record))
   }
@@ -115,10 +117,11 @@ export class FileRoutes {
 
   #open(
     { request, raw: response }: FastifyReply,
-    { prefix = PREFIX_DEFAULT, timeout }: { readonly prefix?: string; readonly timeout?: number }
+    { prefix = PREFIX_DEFAULT, timeout }: { readonly prefix?: string; readonly timeout?: number },
+    input?: RequestInput
   ): Promise<Store> {
     const kv = clientOf(this.#backend(request), traceOf(request))
-    return this.#stores.open(kv, { prefix, timeout, response })
+    return this.#stores.open(kv, { prefix, timeout, response, input })
   }
 
   #fail(reply: FastifyReply, error: unknown): void {

@@ -13,6 +13,7 @@ const FRAGMENT_BYTES = 64 * 1024
 const PING_MS = 25_000
 const CLOSE_MS = 500
 const GOING_AWAY = 1001
+const TRY_AGAIN_LATER = 1013
 
 /** Adapts an accepted WebSocket to the node. */
 export class NodeSocket implements ClientSocket {
@@ -84,13 +85,19 @@ export class NodeSocket implements ClientSocket {
     webSocket.on('close', () => clearTimeout(timer))
   }
 
+  /** `reason` is sent to the client, and may have up to 123 bytes. */
+  closeWith(reason: string): void {
+    this.#webSocket.close(TRY_AGAIN_LATER, reason)
+    this.#events?.closed(reason)
+  }
+
   #abort(reason: string): void {
     this.#webSocket.terminate()
     this.#events?.closed(reason)
   }
 
   #ping(): void {
-    if (this.#isAlive) this.#webSocket.ping()
+    if (this.#isAlive || this.#webSocket.isPaused) this.#webSocket.ping()
     else this.#abort('silent')
     this.#isAlive = false
   }

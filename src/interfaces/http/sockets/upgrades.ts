@@ -9,6 +9,7 @@ import { quoteValue } from '../bad-request.ts'
 import { type Connections, closeGracefully } from '../connections.ts'
 import type { RequestPipeline } from '../pipeline.ts'
 import { type AccessCheck, checkFraming, createAccessCheck } from '../request-checks.ts'
+import { limitMessageInput } from './message-input.ts'
 import { NodeSocket } from './node-socket.ts'
 
 interface UpgradeDeps {
@@ -64,7 +65,7 @@ export class SocketUpgrades {
 
   #upgrade(request: IncomingMessage, socket: Socket, head: Buffer): void {
     const { backend, connections, token } = this.#deps
-    const { access, sockets } = backend()
+    const { access, input, sockets } = backend()
     const clients = connections.isEnding ? undefined : sockets?.()
     const anonymousRefusal = this.#checkAnonymous(request.headers, SOCKET_PATH)
     const needsToken = token !== undefined || access?.isEnabled === true
@@ -82,6 +83,7 @@ export class SocketUpgrades {
       webSocket.on('close', () => this.#open.delete(client))
       socket.on('data', () => connections.markUsed(socket))
       client.start(clients.accept(client))
+      limitMessageInput(input, webSocket, socket, (reason) => client.closeWith(reason))
     })
   }
 

@@ -1,4 +1,5 @@
 import type { Cancel, Clock, Timers } from '../../../base/platform/clock.ts'
+import type { InputBudget } from '../../../base/platform/input-budget.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
 import type { OutputBudget } from '../../../base/platform/output-budget.ts'
 import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
@@ -30,6 +31,7 @@ export interface ServerDeps {
   readonly clock: Clock
   readonly timers: Timers
   readonly logger: Logger
+  readonly input: InputBudget
   readonly output: OutputBudget
   readonly measure: MeasureUsage
   readonly processStats: () => ProcessStats
@@ -82,6 +84,8 @@ export interface Request {
 export interface Transaction {
   readonly requests: Request[]
   bytes: number
+  /** See `memoryOf`. */
+  memoryBytes: number
   hasFailed: boolean
 }
 

@@ -1,15 +1,18 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { ABORT_MESSAGES, type AbortReason } from '../../../base/platform/input-budget.ts'
+import { GUARANTEED_BYTES } from '../../../base/platform/output-budget.ts'
 import type { RedisKey } from '../../../client/redis/key-layout.ts'
 import { type Argv, type ByteString, errorReply, type Reply } from '../../../client/redis/reply.ts'
 import { commandName } from '../engine/arguments.ts'
 import { actionOf, audit, refusalText } from './authorization.ts'
 import { Client, type ClientLink, type Request, type ServerState } from './client.ts'
+import { ConnectionInput } from './connection-input.ts'
 import { CLOSED_SOCKET, type ClientSocket, ConnectionOutput } from './connection-output.ts'
 import { checkRequest, replyForError, runForScript, runLocally } from './dispatch.ts'
 import type { DisconnectReason } from './metrics.ts'
 import { REJECTED } from './metrics.ts'
 import { encodeReply } from './reply-encoder.ts'
-import { ProtocolError, RequestParser, sizeOf } from './request-parser.ts'
+import { memoryOf, ProtocolError } from './request-parser.ts'
 import type { PublishedMessage } from './subscriptions.ts'
 import { auditAll, enqueue, isDataOnly, isQueued } from './transactions.ts'
 
@@ -25,7 +28,6 @@ const WINDOW_MAX = 1_024
  */
 const WINDOW_BYTES_MAX = 8 * MIB
 const COMMANDS_PER_TURN_MAX = 4_096
-const INPUT_BYTES_HIGH = MIB
 /**
  * How long buffered commands may still start after their socket has closed. Without a limit, they
  * could run after an outage and overwrite what the client has written since.
@@ -56,16 +58,17 @@ export class Connection implements ClientLink {
   readonly client: Client
   readonly #server: ServerState
   readonly #output: ConnectionOutput
-  readonly #parser = new RequestParser()
+  readonly #input: ConnectionInput
   readonly #inFlight: InFlight[] = []
   #inFlightBytes = 0
   #window = WINDOW_START
   /** A command with `runLocally` that waits until all commands in flight are answered. */
   #waiting: Request | undefined
+  /** The memory of `#waiting`, or of the local command that is running. */
+  #localBytes = 0
   #blockingEndedAt = Number.NEGATIVE_INFINITY
   #isSuspended = false
   #isScheduled = false
-  #isReading = true
   #hasInputEnded = false
   #state: 'open' | 'quitting' | 'closed' = 'open'
   #cancelCloseTimer: Cancel | undefined
@@ -79,6 +82,11 @@ export class Connection implements ClientLink {
       onStalled: () => this.disconnect('slow_reader')
     })
     this.client = new Client(id, server, this)
+    this.#input = new ConnectionInput(this.#output, {
+      client: this.client,
+      onReady: () => this.#schedule(),
+      onAborted: (reason) => this.#abort(reason)
+    })
     this.client.session.flow = this.#output
     this.client.session.protocol = this.client
     this.client.session.runLocally = (argv, done) => runForScript(this.client, argv, done)
@@ -87,7 +95,7 @@ export class Connection implements ClientLink {
   onData(chunk: Buffer): void {
     this.#server.stats.inputBytes.add(chunk.length, this.#server.clock.monotonic())
     if (this.#state !== 'open') return
-    this.#parser.push(chunk)
+    this.#input.push(chunk)
     this.#advance()
   }
 
@@ -118,6 +126,7 @@ export class Connection implements ClientLink {
     this.#server.clients.delete(this.client.id)
     this.client.session.close()
     this.client.unsubscribeAll()
+    this.#input.close()
     for (const command of this.#inFlight) this.#finish(command, undefined)
   }
 
@@ -147,6 +156,22 @@ export class Connection implements ClientLink {
     // A connection that has ended keeps its socket until the client has read the last replies.
     const { socket } = this.#output
     if (this.#state === 'closed') return socket.destroy()
+    this.#countDisconnect(reason)
+    this.#release()
+    this.#output.onSocketClosed()
+    socket.destroy()
+  }
+
+  /** Ends the connection for the input budget, and tells the client why if it reads. */
+  #abort(reason: AbortReason): void {
+    if (this.#state !== 'open' || this.#output.isUnread) return this.disconnect('input_budget')
+    this.#countDisconnect('input_budget')
+    const reply = errorReply(`ERR ${ABORT_MESSAGES[reason]}`)
+    if (!this.client.session.unblock(reply)) this.#reply(reply)
+    this.quit()
+  }
+
+  #countDisconnect(reason: DisconnectReason): void {
     const count = ++this.#server.stats.disconnects[reason]
     // Logging only at powers of two keeps a client that reconnects from flooding the log.
     if (Number.isInteger(Math.log2(count))) {
@@ -156,15 +181,13 @@ export class Connection implements ClientLink {
         count
       })
     }
-    this.#release()
-    this.#output.onSocketClosed()
-    socket.destroy()
   }
 
   get #canStartCommand(): boolean {
     if (this.#state !== 'open' || this.#isSuspended || this.#output.isPaused) return false
     const window = this.#waiting === undefined ? this.#window : 1
-    return this.#inFlight.length < window && this.#inFlightBytes < WINDOW_BYTES_MAX
+    const bytesMax = this.#input.isThrottled ? GUARANTEED_BYTES : WINDOW_BYTES_MAX
+    return this.#inFlight.length < window && this.#inFlightBytes < bytesMax
   }
 
   /** Defers `#advance` to the end of the turn, so that the turn's replies go out in one write. */
@@ -191,8 +214,8 @@ export class Connection implements ClientLink {
     this.#output.flush()
     if (this.#state === 'closed') return
     this.client.session.resume()
+    this.#input.update(needsInput, this.#inFlightBytes + this.#localBytes)
     if (!needsInput && this.#canStartCommand) this.#yieldToOthers()
-    this.#limitInput(needsInput)
     if (this.#state === 'quitting' || this.#hasInputEnded) this.#endIfDone(needsInput)
   }
 
@@ -204,16 +227,6 @@ export class Connection implements ClientLink {
   #resume(): void {
     this.#isSuspended = false
     this.#schedule()
-  }
-
-  #limitInput(needsInput: boolean): void {
-    const { bufferedBytes } = this.#parser
-    const isHigh = !needsInput && bufferedBytes >= INPUT_BYTES_HIGH
-    const isHeld = isHigh && this.#output.isUnread && !this.client.needsLogin
-    const mayHoldMore = this.#output.holdInput(isHeld ? bufferedBytes : 0)
-    const isReading = !isHigh || (isHeld && mayHoldMore)
-    if (isReading !== this.#isReading) this.#output.socket.setReading(isReading)
-    this.#isReading = isReading
   }
 
   #endIfDone(needsInput: boolean): void {
@@ -242,9 +255,10 @@ export class Connection implements ClientLink {
     const { client } = this
     const waiting = this.#waiting
     this.#waiting = undefined
+    this.#localBytes = 0
     let argv: Argv | undefined
     try {
-      argv = waiting?.argv ?? this.#parser.next(!client.needsLogin)
+      argv = waiting?.argv ?? this.#input.parser.next(!client.needsLogin)
       if (argv === undefined) return false
       if (isHttp(argv)) this.disconnect('http_request')
       else this.#start(checkRequest(client, argv))
@@ -272,11 +286,11 @@ export class Connection implements ClientLink {
     if (transaction !== undefined && isQueued(request)) {
       this.#reply(enqueue(transaction, request))
     } else if (command.runLocally === undefined) {
-      this.#track(request, sizeOf(request.argv), undefined)
+      this.#track(request, memoryOf(request.argv), undefined)
       client.session.run(request.database, request.argv, this.#onReply)
     } else if (transaction !== undefined && command.name === 'exec' && isDataOnly(transaction)) {
       client.transaction = undefined
-      this.#track(request, transaction.bytes, transaction.requests)
+      this.#track(request, memoryOf(request.argv) + transaction.memoryBytes, transaction.requests)
       client.session.exec(
         request.database,
         transaction.requests.map(({ argv }) => argv),
@@ -286,6 +300,7 @@ export class Connection implements ClientLink {
       this.#startLocally(request)
     } else {
       this.#waiting = request
+      this.#localBytes = memoryOf(request.argv)
     }
   }
 
@@ -294,10 +309,13 @@ export class Connection implements ClientLink {
       this.#count(request, reply ?? null, this.client.lastActiveAt)
       if (reply !== undefined) this.#reply(reply)
     }
+    const queuedBytes = this.client.transaction?.memoryBytes ?? 0
     const result = runLocally(this.client, request)
     if (!(result instanceof Promise)) return finish(result)
     this.#isSuspended = true
+    this.#localBytes = memoryOf(request.argv) + queuedBytes
     void result.then((reply) => {
+      this.#localBytes = 0
       finish(reply)
       this.#resume()
     })
@@ -329,6 +347,7 @@ export class Connection implements ClientLink {
     const encoded = command.isMuted ? '' : encodeReply(reply, this.client.isResp3)
     this.#output.appendReply(encoded + command.laterOutput)
     this.#inFlightBytes -= command.bytes
+    this.#input.onAnswered()
     this.#window = Math.min(
       this.#window + 1,
       WINDOW_MAX,
@@ -378,6 +397,8 @@ export class Connection implements ClientLink {
   }
 
   #reply(reply: Reply): void {
+    if (this.#inFlight.length === 0 && this.client.transaction === undefined)
+      this.#input.onAnswered()
     if (this.#takeMuted()) return
     const encoded = encodeReply(reply, this.client.isResp3)
     const previous = this.#inFlight.at(-1)

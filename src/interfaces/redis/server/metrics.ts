@@ -26,6 +26,7 @@ export class ServerStats {
     protocol_error: 0,
     http_request: 0,
     slow_reader: 0,
+    input_budget: 0,
     revoked: 0,
     killed: 0
   }

@@ -11,6 +11,10 @@ export class ProtocolError extends Error {
 export const COMMAND_BYTES_MAX = CHANGE_BYTES_MAX
 /** Each argument counts as this many more bytes, because even an empty one takes memory. */
 const ARGUMENT_BYTES = 8
+/** The approximate memory of an argument beyond its size, and of a command without arguments. */
+const OVERHEAD_BYTES = { argument: 24, command: 256 } as const
+/** A larger buffer is not kept for a small unread rest. */
+const PINNED_BYTES_MAX = 16 * 1024
 const LINE_BYTES_MAX = 64 * 1024
 
 // These limits are those of Redis.
@@ -32,6 +36,11 @@ export function sizeOf(argv: Argv): number {
   return bytes
 }
 
+/** The approximate memory of a parsed command. */
+export function memoryOf(argv: Argv): number {
+  return OVERHEAD_BYTES.command + argv.length * OVERHEAD_BYTES.argument + sizeOf(argv)
+}
+
 /** Splits the input of a connection into commands. */
 export class RequestParser {
   #buffer: Buffer = EMPTY
@@ -47,6 +56,26 @@ export class RequestParser {
 
   get bufferedBytes(): number {
     return this.#buffer.length - this.#at + this.#chunkBytes
+  }
+
+  /** The size of the incomplete argument, unless it is being skipped. */
+  get announcedBytes(): number {
+    return this.#commandBytes > COMMAND_BYTES_MAX ? 0 : Math.max(0, this.#bulkBytes)
+  }
+
+  /** The memory of the incomplete command's complete arguments. */
+  get parsedBytes(): number {
+    const count = this.#argv.length
+    if (count === 0) return 0
+    return this.#commandBytes - this.announcedBytes + count * OVERHEAD_BYTES.argument
+  }
+
+  /** Frees the input that has been parsed, which an idle connection would otherwise keep. */
+  compact(): void {
+    const { length } = this.#buffer
+    if (length <= PINNED_BYTES_MAX || 4 * (length - this.#at) > length) return
+    this.#buffer = Buffer.from(this.#buffer.subarray(this.#at))
+    this.#at = 0
   }
 
   push(chunk: Buffer): void {
@@ -119,6 +148,7 @@ export class RequestParser {
   }
 
   #skipArgument(): boolean {
+    this.#argv.length = 0
     if (this.#at + this.#bulkBytes > this.#buffer.length) this.#refill()
     const skipped = Math.min(this.#bulkBytes, this.#buffer.length - this.#at)
     this.#at += skipped

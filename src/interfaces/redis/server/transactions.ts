@@ -5,7 +5,7 @@ import { audit, auditRefusal } from './authorization.ts'
 import type { Client, Command, Request, Transaction } from './client.ts'
 import { commandGroup } from './commands/definition.ts'
 import { runLocally } from './dispatch.ts'
-import { COMMAND_BYTES_MAX, sizeOf } from './request-parser.ts'
+import { COMMAND_BYTES_MAX, memoryOf, sizeOf } from './request-parser.ts'
 
 const QUEUED = statusReply('QUEUED')
 const NEVER_QUEUED: ReadonlySet<string> = new Set([
@@ -23,7 +23,7 @@ export const TRANSACTION_COMMANDS: readonly Command[] = commandGroup('transactio
     flags: ['fast'],
     runLocally: (client) => {
       if (client.transaction !== undefined) fail('ERR MULTI calls can not be nested')
-      client.transaction = { requests: [], bytes: 0, hasFailed: false }
+      client.transaction = { requests: [], bytes: 0, memoryBytes: 0, hasFailed: false }
       return OK
     }
   },
@@ -55,6 +55,7 @@ export function enqueue(transaction: Transaction, request: Request): Reply {
   if (transaction.bytes > COMMAND_BYTES_MAX) {
     fail(`ERR the transaction has ${transaction.bytes} bytes; the maximum is ${COMMAND_BYTES_MAX}`)
   }
+  transaction.memoryBytes += memoryOf(request.argv)
   transaction.requests.push(request)
   return QUEUED
 }

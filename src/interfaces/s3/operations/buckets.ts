@@ -24,7 +24,8 @@ export async function hasFiles({ records, strong }: Store, bucket: string): Prom
 }
 
 /** Succeeds if the bucket already exists, as AWS does in us-east-1. */
-export async function createBucket({ store, bucket, headers, payload }: Context): Promise<Result> {
+export async function createBucket(context: Context): Promise<Result> {
+  const { store, bucket, headers, payload, input } = context
   // An existing bucket stays valid, even if its name is no host name.
   if (!isBucketName(bucket) && !(await store.records.has(BUCKETS + bucket, store.strong))) {
     const rule = 'a host name of 3 to 63 lower-case letters, digits, dots and hyphens'
@@ -33,7 +34,7 @@ export async function createBucket({ store, bucket, headers, payload }: Context)
   // Reject a body that is not a bucket configuration. An upload with the bucket in the host name
   // looks like CreateBucket, and must not be reported as successful.
   if (hasBody({ headers })) {
-    const root = await readXml(payload.read(), 'CreateBucketConfiguration').catch(
+    const root = await readXml(input, payload.read(), 'CreateBucketConfiguration').catch(
       (error: unknown) => {
         if (!(error instanceof S3Error)) throw error
         throw new S3Error(error.code, `${error.message}; to upload an object, use path-style URLs`)

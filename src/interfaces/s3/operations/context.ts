@@ -2,6 +2,7 @@ import type { ServerResponse } from 'node:http'
 import type { OutputBudget } from '../../../base/platform/output-budget.ts'
 import type { Store } from '../../../layers/files/store.ts'
 import type { Transfers } from '../../http/files/transfers.ts'
+import type { RequestInput } from '../../http/request-input.ts'
 import type { Form } from '../form.ts'
 import type { Payload } from '../payload.ts'
 import type { S3Request } from '../request.ts'
@@ -11,6 +12,7 @@ import type { Xml } from '../xml.ts'
 export interface Context extends S3Request {
   readonly store: Store
   readonly payload: Payload
+  readonly input: RequestInput
   /** The body of a form upload, which has been read up to its file. */
   readonly form: Form | undefined
   readonly clusterVersion: number

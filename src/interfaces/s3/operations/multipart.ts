@@ -121,8 +121,8 @@ export async function completeUpload(context: Context): Promise<Result> {
   return { xml: { CompleteMultipartUploadResult: result } }
 }
 
-async function readListedParts({ payload }: Context): Promise<ListedPart[]> {
-  const root = await readXml(payload.readSigned(), 'CompleteMultipartUpload')
+async function readListedParts({ payload, input }: Context): Promise<ListedPart[]> {
+  const root = await readXml(input, payload.readSigned(), 'CompleteMultipartUpload')
   checkChildren(root, ['Part'])
   const listed = childrenOf(root, 'Part').map((part) => {
     checkChildren(part, PART_ELEMENTS)

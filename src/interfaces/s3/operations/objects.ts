@@ -47,8 +47,8 @@ export async function deleteObject(context: Context): Promise<Result> {
   return { status: 204 }
 }
 
-export async function deleteObjects({ store, bucket, payload }: Context): Promise<Result> {
-  const root = await readXml(payload.read(), 'Delete')
+export async function deleteObjects({ store, bucket, payload, input }: Context): Promise<Result> {
+  const root = await readXml(input, payload.read(), 'Delete')
   const objects = childrenOf(root, 'Object')
   if (objects.length > PAGE_ENTRIES_MAX || objects.some((object) => !textOf(object, 'Key'))) {
     throw new S3Error(

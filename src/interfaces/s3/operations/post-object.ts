@@ -13,7 +13,7 @@ const FILENAME = /\$\{filename\}/g
 
 /** An upload from a signed form. It is a PutObject whose key and headers are the form's fields. */
 export async function postObject(context: Context): Promise<Result> {
-  const { form, bucket, transfers, raw } = context
+  const { form, bucket, transfers, input } = context
   if (form === undefined) {
     throw new S3Error('MalformedPOSTRequest', 'a POST to a bucket must be multipart/form-data')
   }
@@ -30,7 +30,7 @@ export async function postObject(context: Context): Promise<Result> {
   const sizes = checkPolicy(form.required('policy'), fields.set('bucket', bucket), Date.now())
   const redirect = redirectOf(fields)
   const request = { ...context, key, headers: headersOf(fields) }
-  const file = checkSize(form.readFile(transfers.receive(raw)), sizes)
+  const file = checkSize(form.readFile(transfers.receive(input)), sizes)
   const { headers = {} } = await putObject({
     ...request,
     payload: new Payload(request, undefined, file)

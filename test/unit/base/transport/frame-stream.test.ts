@@ -96,3 +96,17 @@ test('a frame that follows a split frame in one chunk is not copied', () => {
   expect(frames).toEqual([Uint8Array.of(1, 2), Uint8Array.of(7, 8, 9)])
   expect(frames[1]?.buffer).toBe(chunk.buffer)
 })
+
+test.each([1_000, 30_000])('a gate admits or skips large frames in pieces of %i bytes', (step) => {
+  const reader = new FrameReader(100_000)
+  const events: string[] = []
+  const record = (bytes: Uint8Array): boolean => events.push(`${bytes.length} of ${bytes[0]}`) > 0
+  reader.gate = {
+    admit: (bytes) => (bytes > 90_000 ? undefined : () => events.push('released')),
+    onSkipped: record
+  }
+  const stream = framed(...[100_000, 5_000, 80_000, 80_000].map((size, i) => Buffer.alloc(size, i)))
+  for (let at = 0; at < 240_000; at += step) reader.feed(stream.subarray(at, at + step), record)
+  reader.reset()
+  expect(events).toEqual(['16384 of 0', '5000 of 1', 'released', '80000 of 2', 'released'])
+})

@@ -81,6 +81,7 @@ interface Tables {
 
 /** An in-memory backend that records requests. Tests set the `forced*` fields to inject results. */
 export class FakeBackend implements Backend {
+  input = STARTING_BACKEND.input
   output = STARTING_BACKEND.output
   readonly table = new Map<string, ReadRecord>()
   readonly locks = new ModelLocks(() => this.now)

@@ -57,3 +57,12 @@ test('a client that has not logged in may send only small commands', () => {
   parser.push(Buffer.from('*1\r\n$20000\r\n'))
   expect(() => parser.next(false)).toThrow('unauthenticated bulk length')
 })
+
+test('an incomplete command reports its memory, unless it is being skipped', () => {
+  const parser = new RequestParser()
+  parse(`*1002\r\n${'$0\r\n\r\n'.repeat(1_000)}$5\r\nab`, 100, parser)
+  expect(parser.parsedBytes).toBeGreaterThan(1_000 * 16)
+  expect(parser.announcedBytes).toBe(7)
+  parse(`cde\r\n$${COMMAND_BYTES_MAX}\r\nab`, 100, parser)
+  expect([parser.parsedBytes, parser.announcedBytes, parser.bufferedBytes]).toEqual([0, 0, 0])
+})
