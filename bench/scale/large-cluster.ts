@@ -3,7 +3,7 @@ import { utf8 } from '../../src/base/protocol/bytes.ts'
 import type { OperatorChange } from '../../src/base/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../src/base/protocol/ids.ts'
 import { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
-import { LIVELOCK_STEPS, Simulator } from '../../src/testing/simulation/simulator.ts'
+import { Simulator } from '../../src/testing/simulation/simulator.ts'
 import { rounded } from '../rig/figures.ts'
 
 /** What one node sends per second. Frames to one peer in one event-loop turn share a write. */
@@ -28,17 +28,13 @@ const STEP_MS = 100
 const GIVE_UP_MS = 10_000
 const FORM_MS_MAX = 120_000
 const HEAL_MS_MAX = 900_000
-/** While the cluster forms, each node connects to all others and checks their boots, at once. */
-const STEPS_PER_PEER = 30
 
 /** A simulated cluster: clocks, network and disks all run in one thread. */
 export class LargeCluster {
   readonly #cluster: SimulatedCluster
 
   constructor(nodes: number, partitions: number) {
-    const livelockSteps = LIVELOCK_STEPS + STEPS_PER_PEER * nodes * (nodes - 1)
-    const sim = new Simulator(`scale ${nodes} ${partitions}`, livelockSteps)
-    this.#cluster = new SimulatedCluster(sim, {
+    this.#cluster = new SimulatedCluster(new Simulator(`scale ${nodes} ${partitions}`), {
       nodes,
       partitions,
       replicas: 3,
@@ -48,10 +44,11 @@ export class LargeCluster {
     })
   }
 
-  /** Forms the cluster, and returns the simulated milliseconds that took. */
-  form(): number {
+  /** Forms the cluster. Returns the simulated time that took, and the bytes that all nodes sent. */
+  form(): { readonly formedMs: number; readonly formedBytes: number } {
     this.#cluster.boot()
-    return this.#until(FORM_MS_MAX, () => this.#cluster.isHealthy)
+    const formedMs = this.#until(FORM_MS_MAX, () => this.#cluster.isHealthy)
+    return { formedMs, formedBytes: this.#cluster.network.sent.bytes }
   }
 
   /** Measures the traffic at the given write rate. */

@@ -11,6 +11,8 @@ export interface Line {
   readonly partitions: number
   /** Virtual ms until every partition had a leader. */
   readonly formedMs: number
+  /** What all nodes together had sent by then. */
+  readonly formedBytes: number
   /** Per node and second. */
   readonly idle: Traffic
   readonly loaded: Traffic

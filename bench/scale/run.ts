@@ -33,7 +33,16 @@ else await main()
 async function main(): Promise<void> {
   const lines: Line[] = []
   const table = terminalTable(
-    ['nodes', 'partitions', 'formed ms', 'frames idle', 'KiB', 'frames loaded', 'KiB'],
+    [
+      'nodes',
+      'partitions',
+      'formed ms',
+      'KiB in all',
+      'frames idle',
+      'KiB',
+      'frames loaded',
+      'KiB'
+    ],
     0
   )
   let last: LargeCluster | undefined
@@ -41,12 +50,13 @@ async function main(): Promise<void> {
     const [nodes = 0, partitions = 0] = size.split('x').map(Number)
     if (!(nodes > 0 && partitions > 0)) throw new UserError(`--sizes: such as 3x64, not ${size}`)
     last = new LargeCluster(nodes, partitions)
-    const formedMs = last.form()
+    const { formedMs, formedBytes } = last.form()
     const idle = last.measure(0)
     const loaded = last.measure(Number(values.rate) * nodes)
-    lines.push({ nodes, partitions, formedMs, idle, loaded })
-    const numbers = [nodes, partitions, formedMs, idle.frames, kib(idle), loaded.frames]
-    table.push([...numbers, kib(loaded)].map(digits))
+    lines.push({ nodes, partitions, formedMs, formedBytes, idle, loaded })
+    const forming = [formedMs, rounded(formedBytes / 1024)]
+    const running = [idle.frames, kib(idle), loaded.frames, kib(loaded)]
+    table.push([nodes, partitions, ...forming, ...running].map(digits))
     console.log(`${nodes} nodes, ${partitions} partitions: measured`)
   }
   console.log(`Per node and second, ${values.rate} writes per node under load\n${table.toString()}`)

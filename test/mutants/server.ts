@@ -73,6 +73,18 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M1470',
+    detectedBy: 'test/simulation/cluster/initial-links.test.ts',
+    description: 'a member of a new cluster is not asked about a node to which it has no link',
+    edits: [
+      {
+        file: 'src/core/server/cluster/initial-links.ts',
+        from: 'return reports(a, b) && reports(b, a)',
+        to: 'return true'
+      }
+    ]
+  },
+  {
     id: 'M1351',
     detectedBy: 'test/simulation/storage/old-copy.test.ts',
     description: 'a node does not check the hello that a relay passes on',

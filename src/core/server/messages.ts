@@ -499,6 +499,7 @@ export class MessageHandler {
     const { membership, peerLinks } = this.#node
     const status = decodeStatus(head)
     this.#node.formation.onStatus(peer, status)
+    this.#node.detector.onStatus(peer)
     peerLinks.markAccepted(peer)
     this.#useStatus(peer, status, membership.hello(peer))
     if (!membership.isMember) for (const known of status.peers) peerLinks.addTarget(known)
@@ -533,7 +534,7 @@ export class MessageHandler {
   }
 
   sendStatus(peer: PeerId): void {
-    const { membership, host, peerLinks, diskMonitor, time, versions } = this.#node
+    const { membership, host, formation, diskMonitor, time, versions } = this.#node
     const version = Math.min(versions.own, versions.of(peer) ?? 1)
     const damaged: number[] = []
     for (const { group, damage } of host.replicas()) if (damage !== undefined) damaged.push(group)
@@ -545,7 +546,7 @@ export class MessageHandler {
       durableSequence: this.#node.services.log.durableSequence,
       ineligible: damaged,
       disk: diskMonitor.level,
-      peers: membership.isMember ? [] : peerLinks.linkedPeers()
+      peers: membership.isMember ? [] : formation.peersFor(peer)
     }
     this.relays.send(peer, encodeStatus(status))
     this.#clockQueries.query(peer)

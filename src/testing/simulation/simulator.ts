@@ -48,7 +48,7 @@ export interface Process {
  * More events and frames than this within LIVELOCK_MS indicate a livelock. For comparison, a busy
  * cluster takes a few hundred such steps, and about 12,000 under tenfold overload.
  */
-export const LIVELOCK_STEPS = 100_000
+const LIVELOCK_STEPS = 100_000
 const LIVELOCK_MS = 100
 
 export const UNIX_START = 1_700_000_000_000
@@ -84,15 +84,13 @@ export class Simulator {
   #events = 0
   #stepsSince = 0
   #steps = 0
-  readonly #livelockSteps: number
   readonly #ranks: Random
   /** A dummy process on which the wake-ups of slow processes are scheduled. */
   readonly #scheduler: Process
   readonly #queue = new TinyQueue<Event>([], compareEvents)
 
-  constructor(seed: string, livelockSteps = LIVELOCK_STEPS) {
+  constructor(seed: string) {
     this.seed = seed
-    this.#livelockSteps = livelockSteps
     this.random = seededRandom(seed)
     this.#ranks = this.random.fork('ranks')
     this.#scheduler = this.spawn('slowness')
@@ -121,7 +119,7 @@ export class Simulator {
       this.#stepsSince = this.#now
       this.#steps = 0
     }
-    if (++this.#steps <= this.#livelockSteps) return
+    if (++this.#steps <= LIVELOCK_STEPS) return
     const time = `${this.#stepsSince.toFixed(3)} to ${this.#now.toFixed(3)} ms`
     throw new Violation(`livelock: ${this.#steps} steps from ${time}, last: ${name} ${label}`)
   }

@@ -11,6 +11,7 @@ import {
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import type { NodeDeps } from '../ports.ts'
+import type { InitialLinks } from './initial-links.ts'
 import type { Membership } from './membership.ts'
 import type { Relays } from './relays.ts'
 import type { Versions } from './versions.ts'
@@ -25,6 +26,7 @@ const HELD_FRAME_BYTES_MAX = 64 * 1024
 interface Node {
   readonly deps: Pick<NodeDeps, 'clock'>
   readonly detector: FailureDetector
+  readonly health: { readonly initialLinks: InitialLinks }
   readonly membership: Membership
   readonly relays: Relays
   readonly versions: Versions
@@ -34,6 +36,8 @@ interface Check {
   readonly hello: Hello
   /** Replies to earlier rounds may be older than the hello. */
   readonly round: number
+  /** Whether this is the first boot of its sender, and this node saw it as the cluster formed. */
+  readonly isInitial: boolean
   readonly held: (() => void)[]
   isRecorded: boolean
 }
@@ -42,6 +46,10 @@ interface Check {
  * A node that has started may run on an old copy of its directory, and only members that have seen
  * it since can tell. So it counts towards no majority here until all reachable members have said
  * what they last saw of it, and this node has durably recorded the new boot.
+ *
+ * While a cluster forms, every node checks every other, and each reply lists all nodes. There, a
+ * member's link to the node takes the place of its reply: it has accepted the hello by the same
+ * records. That applies only to the first boot of a directory, which is never an old copy.
  */
 export class BootChecks {
   readonly #node: Node
@@ -72,9 +80,12 @@ export class BootChecks {
   onHello(hello: Hello): void {
     if (this.#hellos.get(hello.nodeId)?.bootNonce === hello.bootNonce) return
     this.#hellos.set(hello.nodeId, hello)
-    const check: Check = { hello, round: ++this.#round, held: [], isRecorded: false }
+    const { membership, health } = this.#node
+    const isForming = !membership.isMember || health.initialLinks.isSettling(hello.nodeId)
+    const isInitial = isForming && hello.bootCount === 1
+    const check: Check = { hello, round: ++this.#round, isInitial, held: [], isRecorded: false }
     this.#pending.set(hello.nodeId, check)
-    this.#node.membership.rollbackDetector.whenDurable(() => {
+    membership.rollbackDetector.whenDurable(() => {
       check.isRecorded = true
       this.advance()
     })
@@ -92,6 +103,7 @@ export class BootChecks {
   onFrame(peer: NodeId, { kind, head }: Frame): void {
     const { rollbackDetector } = this.#node.membership
     if (kind === FRAME.bootQuery) {
+      this.#node.health.initialLinks.onBootQuery()
       const reply = { ...decodeBootQuery(head), seen: rollbackDetector.seen }
       this.#node.relays.send(peer, encodeBootReply(reply))
       return
@@ -121,22 +133,34 @@ export class BootChecks {
     if (now - this.#advancedAt > UNREACHABLE_MS) this.#members.clear()
     this.#advancedAt = now
     const awaited = versions.cluster < BOOT_CHECKS_SINCE ? [] : this.#ask(others, now)
-    for (const [node, { round, held, isRecorded }] of this.#pending) {
-      if (!isRecorded) continue
-      if (awaited.some((id) => id !== node && (this.#members.get(id)?.round ?? 0) < round)) continue
+    for (const [node, check] of this.#pending) {
+      if (!check.isRecorded || awaited.some((id) => this.#owesReply(id, check))) continue
       this.#pending.delete(node)
-      for (const deliver of held) deliver()
+      for (const deliver of check.held) deliver()
     }
+  }
+
+  #owesReply(member: NodeId, { hello, round, isInitial }: Check): boolean {
+    const { membership, health } = this.#node
+    const { nodeId, bootNonce } = hello
+    if (member === nodeId || (this.#members.get(member)?.round ?? 0) >= round) return false
+    // The node's report counts only if it comes from the process that is being checked.
+    if (!isInitial || membership.hello(nodeId)?.bootNonce !== bootNonce) return true
+    return !health.initialLinks.areLinked(member, nodeId)
   }
 
   /** Queries the members that owe a reply. Returns those that are or were recently reachable. */
   #ask(others: readonly NodeId[], now: number): readonly NodeId[] {
     const { detector, relays, versions } = this.#node
+    const { initialLinks } = this.#node.health
+    const due = [...this.#pending.values()].filter(
+      ({ hello, isInitial }) => !(isInitial && initialLinks.isSettling(hello.nodeId))
+    )
     return others.filter((id) => {
       const member = this.#members.get(id) ?? { reachableAt: now, askedAt: -RESEND_MS, round: 0 }
       this.#members.set(id, member)
-      if (detector.isReachable(id)) member.reachableAt = now
-      const isOwed = this.#pending.size > 0 && member.round < this.#round
+      if (detector.isReachable(id) || initialLinks.isSettling(id)) member.reachableAt = now
+      const isOwed = due.some((check) => this.#owesReply(id, check))
       const canRead = (versions.of(id) ?? versions.own) >= BOOT_CHECKS_SINCE
       if (isOwed && canRead && now >= member.askedAt + RESEND_MS) {
         const query = encodeBootQuery({ nonce: this.#nonce, round: this.#round })

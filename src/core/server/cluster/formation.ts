@@ -2,7 +2,7 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
 import type { NodeRecord } from '../../../base/protocol/cluster-map.ts'
 import type { Hello } from '../../../base/protocol/handshake.ts'
-import type { Status } from '../../../base/protocol/node-messages.ts'
+import type { KnownPeer, Status } from '../../../base/protocol/node-messages.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import {
   type FormationOptions,
@@ -95,6 +95,32 @@ export class Formation {
     return [...others.map(recordOf), own].sort((a, b) => (a.id < b.id ? -1 : 1))
   }
 
+  /**
+   * The linked nodes to list in a status for `peer`. Only a node that may form the cluster exchanges
+   * whole lists, which between all pairs would take n³ bytes. Others are told just of those nodes.
+   * Such a list omits its receiver, so it never passes for a whole one in `#hasSamePeers`.
+   */
+  peersFor(peer: PeerId): readonly KnownPeer[] {
+    const { membership, peerLinks } = this.#deps
+    const self = membership.identity.nodeId
+    const first = this.#firstSeedNode()
+    const mayForm = (node: PeerId): boolean =>
+      node === first ||
+      (node === self ? membership.wantsToForm : membership.hello(node)?.bootstrap === true)
+    // The peer may have other seeds, or run a release that always exchanges whole lists.
+    const sendsWholeList = this.#reports.get(peer)?.peers.some(({ node }) => node === self)
+    const linked = peerLinks.linkedPeers()
+    if (mayForm(self) || mayForm(peer) || sendsWholeList) return linked
+    return linked.filter(({ node }) => mayForm(node))
+  }
+
+  /** With `auto`, the seed node with the lowest id, once all seeds are reached. */
+  #firstSeedNode(): PeerId | undefined {
+    const { options, peerLinks } = this.#deps
+    const nodes = options.bootstrap === 'auto' ? peerLinks.seeds.map(({ node }) => node) : []
+    return nodes.includes(undefined) ? undefined : nodes.sort()[0]
+  }
+
   get waitsFor(): readonly string[] {
     const others = this.#deps.membership.isMember ? [] : this.#initialPeers()
     return 'waitsFor' in others ? others.waitsFor : []
@@ -144,13 +170,13 @@ export class Formation {
     const bootstrapper = hellos.find(({ bootstrap }) => bootstrap)
     if (bootstrapper !== undefined)
       return { waitsFor: [`node ${bootstrapper.nodeId}, started with --bootstrap`] }
+    const first = this.#firstSeedNode()
+    if (first !== self) return { waitsFor: [`node ${first} to form the cluster`] }
     const others = hellos.filter(({ nodeId }) => nodes.has(nodeId))
     const mismatch = others.find(({ nodeId }) => !this.#hasSamePeers(nodeId, nodes))
     if (mismatch !== undefined)
       return { waitsFor: [`node ${mismatch.nodeId} to reach the same nodes as this node`] }
-    const [first] = others
-    if (first === undefined || self < first.nodeId) return others
-    return { waitsFor: [`node ${first.nodeId} to form the cluster`] }
+    return others
   }
 
   /** Whether `peer` is linked to all `nodes`, and this node is linked to all peers of `peer`. */

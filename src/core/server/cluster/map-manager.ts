@@ -42,6 +42,7 @@ export class MapManager {
   #isFormedByThisProcess = false
   #claim: { readonly cluster: ClusterId; readonly by: PeerId } | undefined
   #joining: ClusterId | undefined
+  #initialPeers: ReadonlySet<PeerId> = new Set()
 
   constructor(deps: MapManagerDeps) {
     this.#deps = deps
@@ -55,6 +56,11 @@ export class MapManager {
   /** The cluster's first map; undefined unless this node is an initial member. */
   get bootstrapMap(): ClusterMap | undefined {
     return readBootstrapMap(this.#deps.disk)
+  }
+
+  /** The other nodes of the cluster's first map, if this process has joined by that map. */
+  get initialPeers(): ReadonlySet<PeerId> {
+    return this.#initialPeers
   }
 
   onClusterFormed(): void {
@@ -91,6 +97,7 @@ export class MapManager {
     if (joins) {
       const { clusterId } = map
       this.updateIdentity(() => ({ clusterId }))
+      if (map.epoch === 1) this.#initialPeers = new Set(membership.others)
       logger.log('info', 'joined the cluster', { clusterId, nodes: map.nodes.length })
       this.open(map, () => {})
     } else if (membership.isMember) localReplicas().applyMap(map)

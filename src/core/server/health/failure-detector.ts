@@ -8,6 +8,8 @@ const SILENCE_MS = 2_500
 
 interface LinkedPeer {
   receivedAt: number
+  /** Whether the peer has sent a status on this link, which it does not if it refuses the link. */
+  isAccepted: boolean
   /** Undefined until the first report of a peer that sends reports. */
   message: HealthMessage | undefined
 }
@@ -35,7 +37,7 @@ export class FailureDetector {
 
   onLinkUp(peer: NodeId, sendsReports: boolean): void {
     const message = sendsReports ? undefined : { isReceiving: true, report: NO_PROBLEMS }
-    this.#linked.set(peer, { receivedAt: this.#clock.monotonic(), message })
+    this.#linked.set(peer, { receivedAt: this.#clock.monotonic(), isAccepted: false, message })
     this.#relayed.delete(peer)
   }
 
@@ -56,6 +58,11 @@ export class FailureDetector {
   onMessage(peer: NodeId, message: HealthMessage): void {
     const linked = this.#linked.get(peer)
     if (linked !== undefined) linked.message = message
+  }
+
+  onStatus(peer: NodeId): void {
+    const linked = this.#linked.get(peer)
+    if (linked !== undefined) linked.isAccepted = true
   }
 
   onRelayedReport(node: NodeId, report: HealthReport): void {
@@ -87,6 +94,18 @@ export class FailureDetector {
   hasLink(node: NodeId): boolean {
     if (node === this.#self) return true
     return this.#linked.get(node)?.message?.isReceiving === true && this.receivesFrom(node)
+  }
+
+  /** Whether the link to `peer` works, and `peer` has shown that it accepts this node. */
+  isAcceptedBy(peer: NodeId): boolean {
+    if (!this.hasLink(peer)) return false
+    return this.#linked.get(peer)?.isAccepted !== false || this.directReportOf(peer) !== undefined
+  }
+
+  /** The latest report that `peer` has sent on a working link, rather than an assumed one. */
+  directReportOf(peer: NodeId): HealthReport | undefined {
+    const report = this.#linked.get(peer)?.message?.report
+    return report !== NO_PROBLEMS && this.hasLink(peer) ? report : undefined
   }
 
   /** Returns a peer that reports a working link to `node`, if there is one. */

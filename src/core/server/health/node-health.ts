@@ -13,7 +13,9 @@ import { linksThatNeed, relayRefusal } from '../../placement/last-relays.ts'
 import { voterSetsOf } from '../../raft/configuration.ts'
 import type { Configuration } from '../../raft/types.ts'
 import type { Replica } from '../../replication/replica.ts'
+import { InitialLinks } from '../cluster/initial-links.ts'
 import type { LeaderTable } from '../cluster/leader-table.ts'
+import type { MapManager } from '../cluster/map-manager.ts'
 import type { Membership } from '../cluster/membership.ts'
 import type { PeerLinks } from '../cluster/peer-links.ts'
 import type { MoveTracker, PlacementLoop } from '../cluster/placement-loop.ts'
@@ -42,6 +44,7 @@ interface Node {
   readonly detector: FailureDetector
   readonly diskMonitor: DiskMonitor
   readonly leaders: LeaderTable
+  readonly maps: MapManager
   readonly membership: Membership
   readonly moveTracker: MoveTracker
   readonly peerLinks: PeerLinks
@@ -54,6 +57,7 @@ interface Node {
 
 /** Reports this node's health to the others, and builds its view of the cluster from theirs. */
 export class NodeHealth {
+  readonly initialLinks: InitialLinks
   readonly #node: Node
   readonly #deps: NodeDeps
   /** The problems in the last broadcast. */
@@ -63,6 +67,7 @@ export class NodeHealth {
   constructor(node: Node, deps: NodeDeps) {
     this.#node = node
     this.#deps = deps
+    this.initialLinks = new InitialLinks(node)
   }
 
   /** Whether the disk hangs. Even an idle node finds out, because it touches its log. */
@@ -156,6 +161,7 @@ export class NodeHealth {
   /** Reacts to broken links, and sends a report at once if a problem has begun or ended. */
   tick(): void {
     const { detector, leaders, moveTracker, peerLinks } = this.#node
+    this.initialLinks.tick(this.#deps.clock.monotonic())
     for (const { peer } of peerLinks.links()) {
       if (detector.silenceMs(peer) > BYPASS_MS && detector.relayFor(peer) !== undefined)
         this.#deps.transport.close(peer, 'silent')
@@ -194,7 +200,7 @@ export class NodeHealth {
   }
 
   get #usesReports(): boolean {
-    return this.#node.versions.cluster >= HEALTH_REPORTS_SINCE
+    return this.#node.versions.cluster >= HEALTH_REPORTS_SINCE && !this.initialLinks.isLinking
   }
 
   #sendReport(nodes: readonly NodeId[], report: HealthReport): void {
@@ -234,7 +240,7 @@ export class NodeHealth {
     const { membership, detector } = this.#node
     const unlinked: NodeId[] = []
     for (const { id, state } of membership.map?.nodes ?? []) {
-      if (state !== 'removed' && !detector.hasLink(id)) unlinked.push(id)
+      if (state !== 'removed' && !detector.isAcceptedBy(id)) unlinked.push(id)
     }
     return unlinked
   }
