@@ -199,7 +199,9 @@ export class MessageHandler {
     formation.onLinkChange(link.peer)
     localTransport.up(link)
     this.#node.host.watches.refresh()
-    if (hello.epoch < this.#epoch) this.#sendMap(link.peer, hello)
+    // The first map is already on its way to an initial member. If it is lost, statuses show that.
+    const expectsMap = this.#node.health.initialLinks.isSettling(link.peer)
+    if (hello.epoch < this.#epoch && !expectsMap) this.#sendMap(link.peer, hello)
     this.sendStatus(link.peer)
     this.bootChecks.onHello(hello)
   }

@@ -69,6 +69,17 @@ test.each([false, true])(
   }
 )
 
+test('an initial member that misses the first map gets it from another member', () => {
+  const cluster = unlinkedCluster(3)
+  const [first, , last] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  cluster.boot()
+  while (first.server?.peerLinks.linkedPeers().length !== 2 && cluster.sim.now < 1_000)
+    cluster.run(1)
+  cluster.network.clog(first.name, last.name, 10_000)
+  expect(clusterOf(first)).toBe('')
+  expect(cluster.runTo(3_000, () => Boolean(clusterOf(last)))).toBe(true)
+})
+
 test('nodes that each know only one other find the node that forms the cluster', () => {
   const fixture = new FormationFixture('chain')
   for (const [i, name] of namesOf(5).entries())

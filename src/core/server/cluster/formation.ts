@@ -96,9 +96,10 @@ export class Formation {
   }
 
   /**
-   * The linked nodes to list in a status for `peer`. Only a node that may form the cluster exchanges
-   * whole lists, which between all pairs would take n³ bytes. Others are told just of those nodes.
-   * Such a list omits its receiver, so it never passes for a whole one in `#hasSamePeers`.
+   * The linked nodes to list in a status for `peer`. Only a node that may form the cluster
+   * exchanges whole lists, which between all pairs would take n³ bytes. Others are told just of
+   * those nodes. Such a list omits its receiver, so it never passes for a whole one in
+   * `#hasSamePeers`.
    */
   peersFor(peer: PeerId): readonly KnownPeer[] {
     const { membership, peerLinks } = this.#deps
