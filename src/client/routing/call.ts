@@ -113,6 +113,10 @@ export interface Fetch extends TimerEntry {
   requests: readonly SentRequest[]
   /** Whether the latest attempt has sent a request that is still unanswered. */
   isWaiting: boolean
+  /** No call needs the result yet, so the fetch is not retried. */
+  isPrefetch: boolean
+  /** Whether its next request is accompanied by prefetches for the other groups of the log. */
+  prefetchesLog: boolean
   attempt: number
 }
 

@@ -53,6 +53,8 @@ export class Dispatcher {
   #retireFrom = Number.NEGATIVE_INFINITY
   /** A session that stays in use after a transaction with an unknown outcome. */
   #sessionInDoubt: Session | undefined
+  /** Many clients write only once, so the first write prefetches no applied indexes. */
+  #hasWritten = false
 
   constructor(deps: RouterDeps, fetcher: Fetcher, selector: ReplicaSelector) {
     this.#deps = deps
@@ -156,6 +158,7 @@ export class Dispatcher {
     const { operation, plan } = call
     const ticket = this.#session.begin(plan?.map(({ group }) => group) ?? [route.group])
     call.ticket = ticket
+    this.#hasWritten = true
     const knownAppliedOf = ({ group, knownApplied = 0 }: GroupRoute): number =>
       ticket.session.knownApplied(ticket, group, knownApplied)
     const { seq, ackedUpTo } = ticket
@@ -253,7 +256,7 @@ export class Dispatcher {
    */
   #ensureKnownApplied(call: Call, route: GroupRoute, now: number): boolean {
     if (call.plan === undefined) {
-      if (route.knownApplied === undefined) this.#fetcher.fetchApplied(route, now)
+      if (route.knownApplied === undefined) this.#fetcher.fetchApplied(route, now, this.#hasWritten)
       return route.knownApplied !== undefined
     }
     let missing = 0
@@ -262,7 +265,7 @@ export class Dispatcher {
       if (part.knownApplied !== undefined) continue
       missing++
       part.unencoded.add(call)
-      this.#fetcher.fetchApplied(part, now)
+      this.#fetcher.fetchApplied(part, now, this.#hasWritten)
     }
     return missing === 0
   }

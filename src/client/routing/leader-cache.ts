@@ -2,6 +2,7 @@ import type { Random } from '../../base/platform/random.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type GroupId, groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
+import { logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import type { Call, GroupRoute } from './call.ts'
@@ -94,6 +95,16 @@ export class LeaderCache {
 
   members(route: GroupRoute): readonly NodeId[] {
     return this.#members.get(route.group) ?? []
+  }
+
+  /** The routes of all groups in the same log as `group`. */
+  inLogOf({ group }: GroupRoute): readonly GroupRoute[] {
+    const { map } = this
+    const own = map && placementOf(map, group)
+    if (map === undefined || own === undefined) return []
+    return map.placements
+      .filter((one) => logOf(one) === logOf(own))
+      .map((one) => this.of(one.group))
   }
 
   /** Equal for groups that have their replicas on the same nodes. */

@@ -22,6 +22,8 @@ const REQUESTS_MAX = 32
 const FETCH_INTERVAL_MS = 100
 const MAP_AGE_MS_MAX = 30_000
 const DIALS_MAX = 3
+/** Bounds the requests that one write causes. */
+const PREFETCHES_MAX = 256
 const EMPTY = new Uint8Array(0)
 
 export interface RouterDeps {
@@ -85,28 +87,47 @@ export class Fetcher {
     if (now - this.#fetchedAt > MAP_AGE_MS_MAX) this.refreshMap(now)
   }
 
-  fetchApplied(route: GroupRoute, now: number): void {
-    if (route.appliedFetch !== undefined) return
-    const fetch = newFetch(route)
-    route.appliedFetch = fetch
-    this.#active.add(fetch)
-    this.run(fetch, now)
+  /**
+   * Each group has its own applied index. With `prefetchesLog`, those of the other groups in its
+   * log are fetched in the same round trip.
+   */
+  fetchApplied(route: GroupRoute, now: number, prefetchesLog: boolean): void {
+    if (route.appliedFetch !== undefined) route.appliedFetch.isPrefetch = false
+    else this.run(this.#begin(route, { prefetchesLog }), now)
+  }
+
+  #begin(route: GroupRoute, options: Partial<Fetch>): Fetch {
+    route.appliedFetch = { ...newFetch(route), ...options }
+    this.#active.add(route.appliedFetch)
+    return route.appliedFetch
   }
 
   /** Queries the next node. Earlier requests stay in flight, because the link may just be slow. */
   run(fetch: Fetch, now: number): void {
+    if (fetch.isPrefetch) {
+      this.#finish(fetch)
+      return
+    }
     if (fetch.isWaiting) fetch.attempt++
     this.#abandon(fetch, REQUESTS_MAX - 1)
     const node =
       fetch.route === undefined ? this.#pickMapSource(now) : this.#pickReplica(fetch.route, now)
-    const { timerQueue, random, links } = this.#deps
-    fetch.isWaiting = node !== undefined
-    if (node !== undefined) {
-      fetch.requests = [...fetch.requests, this.#send(fetch, node, now)]
-      timerQueue.set(fetch, now + FETCH_TIMEOUT_MS + links.roundTripMs)
-    } else {
-      timerQueue.set(fetch, now + backOff(fetch.attempt++, random))
-    }
+    if (node === undefined) this.retryLater(fetch, now)
+    else this.#query(fetch, node, now)
+  }
+
+  #query(fetch: Fetch, node: NodeId, now: number): void {
+    const { timerQueue, links, leaders } = this.#deps
+    fetch.isWaiting = true
+    fetch.requests = [...fetch.requests, this.#send(fetch, node, now)]
+    timerQueue.set(fetch, now + FETCH_TIMEOUT_MS + links.roundTripMs)
+    if (!fetch.prefetchesLog || fetch.route === undefined) return
+    fetch.prefetchesLog = false
+    const unknown = leaders
+      .inLogOf(fetch.route)
+      .filter((route) => route.knownApplied === undefined && route.appliedFetch === undefined)
+    for (const route of unknown.slice(0, PREFETCHES_MAX))
+      this.#query(this.#begin(route, { isPrefetch: true }), node, now)
   }
 
   onLinkUp(now: number): void {
@@ -139,7 +160,6 @@ export class Fetcher {
     }
     route.knownApplied = Math.max(route.knownApplied ?? 0, reply.applied)
     this.#finish(fetch)
-    route.appliedFetch = undefined
     return true
   }
 
@@ -160,6 +180,7 @@ export class Fetcher {
   }
 
   #finish(fetch: Fetch): void {
+    if (fetch.route !== undefined) fetch.route.appliedFetch = undefined
     this.#active.delete(fetch)
     this.#deps.timerQueue.remove(fetch)
     this.#abandon(fetch, 0)
@@ -251,5 +272,15 @@ export class Fetcher {
 }
 
 function newFetch(route: GroupRoute | undefined): Fetch {
-  return { type: 'fetch', at: 0, slot: -1, route, requests: [], isWaiting: false, attempt: 0 }
+  return {
+    type: 'fetch',
+    at: 0,
+    slot: -1,
+    route,
+    requests: [],
+    isWaiting: false,
+    isPrefetch: false,
+    prefetchesLog: false,
+    attempt: 0
+  }
 }
