@@ -217,7 +217,7 @@ test.skipIf(third === undefined)('nodes of version 3 are updated and rolled back
   for (const program of [undefined, old.Node]) {
     for (const node of cluster.nodes) {
       replace(cluster, node, program)
-      cluster.run(500)
+      cluster.run(1_000)
     }
   }
   expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
