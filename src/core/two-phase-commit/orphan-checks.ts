@@ -7,15 +7,22 @@ import type { Resolver } from './resolver.ts'
 
 /** The interval of the checks, and the age from which they query a prepared part. */
 const CHECK_MS = 250
-/** The most parts of one partition that are queried after one has turned out to be an orphan. */
-const QUERIES_MAX = 16
+/** The most parts of one anchor that are queried after one has turned out to be an orphan. */
+const QUERIES_MAX = 64
+
+interface Suspect {
+  readonly replica: Replica
+  readonly part: PreparedPart
+  readonly ageMs: number
+}
 
 /**
  * Ends the prepared parts that have lost their coordinator. Participants must do this, because a
  * coordinator that fails before DECIDE leaves no record for the anchor's next leader.
  *
  * Under overload all parts are old, and work for each would slow them down further. So a check
- * queries one part per partition, and more only if that is an orphan.
+ * queries only the oldest part of each anchor, and more if that is an orphan. The orphans of an
+ * anchor are older than the transactions of its next leader.
  */
 export class OrphanChecks {
   readonly #resolver: Resolver
@@ -34,31 +41,34 @@ export class OrphanChecks {
     const now = this.#clock.monotonic()
     if (now < this.#nextAt) return
     this.#nextAt = now + Math.min(CHECK_MS, this.#partAgeMsMax)
-    for (const replica of leaders) this.#check(replica)
-  }
-
-  #check(replica: Replica): void {
-    const { group, state, clock } = replica
-    const now = clock.peek()
-    const suspects: PreparedPart[] = []
-    for (const part of state.transactions.parts()) {
-      const { ref, time } = part
-      // The coordinator recovers the transactions of its own partition.
-      if (ref.anchor === group) continue
-      if (now - time > this.#partAgeMsMax) this.#resolver.push(ref, group)
-      else if (now - time > CHECK_MS && suspects.length <= QUERIES_MAX) {
-        // An anchor that does not answer must not keep the parts of other anchors from their turn.
-        if (awaitsDecision(replica, part) && !this.#resolver.isQuerying(ref)) suspects.push(part)
-      }
+    const suspects = leaders.flatMap((replica) => this.#suspectsIn(replica))
+    suspects.sort((a, b) => b.ageMs - a.ageMs)
+    for (const own of Map.groupBy(suspects, ({ part }) => part.ref.anchor).values()) {
+      const oldest = own[0] as Suspect
+      if (this.#resolver.isQuerying(oldest.part.ref)) continue
+      this.#pushIfOrphaned(oldest, () => {
+        for (const other of own.slice(1, 1 + QUERIES_MAX)) this.#pushIfOrphaned(other)
+      })
     }
-    const [oldest, ...others] = suspects
-    if (oldest === undefined || replica.clusterVersion < DECIDE_SINCE) return
-    this.#pushIfOrphaned(replica, oldest, () => {
-      for (const part of others) this.#pushIfOrphaned(replica, part)
-    })
   }
 
-  #pushIfOrphaned(replica: Replica, part: PreparedPart, onOrphan?: () => void): void {
+  /** Forces the decision of the parts that are too old, and returns those that may be queried. */
+  #suspectsIn(replica: Replica): readonly Suspect[] {
+    const { group, state, clock, clusterVersion } = replica
+    const now = clock.peek()
+    const suspects: Suspect[] = []
+    for (const part of state.transactions.parts()) {
+      // The coordinator recovers the transactions of its own partition.
+      if (part.ref.anchor === group) continue
+      const ageMs = now - part.time
+      if (ageMs > this.#partAgeMsMax) this.#resolver.push(part.ref, group)
+      else if (ageMs > CHECK_MS && awaitsDecision(replica, part))
+        suspects.push({ replica, part, ageMs })
+    }
+    return clusterVersion < DECIDE_SINCE ? [] : suspects
+  }
+
+  #pushIfOrphaned({ replica, part }: Suspect, onOrphan?: () => void): void {
     this.#resolver.queryOutcome(part.ref, (outcome) => {
       // The anchor also forgets a transaction whose RESOLVE has overtaken this answer.
       if (!mayLackCoordinator(outcome) || !awaitsDecision(replica, part)) return

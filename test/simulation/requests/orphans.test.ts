@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { encodeCommand } from '../../../src/base/protocol/command.ts'
+import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import { keyIn, LogsFixture, serverOf } from '../logs/fixture.ts'
@@ -31,17 +31,31 @@ test.each([150, 300])('no transaction counts as abandoned if a sync takes %i ms'
   ])
 })
 
-test('many parts without a coordinator are aborted well before their time limit', () => {
+test('parts without a coordinator are aborted early, also behind a slow transaction', () => {
   const fixture = new LogsFixture('orphans', 4)
-  const replica = serverOf(fixture.leaderOf(2)).host.get(2) as Replica
-  for (let seq = 1; seq <= COUNT; seq++) {
-    const work = { checks: [], writes: [putIn(2, seq)] }
-    const operation = { type: 'prepare', anchor: 1, anchorKnownApplied: 1, work } as const
-    const command = { session: 'a'.repeat(32), seq, ackedUpTo: 0, knownApplied: 1, operation }
-    replica.mutate(encodeCommand(command), { respond: () => {}, isExpired: () => false })
+  const leaderOf = (group: GroupId) => serverOf(fixture.leaderOf(group)).host.get(group) as Replica
+  const workIn = (group: GroupId, i: number) => ({ checks: [], writes: [putIn(group, i)] })
+  let seq = 0
+  const send = (group: GroupId, operation: Operation): void => {
+    const command = {
+      session: 'a'.repeat(32),
+      seq: ++seq,
+      ackedUpTo: 0,
+      knownApplied: 1,
+      operation
+    }
+    leaderOf(group).mutate(encodeCommand(command), { respond: () => {}, isExpired: () => false })
   }
+  // The pause keeps group 4 from voting.
+  send(4, { type: 'backup', step: 'begin', id: 'b'.repeat(32), prefix: utf8(''), pauseMs: 3_000 })
+  const parts = [1, 2, 4].map((group) => ({ group, knownApplied: 1, ...workIn(group, 0) }))
+  send(1, { type: 'transact', inOrder: false, parts })
+  fixture.cluster.run(50)
+  for (let i = 1; i <= COUNT; i++)
+    send(2, { type: 'prepare', anchor: 3, anchorKnownApplied: 1, work: workIn(2, i) })
+  const { transactions } = leaderOf(2).state
   fixture.cluster.run(100)
-  expect(replica.state.transactions.counts.parts).toBe(COUNT)
-  fixture.cluster.run(1_300)
-  expect(replica.state.transactions.counts.parts).toBe(0)
+  expect(transactions.counts.parts).toBe(1 + COUNT)
+  fixture.cluster.run(700)
+  expect(transactions.counts.parts).toBe(1)
 })

@@ -293,8 +293,8 @@ export class RequestHandler implements RequestTracker {
     const isMutation = request.kind === 'mutate'
     // Reject a request that would probably time out, because a timeout leaves its outcome unknown.
     const queue = isMutation ? this.#writeQueueOf(request) : this.#queues.get
-    const isLate =
-      queue.waiting > 0 && limiter.expectedLatencyMs > LATENCY_SHARE_MAX * request.timeoutMs
+    const mustWait = queue.waiting > 0 && !(isMutation && isPrepare(request))
+    const isLate = mustWait && limiter.expectedLatencyMs > LATENCY_SHARE_MAX * request.timeoutMs
     if (isLate || !limiter.admit(costOf(request))) return 'requests'
     if (!isMutation) return undefined
     const isAcceptable = isPrepare(request) || !this.#deps.isStoreBehind()
