@@ -102,7 +102,8 @@ export class Sweeper {
     this.#rowsInFlight += limit
     view.range({ ...step, range }, (page) => {
       this.#rowsInFlight -= limit
-      if (page === undefined) this.#end(replica, undefined)
+      // A deletion that had to wait would keep its share of the budget from other partitions.
+      if (page === undefined || !viewToSweep(replica)) this.#end(replica, undefined)
       else this.#carryOut(replica, step.plan(truncated(page, limit)))
       this.#startQueued()
     })
