@@ -4,7 +4,11 @@ import { JOIN_BEGUN_ROUND } from './rounds.ts'
 const EVICT_BEFORE_MATCHING: Edit = {
   file: 'src/core/replication/watches/watches.ts',
   from: 'for (const replica of replicas) this.#match(replica)',
-  to: 'for (const replica of replicas) this.#match(replica), this.#shrink(replica)'
+  to: `for (const replica of replicas) {
+      this.#match(replica)
+      if (this.#memory.bytes <= this.#options.limits.nodeHistoryBytesMax) continue
+      for (const { history } of this.#histories.values()) history.shrink(1, 0)
+    }`
 }
 const IGNORE_GAP: Edit = {
   file: 'src/core/replication/watches/watches.ts',

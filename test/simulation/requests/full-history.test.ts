@@ -2,8 +2,9 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../src/base/protocol/command.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
-import { decodeWatchResponse, type WatchPage } from '../../../src/base/protocol/watch.ts'
+import { decodeWatchResponse } from '../../../src/base/protocol/watch.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { NodeLimits } from '../../../src/core/server/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -14,55 +15,96 @@ import { WatchWorkload } from '../workloads/watches.ts'
 
 // Goal: a watch misses no change while the partitions of a shared log evict each other's history.
 
-const limits = { nodeHistoryBytesMax: 4_000 }
+const NOBODY = { respond: () => {}, isExpired: () => false }
+const ONE_CHANGE = { changes: 1, verdict: 'ok' }
 
-/** One node, on which a poll waits for the key `status` of group 2. */
-function startPoll() {
+/** One node with four partitions in one log. */
+function start(limits: Partial<NodeLimits>) {
   const cluster = startCluster('poll', 1, 0, { replicas: 1, partitions: 4, logs: 1, limits })
   const { host } = serverOf(cluster.nodes[0] as SimulatedNode)
-  const pages: WatchPage[] = []
-  const positions = [{ group: 2, after: (host.get(2) as Replica).state.counter }]
-  host.watches.poll(
-    { span: spanOfPrefix(utf8('status')), bytesMax: 10_000, holdMs: 1_000, positions },
-    { respond: ({ body }) => pages.push(...decodeWatchResponse(body)), isExpired: () => false }
-  )
   let seq = 0
-  const put = (group: number, name: string, bytes: number): void => {
+  const put = (group: number, name: string, bytes = 1): void => {
     const key = utf8(`${name}{${utf8Text(keyIn(group))}}`)
     const operation = { type: 'put', key, value: new Uint8Array(bytes) } as const
     const id = { session: 'a'.repeat(32), seq: ++seq, ackedUpTo: 0, knownApplied: 1 }
-    const responder = { respond: () => {}, isExpired: () => false }
-    host.get(group)?.mutate(encodeCommand({ ...id, operation }), responder)
+    host.get(group)?.mutate(encodeCommand({ ...id, operation }), NOBODY)
   }
-  const writeOneEntry = (): void => {
-    put(1, 'picture', limits.nodeHistoryBytesMax)
-    put(2, 'status', 1)
-    put(2, 'text', 100)
-    cluster.run(2_000)
+  const { timers } = cluster.sim.spawn('watchers')
+  /** Watches the prefix `status`, and polls again 1 ms after each reply. */
+  const watch = (groups: readonly number[]) => {
+    const at = new Map(groups.map((group) => [group, (host.get(group) as Replica).position]))
+    const seen = { changes: 0, verdict: 'ok' }
+    const respond = ({ body }: { readonly body: Uint8Array }): void => {
+      for (const { group, upTo, changes, verdict } of decodeWatchResponse(body)) {
+        if (verdict !== 'ok') seen.verdict = verdict
+        seen.changes += changes.length
+        at.set(group, upTo)
+      }
+      if (seen.verdict === 'ok') timers.after(1, poll)
+    }
+    const poll = (): void => {
+      const positions = Array.from(at, ([group, after]) => ({ group, after }))
+      const query = { span: spanOfPrefix(utf8('status')), bytesMax: 10_000, holdMs: 1_000 }
+      host.watches.poll({ ...query, positions }, { ...NOBODY, respond })
+    }
+    poll()
+    return seen
   }
-  return { watches: host.watches, pages, writeOneEntry }
+  return { cluster, watches: host.watches, put, watch }
 }
 
 test('a waiting poll gets a change that its own entry pushes out of the history', () => {
-  const { pages, writeOneEntry } = startPoll()
-  writeOneEntry()
-  expect(pages).toMatchObject([{ verdict: 'ok', changes: [{ value: new Uint8Array(1) }] }])
+  const { cluster, put, watch } = start({ nodeHistoryBytesMax: 4_000 })
+  const seen = watch([2])
+  put(1, 'picture', 4_000)
+  put(2, 'status')
+  put(2, 'text', 100)
+  cluster.run(2_000)
+  expect(seen).toEqual(ONE_CHANGE)
 })
 
 test('a poll fails as compacted if a change is evicted before it is matched', () => {
-  const { watches, pages, writeOneEntry } = startPoll()
-  // Restoring a history evicts at once, here in the middle of the entry.
+  const { cluster, watches, put, watch } = start({ historyChangesMax: 1 })
+  const seen = watch([2])
+  // Restoring a history applies its limits at once, here in the middle of the entry.
   watches.listeners.add((replica) =>
     watches.restoreHistory(replica, { after: 0, upTo: 0, changes: [] })
   )
-  writeOneEntry()
-  expect(pages).toMatchObject([{ verdict: 'compacted', upTo: 0 }])
+  put(2, 'status')
+  put(2, 'text')
+  cluster.run(2_000)
+  expect(seen).toEqual({ changes: 0, verdict: 'compacted' })
+})
+
+test('old changes make room for new ones, whose polls are answered in later turns', () => {
+  const { cluster, put, watch } = start({ nodeHistoryBytesMax: 100_000 })
+  put(3, 'picture', 30_000)
+  for (let i = 0; i < 50; i++) put(1, 'log', 1_000)
+  cluster.run(1_000)
+  const all = Array.from({ length: 300 }, () => watch([2]))
+  cluster.run(100)
+  put(1, 'log', 5_000)
+  put(2, 'status')
+  put(2, 'text', 9_000)
+  cluster.run(500)
+  expect(all).toEqual(all.map(() => ONE_CHANGE))
+})
+
+test('a full reply keeps the progress of the partitions that it has no room for', () => {
+  const { cluster, put, watch } = start({ historyChangesMax: 10 })
+  const seen = watch([1, 2])
+  for (let i = 0; i < 20; i++) put(2, 'unwatched')
+  cluster.run(100)
+  put(1, 'status', 20_000)
+  cluster.run(500)
+  expect(seen).toEqual(ONE_CHANGE)
 })
 
 const SEEDS = Array.from({ length: scaled(2, 40) }, (_, i) => i + 1)
 
 test.for(SEEDS)('narrow watches beside unwatched writes miss nothing, seed %i', (seed) => {
   const sim = new Simulator(`full history ${seed}`)
+  const limits = { nodeHistoryBytesMax: 4_000 }
   const shape = { nodes: 3, replicas: 3, partitions: 8, logs: 1, clients: 2, limits }
   const cluster = new SimulatedCluster(sim, shape)
   const deps = { random: sim.random.fork('watches'), process: sim.spawn('watches'), shape }

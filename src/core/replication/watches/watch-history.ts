@@ -178,6 +178,11 @@ export class History {
     this.#compactedUpTo = after
   }
 
+  /** The position of the oldest change, or Infinity if there is none. */
+  get oldest(): number {
+    return this.#blocks[0]?.positionAt(this.#first) ?? Number.POSITIVE_INFINITY
+  }
+
   /** The position of the latest change, or 0 if there is none. */
   get latest(): number {
     return this.#blocks.at(-1)?.lastPosition ?? 0
@@ -203,10 +208,14 @@ export class History {
   /** Evicts the oldest commands until both limits hold. The last command always stays. */
   shrink(changesMax: number, bytesMax: number): void {
     while (this.#count > changesMax || this.#bytes > bytesMax) {
-      const oldest = this.#blocks[0]?.positionAt(this.#first)
-      if (oldest === undefined || oldest === this.latest) return
-      this.#evictCommand(oldest)
+      if (this.oldest >= this.latest) return
+      this.#evictCommand(this.oldest)
     }
+  }
+
+  /** Evicts the commands up to `position`, but none once at most `bytesKept` are left. */
+  evictUpTo(position: number, bytesKept: number): void {
+    while (this.#bytes > bytesKept && this.oldest <= position) this.#evictCommand(this.oldest)
   }
 
   #evictCommand(position: number): void {

@@ -18,6 +18,7 @@ import type { StateMachine } from '../../state/state-machine.ts'
 import { IntervalTree } from '../../storage/cache/interval-tree.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
+import { HistoryBudget, type HistoryLimits } from './history-budget.ts'
 import { WatchEncoder } from './watch-encoder.ts'
 import { History, type HistoryCopy, type HistoryEntry } from './watch-history.ts'
 
@@ -41,11 +42,6 @@ const PAGE_BYTES_MAX = 256 * 1024
 const SCANNED_CHANGES_MAX = 20_000
 /** A replica that is staler than this may be missing changes and does not serve watches. */
 const STALE_MS = 5_000
-/**
- * The fraction of a group's watch history that is evicted in one step when all histories together
- * exceed `nodeHistoryBytesMax`.
- */
-const EVICTED_RATIO = 1 / 8
 const NONE: readonly WatchedChange[] = []
 const RETRY_MS = 500
 const ALL_KEYS: KeySpan = { start: new Uint8Array(0), end: undefined }
@@ -76,8 +72,6 @@ interface ReplicaHistory {
    * Only `Watches.#match` raises it.
    */
   matchedUpTo: number
-  /** The size of `history` as last counted in the node's total, `Watches.#bytes`. */
-  countedBytes: number
   /** The changes added since the last `refresh`, as a fraction of the group's history limits. */
   turnover: number
   /** The term and the configuration index of the state at the last call of `onApplied`. */
@@ -88,13 +82,6 @@ interface ReplicaHistory {
 interface Budget {
   bytes: number
   changes: number
-}
-
-export interface HistoryLimits {
-  /** `historyChangesMax` and `historyBytesMax` apply per group. */
-  readonly historyChangesMax: number
-  readonly historyBytesMax: number
-  readonly nodeHistoryBytesMax: number
 }
 
 /**
@@ -117,6 +104,7 @@ export class Watches {
    * valid.
    */
   readonly #probes = new Set<PendingWatch>()
+  readonly #memory: HistoryBudget
   readonly #limiter: TurnLimiter
   readonly #encoder = new WatchEncoder()
   #refreshedAt = Number.NEGATIVE_INFINITY
@@ -126,10 +114,10 @@ export class Watches {
    */
   #turnover = 0
   #watchedGroups = 0
-  #bytes = 0
 
   constructor(options: WatchesOptions) {
     this.#options = options
+    this.#memory = new HistoryBudget(options.limits)
     this.#limiter = new TurnLimiter(options.timers, POLLS_PER_TURN)
   }
 
@@ -140,7 +128,7 @@ export class Watches {
   get historySize(): { readonly changes: number; readonly bytes: number } {
     let changes = 0
     for (const { history } of this.#histories.values()) changes += history.count
-    return { changes, bytes: this.#bytes }
+    return { changes, bytes: this.#memory.bytes }
   }
 
   /**
@@ -164,11 +152,16 @@ export class Watches {
 
   /** Adds the history that an earlier process has saved. */
   restoreHistory(replica: Replica, copy: HistoryCopy): void {
-    this.#historyOf(replica)?.history.prepend(copy)
-    this.#shrink(replica)
+    const history = this.#historyOf(replica)?.history
+    if (history === undefined) return
+    const { compactedUpTo } = history
+    history.prepend(copy)
+    this.#memory.releaseRestored(history, compactedUpTo)
+    this.#memory.evict()
   }
 
   onOpened(replica: Replica): void {
+    this.#forget(replica)
     const { state } = replica
     const openedAt = state.counter
     const history = new History(openedAt)
@@ -177,26 +170,27 @@ export class Watches {
       if (change.position > openedAt) history.add(change)
       if (replica.isLeader) for (const listener of this.listeners) listener(replica, change)
     }
-    this.#bytes -= this.#histories.get(replica)?.countedBytes ?? 0
+    this.#memory.add(history)
     const seen = { term: state.applied.term, configurationIndex: state.configurationIndex }
-    const progress = { matchedUpTo: replica.position, countedBytes: 0, turnover: 0 }
+    const progress = { matchedUpTo: replica.position, turnover: 0 }
     this.#histories.set(replica, { history, state, ...progress, ...seen })
   }
 
   /** Redirects the pending watches of a removed replica. */
   onClosed(replica: Replica): void {
-    const tracked = this.#histories.get(replica)
-    if (tracked === undefined) return
-    tracked.state.listener = undefined
-    this.#bytes -= tracked.countedBytes
-    this.#histories.delete(replica)
+    this.#forget(replica)
     this.#completeAll(replica.group)
   }
 
-  /**
-   * Called after entries or a snapshot are applied, with all replicas that they have advanced. All
-   * are matched before any is shrunk, because one history makes room by evicting from the others.
-   */
+  #forget(replica: Replica): void {
+    const tracked = this.#histories.get(replica)
+    if (tracked === undefined) return
+    tracked.state.listener = undefined
+    this.#memory.remove(tracked.history)
+    this.#histories.delete(replica)
+  }
+
+  /** Called after entries or a snapshot are applied, with all replicas that they have advanced. */
   onApplied(replicas: ReadonlySet<Replica>): void {
     const replaced: GroupId[] = []
     for (const replica of replicas) if (this.#followSnapshot(replica)) replaced.push(replica.group)
@@ -205,7 +199,7 @@ export class Watches {
     for (const waiting of this.#probes) {
       if (this.#isSatisfiedProbe(waiting.request)) this.#complete(waiting)
     }
-    for (const replica of replicas) this.#shrink(replica)
+    this.#memory.evict()
   }
 
   /** Begins a new history and returns true if a snapshot has replaced the replica's state. */
@@ -213,7 +207,6 @@ export class Watches {
     const tracked = this.#histories.get(replica)
     if (tracked === undefined || tracked.state === replica.state) return false
     probe('replication: a snapshot resets a watch history')
-    tracked.state.listener = undefined
     this.onOpened(replica)
     return true
   }
@@ -322,6 +315,7 @@ export class Watches {
     return true
   }
 
+  /** Compares the new changes with the waiting polls. Only then may they be evicted. */
   #match(replica: Replica): void {
     const tracked = this.#historyOf(replica)
     if (tracked === undefined) return
@@ -332,6 +326,7 @@ export class Watches {
     tracked.matchedUpTo = replica.position
     tracked.term = tracked.state.applied.term
     tracked.configurationIndex = tracked.state.configurationIndex
+    this.#memory.release(tracked.history, tracked.matchedUpTo)
   }
 
   /**
@@ -366,8 +361,8 @@ export class Watches {
    */
   #refreshIfDue({ position }: Replica, tracked: ReplicaHistory): void {
     const { historyChangesMax, historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
-    const { history, state, countedBytes, term, configurationIndex } = tracked
-    const bytes = history.bytes - countedBytes
+    const { history, state, term, configurationIndex } = tracked
+    const bytes = this.#memory.addedBytes(history)
     const commands = position - tracked.matchedUpTo
     tracked.turnover += Math.max(bytes / historyBytesMax, commands / historyChangesMax)
     this.#turnover += bytes / nodeHistoryBytesMax
@@ -418,6 +413,7 @@ export class Watches {
   /**
    * Returns one page per group in request order, stopping early at the limit on bytes or scanned
    * changes. If `skipTo` is given, the pages start at those positions instead of the request's.
+   * Each group then gets a page, because its history may no longer reach back to the request's.
    */
   #pages(
     { span, bytesMax, positions }: WatchQuery,
@@ -426,7 +422,7 @@ export class Watches {
     const budget = { bytes: Math.min(bytesMax, PAGE_BYTES_MAX), changes: SCANNED_CHANGES_MAX }
     const pages: WatchPage[] = []
     for (const { group, after } of positions) {
-      if (bytesMax > 0 && isSpent(budget)) break
+      if (bytesMax > 0 && isSpent(budget) && skipTo === undefined) break
       pages.push(this.#page({ group, after: skipTo?.[pages.length] ?? after }, span, budget))
     }
     const scanned = SCANNED_CHANGES_MAX - budget.changes
@@ -468,33 +464,6 @@ export class Watches {
     const { status } = raft
     // A group's only voter is never stale once it has committed an entry in its term.
     return !(status.committedInTerm && raft.isQuorum(() => false))
-  }
-
-  #shrink(replica: Replica): void {
-    const tracked = this.#histories.get(replica)
-    if (tracked === undefined) return
-    const { historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
-    this.#evict(tracked, historyBytesMax)
-    if (this.#bytes <= nodeHistoryBytesMax) return
-    // Evict more than necessary, so that this runs rarely.
-    const targetBytes = nodeHistoryBytesMax * (1 - EVICTED_RATIO)
-    for (let before = 0; this.#bytes > targetBytes && before !== this.#bytes; ) {
-      before = this.#bytes
-      // This may free nothing, because each history always keeps the changes of its last command.
-      for (const one of [...this.#histories.values()].sort(
-        (a, b) => b.countedBytes - a.countedBytes
-      )) {
-        if (this.#bytes > targetBytes)
-          this.#evict(one, Math.floor(one.countedBytes * (1 - EVICTED_RATIO)))
-      }
-    }
-  }
-
-  #evict(tracked: ReplicaHistory, bytesMax: number): void {
-    const { history } = tracked
-    history.shrink(this.#options.limits.historyChangesMax, bytesMax)
-    this.#bytes += history.bytes - tracked.countedBytes
-    tracked.countedBytes = history.bytes
   }
 }
 

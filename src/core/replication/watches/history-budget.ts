@@ -1,0 +1,121 @@
+import type { History } from './watch-history.ts'
+
+/** A generation is the changes that have filled this fraction of the node's limit. */
+const GENERATION_SHARE = 1 / 64
+/** The histories divide this fraction of the node's limit, and keep that whatever its age. */
+const RESERVED_SHARE = 1 / 4
+/** The ages of restored changes are unknown. They are spread over this many generations. */
+const RESTORED_GENERATIONS = 16
+
+export interface HistoryLimits {
+  /** `historyChangesMax` and `historyBytesMax` apply per group. */
+  readonly historyChangesMax: number
+  readonly historyBytesMax: number
+  readonly nodeHistoryBytesMax: number
+}
+
+/** The last position that a history has got in a generation. */
+interface Mark {
+  readonly generation: number
+  position: number
+}
+
+interface Account {
+  /** The size of the history as last counted. */
+  bytes: number
+  /** Oldest first. */
+  readonly marks: Mark[]
+}
+
+/**
+ * Keeps the watch histories of a node within their limits. The oldest changes of all partitions
+ * leave first, so a watch that keeps up loses nothing to the writes of other partitions.
+ */
+export class HistoryBudget {
+  readonly #limits: HistoryLimits
+  readonly #accounts = new Map<History, Account>()
+  #bytes = 0
+  #generation = 0
+  #generationBytes = 0
+
+  constructor(limits: HistoryLimits) {
+    this.#limits = limits
+  }
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  add(history: History): void {
+    this.#accounts.set(history, { bytes: 0, marks: [] })
+  }
+
+  remove(history: History): void {
+    this.#bytes -= this.#accountOf(history).bytes
+    this.#accounts.delete(history)
+  }
+
+  /** The bytes that the history has got since its last `release`. */
+  addedBytes(history: History): number {
+    return history.bytes - this.#accountOf(history).bytes
+  }
+
+  /** Lets `evict` take the changes up to `position`, and applies the limits of one group. */
+  release(history: History, position: number): void {
+    const { marks } = this.#accountOf(history)
+    const last = marks.at(-1)
+    const added = this.addedBytes(history)
+    if (last?.generation === this.#generation) last.position = position
+    else if (history.latest > (last?.position ?? 0))
+      marks.push({ generation: this.#generation, position })
+    this.#generationBytes += added
+    this.#shrink(history)
+  }
+
+  /** Like `release`, for the changes up to `position` that were prepended. */
+  releaseRestored(history: History, position: number): void {
+    const step = (position - history.compactedUpTo) / RESTORED_GENERATIONS
+    const { marks } = this.#accountOf(history)
+    for (let age = 0; age < RESTORED_GENERATIONS; age++)
+      marks.unshift({ generation: -1 - age, position: Math.floor(position - age * step) })
+    this.#shrink(history)
+  }
+
+  /** Applies the node's limit. Call it after releasing all changes of a batch of entries. */
+  evict(): void {
+    const { nodeHistoryBytesMax } = this.#limits
+    if (this.#generationBytes >= GENERATION_SHARE * nodeHistoryBytesMax) {
+      this.#generation++
+      this.#generationBytes = 0
+    }
+    const reserved = (RESERVED_SHARE * nodeHistoryBytesMax) / this.#accounts.size
+    while (this.#bytes > nodeHistoryBytesMax) {
+      const candidates = [...this.#accounts].flatMap(([history, { bytes, marks }]) =>
+        bytes > reserved && marks[0] !== undefined ? [{ history, ...marks[0] }] : []
+      )
+      if (candidates.length === 0) return
+      const oldest = Math.min(...candidates.map(({ generation }) => generation))
+      for (const { history, generation, position } of candidates) {
+        if (generation !== oldest) continue
+        history.evictUpTo(position, reserved)
+        this.#count(history)
+      }
+    }
+  }
+
+  #shrink(history: History): void {
+    history.shrink(this.#limits.historyChangesMax, this.#limits.historyBytesMax)
+    this.#count(history)
+  }
+
+  #count(history: History): void {
+    const account = this.#accountOf(history)
+    this.#bytes += history.bytes - account.bytes
+    account.bytes = history.bytes
+    while ((account.marks[0]?.position ?? Infinity) < history.oldest) account.marks.shift()
+  }
+
+  #accountOf(history: History): Account {
+    return this.#accounts.get(history) as Account
+  }
+}

@@ -1,0 +1,63 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { HistoryBudget } from '../../../../../src/core/replication/watches/history-budget.ts'
+import { History } from '../../../../../src/core/replication/watches/watch-history.ts'
+
+const NODE_BYTES = 100_000
+const LIMITS = { historyChangesMax: 1e6, historyBytesMax: 1e6, nodeHistoryBytesMax: NODE_BYTES }
+
+function changeAt(position: number, bytes: number) {
+  const record = new Uint8Array(bytes)
+  return { position, revision: position, rowKey: Uint8Array.of(1), record, expired: false }
+}
+
+function start(count: number, position = 0) {
+  const budget = new HistoryBudget(LIMITS)
+  const histories = Array.from({ length: count }, () => new History(position))
+  for (const history of histories) budget.add(history)
+  let last = position
+  const write = (index: number, bytes: number) => {
+    const history = histories[index] as History
+    history.add(changeAt(++last, bytes))
+    const written = { history, position: last, bytes: budget.addedBytes(history) }
+    budget.release(history, last)
+    budget.evict()
+    return written
+  }
+  return { budget, histories, write }
+}
+
+test('the limit holds, and the latest changes that fill half of it are all kept', () => {
+  const writes = fc.array(fc.tuple(fc.nat(7), fc.nat(15_000)), { minLength: 40, maxLength: 80 })
+  fc.assert(
+    fc.property(writes, (drawn) => {
+      const { budget, histories, write } = start(8)
+      const written = drawn.map(([index, bytes]) => write(index, bytes))
+      expect(budget.bytes).toBe(histories.reduce((sum, { bytes }) => sum + bytes, 0))
+      expect(budget.bytes).toBeLessThanOrEqual(NODE_BYTES)
+      let age = 0
+      for (const { history, position, bytes } of written.toReversed()) {
+        age += bytes
+        if (age <= NODE_BYTES / 2) expect(history.compactedUpTo).toBeLessThan(position)
+      }
+    })
+  )
+})
+
+test('a quiet partition keeps its few old changes, but not a large one', () => {
+  const { histories, write } = start(3)
+  for (let i = 0; i < 5; i++) write(0, 10)
+  write(1, 30_000)
+  for (let i = 0; i < 500; i++) write(2, 1_000)
+  expect(histories.slice(0, 2).map(({ count }) => count)).toEqual([5, 0])
+})
+
+test('restored changes leave little by little', () => {
+  const { budget, histories, write } = start(2, 75)
+  const restored = histories[0] as History
+  const changes = Array.from({ length: 75 }, (_, i) => changeAt(i + 1, 1_000))
+  restored.prepend({ after: 0, upTo: 75, changes })
+  budget.releaseRestored(restored, 75)
+  write(1, 5_000)
+  expect(restored.count).toBe(71)
+})
