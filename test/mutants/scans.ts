@@ -174,7 +174,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     id: 'M1953',
     detectedBy: 'test/unit/core/storage/level/tombstone-runs.test.ts',
-    description: 'an unreadable row counts as part of a run of tombstones',
+    description: 'a skipped row counts as part of a run of tombstones',
     edits: [
       {
         file: 'src/core/storage/level/run-finder.ts',
@@ -192,6 +192,18 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
         file: 'src/core/storage/cache/range-read.ts',
         from: 'end(lastChanged)',
         to: 'end(undefined)'
+      }
+    ]
+  },
+  {
+    id: 'M1955',
+    detectedBy: 'test/unit/core/storage/level/pages.test.ts',
+    description: 'a full page omits the rows of an unreadable table',
+    edits: [
+      {
+        file: 'src/core/storage/level/pages.ts',
+        from: 'await checkStatus(iterator, signal)',
+        to: ''
       }
     ]
   }

@@ -1,13 +1,12 @@
 import { setImmediate as nextTurn, setTimeout as wait } from 'node:timers/promises'
 import { ClassicLevel } from 'classic-level'
 import { assert } from '../../../base/platform/assert.ts'
-import { type KeyRange, PAGE_BYTES, type StateWrite } from '../../../base/platform/state-store.ts'
+import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
 import { toDiskFault } from './faults.ts'
-import { type Entry, readPage, toUint8Array } from './pages.ts'
+import { type Entry, type Level, readPage, toUint8Array } from './pages.ts'
 import type { LevelReader } from './run-finder.ts'
 import { RUN_LIMITS, type RunLimits, TombstoneRuns } from './tombstone-runs.ts'
 
-type Level = ClassicLevel<Uint8Array, Uint8Array>
 export type ReadPage = (range: KeyRange, limit: number) => Promise<Entry[]>
 
 /** Adding a write to a batch takes about 1 µs; large batches yield to the event loop. */
@@ -64,7 +63,7 @@ export class Database {
     this.#sync = options.sync
     const reader: LevelReader = {
       get: (key) => this.get(key),
-      page: (range, limit) => this.#iterate(range, limit).catch(failRead),
+      page: (range, limit) => readPage(level, range, limit).catch(failRead),
       estimateBytes: (range) => this.estimateBytes(range).catch(failRead)
     }
     this.#runs = new TombstoneRuns(reader, {
@@ -149,12 +148,6 @@ export class Database {
   }
 
   readonly #readPage: ReadPage = (range, limit) => this.#runs.page(range, limit)
-
-  async #iterate(range: KeyRange, limit: number): Promise<Entry[]> {
-    const { gte, lt, reverse = false } = range
-    const iterator = this.#level.iterator({ gte, lt, reverse, highWaterMarkBytes: PAGE_BYTES })
-    return await readPage(iterator, limit, range)
-  }
 
   async #readsEnded(): Promise<void> {
     await new Promise<void>((resolve) => {

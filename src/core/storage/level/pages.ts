@@ -1,7 +1,9 @@
-import type { Iterator } from 'classic-level'
+import type { ClassicLevel, Iterator } from 'classic-level'
+import { errorCode } from '../../../base/platform/errors.ts'
 import { type KeyRange, PAGE_BYTES } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 
+export type Level = ClassicLevel<Uint8Array, Uint8Array>
 type LevelIterator = Iterator<unknown, Uint8Array, Uint8Array>
 export type Entry = readonly [key: Uint8Array, value: Uint8Array]
 
@@ -12,9 +14,9 @@ const TURNS_PER_PAGE_MAX = 8
 const PROBE_ROWS = 2
 const READ_AHEAD_ROWS = 16
 /**
- * After reading a page above this size, the iterator rereads one row to shrink its native copy of
- * the last read. Even a closed iterator keeps that copy until a full garbage collection, and native
- * memory does not trigger one.
+ * After a page above this size, the iterator is made to free its native copy of the last read. Even
+ * a closed iterator keeps that copy until a full garbage collection, and native memory does not
+ * trigger one.
  */
 const RETAINED_BYTES_MAX = 16 * 1024
 
@@ -23,25 +25,39 @@ export function toUint8Array(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
-/** Reads a page as `StateView.page` defines it, and closes the iterator. */
-export async function readPage(
-  iterator: LevelIterator,
-  limit: number,
-  { skip, lt }: KeyRange
-): Promise<Entry[]> {
+/** Reads a page as `StateView.page` defines it, with one iterator. */
+export async function readPage(level: Level, range: KeyRange, limit: number): Promise<Entry[]> {
+  const { gte, lt, reverse = false, skip } = range
+  const { signal } = new AbortController()
+  const iterator = level.iterator({ gte, lt, reverse, signal, highWaterMarkBytes: PAGE_BYTES })
   try {
     const entries: Entry[] = []
     const bytes = await (skip === undefined
       ? readRows(iterator, limit, entries)
       : readSkipping(iterator, limit, entries, { skip, lt }))
     const last = entries.at(-1)
-    if (last !== undefined && bytes > RETAINED_BYTES_MAX) {
-      iterator.seek(last[0])
-      await iterator.nextv(1)
-    }
+    if (last === undefined) return entries
+    // After a seek, even an iterator that had ended performs the next read, which frees the copy.
+    if (bytes > RETAINED_BYTES_MAX) iterator.seek(last[0])
+    await checkStatus(iterator, signal)
     return entries
   } finally {
     await iterator.close()
+  }
+}
+
+/**
+ * Ends the iterator, and throws if it has passed over a table or block that it could not read. Its
+ * rows may then be incomplete or outdated. classic-level checks LevelDB's status only in a read
+ * that reaches the end of the range or is aborted.
+ */
+async function checkStatus(iterator: LevelIterator, signal: AbortSignal): Promise<void> {
+  // The event aborts the native iterator. With `signal.aborted` set, `nextv` would not call it.
+  signal.dispatchEvent(new Event('abort'))
+  try {
+    await iterator.nextv(1)
+  } catch (error) {
+    if (errorCode(error) !== 'LEVEL_ABORTED') throw error
   }
 }
 

@@ -1,4 +1,3 @@
-import { DiskFault } from '../../../base/platform/disk.ts'
 import { isLastPage, type KeyRange } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
@@ -32,12 +31,7 @@ export const between = (low: Uint8Array, high: Uint8Array): KeyRange => ({
   lt: high
 })
 
-/**
- * Finds long runs of tombstones, and the rows that bound them. No batch may be written meanwhile.
- *
- * An iterator passes over a table that it cannot read, and reports that only at the end of its
- * range. So only a read that has reached its end proves that there are no other rows.
- */
+/** Finds long runs of tombstones, and the rows that bound them, while no batch is written. */
 export class RunFinder {
   readonly #level: LevelReader
   readonly #deletes: RecentDeletes
@@ -58,6 +52,8 @@ export class RunFinder {
       isLast || reverse ? this.#firstRow({ gte: lt, lt: STORE_END }) : []
     ])
     const found = await this.#search([...below, ...(reverse ? page.toReversed() : page), ...above])
+    if (range.skip === undefined) return found
+    // The rows that the page has skipped are not tombstones.
     const inside = await allEnded(found.map((bounds) => this.#level.page(between(...bounds), 1)))
     return found.filter((_, i) => inside[i]?.length === 0)
   }
@@ -76,13 +72,8 @@ export class RunFinder {
     for (let rest = range, limit = 1; ; limit = Math.min(16 * limit, PAGE_ROWS_MAX)) {
       const page = await this.#level.page(rest, limit)
       const found = page.find(([key]) => !isExcluded?.(key))?.[0]
-      if (isLastPage(page, limit)) return found
+      if (found !== undefined || isLastPage(page, limit)) return found
       const [last] = page.at(-1) as Entry
-      const passed = range.reverse ? { ...rest, gte: keyAfter(last) } : { ...rest, lt: last }
-      if ((await this.#level.page(passed, limit)).length !== page.length - 1) {
-        throw new DiskFault('two reads of the state store have found different rows')
-      }
-      if (found !== undefined) return found
       rest = rangeAfter(rest, last)
     }
   }

@@ -17,7 +17,7 @@ interface Row {
  */
 export class CountingLevel implements LevelReader {
   steps = 0
-  /** Iterators pass over this key, and fail if they then reach the end of their range. */
+  /** A page fails if its iterator passes over this key. */
   unreadableKey: string | undefined
   readonly #rows: Row[] = []
 
@@ -42,7 +42,7 @@ export class CountingLevel implements LevelReader {
     return row?.text === keyText(key) ? row.value : undefined
   }
 
-  page({ gte, lt, reverse }: KeyRange, limit: number): Promise<Entry[]> {
+  page({ gte, lt, reverse, skip }: KeyRange, limit: number): Promise<Entry[]> {
     const [from, to] = [this.#seek(gte), this.#seek(lt)]
     let hasFailed = false
     const nextLive = (start: number, step: number): number => {
@@ -59,8 +59,10 @@ export class CountingLevel implements LevelReader {
     let at = reverse ? nextLive(nextLive(to, 1) - 1, -1) : nextLive(from, 1)
     for (; at >= from && at < to; at = nextLive(at + step, step)) {
       const { text, value } = this.#rows[at] as Row
-      if (entries.push([keyOfText(text), value as Uint8Array]) === limit)
-        return Promise.resolve(entries)
+      const entry: Entry = [keyOfText(text), value as Uint8Array]
+      if (entries.push(entry) === limit) break
+      const next = skip?.(...entry)
+      if (next !== undefined) at = this.#seek(next) - 1
     }
     if (hasFailed) return Promise.reject(new DiskFault('a table is unreadable'))
     return Promise.resolve(entries)

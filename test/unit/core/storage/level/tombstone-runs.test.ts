@@ -119,6 +119,15 @@ test('the least recently read run is forgotten first', async () => {
   expect(await stepsOf(() => scan('b'))).toBeGreaterThan(300)
 })
 
+test('a row that a page skips is not taken for deleted', async () => {
+  await write(['ka', 'kb', 'kz'], keysOf('km', 0, DELETED))
+  restart()
+  const skip = (key: Uint8Array) => (keyText(key) === 'ka' ? utf8('kc') : undefined)
+  expect(await runs.page({ ...prefixRange(utf8('k')), skip }, 5)).toHaveLength(2)
+  await runs.endSearch()
+  expect(await scan('k')).toEqual(['ka', 'kb', 'kz'])
+})
+
 test('a row that a search cannot read is not taken for deleted', async () => {
   await write(['a', 'b', 'z'], keysOf('m', 0, DELETED))
   restart()
