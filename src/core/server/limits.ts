@@ -185,6 +185,7 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
   const factor = (memoryBytes - MEMORY_BYTES_FIXED) / (MEMORY_BYTES_AMPLE - MEMORY_BYTES_FIXED)
   const scale = (bytes: number): number => Math.floor(bytes * Math.max(factor, MEMORY_FACTOR_MIN))
   const { unflushedBytesMax, inputBytesMax, outputBytesMax, redisReplyBytesMax } = NODE_LIMITS
+  const { historyBytesMax, nodeHistoryBytesMax } = NODE_LIMITS
   return {
     ...NODE_LIMITS,
     unflushedBytesMax: scale(unflushedBytesMax),
@@ -192,6 +193,7 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
     outputBytesMax: scale(outputBytesMax),
     redisReplyBytesMax: scale(redisReplyBytesMax),
     writeBufferBytes: Math.max(WRITE_BUFFER_BYTES_MIN, scale(NODE_LIMITS.writeBufferBytes)),
+    nodeHistoryBytesMax: Math.max(historyBytesMax, scale(nodeHistoryBytesMax)),
     redisThreadsMax: Math.max(1, scale(NODE_LIMITS.redisThreadsMax))
   }
 }

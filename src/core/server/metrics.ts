@@ -258,7 +258,7 @@ const WATCH_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_watch_history_bytes',
-    'Size of the watch history of this node; the limit is 64 MiB.',
+    'Size of the watch history of this node; the limit is at most 64 MiB.',
     ({ server }) => server.host.watches.historySize.bytes
   )
 ]
