@@ -38,6 +38,8 @@ export interface ClusterOptions {
   readonly environment?: Readonly<Record<string, string>>
   /** The file URL of another build's `bin/keymesh.js`. */
   readonly program?: string
+  /** The URL of a module that each node imports before the program. */
+  readonly preload?: string
   readonly readyMsMax?: number
 }
 
@@ -204,7 +206,7 @@ export class ProcessCluster {
   }
 
   #spawn(i: number, extraArgs: readonly string[], program = this.#options.program): NodeProcess {
-    const { args = [], portsOf } = this.#options
+    const { args = [], portsOf, preload } = this.#options
     const { p2p = 0, http = 0, redis } = portsOf?.(i) ?? {}
     const data = this.directoryOf(i)
     const own = ['--data', data, '--listen', `/ip4/127.0.0.1/tcp/${p2p}`]
@@ -212,6 +214,10 @@ export class ProcessCluster {
     if (redis !== undefined) own.push('--redis', String(redis))
     const environment = { ...this.#options.environment }
     if (program !== undefined) environment.MEMBER_PROGRAM = program
+    if (preload !== undefined) {
+      const inherited = environment.NODE_OPTIONS ?? process.env.NODE_OPTIONS ?? ''
+      environment.NODE_OPTIONS = `${inherited} --import ${preload}`
+    }
     this.nodes[i] = this.#owner.add(new NodeProcess(own, `${data}.log`, { environment }))
     return this.#at(i)
   }

@@ -1,7 +1,8 @@
 import { pathToFileURL } from 'node:url'
 import { parseChoices, parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
-import { runInSandbox, Sandbox } from '../../cluster/sandbox.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { DEFAULT_LOADS, isTransaction, type Load } from '../load/job.ts'
+import { childSandbox } from '../rig/child-sandbox.ts'
 import { whole } from '../rig/figures.ts'
 import { count } from '../rig/flags.ts'
 import { buildAt, CURRENT_BUILD } from '../rig/keymesh.ts'
@@ -125,7 +126,7 @@ async function measureFirstCalls(
   api: Api,
   options: CompareOptions
 ): Promise<Sample[]> {
-  const sandbox = childStage(parent)
+  const sandbox = childSandbox(parent)
   const keys = Math.min(options.keys, NEW_KEYS_MAX)
   const cluster = await startBuild(sandbox, build, { ...options, keys })
   const target = await cluster.target(api)
@@ -151,7 +152,7 @@ async function measureWarm(
 ): Promise<Sample[]> {
   const targets: Target[] = []
   for (const build of builds) {
-    const cluster = await startBuild(childStage(sandbox), build, options)
+    const cluster = await startBuild(childSandbox(sandbox), build, options)
     await cluster.fill()
     for (const api of options.apis) targets.push(await cluster.target(api))
   }
@@ -165,11 +166,4 @@ async function measureWarm(
     }
   }
   return await measureRounds(paired, options.loads, options)
-}
-
-/** A stage with its own directory, which ends with its parent at the latest. */
-function childStage(parent: Sandbox): Sandbox {
-  const child = new Sandbox(parent.directory)
-  parent.add({ kill: () => child.disposeSync(), exited: () => child[Symbol.asyncDispose]() })
-  return child
 }

@@ -2,6 +2,7 @@ import type { ReadOptions } from 'keymesh'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { serve, settingsOf } from '../rig/generator.ts'
 import { clientModule, openClient } from '../rig/keymesh.ts'
+import { putBoth, swap } from './client-transactions.ts'
 import { runClosedLoop, Timed } from './closed-loop.ts'
 import {
   filled,
@@ -15,7 +16,7 @@ import {
   type Settings,
   type TransactionLoad
 } from './job.ts'
-import { type Pair, randomPairs } from './pairs.ts'
+import { randomPairs } from './pairs.ts'
 
 await loadHash()
 
@@ -76,23 +77,5 @@ function callOf({ load, keys: pairKeys = keys.length }: Job): () => Promise<unkn
 
 function transactionOf(load: TransactionLoad, pairKeys: number): () => Promise<unknown> {
   const pair = randomPairs(load, { ...settings, keys: pairKeys }, 1)
-  if (load === 'rmw') return () => swap(pair())
-  return () => {
-    const [first, second] = pair()
-    return kv.batch([
-      { put: first, value },
-      { put: second, value }
-    ])
-  }
-}
-
-/** Swaps the values of two keys. Returns undefined if one is missing. */
-async function swap(keys: Pair): Promise<unknown> {
-  return await kv.transaction(async (tx) => {
-    const [first, second] = await tx.getMany(keys)
-    if (first === undefined || second === undefined) return undefined
-    tx.put(keys[0], second)
-    tx.put(keys[1], first)
-    return true
-  })
+  return load === 'rmw' ? () => swap(kv, pair()) : () => putBoth(kv, pair(), value)
 }

@@ -17,15 +17,15 @@ export class Timed {
  */
 export async function runClosedLoop(
   job: Job,
-  call: () => Promise<unknown>,
+  call: (caller: number) => Promise<unknown>,
   codeOf: (error: unknown) => string
 ): Promise<Outcome> {
   const window = new Window()
-  const loop = async (): Promise<void> => {
+  const loop = async (caller: number): Promise<void> => {
     while (!window.isOver) {
       const began = performance.now()
       try {
-        const result = await call()
+        const result = await call(caller)
         if (result === undefined) window.failed('missing', 'a key that was written is missing')
         else window.succeeded(result instanceof Timed ? result.ms : performance.now() - began)
       } catch (error) {
@@ -37,7 +37,7 @@ export async function runClosedLoop(
   }
   const [outcome] = await Promise.all([
     window.measure(job),
-    ...Array.from({ length: job.inFlight }, loop)
+    ...Array.from({ length: job.inFlight }, (_, caller) => loop(caller))
   ])
   return outcome
 }

@@ -3,9 +3,10 @@ import { base64 } from '../rig/etcd.ts'
 import { type HttpCall, httpCall } from './http-calls.ts'
 import type { Settings } from './job.ts'
 import type { Pair } from './pairs.ts'
+import type { Window } from './window.ts'
 
 /** The result of one transaction over HTTP. */
-export interface Committed {
+interface Committed {
   /** '' if it is committed, else a status. */
   readonly code: string
   /** The body of the last response. */
@@ -28,8 +29,23 @@ export function twoPuts(api: Settings['api'], pair: Pair, value: Uint8Array): Ht
   return keyMeshTransaction([], pair, [text, text])
 }
 
+/** Swaps one pair after another until `window` is over. */
+export async function swapLoop(
+  connection: HttpConnection,
+  api: Settings['api'],
+  pair: () => Pair,
+  window: Window
+): Promise<void> {
+  while (!window.isOver) {
+    const began = performance.now()
+    const { code, body } = await swap(connection, api, pair())
+    if (code === '') window.succeeded(performance.now() - began)
+    else window.failed(code, body)
+  }
+}
+
 /** Reads both keys and swaps their values if neither has changed. Retries on a conflict. */
-export async function swap(
+async function swap(
   connection: HttpConnection,
   api: Settings['api'],
   pair: Pair

@@ -46,7 +46,7 @@ export function readNumberFlags<Name extends string>(
   return parseCommandLine(parse, help) ?? process.exit(0)
 }
 
-function parseNumber(name: string, flag: NumberFlag, text: string | undefined): number {
+export function parseNumber(name: string, flag: NumberFlag, text: string | undefined): number {
   if (text === undefined) return flag.default
   const isSeconds = name.endsWith('seconds')
   const { min = isSeconds ? 0.1 : 1 } = flag

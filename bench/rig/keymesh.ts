@@ -27,7 +27,7 @@ export function startKeyMesh(
   sandbox: Sandbox,
   nodes: number,
   partitions: number,
-  other: Pick<ClusterOptions, 'program' | 'name'> = {}
+  other: Pick<ClusterOptions, 'program' | 'name' | 'preload'> = {}
 ): Promise<ProcessCluster> {
   const options = {
     nodes,

@@ -1,0 +1,21 @@
+import type { KeyMesh } from 'keymesh'
+import type { Pair } from './pairs.ts'
+
+/** Writes `value` to both keys atomically. */
+export function putBoth(kv: KeyMesh<Uint8Array>, keys: Pair, value: Uint8Array): Promise<unknown> {
+  return kv.batch([
+    { put: keys[0], value },
+    { put: keys[1], value }
+  ])
+}
+
+/** Swaps the values of two keys. Returns undefined if one is missing. */
+export async function swap(kv: KeyMesh<Uint8Array>, keys: Pair): Promise<unknown> {
+  return await kv.transaction(async (tx) => {
+    const [first, second] = await tx.getMany(keys)
+    if (first === undefined || second === undefined) return undefined
+    tx.put(keys[0], second)
+    tx.put(keys[1], first)
+    return true
+  })
+}
