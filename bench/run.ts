@@ -48,6 +48,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   idle: { about: 'CPU time and memory of idle nodes' },
   fairness: { about: 'how much large jobs delay another client' },
   elastic: { about: 'adding and removing nodes under load' },
+  growth: { about: 'throughput of 3 to 9 nodes on emulated machines, or of a running cluster' },
   processes: { about: 'one process per machine against several', program: 'scale/processes.ts' },
   scale: { about: 'traffic and recovery in large simulated clusters', usesSources: true },
   micro: { about: 'each component of the write path', usesSources: true },

@@ -1,0 +1,129 @@
+import { availableParallelism, cpus } from 'node:os'
+import { HTTP_WARM_SHARE } from '../compare/cluster.ts'
+import { orderOf } from '../compare/measure.ts'
+import type { Failed, Outcome } from '../load/job.ts'
+import { sum } from '../load/results.ts'
+import { whole } from '../rig/figures.ts'
+import { type ClusterState, readClusterState } from './cluster-state.ts'
+import { IN_FLIGHT, type Options } from './options.ts'
+import type { GrowthJob, Subject } from './subject.ts'
+
+type Workload = Pick<GrowthJob, 'api' | 'load'>
+
+/** One measurement. Its transaction counts include the ramp. */
+export interface Sample extends Workload, ClusterState {
+  readonly kind: Subject['kind']
+  readonly nodes: number
+  readonly callers: number
+  readonly calls: number
+  /** In emulated time, if the cluster is emulated. */
+  readonly perSecond: number
+  readonly failed: readonly Failed[]
+  /** CPU time per call of all nodes; NaN for an external cluster. */
+  readonly nodesMicros: number
+  /** The share of this machine's cores that was in use, by any process. */
+  readonly machineBusy: number
+  /** The share of one core that the generator used. */
+  readonly generatorBusy: number
+}
+
+/** Fast enough to keep the cores busy, and lets the compiler see the code of the emulation. */
+const WARM_SLOWDOWN = 2
+const WARM_SECONDS_MAX = 3_600
+/** The length of the ramp, relative to the measurement. */
+const RAMP_SHARE = 1 / 3
+
+/** Warms up by calls per node, because each node's JIT compiler needs the same number of them. */
+export async function warmUp(subject: Subject, options: Options): Promise<void> {
+  const nodes = subject.endpoints.urls.length
+  const inFlight = nodes * Math.min(options.inFlight, IN_FLIGHT)
+  await subject.emulation?.resume(WARM_SLOWDOWN)
+  for (const { api, load } of workloadsOf(options)) {
+    const apiShare = api === options.apis[0] ? 1 : HTTP_WARM_SHARE
+    const calls = Math.ceil((nodes * options.warmCalls * apiShare) / (load === 'txn' ? 1 : 3))
+    const job = { api, load, inFlight, calls, rampMs: 0, seconds: WARM_SECONDS_MAX }
+    await runJob(subject, job, 'warm-up')
+  }
+  await subject.emulation?.pause()
+}
+
+/** Measures every load on one cluster after another, `options.rounds` times. */
+export async function measureRounds(
+  subjects: readonly Subject[],
+  options: Options
+): Promise<Sample[]> {
+  const samples: Sample[] = []
+  for (let round = 0; round < options.rounds; round++) {
+    const phase = `round ${round + 1} of ${options.rounds}`
+    for (const subject of orderOf(subjects, round)) {
+      await subject.emulation?.resume(options.slowdown)
+      for (const workload of workloadsOf(options)) {
+        samples.push(await measure(subject, workload, options, phase))
+      }
+      await subject.emulation?.pause()
+    }
+  }
+  return samples
+}
+
+function workloadsOf({ apis, loads }: Options): Workload[] {
+  return apis.flatMap((api) => loads.map((load) => ({ api, load })))
+}
+
+async function measure(
+  subject: Subject,
+  workload: Workload,
+  options: Options,
+  phase: string
+): Promise<Sample> {
+  const { kind, endpoints } = subject
+  const nodes = endpoints.urls.length
+  const callers = nodes * options.inFlight
+  const slowdown = kind === 'emulated' ? options.slowdown : 1
+  // The emulation slows the timer that ends a `Window`, but not that of its ramp.
+  const length = {
+    rampMs: 1_000 * options.seconds * RAMP_SHARE,
+    seconds: options.seconds / slowdown
+  }
+  const before = await readClusterState(endpoints)
+  const busySinceStart = watchCores()
+  const outcome = await runJob(subject, { ...workload, ...length, inFlight: callers }, phase)
+  const busy = busySinceStart()
+  const after = await readClusterState(endpoints)
+  const { operations: calls, seconds, ownMicros, failed } = outcome
+  const realMicros = seconds * slowdown * 1e6
+  const nodesMicros = sum(outcome.cpuMicros.map((micros) => micros ?? Number.NaN))
+  return {
+    ...{ ...workload, ...after, kind, nodes, callers, calls, failed },
+    perSecond: calls / seconds,
+    started: after.started - before.started,
+    recovered: after.recovered - before.recovered,
+    aborted: after.aborted - before.aborted,
+    nodesMicros: kind === 'external' ? Number.NaN : nodesMicros / calls,
+    // A container may be limited to fewer cores than the machine has.
+    machineBusy: Math.max(busy, (nodesMicros + ownMicros) / realMicros / availableParallelism()),
+    generatorBusy: ownMicros / realMicros
+  }
+}
+
+/** Reports progress on stderr. */
+async function runJob(
+  { kind, endpoints, generator, pids }: Subject,
+  job: Omit<GrowthJob, 'pids' | 'firstNode'>,
+  phase: string
+): Promise<Outcome> {
+  const outcome = await generator.run({ ...job, pids, firstNode: 0 })
+  const { operations, seconds, failed } = outcome
+  const figures = [`${whole(operations)} calls`, `${whole(operations / seconds)}/s`]
+  figures.push(...failed.map(({ count, code }) => `${whole(count)} failed (${code})`))
+  const name = `${endpoints.urls.length} ${kind}, ${job.api}, ${job.load}`
+  console.error(`${phase}: ${name}: ${figures.join(', ')}`)
+  return outcome
+}
+
+/** Returns a function that gives the share of all cores that has been in use since this call. */
+function watchCores(): () => number {
+  const busyMs = (): number => sum(cpus().map(({ times }) => times.user + times.nice + times.sys))
+  const [before, began] = [busyMs(), performance.now()]
+  return () => (busyMs() - before) / (performance.now() - began) / cpus().length
+}

@@ -1,0 +1,71 @@
+import process from 'node:process'
+import { pathToFileURL } from 'node:url'
+import { parseCommandLine, UserError } from '../../cluster/arguments.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
+import { buildCommit } from '../compare/build.ts'
+import { whole } from '../rig/figures.ts'
+import { buildAt, CURRENT_BUILD } from '../rig/keymesh.ts'
+import { commitOf, type Machine, machineLine, machineOf } from '../rig/machine.ts'
+import { writeResults } from '../rig/report.ts'
+import { openExternal } from './external-cluster.ts'
+import { type Setup, startEmulated, startPinned } from './local-cluster.ts'
+import { measureRounds, warmUp } from './measure.ts'
+import { HELP, type Options, parseOptions } from './options.ts'
+import { growthTable, warningsOf } from './report.ts'
+import type { Subject } from './subject.ts'
+
+// `npm run bench -- growth`: does a cluster get faster with more nodes?
+
+/** The disk sync of an emulated machine. */
+const SYNC_MS = 0.25
+
+const options = parseCommandLine(parseOptions, HELP)
+if (options !== undefined) await runInSandbox((sandbox) => run(sandbox, options), options.directory)
+
+async function run(sandbox: Sandbox, options: Options): Promise<number> {
+  const { json, directory: _, commit: other, ...settings } = options
+  const commit = other ?? commitOf()
+  const build =
+    other === undefined ? CURRENT_BUILD : buildAt(pathToFileURL(`${buildCommit(other)}/`))
+  const machine = await machineOf(sandbox.directory)
+  const subjects: Subject[] = []
+  for await (const subject of startSubjects({ sandbox, build, options }, machine)) {
+    await warmUp(subject, options)
+    subjects.push(subject)
+  }
+  const samples = await measureRounds(subjects, options)
+  const warnings = warningsOf(samples)
+  console.log(`${growthTable(samples)}\n\n${conditions(options)}`)
+  console.log(`Commit ${commit} on ${machineLine(machine)}.`)
+  for (const warning of warnings) console.log(`warning: ${warning}`)
+  if (json !== undefined) {
+    const at = new Date().toISOString()
+    writeResults(json, { format: 1, at, commit, machine, settings, samples, warnings })
+  }
+  return samples.some(({ failed }) => failed.length > 0) ? 1 : 0
+}
+
+/** Starts one cluster at a time. The others are compared with the first. */
+async function* startSubjects(setup: Setup, machine: Machine): AsyncGenerator<Subject> {
+  const { mode } = setup.options
+  if (mode.type === 'external') {
+    yield await openExternal(setup, mode.endpoints)
+  } else if (process.platform !== 'linux' || typeof process.threadCpuUsage !== 'function') {
+    throw new UserError('emulated machines need Linux and Node.js 22.19 or newer')
+  } else if (mode.type === 'check') {
+    yield await startPinned(setup, mode.nodes)
+    yield await startEmulated(setup, mode.nodes, machine.fdatasyncMs.p50)
+  } else {
+    for (const nodes of mode.sizes) yield await startEmulated(setup, nodes, SYNC_MS)
+  }
+}
+
+function conditions({ mode, rounds, seconds, inFlight, keys, slowdown }: Options): string {
+  return [
+    mode.type === 'external'
+      ? 'The commit and the machine below are those of the load generator.'
+      : `Emulated machines run ${slowdown} times slower, and their rates are in emulated time.`,
+    `Median (min-max) of ${rounds} × ${seconds} s. Multiples of the first cluster, round by round.`,
+    `Per node: ${whole(inFlight)} calls in flight and ${whole(keys)} keys. No calls conflict.`
+  ].join('\n')
+}

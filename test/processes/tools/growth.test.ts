@@ -1,0 +1,119 @@
+import { describe, expect, test } from 'vitest'
+import { metricTotal } from '../../../bench/growth/cluster-state.ts'
+import { ScaledClock } from '../../../bench/growth/emulation/scaled-clock.ts'
+import { Throttle } from '../../../bench/growth/emulation/throttle.ts'
+import { allowedCores } from '../../../bench/growth/local-cluster.ts'
+import type { Sample } from '../../../bench/growth/measure.ts'
+import { parseOptions } from '../../../bench/growth/options.ts'
+import { growthTable, warningsOf } from '../../../bench/growth/report.ts'
+import { cycle, LOADS, pairsByCaller } from '../../../bench/growth/workload.ts'
+
+test('a scaled clock slows down, stops and resumes without a jump', () => {
+  const clock = new ScaledClock()
+  clock.setRate(0.1, 100)
+  expect([clock.at(100), clock.at(200)]).toEqual([100, 110])
+  clock.setRate(0, 200)
+  expect(clock.at(5_000)).toBe(110)
+  clock.setRate(0.5, 5_000)
+  expect(clock.at(5_010)).toBe(115)
+})
+
+describe('a thread that is ten times slower', () => {
+  /** The real time that 100 turns take, if the thread always wakes up `lateMs` late. */
+  function elapsedMs({ cpuMs = 1, idleMs = 0, lateMs = 0 }): number {
+    const times = { now: 0, cpu: 0, idle: 0 }
+    const block = (ms: number): void => {
+      times.now += ms + lateMs
+    }
+    const throttle = new Throttle({ times: () => ({ ...times }), block }, 10)
+    for (let turn = 0; turn < 100; turn++) {
+      times.now += idleMs + cpuMs
+      times.cpu += cpuMs
+      times.idle += idleMs
+      throttle.wait()
+    }
+    return times.now
+  }
+
+  test('takes ten times its CPU time, also in very short turns', () => {
+    expect(elapsedMs({})).toBe(1_000)
+    expect(elapsedMs({ cpuMs: 0.01 })).toBeCloseTo(10, 0)
+  })
+
+  test('cannot use idle time for later work', () => {
+    expect(elapsedMs({ idleMs: 20 })).toBe(3_000)
+  })
+
+  test('makes up for short delays only', () => {
+    expect(elapsedMs({ lateMs: 2 })).toBe(1_002)
+    expect(elapsedMs({ lateMs: 15 })).toBe(2_005)
+  })
+})
+
+test.each(LOADS)('the callers of %s have separate keys under the prefix', (load) => {
+  const keys = pairsByCaller({ prefix: 'own/', keys: 100 }, load, 7).flat(2)
+  expect([keys.length, new Set(keys).size]).toEqual([98, 98])
+  const pattern = load === 'tagged' ? /^own\/\{\d+\}\/[ab]$/ : /^own\/\d+\/[ab]$/
+  for (const key of keys) expect(key).toMatch(pattern)
+})
+
+test('each caller cycles through its own items', () => {
+  expect([0, 1, 0, 0, 1].map(cycle([[...'ab'], [...'xy']])).join('')).toBe('axbay')
+})
+
+test('a metric is summed over its labels, and must exist', () => {
+  const text = '# TYPE a counter\na{x="1"} 2\na{x="2"} 3\na_b 7\n# TYPE c counter\n'
+  expect([metricTotal(text, 'a'), metricTotal(text, 'c')]).toEqual([5, 0])
+  expect(() => metricTotal(text, 'd')).toThrow('no metric d')
+})
+
+test('allowed cores are read from ranges', () => {
+  expect(allowedCores('Cpus_allowed:\t9c\nCpus_allowed_list:\t2-4,7\n')).toEqual([2, 3, 4, 7])
+})
+
+describe('the report', () => {
+  const THREE: Sample = {
+    ...({ kind: 'emulated', api: 'client', load: 'txn', nodes: 3, logs: 1, failed: [] } as const),
+    ...{ callers: 10, calls: 100, perSecond: 100, started: 100, recovered: 0, aborted: 0 },
+    ...{ residentBytes: [2 ** 20], nodesMicros: 50, machineBusy: 0.3, generatorBusy: 0.1 }
+  }
+
+  test('compares sizes round by round', () => {
+    const six = { ...THREE, nodes: 6, logs: 2 }
+    const samples = [
+      THREE,
+      { ...six, perSecond: 200, recovered: 4 },
+      { ...six, perSecond: 400, aborted: 1, residentBytes: [2 ** 20, 2 ** 22] },
+      { ...THREE, perSecond: 400 }
+    ]
+    expect(growthTable(samples).split('\n').slice(2)).toEqual([
+      '| txn, client | 3 emulated | 1 | 250 (100-400) | 1 | 0.00% | 0.00% | 50 | 1 |',
+      '| txn, client | 6 emulated | 2 | 300 (200-400) | 1.50 (1.00-2.00) | 2.00% | 0.50% | 50 | 4 |'
+    ])
+  })
+
+  test.each([
+    [{ machineBusy: 0.8 }, 'competed for the cores'],
+    [{ generatorBusy: 0.9 }, 'may have limited the rate'],
+    [{ calls: 20 }, 'raise --seconds'],
+    [{ failed: [{ code: '429', count: 2, example: '' }] }, '2 calls failed with 429']
+  ])('warns about %j', (change, text) => {
+    const warnings = warningsOf([THREE, { ...THREE, nodes: 6, ...change }])
+    expect(warnings).toEqual([expect.stringMatching(`${text}.*txn, client, 6 emulated`)])
+  })
+})
+
+test.each([
+  ['--nodes 3,3', 'repeats a size'],
+  ['--check --nodes 1,3', 'needs one size'],
+  ['--in-flight 2000', 'need at least 8000'],
+  ['--set logs', 'NAME=VALUE'],
+  ['--commit no-such-commit', 'no commit'],
+  ['--token-file token', 'needs --seeds'],
+  ['--seeds a:1', 'needs --urls'],
+  ['--seeds a:1 --urls a:2', 'http://HOST:PORT'],
+  ['--seeds a:1 --urls https://a:2', 'rmw cannot run over HTTPS'],
+  ['--seeds a:1 --urls http://a:2 --set logs=3', 'cannot be used with --seeds']
+])('the options %s are rejected', (args, message) => {
+  expect(() => parseOptions(args.split(' '))).toThrow(message)
+})
