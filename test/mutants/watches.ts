@@ -83,6 +83,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2001',
+    detectedBy: 'test/simulation/requests/full-history.test.ts',
     description: 'a watch skips a change that another partition of its entry has evicted',
     edits: [EVICT_BEFORE_MATCHING, IGNORE_GAP]
   },
