@@ -201,3 +201,13 @@ longTest('counts, a pending flush and expiring fields survive a split and a move
   // The settings are a key too.
   expect(cluster.runTo(30_000, () => storedKeys(cluster, others[0]) === 504)).toBe(true)
 })
+
+test('DBSIZE omits an expired key that follows many unflushed deletes', () => {
+  const [cluster, redis] = start('deleted expiries')
+  const forAll = (call: string) => ['eval', `for i = 1, 1100 do redis.call(${call}) end`, '0']
+  expect(redis.run(forAll(`'set', i, '', 'px', 20`))).toBeNull()
+  expect(redis.run(forAll(`'del', i`))).toBeNull()
+  redis.run(['set', 'brief', '', 'px', '20'])
+  cluster.run(21)
+  expect(redis.pipeline(['dbsize', 'exists brief'])).toEqual([0, 0])
+})

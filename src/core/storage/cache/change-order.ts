@@ -15,8 +15,6 @@ export interface FirstChanges {
 
 /** Up to this many new slots are inserted one by one, which is faster than sorting all. */
 const INSERTS_MAX = 128
-/** A page passes over this many unflushed deletes, or over as many as its limit. */
-const DELETES_PER_PAGE = 1_024
 
 /** One group's unflushed changes in key order. They are sorted only when a range is read. */
 export class ChangeOrder {
@@ -33,19 +31,18 @@ export class ChangeOrder {
     this.#unsorted = [...slots]
   }
 
-  /** A copy of the changes that the first page of `range` needs, of which `limit` may be puts. */
-  first({ gte, lt, reverse }: KeyRange, limit: number): FirstChanges {
+  /** A copy of the first changes in `range`, up to the first of the two limits. */
+  first({ gte, lt, reverse }: KeyRange, putsMax: number, deletesMax: number): FirstChanges {
     this.#sort()
     const [from, to] = [this.#countBelow(gte), this.#countBelow(lt)]
     const step = reverse ? -1 : 1
-    const deletesMax = Math.max(limit, DELETES_PER_PAGE)
     const changes: Change[] = []
     let puts = 0
     for (let at = reverse ? to - 1 : from; at >= from && at < to; at += step) {
       const slot = this.#sorted[at] as Slot
       const hasEffect = slot.value !== undefined || slot.mayBeStored
       if (!hasEffect || slot === this.#sorted[at - step]) continue
-      if (puts === limit || changes.length - puts === deletesMax) {
+      if (puts === putsMax || changes.length - puts === deletesMax) {
         return { changes, last: changes.at(-1)?.[0] }
       }
       changes.push([slot.key, slot.value])

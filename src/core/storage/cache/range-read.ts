@@ -37,6 +37,8 @@ export interface RangeOptions {
   readonly limit: number
   /** Remembers the keys of the page for `readCachedRange`, unless it has large values. */
   readonly cachesKeys?: boolean
+  /** The caller will not read the next page, so DELETES_PER_PAGE does not apply. */
+  readonly isOnlyPage?: boolean
   /** Ends the read early, soon after the sizes of the entries add up to more than `max`. */
   readonly size?: {
     readonly max: number
@@ -57,6 +59,8 @@ const PROJECTED_BYTES_MAX = 16 * PAGE_BYTES
 const FIRST_ROWS = 128
 /** The most rows that a range read fetches and verifies in one turn of the event loop. */
 const ROWS_PER_STEP_MAX = 1_024
+/** A page passes over this many unflushed deletes, or over as many as its limit. */
+const DELETES_PER_PAGE = 1_024
 
 /**
  * Reads the first page of `range` as it is at this call, including unflushed changes. The page may
@@ -100,7 +104,8 @@ function readStored(
   const { range, limit, project } = options
   const { reverse = false } = range
   const order = reverse ? descending : ascending
-  const { changes, last: lastChanged } = group.unflushed.first(range, limit)
+  const deletesMax = options.isOnlyPage ? Infinity : Math.max(limit, DELETES_PER_PAGE)
+  const { changes, last: lastChanged } = group.unflushed.first(range, limit, deletesMax)
   const budget = new ReadBudget(options, changes)
   const endFill = beginFill(group, options, changes)
   const stored = storedRange(group, rangeUpTo(range, lastChanged), changes)

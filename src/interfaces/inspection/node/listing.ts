@@ -190,7 +190,7 @@ export function countKeys(
 ): void {
   const [gte, lt] = rowsBelow(prefix)
   const range = { gte, lt, isHeadEnough: hasShortHeader }
-  const options = { range, limit: rowsMax, project: withoutValue }
+  const options = { range, limit: rowsMax, isOnlyPage: true, project: withoutValue }
   reader.read(replica, options, ({ entries, next }) => {
     const isLive = livenessIn(replica)
     const keys = entries.filter(([rowKey, stored]) => isLive(rowKey, decodeRecord(stored))).length

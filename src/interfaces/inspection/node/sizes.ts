@@ -81,7 +81,7 @@ function sampleRowBytes(
   const rowBytes = new Map<Replica, number>()
   const [gte, lt] = dataSpan({ start: new Uint8Array(0), end: undefined })
   const sample = (replica: Replica, finish: () => void): void =>
-    reader.read(replica, { range: { gte, lt }, limit: SAMPLE_ROWS }, (page) => {
+    reader.read(replica, { range: { gte, lt }, limit: SAMPLE_ROWS, isOnlyPage: true }, (page) => {
       const keys = Math.max(1, replica.state.keyCount)
       rowBytes.set(replica, extrapolate(page, keys) / keys)
       finish()

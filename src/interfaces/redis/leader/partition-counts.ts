@@ -24,7 +24,7 @@ export function answerCount(replica: Replica, responder: Responder): void {
     const counts = [...(replica.state.databases.counts?.values() ?? [])]
     if (counts.every(({ expiring }) => expiring === 0)) return respond([])
     const range = { gte: EXPIRY_SPAN.gte, lt: expiryKey(now + 1, new Uint8Array(0)) }
-    view.range({ range, limit: EXPIRED_KEYS_MAX }, (page) => {
+    view.range({ range, limit: EXPIRED_KEYS_MAX, isOnlyPage: true }, (page) => {
       if (page === undefined) responder.respond(replica.notLeader())
       else runUnlessDamaged(() => respond(page.entries.slice(0, EXPIRED_KEYS_MAX)))
     })
