@@ -97,6 +97,23 @@ test('the bill of materials lists exactly the packages in the bundles', () => {
   expect(listed.sort()).toEqual([...new Set(expected)].sort())
 })
 
+test('the package names the code that bundled packages have copied', () => {
+  const components: { name: string; pedigree?: { ancestors: { name: string }[] } }[] = JSON.parse(
+    packed('dist/sbom.cdx.json')
+  ).components
+  const listed = components.flatMap(
+    ({ name, pedigree }) => pedigree?.ancestors.map((origin) => `${name}: ${origin.name}`) ?? []
+  )
+  const vendorPath = /^.*node_modules\/((?:@[^/]+\/)?[^/]+)\S*\/vendor\/([\w-]+)/gm
+  const vendored = Array.from(
+    packed('dist/cli/bundle.js').matchAll(vendorPath),
+    ([, name, origin]) => `${name}: ${origin}`
+  )
+  expect(vendored).toContain('multiformats: base-x')
+  expect(listed).toEqual(expect.arrayContaining([...vendored, 'weald: debug']))
+  expect(packed('dist/licenses.txt')).toContain('Copyright (c) 2018 base-x contributors')
+})
+
 test('the command loads its hash functions and libp2p from its bundle', () => {
   const bundle = readFileSync(join(consumer.installed, 'dist', 'cli', 'bundle.js'), 'latin1')
   const loaded = Array.from(bundle.matchAll(/require\("([^"]+)"\)/g), ([, name = '']) => name)
