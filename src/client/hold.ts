@@ -18,9 +18,11 @@ export type HoldOptions<V = unknown> = Pick<LockOptions, 'ttl' | 'owner'> & {
   signal?: AbortSignal
 } & (HeldValue<V> | (Pick<LockOptions, 'limit'> & { value?: never }))
 
+/** The options of `hold` for an exclusive lock. */
 interface HeldValue<V> {
   /** Stored under the lock's key while the lock is held, and again if it is deleted or replaced. */
   value?: V
+  /** Not allowed together with `value`. */
   limit?: never
 }
 

@@ -53,7 +53,14 @@ export function readApi(entryPoint: string): Api {
   return { exported, supporting: others.filter(({ name }) => used.has(name)) }
 }
 
-export function typeNamesIn({ code }: Signature): string[] {
+/** The classes or interfaces among `all` that `declaration` extends, also indirectly. */
+export function ancestorsOf(declaration: Declaration, all: readonly Declaration[]): Declaration[] {
+  const [, code = ''] = /^(?:class|interface) .*\sextends\s(.*)/s.exec(declaration.code) ?? []
+  const parents = typeNamesIn({ code }).flatMap((name) => all.filter((one) => one.name === name))
+  return parents.flatMap((parent) => [parent, ...ancestorsOf(parent, all)])
+}
+
+export function typeNamesIn({ code }: Pick<Signature, 'code'>): string[] {
   return code.replace(/\/\*.*?\*\/|'[^']*'/gs, '').match(/\b[A-Z]\w+/g) ?? []
 }
 
@@ -89,7 +96,12 @@ class SourceFile {
     if (node.type === 'TSTypeAliasDeclaration')
       return { kind: 'type', name: node.id.name, code: this.#code(node), members: [] }
     if (node.type === 'FunctionDeclaration' || node.type === 'TSDeclareFunction') {
-      const code = this.#code(node, node.returnType?.end)
+      let code = this.#code(node, node.returnType?.end)
+      // A default value may name something private, so its parameter is shown as optional.
+      for (const parameter of node.params) {
+        if (parameter.type !== 'AssignmentPattern') continue
+        code = code.replace(this.#code(parameter), this.#code(parameter.left).replace(':', '?:'))
+      }
       return { kind: 'function', name: node.id?.name ?? '', code, members: [] }
     }
     if (node.type !== 'ClassDeclaration' && node.type !== 'TSInterfaceDeclaration') return undefined

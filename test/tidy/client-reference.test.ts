@@ -44,6 +44,25 @@ test('the reference defines each type that it uses', () => {
   expect(used.filter((name) => !defined.includes(name))).toEqual([])
 })
 
+test.each([
+  ['ScanOptions', 'prefixes limit reverse keysOnly prefix start end consistency signal timeout'],
+  ['LeasedPutOptions', 'ttl retryOverloaded signal timeout ifRevision'],
+  ['Lock', 'key token'],
+  ['ConflictError', 'outcome retryable']
+])('the section of %s names the members that it inherits', (name, members) => {
+  const section = page.split(/\n### \w+ /).find((text) => text.startsWith(`${name}\n`)) ?? ''
+  const lists = findAll(/^- (.+) from \[/gm, section)
+  expect(findAll(/`(\w+)`/g, lists.join())).toEqual(members.split(' '))
+})
+
+test('each property has a meaning', () => {
+  expect(page.match(/^.*\| +\|$/gm)).toBeNull()
+})
+
+test('a parameter with a default value is shown as optional', () => {
+  expect(page).toContain('run?: (lock: Lock) => unknown\n')
+})
+
 test('each export and each method has a doc comment', () => {
   const methods = exported.flatMap(({ members }) => members.filter(({ isMethod }) => isMethod))
   const missing = [...exported, ...methods].filter(({ comment }) => comment === '')

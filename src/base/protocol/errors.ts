@@ -156,6 +156,7 @@ export function isRetryable(failed: Failure): boolean {
 
 /** The base class of the errors that KeyMesh calls throw. */
 export class KeyMeshError extends Error {
+  /** The name of the class. */
   override readonly name: string = 'KeyMeshError'
   /** A stable error code, the same as in the HTTP API. */
   readonly code: string
@@ -235,6 +236,7 @@ export class UndecodableError extends KeyMeshError {
   declare readonly code: 'undecodable'
   /** The value as it is stored. */
   readonly bytes: Uint8Array
+  /** The revision of the key that has this value. */
   readonly revision: number
   /**
    * Set if the error comes from a watch. Pass it as `from` to resume the watch after the
