@@ -56,6 +56,11 @@ test('the scripts and files that the manual names exist', () => {
   expect(new Set(findAll(/keymesh-([\d.]+)\.tgz/g))).toEqual(new Set([version]))
 })
 
+test('the manual runs no build script that is only a module', () => {
+  const paths = manual.match(/(?<=node )scripts\/[\w-]+\.js/g) ?? []
+  expect(paths.filter((path) => /^export /m.test(readFileSync(path, 'utf8')))).toEqual([])
+})
+
 test('the scripts and benchmarks that any file names exist', () => {
   const paths = ['src', 'test', 'bench', 'cluster'].flatMap((folder) => filesUnder(folder))
   const code = paths.filter((path) => /\.(ts|md)$/.test(path) && !path.startsWith('test/tidy/'))
