@@ -10,9 +10,18 @@ export function errorMessage(error: unknown): string {
   return isError(error) ? error.message : String(error)
 }
 
+/** The numbers, on Linux and on macOS, of errors that Node.js calls "Unknown system error". */
+const UNNAMED_ERRORS: ReadonlyMap<unknown, string> = new Map([
+  [-122, 'EDQUOT'],
+  [-69, 'EDQUOT'],
+  [-116, 'ESTALE'],
+  [-70, 'ESTALE']
+])
+
 /** Returns a code such as `ENOENT`, or an empty string if the error has none. */
 export function errorCode(error: unknown): string {
-  return isError(error) && 'code' in error ? String(error.code) : ''
+  if (!(isError(error) && 'code' in error)) return ''
+  return ('errno' in error && UNNAMED_ERRORS.get(error.errno)) || String(error.code)
 }
 
 /** The message of a failed `open`, without the path that Node.js appends. */

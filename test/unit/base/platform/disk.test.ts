@@ -1,10 +1,12 @@
 import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { getSystemErrorName } from 'node:util'
 import { ClassicLevel } from 'classic-level'
 import { afterAll, expect, test } from 'vitest'
 import { isOutOfSpace, isTemporaryFault, isUnwritable } from '../../../../src/base/platform/disk.ts'
+import { isFileError } from '../../../../src/core/storage/checksums/file-errors.ts'
 import { toDiskFault } from '../../../../src/core/storage/level/faults.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'keymesh-disk-'))
@@ -38,3 +40,13 @@ linuxTest.each(['openfiles', 'timed out', 'EPERM', 'a: quota exceeded'])(
     expect(await conditionsOf(name, join(root, 'missing', 'file'))).toEqual([[], []])
   }
 )
+
+test.skipIf(process.platform === 'win32').each([
+  ['EDQUOT', isOutOfSpace],
+  ['ESTALE', isTemporaryFault]
+] as const)('%s is recognized although Node.js has no name for it', (name, check) => {
+  const errno = -constants.errno[name]
+  const code = getSystemErrorName(errno)
+  const error = Object.assign(new Error(`${code}: ${code}, write`), { errno, code })
+  expect([check(toDiskFault('write', error)), isFileError(error)]).toEqual([true, true])
+})
