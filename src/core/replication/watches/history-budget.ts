@@ -1,7 +1,10 @@
+import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import type { History } from './watch-history.ts'
 
 /** A generation is the changes that have filled this fraction of the node's limit. */
 const GENERATION_SHARE = 1 / 64
+/** An eviction examines all histories. To be rare, it frees this fraction of the node's limit. */
+const FREED_SHARE = 1 / 64
 /** The histories divide this fraction of the node's limit, and keep that whatever its age. */
 const RESERVED_SHARE = 1 / 4
 /** The ages of restored changes are unknown. They are spread over this many generations. */
@@ -88,18 +91,26 @@ export class HistoryBudget {
       this.#generation++
       this.#generationBytes = 0
     }
-    const reserved = (RESERVED_SHARE * nodeHistoryBytesMax) / this.#accounts.size
-    while (this.#bytes > nodeHistoryBytesMax) {
-      const candidates = [...this.#accounts].flatMap(([history, { bytes, marks }]) =>
-        bytes > reserved && marks[0] !== undefined ? [{ history, ...marks[0] }] : []
-      )
-      if (candidates.length === 0) return
-      const oldest = Math.min(...candidates.map(({ generation }) => generation))
-      for (const { history, generation, position } of candidates) {
-        if (generation !== oldest) continue
-        history.evictUpTo(position, reserved)
-        this.#count(history)
-      }
+    if (this.#bytes > nodeHistoryBytesMax)
+      this.#evictDownTo((1 - FREED_SHARE) * nodeHistoryBytesMax)
+  }
+
+  #evictDownTo(bytesMax: number): void {
+    const reserved = (RESERVED_SHARE * this.#limits.nodeHistoryBytesMax) / this.#accounts.size
+    const oldestLast: [Mark, History][] = []
+    const enqueue = (history: History): void => {
+      const { bytes, marks } = this.#accountOf(history)
+      const [mark] = marks
+      if (bytes <= reserved || mark === undefined) return
+      const at = indexOfFirst(oldestLast, ([other]) => other.generation < mark.generation)
+      oldestLast.splice(at, 0, [mark, history])
+    }
+    for (const history of this.#accounts.keys()) enqueue(history)
+    while (this.#bytes > bytesMax && oldestLast.length > 0) {
+      const [{ position }, history] = oldestLast.pop() as [Mark, History]
+      history.evictUpTo(position, reserved)
+      this.#count(history)
+      enqueue(history)
     }
   }
 

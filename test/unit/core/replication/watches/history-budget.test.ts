@@ -52,6 +52,22 @@ test('a quiet partition keeps its few old changes, but not a large one', () => {
   expect(histories.slice(0, 2).map(({ count }) => count)).toEqual([5, 0])
 })
 
+test('few writes cause an eviction, even if the oldest changes all differ in age', () => {
+  const quiet = 60
+  const { budget, write } = start(1 + quiet)
+  for (let i = 1; i <= quiet; i++) {
+    write(i, 10)
+    write(0, 2_000)
+  }
+  for (let i = 0; i < 500; i++) write(0, 10)
+  let evictions = 0
+  for (let i = 1; i <= quiet; i++) {
+    const before = budget.bytes
+    if (before + write(i, 10).bytes > budget.bytes) evictions++
+  }
+  expect(evictions).toBeLessThan(quiet / 4)
+})
+
 test('restored changes leave little by little', () => {
   const { budget, histories, write } = start(2, 75)
   const restored = histories[0] as History
