@@ -2,12 +2,13 @@ import type { Clock } from '../../base/platform/clock.ts'
 import { DECIDE_SINCE } from '../../base/protocol/formats.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { PreparedPart } from '../state/intents.ts'
+import { transactionName } from '../state/row-keys.ts'
 import { type CommandOutcome, decisionOf } from './coordinator.ts'
 import type { Resolver } from './resolver.ts'
 
 /** The interval of the checks, and the age from which they query a prepared part. */
 const CHECK_MS = 250
-/** The most parts of one anchor that are queried after one has turned out to be an orphan. */
+/** The most transactions of one anchor that are queried after an orphan is found. */
 const QUERIES_MAX = 64
 
 interface Suspect {
@@ -47,7 +48,10 @@ export class OrphanChecks {
       const oldest = own[0] as Suspect
       if (this.#resolver.isQuerying(oldest.part.ref)) continue
       this.#pushIfOrphaned(oldest, () => {
-        for (const other of own.slice(1, 1 + QUERIES_MAX)) this.#pushIfOrphaned(other)
+        // The parts of a transaction share their queries.
+        const others = Map.groupBy(own.slice(1), ({ part }) => transactionName(part.ref))
+        for (const other of [...others.values()].slice(0, QUERIES_MAX).flat())
+          this.#pushIfOrphaned(other)
       })
     }
   }

@@ -2,7 +2,10 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { startCluster } from '../harness/cluster.ts'
 import { keyIn, LogsFixture, serverOf } from '../logs/fixture.ts'
 
 // Goal: a participant ends the transactions that have lost their coordinator, and only those.
@@ -58,4 +61,22 @@ test('parts without a coordinator are aborted early, also behind a slow transact
   expect(transactions.counts.parts).toBe(1 + COUNT)
   fixture.cluster.run(700)
   expect(transactions.counts.parts).toBe(1)
+})
+
+test('one check aborts all parts of a transaction, however many partitions it has', () => {
+  const partitions = 128
+  const cluster = startCluster('wide orphan', 1, 0, { partitions, replicas: 1 })
+  const { host, transactions } = serverOf(cluster.nodes[0] as SimulatedNode)
+  const keys = Array.from({ length: 20 * partitions }, (_, i) => utf8(`${i}`))
+  const keyByGroup = new Map(keys.map((key) => [partitionOf(key, partitions) + 1, key]))
+  keyByGroup.delete(1)
+  for (const [group, key] of keyByGroup) {
+    const work = { checks: [], writes: [{ type: 'put', key, value: key }] } as const
+    const operation = { type: 'prepare', anchor: 1, anchorKnownApplied: 1, work } as const
+    const command = { session: 'a'.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
+    host.get(group)?.mutate(encodeCommand(command), { respond: () => {}, isExpired: () => false })
+  }
+  while (transactions.resolver.pushed === 0 && cluster.sim.now < 20_000) cluster.run(10)
+  cluster.run(100)
+  expect(transactions.resolver.pushed).toBe(partitions - 1)
 })
