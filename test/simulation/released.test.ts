@@ -16,6 +16,7 @@ import { addressOf, type SimulatedNode } from '../../src/testing/simulation/node
 import { releasedBuild, withReleasedSource } from '../processes/released.ts'
 import { IS_LONG } from '../scale.ts'
 import { awaitResult, fill, missingKeys, requestChange, startCluster } from './harness/cluster.ts'
+import { clusterOf, FormationFixture, reasons } from './harness/formation-fixture.ts'
 
 // Goal: the released builds interoperate with this one. Method: run their nodes and
 // clients in simulated clusters, with all invariant checks.
@@ -226,6 +227,29 @@ test.skipIf(third === undefined)('nodes of version 3 are updated and rolled back
   expect(cluster.divergence).toBe(undefined)
   expect(cluster.network.malformed).toEqual([])
 })
+
+test.skipIf(third === undefined).each([
+  { bootstrap: true, released: ['node1'] },
+  { bootstrap: true, released: ['node2', 'node3'] },
+  { bootstrap: 'auto', released: ['node1'] },
+  { bootstrap: 'auto', released: ['node2', 'node3'] }
+] as const)(
+  'a cluster forms with bootstrap $bootstrap and the release on $released',
+  ({ bootstrap, released }) => {
+    const fixture = new FormationFixture('mixed')
+    const seeds = ['node1', 'node2', 'node3']
+    for (const name of seeds) {
+      const options = bootstrap === 'auto' ? { bootstrap, seeds } : { bootstrap: name === 'node1' }
+      const node = fixture.node(name, options)
+      if (released.some((one) => one === name)) node.program = third?.Node
+      node.boot()
+    }
+    fixture.run(5_000)
+    expect(fixture.nodes.flatMap(reasons)).toEqual([])
+    expect(new Set(fixture.nodes.map(clusterOf)).size).toBe(1)
+    expect(fixture.network.malformed).toEqual([])
+  }
+)
 
 test.skipIf(first === undefined)('all nodes of version 1 are updated at once', () => {
   const old = first as Released
