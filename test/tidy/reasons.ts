@@ -37,7 +37,6 @@ const FORMATTERS = [
   'src/interfaces/console/text/format.ts#sentence',
   'src/interfaces/redis/engine/command-table.ts#runCommand',
   'src/interfaces/redis/scripting/redis-library.ts#withErrorCode',
-  'src/interfaces/redis/server/metrics.ts#ServerStats',
   'src/interfaces/s3/xml.ts#readXml'
 ]
 

@@ -5,7 +5,7 @@ import {
   type Metric,
   OperationMetrics
 } from '../../../base/platform/metrics.ts'
-import { isTagged, type Reply } from '../../../client/redis/reply.ts'
+import { decodeError, isTagged, type Reply } from '../../../client/redis/reply.ts'
 import { RecentRate } from './recent-rate.ts'
 
 /**
@@ -45,7 +45,7 @@ export class ServerStats {
     const isError = isTagged(reply) && reply.kind === 'error'
     this.commands.record(command, isError ? 'error' : 'ok', ms)
     if (!isError) return
-    const code = /^[A-Z_]{1,32}\b/.exec(reply.text)?.[0] ?? 'ERR'
+    const code = decodeError(reply.text).code || 'ERR'
     const count = this.errors.get(code) ?? 0
     if (count > 0 || this.errors.size < ERROR_CODES_MAX) this.errors.set(code, count + 1)
   }
