@@ -165,3 +165,6 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
 export function isDecisionType(type: Operation['type'] | undefined): type is DecisionType {
   return type === 'commit' || type === 'abort' || type === 'resolve' || type === 'forget'
 }
+
+/** The approximate size of the encoded operation. */
+export const operationBytes = (operation: Operation): number => CODEC.size(operation)

@@ -7,6 +7,8 @@ export const FRAME_HEAD_BYTES_MAX = 256 * 1024
  */
 export const FRAME_BODY_BYTES_MAX = 13 * 1024 * 1024
 export const FRAME_BYTES_MAX = 4 + FRAME_HEAD_BYTES_MAX + FRAME_BODY_BYTES_MAX
+/** Commands from this size on are limited and paced separately, so that smaller ones pass them. */
+export const LARGE_WRITE_BYTES = 16 * 1024
 /** Replicas per partition. */
 export const REPLICAS_MAX = 9
 export const IDEMPOTENCY_KEY_BYTES_MAX = 128

@@ -193,6 +193,7 @@ export function newCall(
     principal: options.principal ?? '',
     admitted: options.admitted ?? false,
     queues: options.queues ?? false,
+    keepsWaiting: options.keepsWaiting,
     state: 'waiting',
     limiterSlot: undefined,
     route: undefined,

@@ -1,5 +1,7 @@
+import { operationBytes } from '../../base/protocol/command.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import { LARGE_WRITE_BYTES } from '../../base/protocol/limits.ts'
 import type { ObservedExpiry } from '../../base/protocol/read.ts'
 import type { Consistency, Reply, RequestKind } from '../../base/protocol/request.ts'
 import type { CallSlot } from './call-limiter.ts'
@@ -37,11 +39,12 @@ export interface Call extends TimerEntry {
   readonly needsLeader: boolean
   readonly done: (outcome: CallOutcome) => void
   readonly timeoutMs: number
-  readonly deadline: number
+  deadline: number
   readonly trace: string
   readonly principal: string
   readonly admitted: boolean
   readonly queues: boolean
+  readonly keepsWaiting: (() => boolean) | undefined
   state: CallState
   /** The call's slot in the concurrency limiter. Used only if `queues` is true. */
   limiterSlot: CallSlot | undefined
@@ -121,7 +124,7 @@ export interface Fetch extends TimerEntry {
 }
 
 /** The client throttles each of these kinds of request separately. */
-export type LoadClass = 'get' | 'mutate' | 'scan'
+export type LoadClass = 'get' | 'mutate' | 'large' | 'scan'
 
 /** How the router handles one kind of call. */
 export interface CallRule<Kind extends CallKind> {
@@ -144,6 +147,21 @@ export interface CallRule<Kind extends CallKind> {
 
 export function isMutation({ rule }: Call): boolean {
   return rule.load === 'mutate'
+}
+
+/** A node that rejects large writes still accepts small ones. */
+export const writeLoadOf = (bytes: number): LoadClass => bytes >= LARGE_WRITE_BYTES ? 'large' : 'mutate'
+
+export function loadOf(call: Call): LoadClass {
+  return isMutation(call) ? writeLoadOf(commandBytes(call)) : call.rule.load
+}
+
+function commandBytes({ body, operation, plan }: Call): number {
+  if (body !== undefined) return body.length
+  if ('operation' in operation) return operationBytes(operation.operation)
+  let bytes = 0
+  for (const { writes } of plan ?? []) for (const write of writes) bytes += operationBytes(write)
+  return bytes
 }
 
 export function consistencyOf(operation: CallOperation): Consistency {

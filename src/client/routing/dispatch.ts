@@ -11,6 +11,7 @@ import {
   cancelFailure,
   consistencyOf,
   type GroupRoute,
+  loadOf,
   mayApply,
   minAppliedOf,
   NO_NODES,
@@ -227,6 +228,8 @@ export class Dispatcher {
 
   retryLater(call: Call, now: number, waitMs = 0): void {
     call.state = 'backoff'
+    if (call.rejection?.code === 'overloaded' && call.keepsWaiting?.())
+      call.deadline = now + call.timeoutMs
     call.route?.waiting.delete(call)
     call.resumeAt = now + Math.max(waitMs, backOff(call.attempt++, this.#deps.random))
     this.schedule(call)
@@ -300,7 +303,7 @@ export class Dispatcher {
   #shedMs(call: Call, node: NodeId, now: number): number {
     if (call.admitted || call.inDoubt || call.copies.length > 0) return 0
     if (call.route?.group === SYSTEM_GROUP) return 0
-    return this.#deps.throttle.waitMs(node, call.rule.load, now)
+    return this.#deps.throttle.waitMs(node, loadOf(call), now)
   }
 
   onMap(now: number): void {

@@ -11,6 +11,7 @@ import {
   type Fetch,
   type GroupRoute,
   isMutation,
+  loadOf,
   localRejection,
   mayApply,
   NO_NODES,
@@ -133,7 +134,7 @@ export class ReplyHandler {
     }
     if (outcome.ok && outcome.kind === 'merged-scan') this.#onPages(outcome.pages, node)
     if (call.operation.kind !== 'watch' && call.operation.kind !== 'inspect') {
-      this.#deps.throttle.onAccepted(node, call.rule.load)
+      this.#deps.throttle.onAccepted(node, loadOf(call))
     }
     const isServed = !(outcome.ok && outcome.kind === 'merged-scan' && !outcome.pages[0])
     if (call.needsLeader && isServed) this.#deps.leaders.confirmLeader(route, node)
@@ -284,7 +285,7 @@ export class ReplyHandler {
    */
   #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
     if (rejectionReasonOf(reply) === 'node-overloaded')
-      this.#deps.throttle.onRejected(node, call.rule.load, reply.waitMs, now)
+      this.#deps.throttle.onRejected(node, loadOf(call), reply.waitMs, now)
     if (mayApply(call) || call.copies.length > 0) {
       this.#dispatcher.retryLater(call, now, reply.waitMs)
       return

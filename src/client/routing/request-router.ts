@@ -5,8 +5,9 @@ import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { CLOSE_SESSION_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId, NodeId, SessionId } from '../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import type { LoadClass } from './call.ts'
 import { type Call, deadlineFailure, mayApply, unknownOutcome } from './call.ts'
-import { CALLS, newCall } from './call-kinds.ts'
+import { newCall } from './call-kinds.ts'
 import { CallLimiter } from './call-limiter.ts'
 import { Connections, REJECTIONS } from './connections.ts'
 import { Dispatcher } from './dispatch.ts'
@@ -244,10 +245,10 @@ export class RequestRouter {
    * Returns the throttle's delay for a request on `key`, before the request is built. If the delay
    * is 0, start the call with `admitted` to skip a second check.
    */
-  shedMs(kind: CallKind, key: Uint8Array): number {
+  shedMs(load: LoadClass, key: Uint8Array): number {
     const leader = this.#deps.leaders.leaderFor(key)
     if (leader === undefined) return 0
-    return this.#deps.throttle.waitMs(leader, CALLS[kind].load, this.clock.monotonic())
+    return this.#deps.throttle.waitMs(leader, load, this.clock.monotonic())
   }
 
   /** Describes why the client is not ready, for error messages. Empty if it is ready. */

@@ -42,6 +42,7 @@ export class Throttle {
   readonly #shedding: Readonly<Record<LoadClass, Map<NodeId, OverloadState>>> = {
     get: new Map(),
     mutate: new Map(),
+    large: new Map(),
     scan: new Map()
   }
 

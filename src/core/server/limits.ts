@@ -31,6 +31,8 @@ export interface NodeLimits extends ValueLimits {
   readonly flushBytes: number
   /** Writes are rejected while more than this many bytes are waiting to be flushed. */
   readonly unflushedBytesMax: number
+  /** The highest admission limit on the bytes of small writes, and on those of large ones. */
+  readonly admittedBytesMax: number
   /** The size of the InputBudget. A request takes several times its size while it runs. */
   readonly inputBytesMax: number
   /** The size of the OutputBudget. */
@@ -101,6 +103,7 @@ export const NODE_LIMITS: NodeLimits = {
   flushMs: 1_000,
   flushBytes: 2 * MIB,
   unflushedBytesMax: 96 * MIB,
+  admittedBytesMax: 64 * MIB,
   inputBytesMax: 128 * MIB,
   outputBytesMax: 256 * MIB,
   keyFilterMisses: 4_096,
@@ -189,6 +192,7 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
   return {
     ...NODE_LIMITS,
     unflushedBytesMax: scale(unflushedBytesMax),
+    admittedBytesMax: scale(NODE_LIMITS.admittedBytesMax),
     inputBytesMax: scale(inputBytesMax),
     outputBytesMax: scale(outputBytesMax),
     redisReplyBytesMax: scale(redisReplyBytesMax),

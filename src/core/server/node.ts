@@ -294,6 +294,7 @@ export class NodeServer implements NodeComponents {
   #createForwarder(): Forwarder {
     const { transport, clock } = this.deps
     return new Forwarder({
+      admittedBytesMax: this.deps.limits.admittedBytesMax,
       transport,
       now: () => clock.monotonic(),
       versionOf: (node) => this.peerLinks.link(node) && this.versions.of(node),
@@ -318,6 +319,8 @@ export class NodeServer implements NodeComponents {
       features: this.features,
       map: () => this.membership.map,
       clientReport: (from) => this.clientLinks.report(from),
+      limits: this.deps.limits,
+      unflushedBytes: () => this.services.flusher.unflushedBytes,
       isStoreBehind: () => this.diskMonitor.isBehind,
       callerOf: (peer) => this.peerLinks.callerOf(peer),
       leaderOf: (group) => this.leaders.leaderOf(group, host.get(group))

@@ -1,3 +1,4 @@
+import type { LoadClass } from '../../client/routing/call.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
 import { InputBudget } from '../../base/platform/input-budget.ts'
 import { OutputBudget } from '../../base/platform/output-budget.ts'
@@ -66,7 +67,7 @@ export interface Backend {
    * Returns how many ms a request for `key` must back off because its leader is overloaded. If the
    * result is 0, send the request with the `admitted` option, which skips a second such check.
    */
-  shedMs(kind: 'get' | 'mutate', key: Uint8Array): number
+  shedMs(load: LoadClass, key: Uint8Array): number
   /** Returns undefined until the node has a cluster map. */
   view(): ClusterView | undefined
   /** Cheaper than `view().map`. */

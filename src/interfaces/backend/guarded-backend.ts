@@ -89,7 +89,7 @@ function uncheckedMethodsOf(backend: Backend) {
     output: backend.output,
     onStopping: () => backend.onStopping(),
     isShedding: () => backend.isShedding(),
-    shedMs: (kind, key) => backend.shedMs(kind, key),
+    shedMs: (load, key) => backend.shedMs(load, key),
     view: () => backend.view(),
     map: () => backend.map(),
     updateMap: (map) => backend.updateMap(map),

@@ -40,7 +40,7 @@ export function createBackend(server: NodeServer): NodeBackend {
     writeFenced: (change, call, done) => writeFenced(context, change, call, done),
     onStopping: () => locks.end(STOPPING, () => {}),
     isShedding: () => server.localClient.isShedding,
-    shedMs: (kind, key) => server.requestLog.shedMs(server.localClient, kind, key),
+    shedMs: (load, key) => server.requestLog.shedMs(server.localClient, load, key),
     view: () => server.view(),
     map: () => server.membership.map,
     updateMap: (map) => server.maps.learn(map),

@@ -1,3 +1,4 @@
+import { writeLoadOf } from '../../client/routing/call.ts'
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
 import { CODES, failure } from '../../base/protocol/errors.ts'
 import type { Backend } from '../backend/backend.ts'
@@ -43,7 +44,8 @@ export class LoadShedder {
     if (target === undefined || !isPlain(headers)) return false
     if (this.#deps.access.known(request.socket, headers, url) === undefined) return false
     const { endpoint, kind, key } = target
-    if (backend.shedMs(kind, key) === 0) {
+    const load = kind === 'get' ? kind : writeLoadOf(Number(headers['content-length'] ?? 0))
+    if (backend.shedMs(load, key) === 0) {
       ;(request as AdmittedRequest)[ADMITTED] = true
       return false
     }

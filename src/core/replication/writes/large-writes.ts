@@ -1,7 +1,7 @@
 import type { Clock } from '../../../base/platform/clock.ts'
+import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import type { Responder } from '../replies.ts'
 
-export const LARGE_WRITE_BYTES = 16 * 1024
 /** No large write enters a log that has this many bytes in flight. */
 const WINDOW_BYTES = 1024 * 1024
 /** The window grows in proportion if even the quickest commit takes longer, as between regions. */

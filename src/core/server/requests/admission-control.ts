@@ -1,5 +1,6 @@
 import { TransientMap } from '../../../base/platform/transient-map.ts'
 import { COMMAND_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { isLargeWrite } from '../../replication/writes/large-writes.ts'
 
 /** The shortest window for measuring throughput. Disk syncs would distort a shorter window. */
 const WINDOW_MS_MIN = 50
@@ -26,11 +27,27 @@ export const SCAN_PAGE_BOUNDS: AdmissionBounds = {
 }
 
 /** Bounds for the request bytes in flight. `min` is enough for several maximum-size values. */
-export const BYTE_BOUNDS: AdmissionBounds = {
+export const byteBounds = (max: number): AdmissionBounds => ({
   targetLatencySeconds: 0.6,
   min: 4 * MIB,
   initial: 8 * MIB,
-  max: 64 * MIB
+  max
+})
+
+/** Large writes leave the rest of `unflushedBytesMax` to small ones. */
+const LARGE_UNFLUSHED_SHARE = 2 / 3
+
+/**
+ * Whether a large write may start. `usedBytes` are the unflushed changes and the large writes that
+ * are running. A write of any size starts once half of the share is free, so that it cannot starve.
+ */
+export function fitsUnflushed(
+  bytes: number,
+  usedBytes: number,
+  unflushedBytesMax: number
+): boolean {
+  const share = LARGE_UNFLUSHED_SHARE * unflushedBytesMax
+  return usedBytes + Math.min(bytes, share / 2) <= share
 }
 
 /**
@@ -75,6 +92,9 @@ interface AdmissionBounds {
 interface Weighted {
   readonly weight: number
 }
+
+/** A further condition for starting a queued request. */
+type Fits<T> = (request: T, runningWeight: number) => boolean
 
 /**
  * Limits the requests or bytes in flight. By Little's law, latency equals the amount in flight
@@ -151,12 +171,33 @@ export class AdmissionLimiter {
   }
 }
 
+/** Limits the bytes of small and of large requests separately, so that small ones always pass. */
+export class ByteLimiters {
+  readonly large: AdmissionLimiter
+  readonly #small: AdmissionLimiter
+
+  constructor(now: number, bytesMax: number) {
+    this.large = new AdmissionLimiter(now, byteBounds(bytesMax))
+    this.#small = new AdmissionLimiter(now, byteBounds(bytesMax))
+  }
+
+  of(body: Uint8Array): AdmissionLimiter {
+    return isLargeWrite(body) ? this.large : this.#small
+  }
+
+  tick(now: number): void {
+    this.large.tick(now)
+    this.#small.tick(now)
+  }
+}
+
 /**
  * A FIFO queue that lowers the number of concurrently running requests while the event loop lags.
  * That shortens the turns of the event loop without lowering the throughput.
  */
 export class RequestQueue<T extends Weighted> {
   readonly #serve: (request: T) => void
+  readonly #fits: Fits<T> | undefined
   readonly #waiting = new Set<T>()
   readonly #running = new TransientMap<T, true>()
   #runningWeight = 0
@@ -165,8 +206,9 @@ export class RequestQueue<T extends Weighted> {
   #lagMs = 0
 
   /** `serve` may call `release` synchronously. */
-  constructor(serve: (request: T) => void) {
+  constructor(serve: (request: T) => void, fits?: Fits<T>) {
     this.#serve = serve
+    this.#fits = fits
   }
 
   get waiting(): number {
@@ -179,8 +221,7 @@ export class RequestQueue<T extends Weighted> {
   }
 
   submit(request: T): void {
-    if (this.#waiting.size > 0 || this.#runningWeight >= this.#concurrency)
-      this.#waiting.add(request)
+    if (this.#waiting.size > 0 || !this.#mayStart(request)) this.#waiting.add(request)
     else this.#start(request)
   }
 
@@ -192,13 +233,15 @@ export class RequestQueue<T extends Weighted> {
 
   /** Returns whether any request was started. */
   startQueued(): boolean {
-    if (this.#waiting.size === 0 || this.#runningWeight >= this.#concurrency) return false
+    if (this.#waiting.size === 0) return false
+    let hasStarted = false
     for (const request of this.#waiting) {
-      if (this.#runningWeight >= this.#concurrency) break
+      if (!this.#mayStart(request)) break
       this.#waiting.delete(request)
       this.#start(request)
+      hasStarted = true
     }
-    return true
+    return hasStarted
   }
 
   /** Iterates oldest first. Requests may be released during the iteration. */
@@ -217,6 +260,11 @@ export class RequestQueue<T extends Weighted> {
       this.#concurrency =
         concurrency >= admissionLimit ? Number.POSITIVE_INFINITY : Math.round(concurrency)
     }
+  }
+
+  #mayStart(request: T): boolean {
+    const weight = this.#runningWeight
+    return weight < this.#concurrency && (this.#fits?.(request, weight) ?? true)
   }
 
   #start(request: T): void {

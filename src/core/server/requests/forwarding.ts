@@ -18,7 +18,7 @@ import {
 import type { PeerId, Transport } from '../../../base/transport/transport.ts'
 import { type ReplyContent, rejected, unknown } from '../../replication/replies.ts'
 import { mayForward } from '../local-client.ts'
-import { AdmissionLimiter, BYTE_BOUNDS, REQUEST_BOUNDS } from './admission-control.ts'
+import { AdmissionLimiter, ByteLimiters, REQUEST_BOUNDS } from './admission-control.ts'
 
 /** The limit on forwarded requests in flight, including long polls such as watches. */
 const PENDING_MAX = 20_000
@@ -43,6 +43,7 @@ export const clientsOf = (peer: NodeId): PeerId => `${peer}/clients`
 export const isForwarded = (sender: PeerId): boolean => sender.endsWith(clientsOf(''))
 
 interface ForwarderDeps {
+  readonly admittedBytesMax: number
   readonly transport: Pick<Transport, 'send' | 'fill'>
   now(): number
   versionOf(node: NodeId): number | undefined
@@ -88,7 +89,7 @@ export class Forwarder {
   /** For each client, maps its request ids to the outgoing ids. */
   readonly #clients = new Map<PeerId, Map<number, number>>()
   readonly #requests: AdmissionLimiter
-  readonly #bytes: AdmissionLimiter
+  readonly #bytes: ByteLimiters
   sent = 0
   #expiryCheckAt = 0
   #isClosed = false
@@ -96,7 +97,7 @@ export class Forwarder {
   constructor(deps: ForwarderDeps) {
     this.#deps = deps
     this.#requests = new AdmissionLimiter(deps.now(), REQUEST_BOUNDS)
-    this.#bytes = new AdmissionLimiter(deps.now(), BYTE_BOUNDS)
+    this.#bytes = new ByteLimiters(deps.now(), deps.admittedBytesMax)
   }
 
   get size(): number {
@@ -193,7 +194,7 @@ export class Forwarder {
     if (this.#pending.size >= PENDING_MAX) return false
     if (!isCounted) return true
     if (!this.#requests.admit(1)) return false
-    if (this.#bytes.admit(body.length)) return true
+    if (this.#bytes.of(body).admit(body.length)) return true
     this.#requests.release(1, false)
     return false
   }
@@ -219,7 +220,7 @@ export class Forwarder {
     if (ids?.size === 0) this.#clients.delete(from)
     if (!isCounted) return
     this.#requests.release(1, isCompleted)
-    this.#bytes.release(request.body.length, isCompleted)
+    this.#bytes.of(request.body).release(request.body.length, isCompleted)
   }
 }
 

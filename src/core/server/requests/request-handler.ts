@@ -32,10 +32,17 @@ import type { TransactionService } from '../../two-phase-commit/transaction-serv
 import type { Caller } from '../cluster/peer-links.ts'
 import { TransferWaits } from '../cluster/transfer-waits.ts'
 import type { Feature } from '../feature.ts'
-import { ActiveRequest, type RequestTracker, type Respond } from './active-request.ts'
+import type { NodeLimits } from '../limits.ts'
+import {
+  ActiveRequest,
+  BYTES_PER_WEIGHT,
+  type RequestTracker,
+  type Respond
+} from './active-request.ts'
 import {
   AdmissionLimiter,
-  BYTE_BOUNDS,
+  ByteLimiters,
+  fitsUnflushed,
   PARKED_BYTES_MAX,
   PARKED_OVERHEAD_BYTES,
   PREPARE_EXTRA_BYTES,
@@ -70,6 +77,7 @@ interface RequestHandlerDeps extends MapQueries {
   readonly host: ReplicaHost
   readonly transactions: TransactionService
   readonly timers: Timers
+  readonly limits: NodeLimits
   readonly scans: Scans
   readonly backupReads: BackupReads
   readonly features: readonly Feature[]
@@ -77,6 +85,7 @@ interface RequestHandlerDeps extends MapQueries {
   clientReport(from: PeerId): Uint8Array
   leaderOf(group: number): NodeId | undefined
   isStoreBehind(): boolean
+  unflushedBytes(): number
   callerOf(peer: PeerId): Caller
   readonly requestLog: RequestLog
 }
@@ -89,15 +98,15 @@ export class RequestHandler implements RequestTracker {
   readonly #reads: AdmissionLimiter
   readonly #scans: AdmissionLimiter
   readonly #mutations: AdmissionLimiter
-  /**
-   * Large writes have a limit and a queue of their own, so that small ones do not wait for them.
-   */
-  readonly #smallBytes: AdmissionLimiter
-  readonly #largeBytes: AdmissionLimiter
+  readonly #bytes: ByteLimiters
+  /** Large writes have a queue of their own, so that small ones do not wait for them. */
   readonly #queues = {
     get: this.#createQueue(),
     mutate: this.#createQueue(),
-    large: this.#createQueue()
+    large: new RequestQueue<ActiveRequest>(
+      (active) => this.#resume(active),
+      (active, runningWeight) => this.#fitsStore(active, runningWeight)
+    )
   } as const
   readonly #transferWaits = new TransferWaits<ActiveRequest>((active) => this.#resume(active))
   readonly #pacer: ReadPacer
@@ -114,8 +123,7 @@ export class RequestHandler implements RequestTracker {
     this.#reads = new AdmissionLimiter(this.#now(), REQUEST_BOUNDS)
     this.#scans = new AdmissionLimiter(this.#now(), SCAN_PAGE_BOUNDS)
     this.#mutations = new AdmissionLimiter(this.#now(), REQUEST_BOUNDS)
-    this.#smallBytes = new AdmissionLimiter(this.#now(), BYTE_BOUNDS)
-    this.#largeBytes = new AdmissionLimiter(this.#now(), BYTE_BOUNDS)
+    this.#bytes = new ByteLimiters(this.#now(), deps.limits.admittedBytesMax)
   }
 
   get limits(): { readonly reads: number; readonly mutations: number } {
@@ -123,7 +131,7 @@ export class RequestHandler implements RequestTracker {
   }
 
   get bytesLimit(): number {
-    return this.#largeBytes.limit
+    return this.#bytes.large.limit
   }
 
   get waiting(): number {
@@ -136,8 +144,7 @@ export class RequestHandler implements RequestTracker {
     this.#reads.tick(now)
     this.#scans.tick(now)
     this.#mutations.tick(now)
-    this.#smallBytes.tick(now)
-    this.#largeBytes.tick(now)
+    this.#bytes.tick(now)
     const { get, mutate, large } = this.#queues
     for (const queue of [get, mutate, large])
       for (const active of queue.queued()) active.shedIfLate(now)
@@ -251,7 +258,7 @@ export class RequestHandler implements RequestTracker {
     const limiter = this.#limiterOf(active.request)
     limiter?.release(costOf(active.request), isCompleted)
     if (limiter === this.#mutations)
-      this.#byteLimiterOf(active.request).release(active.bytes, isCompleted)
+      this.#bytes.of(active.request.body).release(active.bytes, isCompleted)
   }
 
   #record(from: PeerId, request: Request, result: string, receivedAt: number): void {
@@ -299,7 +306,7 @@ export class RequestHandler implements RequestTracker {
     if (!isMutation) return undefined
     const isAcceptable = isPrepare(request) || !this.#deps.isStoreBehind()
     const extra = isPrepare(request) ? PREPARE_EXTRA_BYTES : 0
-    if (isAcceptable && this.#byteLimiterOf(request).admit(request.body.length, extra))
+    if (isAcceptable && this.#bytes.of(request.body).admit(request.body.length, extra))
       return undefined
     limiter.release(1, false)
     return 'bytes'
@@ -309,8 +316,9 @@ export class RequestHandler implements RequestTracker {
     return isLargeWrite(body) ? this.#queues.large : this.#queues.mutate
   }
 
-  #byteLimiterOf({ body }: Request): AdmissionLimiter {
-    return isLargeWrite(body) ? this.#largeBytes : this.#smallBytes
+  #fitsStore({ bytes }: ActiveRequest, runningWeight: number): boolean {
+    const usedBytes = this.#deps.unflushedBytes() + runningWeight * BYTES_PER_WEIGHT
+    return fitsUnflushed(bytes, usedBytes, this.#deps.limits.unflushedBytesMax)
   }
 
   /** Returns the request's limiter, or undefined if it bypasses admission, as map queries do. */

@@ -1,3 +1,4 @@
+import type { LoadClass } from '../../../client/routing/call.ts'
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { Logger, LogLevel } from '../../../base/platform/logger.ts'
 import { OperationMetrics } from '../../../base/platform/metrics.ts'
@@ -105,8 +106,8 @@ export class RequestLog {
     }
   }
 
-  shedMs(localClient: RequestRouter, kind: CallOperation['kind'], key: Uint8Array): number {
-    const waitMs = localClient.shedMs(kind, key)
+  shedMs(localClient: RequestRouter, load: LoadClass, key: Uint8Array): number {
+    const waitMs = localClient.shedMs(load, key)
     if (waitMs > 0) this.shed++
     return waitMs
   }

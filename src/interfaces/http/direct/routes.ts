@@ -1,3 +1,5 @@
+import { operationBytes } from '../../../base/protocol/command.ts'
+import { type LoadClass, writeLoadOf } from '../../../client/routing/call.ts'
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Cancel } from '../../../base/platform/clock.ts'
@@ -77,7 +79,7 @@ export class DirectRoutes {
   run(call: DirectCall, respond: Respond): Cancel | undefined {
     const { backend, operation } = call
     const { key } = operation.kind === 'get' ? operation : operation.operation
-    if (call.admitted && backend.shedMs(operation.kind, key) > 0) {
+    if (call.admitted && backend.shedMs(loadOf(call), key) > 0) {
       respond(failedResponse(call, LEADER_OVERLOADED))
       return undefined
     }
@@ -124,3 +126,6 @@ function hasOnlyConditions(headers: object): boolean {
   for (const name in headers) if (name !== 'if-match' && name !== 'if-none-match') return false
   return true
 }
+
+const loadOf = ({ operation }: DirectCall): LoadClass =>
+  operation.kind === 'get' ? 'get' : writeLoadOf(operationBytes(operation.operation))

@@ -4,6 +4,7 @@ import { utf8 } from '../../../base/protocol/bytes.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import { REPLY_RESERVATIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { type Call, completed, type Outcome, TICKET } from '../../../client/redis/call.ts'
@@ -45,6 +46,8 @@ const OWN_TURN_BYTES_MIN = 1024 * 1024
  */
 const UNANSWERED_MAX = 128
 const GATHER_MS_MAX = 100
+/** How long a large write waits for an overloaded leader, before its timeout begins. */
+const OVERLOAD_WAIT_MS_MAX = 120_000
 const TEMPORARY_CODES = new Set(['unavailable', 'timeout', 'overloaded', 'contention', 'closed'])
 
 /** Consecutive calls of one connection for one partition. */
@@ -55,6 +58,8 @@ export interface Run {
   readonly bytes: number
   /** What the connection has reserved for the replies, if the calls write. */
   readonly reservedBytes: number
+  /** Whether the connection has closed. */
+  readonly isAbandoned: boolean
   /**
    * Receives the outcomes in the order of `calls`. If there are fewer outcomes than calls, the
    * remaining calls were not evaluated.
@@ -115,6 +120,18 @@ export class PartitionClient {
   /** The time for which a call waits for a leader's answer. */
   get timeoutMs(): number {
     return this.#options.timeoutMs
+  }
+
+  /**
+   * The input budget holds more large writes than a slow leader completes within one timeout. They
+   * wait longer, unless a client has gone: its write could overwrite what it has written since.
+   */
+  largeWriteOptions(runs: readonly Run[]): RequestOptions {
+    const { clock } = this.#context
+    const until = clock.monotonic() + OVERLOAD_WAIT_MS_MAX
+    const keepsWaiting = (): boolean =>
+      clock.monotonic() < until && !runs.some((run) => run.isAbandoned)
+    return { ...this.#options, keepsWaiting }
   }
 
   submit(run: Run): void {
@@ -205,7 +222,7 @@ export class PartitionClient {
     this.#send(request)
   }
 
-  #send({ slot, group, isReadOnly, runs }: OpenRequest): void {
+  #send({ slot, group, isReadOnly, runs, bytes: sentBytes }: OpenRequest): void {
     // The reply to a read needs no reservation, because it can be discarded.
     const reservedBytes = isReadOnly ? [] : runs.map((run) => run.reservedBytes)
     const program = {
@@ -217,7 +234,9 @@ export class PartitionClient {
     const confirmation = local && { replica: local.log.id, term: local.log.raft.currentTerm }
     const operation = programOperation(group, program, isReadOnly, confirmation)
     this.#unanswered.set(slot, (this.#unanswered.get(slot) ?? 0) + 1)
-    this.#context.call(operation, this.#options, (outcome) => {
+    const isLarge = !isReadOnly && sentBytes >= LARGE_WRITE_BYTES
+    const options = isLarge ? this.largeWriteOptions(runs) : this.#options
+    this.#context.call(operation, options, (outcome) => {
       this.#unanswered.set(slot, (this.#unanswered.get(slot) as number) - 1)
       this.#sendGathered(slot)
       const bytes = 'body' in outcome ? outcome.body.length : 0

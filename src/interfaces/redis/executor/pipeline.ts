@@ -65,6 +65,10 @@ class TaskRun implements Run {
     this.bytes = first.bytes
   }
 
+  get isAbandoned(): boolean {
+    return this.#pipeline.isClosed
+  }
+
   /** Reads of large keys do not share a run with writes, because that could not be repeated. */
   accepts(task: Task): boolean {
     if (task.isReadOnly === this.isReadOnly) return true
@@ -129,6 +133,10 @@ export class Pipeline implements RedisSession, TaskOwner {
     this.deps = deps
     this.#schedule = schedule
     this.isQuiet = isQuiet
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed
   }
 
   get isBlocked(): boolean {

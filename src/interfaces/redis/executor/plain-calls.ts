@@ -1,4 +1,4 @@
-import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { KEY_BYTES_MAX, LARGE_WRITE_BYTES, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import type { Lookups } from '../../../client/redis/call.ts'
 import { type Call, completed } from '../../../client/redis/call.ts'
@@ -26,7 +26,9 @@ export function submitRun(deps: ExecutorDeps, run: Run): void {
     deps.client.submit(run)
     return
   }
-  deps.context.call(operation, CALL_OPTIONS, (outcome) => {
+  const options =
+    run.bytes < LARGE_WRITE_BYTES ? CALL_OPTIONS : deps.client.largeWriteOptions([run])
+  deps.context.call(operation, options, (outcome) => {
     if (!outcome.ok) {
       const fail = (): void => run.onOutcomes([completed(failureReply(outcome.failure))])
       // Report the failure asynchronously, so that a long pipeline of failing calls cannot overflow

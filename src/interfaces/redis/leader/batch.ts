@@ -1,3 +1,4 @@
+import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import { type Call, UNRESERVED_BYTES } from '../../../client/redis/call.ts'
 import {
   callBytes,
@@ -5,7 +6,6 @@ import {
   outcomeBytes,
   type Program
 } from '../../../client/redis/messages.ts'
-import { LARGE_WRITE_BYTES } from '../../../core/replication/writes/large-writes.ts'
 import type { Evaluation, Step } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 

@@ -195,6 +195,16 @@ test('fetches of the map and of applied indexes are not throttled', () => {
   expect(cluster.outcome(3)).toMatchObject({ ok: true })
 })
 
+test('a rejected large write throttles only large writes', () => {
+  const { cluster, leader } = unanswered()
+  const key = utf8('key')
+  const operation = { type: 'put', key, value: new Uint8Array(20_000) } as const
+  cluster.call(2, { kind: 'mutate', operation }, { timeoutMs: 1_000 })
+  reject(cluster, leader)
+  expect(cluster.router.shedMs('mutate', key)).toBe(0)
+  expect(cluster.router.shedMs('large', key)).toBeGreaterThan(0)
+})
+
 test('shedMs predicts throttling, and admitted calls bypass it', () => {
   const { cluster, leader } = unanswered()
   const { router } = cluster

@@ -1,3 +1,4 @@
+import type { LoadClass } from '../../../../src/client/routing/call.ts'
 import { Buffer } from 'node:buffer'
 import { assert } from '../../../../src/base/platform/assert.ts'
 import { silentLogger } from '../../../../src/base/platform/logger.ts'
@@ -99,7 +100,7 @@ export class FakeBackend implements Backend {
   forcedStoreResult: NotRunResult | undefined
   reasons: readonly string[] = []
   /** The kinds of requests that are throttled. */
-  readonly shedding = new Set<CallOperation['kind']>()
+  readonly shedding = new Set<LoadClass>()
   /** The `admitted` option of each request. */
   readonly admitted: boolean[] = []
   now = 1_000_000
@@ -203,7 +204,7 @@ export class FakeBackend implements Backend {
   }
 
   /** The key "free" is never throttled. */
-  shedMs(kind: CallOperation['kind'], key: Uint8Array): number {
+  shedMs(kind: LoadClass, key: Uint8Array): number {
     return this.shedding.has(kind) && tableKey(key) !== 'free' ? 50 : 0
   }
 

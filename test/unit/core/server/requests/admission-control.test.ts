@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { COMMAND_BYTES_MAX } from '../../../../../src/base/protocol/limits.ts'
 import {
   AdmissionLimiter,
-  BYTE_BOUNDS,
+  byteBounds,
   PREPARE_EXTRA_BYTES,
   REQUEST_BOUNDS
 } from '../../../../../src/core/server/requests/admission-control.ts'
@@ -100,7 +100,7 @@ test('does not lower the limit when demand is low', () => {
 })
 
 test('the minimum byte limit admits four of the largest values', () => {
-  const limiter = new AdmissionLimiter(0, BYTE_BOUNDS)
+  const limiter = new AdmissionLimiter(0, byteBounds(64 * MIB))
   for (let now = 100; now <= 5_000; now += WINDOW_MS) {
     while (limiter.admit(MIB));
     expect(limiter.inFlight).toBeLessThanOrEqual(limiter.limit)
@@ -113,7 +113,7 @@ test('the minimum byte limit admits four of the largest values', () => {
 })
 
 test('the minimum byte limit admits the largest transaction and its parts', () => {
-  const limiter = new AdmissionLimiter(0, BYTE_BOUNDS)
+  const limiter = new AdmissionLimiter(0, byteBounds(64 * MIB))
   for (let now = 100; now <= 5_000; now += WINDOW_MS) {
     while (limiter.admit(MIB));
     limiter.release(limiter.inFlight, false)
