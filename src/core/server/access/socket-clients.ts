@@ -40,6 +40,8 @@ export interface ClientSocket {
 export interface SocketEvents {
   /** The handler keeps `bytes`. */
   message(bytes: Uint8Array): void
+  /** Gets the start of a message for which the input budget had no room. */
+  skipped(start: Uint8Array): void
   drained(): void
   closed(reason: string): void
 }
@@ -89,6 +91,7 @@ export class SocketClients {
         else if (!client.hasSentLogin) this.#login(client, bytes)
         else this.close(peer, 'the client has not logged in')
       },
+      skipped: (start) => this.#onSkipped(peer, start),
       drained: () => {
         if (this.callerOf(peer) !== undefined) handlers.drained?.(peer)
       },
@@ -135,6 +138,16 @@ export class SocketClients {
     this.#isStopped = true
     for (const { socket } of this.#clients.values()) socket.close()
     this.#clients.clear()
+  }
+
+  #onSkipped(peer: PeerId, start: Uint8Array): void {
+    if (this.callerOf(peer) === undefined) return this.close(peer, 'the client has not logged in')
+    try {
+      this.#deps.handlers.gate?.(peer)?.onSkipped(start)
+    } catch (error) {
+      if (!(error instanceof Malformed)) throw error
+      this.close(peer, error.message)
+    }
   }
 
   #login(client: SocketClient, bytes: Uint8Array): void {

@@ -1,11 +1,14 @@
 import { randomUUID } from 'node:crypto'
 import type { Socket } from 'node:net'
 import type { WebSocket } from 'ws'
+import { ABORT_MESSAGES, type InputBudget } from '../../../base/platform/input-budget.ts'
 import { turnEnd } from '../../../base/platform/system.ts'
 import { concatBytes } from '../../../base/protocol/bytes.ts'
+import { FRAME_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { SOCKET_LOGIN_BYTES_MAX } from '../../../base/protocol/socket-login.ts'
 import { DRAINED_BYTES } from '../../../base/transport/transport.ts'
 import type { ClientSocket, SocketEvents } from '../../../core/server/access/socket-clients.ts'
+import { MessageFilter } from './message-filter.ts'
 
 /** Large messages are sent in fragments, so that a slow reader is seen to make progress. */
 const FRAGMENT_BYTES = 64 * 1024
@@ -37,9 +40,10 @@ export class NodeSocket implements ClientSocket {
     this.admitsAnonymous = admitsAnonymous
   }
 
-  start(events: SocketEvents): void {
+  start(events: SocketEvents, input: InputBudget): void {
     const webSocket = this.#webSocket
     this.#events = events
+    const filter = this.#limitInput(input)
     let receivedBytes = 0
     this.#socket.prependListener('data', ({ length }: Buffer) => {
       this.#isAlive = true
@@ -48,9 +52,10 @@ export class NodeSocket implements ClientSocket {
         this.#abort('the login is too large')
     })
     webSocket.on('message', (data, isBinary) => {
+      if (!isBinary) this.#abort('the client sent text')
+      else if (filter.isTruncated) events.skipped(data as Buffer)
       // The copy keeps a small frame from retaining the whole chunk that it arrived in.
-      if (isBinary) events.message(new Uint8Array(data as Buffer))
-      else this.#abort('the client sent text')
+      else events.message(new Uint8Array(data as Buffer))
     })
     // The library answers each ping, even if the client does not read.
     webSocket.on('ping', () => {
@@ -85,8 +90,36 @@ export class NodeSocket implements ClientSocket {
     webSocket.on('close', () => clearTimeout(timer))
   }
 
+  /**
+   * Counts the incomplete message against the input budget. As on a libp2p link, a request that
+   * does not fit is rejected, because pausing the socket would delay its lock renewals.
+   */
+  #limitInput(budget: InputBudget): MessageFilter {
+    const socket = this.#socket
+    // The library cannot skip a message, so the filter takes the place of its listener.
+    const parse = socket.listeners('data').at(-1) as (bytes: Buffer) => void
+    const claim = budget.open({
+      kind: 'websocket',
+      progress: () => filter.receivedBytes,
+      abort: (reason) => this.#closeWith(ABORT_MESSAGES[reason])
+    })
+    const admit = (bytes: number): boolean => {
+      // The library closes the socket when it reads such a length.
+      if (bytes > FRAME_BYTES_MAX) return true
+      if (!this.#isLoggedIn) return bytes <= SOCKET_LOGIN_BYTES_MAX
+      return budget.resizeOrReject(claim, bytes)
+    }
+    const filter: MessageFilter = new MessageFilter({ admit, parse: parse.bind(socket) })
+    const push = (chunk: Buffer): void => filter.push(chunk)
+    const release = (): void => budget.release(claim)
+    socket.off('data', parse).on('data', push)
+    this.#webSocket.on('message', release).on('close', release)
+    this.#webSocket.on('error', () => socket.off('data', push))
+    return filter
+  }
+
   /** `reason` is sent to the client, and may have up to 123 bytes. */
-  closeWith(reason: string): void {
+  #closeWith(reason: string): void {
     this.#webSocket.close(TRY_AGAIN_LATER, reason)
     this.#events?.closed(reason)
   }
@@ -97,7 +130,7 @@ export class NodeSocket implements ClientSocket {
   }
 
   #ping(): void {
-    if (this.#isAlive || this.#webSocket.isPaused) this.#webSocket.ping()
+    if (this.#isAlive) this.#webSocket.ping()
     else this.#abort('silent')
     this.#isAlive = false
   }

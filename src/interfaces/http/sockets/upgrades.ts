@@ -9,7 +9,6 @@ import { quoteValue } from '../bad-request.ts'
 import { type Connections, closeGracefully } from '../connections.ts'
 import type { RequestPipeline } from '../pipeline.ts'
 import { type AccessCheck, checkFraming, createAccessCheck } from '../request-checks.ts'
-import { limitMessageInput } from './message-input.ts'
 import { NodeSocket } from './node-socket.ts'
 
 interface UpgradeDeps {
@@ -81,9 +80,8 @@ export class SocketUpgrades {
       const client = new NodeSocket(webSocket, socket, !needsToken)
       this.#open.add(client)
       webSocket.on('close', () => this.#open.delete(client))
+      client.start(clients.accept(client), input)
       socket.on('data', () => connections.markUsed(socket))
-      client.start(clients.accept(client))
-      limitMessageInput(input, webSocket, socket, (reason) => client.closeWith(reason))
     })
   }
 
