@@ -85,6 +85,11 @@ export class RequestInput implements Sender {
    */
   reserve(bytes: number): Promise<Cancel> {
     const isSmall = this.#response.req.complete && this.contentLength <= GUARANTEED_BYTES
+    return this.reserveBuffer(isSmall ? 0 : bytes)
+  }
+
+  /** Like `reserve`, for memory that does not depend on the size of the body. */
+  reserveBuffer(bytes: number): Promise<Cancel> {
     const claim = this.#open()
     const release = (): void => {
       this.#claims.delete(claim)
@@ -97,7 +102,7 @@ export class RequestInput implements Sender {
       }
       this.onFailure = (failed) => reject(errorOf(failed))
       if (this.failure !== undefined) this.onFailure(this.failure)
-      else if (isSmall || this.#claimOrWait(claim, bytes, onGranted)) onGranted()
+      else if (this.#claimOrWait(claim, bytes, onGranted)) onGranted()
     })
   }
 

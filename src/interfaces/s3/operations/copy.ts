@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http'
 import { writeFile } from '../../../layers/files/changes.ts'
 import { type ByteRange, download, openVersion } from '../../../layers/files/download.ts'
-import type { FileRecord } from '../../../layers/files/layout.ts'
+import { CHUNK_BYTES, type FileRecord } from '../../../layers/files/layout.ts'
 import { quote } from '../../http/bad-request.ts'
 import { evaluateConditions } from '../../http/files/conditions.ts'
 import { withChecksum } from '../checksums.ts'
@@ -21,9 +21,11 @@ import { checkVersion, findObject } from './objects.ts'
 
 export const COPY_SOURCE = 'x-amz-copy-source'
 const KEEP_ALIVE_MS = 10_000
+/** A copy reads four chunks ahead, writes two, and has one of each in between. */
+const BUFFER_BYTES = 8 * CHUNK_BYTES
 
 export async function copyObject(context: Context): Promise<Result> {
-  const { store, response, transfers } = context
+  const { store, response } = context
   await checkBucket(store, context.bucket)
   const { path, record } = await findSource(context)
   if (path === pathOf(context) && !asksForChange(context)) {
@@ -41,7 +43,7 @@ export async function copyObject(context: Context): Promise<Result> {
     attributes: replacesMetadata(context) ? attributesOf(context) : { type, metadata, headers },
     ...withChecksum(source, checksum)
   }
-  const copying = transfers.run(size, () => writeFile(store, file))
+  const copying = runCopy(context, size, () => writeFile(store, file))
   return { xml: { CopyObjectResult: await awaitCopy(response, copying) } }
 }
 
@@ -58,16 +60,26 @@ function replacesMetadata(context: Context): boolean {
 }
 
 export async function uploadPartCopy(context: Context): Promise<Result> {
-  const { store, response, transfers } = context
+  const { store, response } = context
   const { path, record } = await findSource(context)
   const range = sourceRange(context, record.size)
   const source = download(store, openVersion(store, path, record), range)
-  const copying = transfers.run(range.end - range.start, () =>
+  const copying = runCopy(context, range.end - range.start, () =>
     uploadOf(context).writePart(partNumberOf(context), ({ checksum }) =>
       withChecksum(source, checksum?.header)
     )
   )
   return { xml: { CopyPartResult: await awaitCopy(response, copying) } }
+}
+
+/** Reserves all buffers at once. Copies that waited for each chunk as well could deadlock. */
+function runCopy<T>(context: Context, size: number, copy: () => Promise<T>): Promise<T> {
+  const { transfers, input, store } = context
+  store.reserveMemory = undefined
+  return transfers.run(size, async () => {
+    const release = await input.reserveBuffer(Math.min(2 * size, BUFFER_BYTES))
+    return await copy().finally(release)
+  })
 }
 
 async function findSource(context: Context) {
