@@ -49,7 +49,7 @@ interface Wait {
  *
  * Requests of unknown size grow while they arrive, and could fill the budget with none of them
  * complete. So one claim per interface, the longest waiter, is an overdraft: it grows outside the
- * budget, up to the size limit of its protocol, and never waits again until it is released.
+ * budget, up to the size limit of its protocol, and never waits again unless it stalls.
  *
  * Frames from other nodes make no claims. Otherwise two nodes whose budgets are full of requests
  * for each other would deadlock.
@@ -144,8 +144,8 @@ export class InputBudget {
     let keptBytes = 0
     for (const claim of stalled.sort((a, b) => a.bytes - b.bytes)) {
       keptBytes += claim.bytes
-      const isTolerated = keptBytes <= STALLED_SHARE_MAX * this.bytesMax && !this.isOverdraft(claim)
-      if (isTolerated || claim.bytes === 0) continue
+      const isTolerated = keptBytes <= STALLED_SHARE_MAX * this.bytesMax
+      if (claim.bytes === 0 || (isTolerated && this.#tryEndOverdraft(claim))) continue
       claim.progress = undefined
       this.closed[claim.sender.kind]++
       claim.sender.abort('stalled')
@@ -160,6 +160,20 @@ export class InputBudget {
     claim.progress = progress
     claim.progressAt = now
     return false
+  }
+
+  /**
+   * Moves a stalled claim into the budget, so that it need not be aborted for holding the
+   * overdraft. That can exceed the budget, by at most STALLED_SHARE_MAX.
+   */
+  #tryEndOverdraft(claim: Claim): boolean {
+    if (!this.isOverdraft(claim)) return true
+    const countedBytes = this.#usedBytes - this.#overdrawnBytes + claim.bytes
+    if (countedBytes > (1 + STALLED_SHARE_MAX) * this.bytesMax) return false
+    this.#overdrafts.delete(claim.sender.kind)
+    this.#overdrawnBytes -= claim.bytes
+    this.#schedule()
+    return true
   }
 
   #tryOverdraw(claim: Claim, bytes: number): boolean {

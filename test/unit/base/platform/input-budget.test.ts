@@ -143,3 +143,15 @@ test('the newest waiters are rejected if there are too many', () => {
   for (const sender of senders) sender.release()
   expect([budget.usedBytes, budget.waitingConnections, budget.rejected.redis]).toEqual([0, 0, 7])
 })
+
+test('a small stalled sender passes the overdraft on, and is not aborted', () => {
+  const { budget, run, send } = setUp()
+  for (const size of [8, 4, 2, 1]) send(size * MIB).sent = undefined
+  const [blocked, waiter] = [send(MIB), send(MIB)]
+  expect([budget.isOverdraft(blocked.claim), waiter.state]).toEqual([true, 'waiting'])
+  run(STALL_MS_MAX + 300)
+  expect(statesOf(blocked, waiter)).toBe('reading reading')
+  blocked.release()
+  waiter.release()
+  expect(budget.usedBytes).toBe(15 * MIB)
+})
