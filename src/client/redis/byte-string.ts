@@ -13,7 +13,7 @@ export function toBytes(text: ByteString): Buffer {
 }
 
 /** The caller must fill the first `offset` bytes. */
-export function toBytesAfter(offset: number, text: ByteString): Uint8Array {
+export function toBytesAfter(offset: number, text: ByteString): Buffer {
   const bytes = Buffer.allocUnsafe(offset + text.length)
   bytes.write(text, offset, 'latin1')
   return bytes

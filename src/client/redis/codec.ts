@@ -28,6 +28,8 @@ const AGGREGATE_TAGS: ReadonlySet<number> = new Set([
     (kind) => FIRST_KIND + KINDS.indexOf(kind)
   )
 ])
+/** A longer string is converted by itself, because joining would copy it once more. */
+const JOINED_BYTES_MAX = 8 * 1024
 const DEPTH_MAX = 1_100
 /** The maximum encoded size of a value, not counting the characters of a string. */
 const VALUE_BYTES_MAX = 24
@@ -40,6 +42,9 @@ const VALUE_BYTES_MAX = 24
  */
 export class Encoder {
   readonly fields = new ByteWriter()
+  /** The characters before `#characters`, if there was a long string. */
+  #earlier: ByteString[] | undefined
+  #earlierBytes = 0
   #characters = ''
 
   number(value: number): this {
@@ -53,7 +58,13 @@ export class Encoder {
   }
 
   string(value: ByteString): this {
-    this.#characters += value
+    if (value.length <= JOINED_BYTES_MAX) this.#characters += value
+    else {
+      this.#earlier ??= []
+      this.#earlier.push(this.#characters, value)
+      this.#earlierBytes += this.#characters.length + value.length
+      this.#characters = ''
+    }
     return this.number(value.length)
   }
 
@@ -100,7 +111,9 @@ export class Encoder {
 
   finish(): Uint8Array {
     const fields = this.fields.finish()
-    const bytes = toBytesAfter(4 + fields.length, this.#characters)
+    let at = 4 + fields.length
+    const bytes = toBytesAfter(at + this.#earlierBytes, this.#characters)
+    if (this.#earlier) for (const text of this.#earlier) at += bytes.write(text, at, 'latin1')
     putU32(bytes, 0, fields.length)
     bytes.set(fields, 4)
     return bytes

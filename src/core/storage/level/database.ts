@@ -11,6 +11,8 @@ export type ReadPage = (range: KeyRange, limit: number) => Promise<Entry[]>
 
 /** Adding a write to a batch takes about 1 µs; large batches yield to the event loop. */
 const WRITES_PER_TURN = 500
+/** The pages of one large Redis value make such a batch. */
+const FEW_LARGE_VALUES = { countMax: 4_096, meanBytesMin: 2_048 } as const
 /** LevelDB shrinks level 1 by itself, down to 10 MiB. */
 const FIRST_LEVEL_MIB_MAX = 32
 const BACKLOG_POLL_MS = 100
@@ -163,7 +165,7 @@ export class Database {
    */
   async #prepare(batch: readonly StateWrite[]): Promise<() => Promise<void>> {
     const options = { sync: this.#sync }
-    if (batch.length <= WRITES_PER_TURN) {
+    if (batch.length <= WRITES_PER_TURN || hasFewLargeValues(batch)) {
       const operations = batch.map(({ key, value }) =>
         value === undefined ? { type: 'del' as const, key } : { type: 'put' as const, key, value }
       )
@@ -178,6 +180,12 @@ export class Database {
     }
     return () => chain.write(options)
   }
+}
+
+function hasFewLargeValues(batch: readonly StateWrite[]): boolean {
+  if (batch.length > FEW_LARGE_VALUES.countMax) return false
+  const bytes = batch.reduce((sum, { value }) => sum + (value?.length ?? 0), 0)
+  return bytes >= batch.length * FEW_LARGE_VALUES.meanBytesMin
 }
 
 function failRead(cause: unknown): never {
