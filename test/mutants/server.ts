@@ -97,6 +97,78 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M2101',
+    detectedBy: 'test/unit/base/platform/input-budget.test.ts',
+    description: 'a waiting request never gets the overdraft',
+    edits: [
+      {
+        file: 'src/base/platform/input-budget.ts',
+        from: ' || this.#tryOverdraw(claim, bytes)) callbacks',
+        to: ') callbacks'
+      }
+    ]
+  },
+  {
+    id: 'M2102',
+    detectedBy: 'test/unit/base/platform/input-budget.test.ts',
+    description: 'a request of any size fits in the input budget',
+    edits: [
+      {
+        file: 'src/base/platform/input-budget.ts',
+        from: 'bytes <= Math.max(claim.bytes, freeBytes)',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M2103',
+    detectedBy: 'test/unit/base/platform/input-budget.test.ts',
+    description: 'a small stalled sender is aborted for holding the overdraft',
+    edits: [
+      {
+        file: 'src/base/platform/input-budget.ts',
+        from: '&& this.#tryEndOverdraft(claim)',
+        to: '&& !this.isOverdraft(claim)'
+      }
+    ]
+  },
+  {
+    id: 'M2104',
+    detectedBy: 'test/simulation/redis/large-writes.test.ts',
+    description: 'large writes may fill the limit of unflushed changes',
+    edits: [
+      {
+        file: 'src/core/server/requests/admission-control.ts',
+        from: 'this.#fits?.(request, weight) ?? true',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M2105',
+    detectedBy: 'test/simulation/redis/large-writes.test.ts',
+    description: 'a large Redis write spends its timeout on an overloaded leader',
+    edits: [
+      {
+        file: 'src/client/routing/dispatch.ts',
+        from: 'call.keepsWaiting?.()',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2106',
+    detectedBy: 'test/simulation/redis/large-writes.test.ts',
+    description: 'a large Redis write keeps waiting after its client has gone',
+    edits: [
+      {
+        file: 'src/interfaces/redis/executor/partition-client.ts',
+        from: '(run) => run.isAbandoned',
+        to: '() => false'
+      }
+    ]
+  },
+  {
     id: 'M984',
     detectedBy: 'test/simulation/storage/old-copy.test.ts',
     description: 'the log of an idle node does not grow',

@@ -31,32 +31,21 @@ const LARGE = Buffer.alloc(7_000_000, 'v')
 const VALUE = LARGE.subarray(0, 1_000_000)
 const OK = '+OK\r\n'
 const TIMEOUT = `timeout=${PATIENT_MS}`
+const REJECTED = 'keymesh_input_rejected_requests_total'
 const CLOSED = 'keymesh_input_closed_connections_total'
 
 type Load = (cluster: LimitedCluster) => Promise<unknown>
 
-const onOneNode = (load: Load, memoryBytes?: number) => async (): Promise<void> => {
-  await using cluster = await new LimitedCluster(memoryBytes).start(1)
+const onNodes = (count: number, load: Load, memoryBytes?: number) => async (): Promise<void> => {
+  await using cluster = await new LimitedCluster(memoryBytes).start(count)
   await cluster.withSmallCaller(async () => void (await load(cluster)))
 }
+const onOneNode = (load: Load, memoryBytes?: number) => onNodes(1, load, memoryBytes)
+const onThreeNodes = (load: Load) => onNodes(3, load)
 
-/** Three busy nodes compete for the cores of one machine, so small calls are not timed. */
-const onThreeNodes = (load: Load) => async (): Promise<void> => {
-  await using cluster = await new LimitedCluster().start(3)
-  await load(cluster)
-  await expect.poll(() => cluster.metric('keymesh_input_bytes')).toBe(0)
-  expect(await cluster.metric('keymesh_peer_dropped_frames_total')).toBe(0)
-}
-
-/**
- * Repeats a command that the leader had no time for. The connection stays open, because an idle one
- * must not keep the memory of its last request.
- */
+/** The connection stays open, because an idle one must not keep the memory of its last request. */
 async function redis(url: string, parts: Part[], reply = OK, options?: SendOptions): Promise<void> {
-  const text = await replyOf(send(url, parts, options), reply.split('\r\n').length - 1)
-  if (/^-(TRYAGAIN|ERR unknown_outcome).* overloaded/.test(text))
-    await redis(url, parts, reply, options)
-  else expect(text).toBe(reply)
+  expect(await replyOf(send(url, parts, options), reply.split('\r\n').length - 1)).toBe(reply)
 }
 
 /** Repeats a request that has arrived, if admission control then rejects it. */
@@ -78,10 +67,15 @@ function transaction(url: string): Part[] {
   return httpRequest('POST', `${url}/v1/txn?${TIMEOUT}`, Buffer.from(JSON.stringify({ ops })))
 }
 
-async function openBucket(cluster: LimitedCluster) {
+async function createBucket(cluster: LimitedCluster) {
   const { stdout } = await runCommand(['s3', 'add-key', '--json'], cluster)
   const s3 = s3Client(cluster.s3, JSON.parse(stdout.toString()))
   await s3.createBucket({ Bucket: 'films' })
+  return s3
+}
+
+async function openBucket(cluster: LimitedCluster) {
+  const s3 = await createBucket(cluster)
   return async (i: number, body: Part): Promise<Part[]> => {
     const url = await getSignedUrl(s3, new PutObjectCommand({ Bucket: 'films', Key: `${i}` }))
     return httpRequest('PUT', url, body)
@@ -92,14 +86,12 @@ const CLIENTS = [
   {
     name: 'libp2p',
     portOf: ({ seed }: LimitedCluster) => Number(/\/tcp\/(\d+)/.exec(seed)?.[1]),
-    scheme: '',
-    excess: 'keymesh_input_rejected_requests_total'
+    scheme: ''
   },
   {
     name: 'WebSocket',
     portOf: (cluster: LimitedCluster) => Number(new URL(cluster.http).port),
-    scheme: 'ws://',
-    excess: 'keymesh_input_waits_total'
+    scheme: 'ws://'
   }
 ]
 
@@ -111,8 +103,8 @@ const batchOf = (client: number) =>
 
 describe('Redis', { timeout: PATIENT_MS }, () => {
   test(
-    '20 values of 7 MB',
-    onOneNode((cluster) => sets(cluster.redis, 20))
+    '60 values of 7 MB',
+    onOneNode((cluster) => sets(cluster.redis, 60))
   )
 
   test(
@@ -227,6 +219,18 @@ describe('HTTP and S3', { timeout: PATIENT_MS }, () => {
   )
 
   test(
+    'copies',
+    onOneNode(async (cluster) => {
+      const s3 = await createBucket(cluster)
+      await s3.putObject({ Bucket: 'films', Key: 'source', Body: VALUE })
+      await times(50, (i) =>
+        s3.copyObject({ Bucket: 'films', Key: `${i}`, CopySource: 'films/source' })
+      )
+      expect(await cluster.metric('keymesh_input_waits_total')).toBeGreaterThan(0)
+    })
+  )
+
+  test(
     'stalled uploads are told why they end',
     onOneNode(async (cluster) => {
       const upload = await openBucket(cluster)
@@ -240,7 +244,7 @@ describe('HTTP and S3', { timeout: PATIENT_MS }, () => {
   )
 })
 
-describe.each(CLIENTS)('$name clients', { timeout: PATIENT_MS }, ({ portOf, scheme, excess }) => {
+describe.each(CLIENTS)('$name clients', { timeout: PATIENT_MS }, ({ portOf, scheme }) => {
   test(
     'batches of 7 MB',
     onOneNode(async (cluster) => {
@@ -255,7 +259,7 @@ describe.each(CLIENTS)('$name clients', { timeout: PATIENT_MS }, ({ portOf, sche
       using proxy = await stallingProxy(portOf(cluster), 6 * MIB)
       const clients = await times(20, () => openClient(scheme, proxy.port))
       const calls = Promise.allSettled(clients.map((kv, i) => kv.batch(batchOf(i))))
-      await expect.poll(() => cluster.metric(excess)).toBeGreaterThan(15)
+      await expect.poll(() => cluster.metric(REJECTED)).toBeGreaterThan(15)
       const limit = await cluster.metric('keymesh_input_limit_bytes')
       expect(await cluster.metric('keymesh_input_bytes')).toBeLessThan(limit + 7 * MIB)
       await Promise.all([calls, ...clients.map((it) => it.close())])
@@ -263,20 +267,22 @@ describe.each(CLIENTS)('$name clients', { timeout: PATIENT_MS }, ({ portOf, sche
   )
 
   test(
-    'stalled links are closed',
+    'stalled links are closed, and a client that waits for them keeps its lock',
     onOneNode(async (cluster) => {
       using proxy = await stallingProxy(portOf(cluster), 6 * MIB)
       const clients = await times(4, () => openClient(scheme, proxy.port))
       const stop = new AbortController()
       const options = { signal: stop.signal }
       const calls = Promise.allSettled(clients.map((kv, i) => kv.batch(batchOf(i), options)))
-      await expect.poll(() => cluster.metric(excess)).toBeGreaterThan(0)
+      await expect.poll(() => cluster.metric(REJECTED)).toBeGreaterThan(0)
       // Otherwise the clients would replace their silent links. The proxy hides that they close.
       proxy.freeze()
       stop.abort()
       await Promise.all([calls, ...clients.map((it) => it.close())])
       await using kv = await openClient(scheme, portOf(cluster))
+      const lock = await kv.lock('beside a waiting batch', { ttl: 3_000 })
       await kv.batch(batchOf(4))
+      expect(lock.signal.aborted).toBe(false)
       expect(await cluster.metric(CLOSED)).toBeGreaterThan(0)
     })
   )
