@@ -66,6 +66,7 @@ const LATENCY_SHARE_MAX = 0.6
  * admission control aims for, so retries arrive before the node runs out of work.
  */
 const OVERLOAD_RETRY = { waitMs: 250 } as const
+const RESENT_BYTES_PER_MS = 2_048
 const DEFERRED_READS_MAX = 20_000
 export const NODES_ONLY = 'only nodes may send this command'
 
@@ -291,7 +292,14 @@ export class RequestHandler implements RequestTracker {
     const { lockSets } = (request.kind === 'mutate' && this.#deps.host.get(request.group)) || {}
     if (lockSets?.isOfHolder(request.body)) this.#ofLockHolders.add(request)
     const exceeded = this.#admit(request)
-    return exceeded === undefined ? undefined : overloaded(exceeded)
+    return exceeded && overloaded(exceeded, this.#retryMs(from, request))
+  }
+
+  /** Another node repeats a Redis write for minutes, and sends all its bytes each time. */
+  #retryMs(from: PeerId, { kind, body }: Request): number {
+    const isRedisWrite = kind === 'mutate' && operationTypeOf(body) === 'evaluate'
+    if (!isRedisWrite || this.#deps.callerOf(from) !== 'peer') return OVERLOAD_RETRY.waitMs
+    return Math.max(OVERLOAD_RETRY.waitMs, Math.round(body.length / RESENT_BYTES_PER_MS))
   }
 
   #admit(request: Request): 'bytes' | 'requests' | undefined {
@@ -543,12 +551,12 @@ function missingFeature(kind: RequestKind): ReplyContent {
   return rejected('invalid_argument', `this node has no feature that serves "${kind}" requests`)
 }
 
-function overloaded(exceeded: 'bytes' | 'requests'): ReplyContent {
+function overloaded(exceeded: 'bytes' | 'requests', waitMs: number = OVERLOAD_RETRY.waitMs): ReplyContent {
   return rejected(
     'overloaded',
     `the node is overloaded: too many ${exceeded} in progress. The request was not run; ` +
       'retry later',
-    OVERLOAD_RETRY
+    { waitMs }
   )
 }
 
