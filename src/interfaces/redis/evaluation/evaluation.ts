@@ -94,7 +94,7 @@ export class Evaluation implements SharedState {
     const seed = this.#seed
     const step = { call, events, roomBytes, outcome: INTERNAL_ERROR, changed: NO_KEYS, seed }
     const unitsMax = this.#inlineUnitsMax
-    const limit = unitsMax === undefined ? undefined : new InlineLimit(this.deps, unitsMax)
+    const limit = unitsMax === undefined ? undefined : new InlineLimit(this.deps, unitsMax, call)
     if (!this.#attempt(step, limit)) this.#undoInterrupted()
     return step
   }
