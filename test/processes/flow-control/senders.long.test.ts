@@ -8,6 +8,7 @@ import { createCertificate } from '../certificates.ts'
 import { runCommand } from '../command.ts'
 import { s3Client } from '../files/s3-node.ts'
 import { LimitedCluster, MIB, PATIENT_MS } from './limited-cluster.ts'
+import { CLOSED, LARGE, onOneNode, onThreeNodes, sets, VALUE } from './sender-loads.ts'
 import {
   command,
   httpRequest,
@@ -27,26 +28,8 @@ const { connect, bytes } = (await import(
   new URL('../../../dist/client/index.js', import.meta.url).href
 )) as typeof Client
 
-const LARGE = Buffer.alloc(7_000_000, 'v')
-const VALUE = LARGE.subarray(0, 1_000_000)
-const OK = '+OK\r\n'
 const TIMEOUT = `timeout=${PATIENT_MS}`
 const REJECTED = 'keymesh_input_rejected_requests_total'
-const CLOSED = 'keymesh_input_closed_connections_total'
-
-type Load = (cluster: LimitedCluster) => Promise<unknown>
-
-const onNodes = (count: number, load: Load, memoryBytes?: number) => async (): Promise<void> => {
-  await using cluster = await new LimitedCluster(memoryBytes).start(count)
-  await cluster.withSmallCaller(async () => void (await load(cluster)))
-}
-const onOneNode = (load: Load, memoryBytes?: number) => onNodes(1, load, memoryBytes)
-const onThreeNodes = (load: Load) => onNodes(3, load)
-
-/** The connection stays open, because an idle one must not keep the memory of its last request. */
-async function redis(url: string, parts: Part[], reply = OK, options?: SendOptions): Promise<void> {
-  expect(await replyOf(send(url, parts, options), reply.split('\r\n').length - 1)).toBe(reply)
-}
 
 /** Repeats a request that has arrived, if admission control then rejects it. */
 async function http(url: string, parts: Part[], options?: SendOptions): Promise<void> {
@@ -55,9 +38,6 @@ async function http(url: string, parts: Part[], options?: SendOptions): Promise<
     reply = await replyOf(send(url, parts, { ...options, bytesPerSecond: 1_000_000 }), 1)
   expect(reply).toMatch(/^HTTP\/1.1 200 /)
 }
-
-const sets = (url: string, count: number, options?: SendOptions) =>
-  times(count, (i) => redis(url, command('SET', `k${i}`, LARGE), OK, options))
 
 const put = (url: string, i: number, isChunked = false): Part[] =>
   httpRequest('PUT', `${url}/v1/kv/k${i}?${TIMEOUT}`, VALUE, isChunked)
@@ -100,84 +80,6 @@ const openClient = (scheme: string, port: number) =>
 
 const batchOf = (client: number) =>
   Array.from({ length: 7 }, (_, i) => ({ put: `${client}:${i}`, value: VALUE }))
-
-describe('Redis', { timeout: PATIENT_MS }, () => {
-  test(
-    '60 values of 7 MB',
-    onOneNode((cluster) => sets(cluster.redis, 60))
-  )
-
-  test(
-    '300 values of 7 MB within 2 GiB',
-    onOneNode((cluster) => sets(cluster.redis, 300), 2048 * MIB)
-  )
-
-  test(
-    'values through every node',
-    onThreeNodes(({ nodes }) =>
-      Promise.all(nodes.map(async (node) => await sets(await node.listening('redis'), 7)))
-    )
-  )
-
-  test(
-    'many arguments',
-    onOneNode((cluster) => {
-      const mset = joined(
-        command(
-          'MSET',
-          ...Array(700)
-            .fill(['k', 'v'.repeat(10_000)])
-            .flat()
-        )
-      )
-      return times(60, () => redis(cluster.redis, [mset]))
-    })
-  )
-
-  test(
-    'pipelines',
-    onOneNode((cluster) => {
-      const pipeline = joined(
-        Array(400)
-          .fill(command('SET', 'k', 'v'.repeat(10_000)))
-          .flat()
-      )
-      return times(80, () => redis(cluster.redis, [pipeline], OK.repeat(400)))
-    })
-  )
-
-  test(
-    'MULTI queues',
-    onOneNode((cluster) => {
-      const parts = [
-        'MULTI\r\n',
-        ...Array(7)
-          .fill(command('SET', 'k', VALUE))
-          .flat(),
-        'EXEC\r\n'
-      ]
-      const reply = `${OK}${'+QUEUED\r\n'.repeat(7)}*7\r\n${OK.repeat(7)}`
-      return times(60, () => redis(cluster.redis, parts, reply))
-    })
-  )
-
-  test.each([
-    ['an incomplete value', command('SET', 'k', LARGE).slice(0, -1)],
-    ['an open MULTI', ['MULTI\r\n', ...command('SET', 'k', LARGE)]],
-    ['a blocked pipeline', ['BLPOP empty 0\r\n', ...command('SET', 'k', LARGE)]]
-  ])('%s is closed, and a slow sender finishes', (_, parts) =>
-    onOneNode(async (cluster) => {
-      const reserved = () => expect.poll(() => cluster.metric('keymesh_input_bytes'))
-      const stalled = replyOf(send(cluster.redis, parts))
-      await reserved().toBeGreaterThan(LARGE.length)
-      const slow = sets(cluster.redis, 1, { bytesPerSecond: 500_000 })
-      await reserved().toBeGreaterThan(2 * LARGE.length)
-      await Promise.all([slow, sets(cluster.redis, 3)])
-      expect(await stalled).toContain(`-ERR ${ABORT_MESSAGES.stalled}`)
-      expect(await cluster.metric(CLOSED)).toBe(1)
-    })()
-  )
-})
 
 describe('HTTP and S3', { timeout: PATIENT_MS }, () => {
   test(
