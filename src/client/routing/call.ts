@@ -150,7 +150,8 @@ export function isMutation({ rule }: Call): boolean {
 }
 
 /** A node that rejects large writes still accepts small ones. */
-export const writeLoadOf = (bytes: number): LoadClass => bytes >= LARGE_WRITE_BYTES ? 'large' : 'mutate'
+export const writeLoadOf = (bytes: number): LoadClass =>
+  bytes >= LARGE_WRITE_BYTES ? 'large' : 'mutate'
 
 export function loadOf(call: Call): LoadClass {
   return isMutation(call) ? writeLoadOf(commandBytes(call)) : call.rule.load

@@ -1,4 +1,3 @@
-import type { LoadClass } from '../../client/routing/call.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
 import { InputBudget } from '../../base/platform/input-budget.ts'
 import { OutputBudget } from '../../base/platform/output-budget.ts'
@@ -16,6 +15,7 @@ import type {
   TransactionRequest
 } from '../../client/operations/transactions/transaction-steps.ts'
 import type { OpenWatch, OpenWatchSpec } from '../../client/operations/watches/initial-watcher.ts'
+import type { LoadClass } from '../../client/routing/call.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { RequestOptions } from '../../client/routing/types.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'

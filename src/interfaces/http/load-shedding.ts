@@ -1,6 +1,6 @@
-import { writeLoadOf } from '../../client/routing/call.ts'
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
 import { CODES, failure } from '../../base/protocol/errors.ts'
+import { writeLoadOf } from '../../client/routing/call.ts'
 import type { Backend } from '../backend/backend.ts'
 import type { HttpAccess } from './access/http-access.ts'
 import type { EndpointName } from './api/table.ts'
@@ -46,7 +46,8 @@ export class LoadShedder {
     const { endpoint, kind, key } = target
     const load = kind === 'get' ? kind : writeLoadOf(Number(headers['content-length'] ?? 0))
     if (backend.shedMs(load, key) === 0) {
-      ;(request as AdmittedRequest)[ADMITTED] = true
+      // A chunked body may turn out to be large, so the router checks it again.
+      if (headers['transfer-encoding'] === undefined) (request as AdmittedRequest)[ADMITTED] = true
       return false
     }
     const trace = parseTraceId(headers)

@@ -551,7 +551,10 @@ function missingFeature(kind: RequestKind): ReplyContent {
   return rejected('invalid_argument', `this node has no feature that serves "${kind}" requests`)
 }
 
-function overloaded(exceeded: 'bytes' | 'requests', waitMs: number = OVERLOAD_RETRY.waitMs): ReplyContent {
+function overloaded(
+  exceeded: 'bytes' | 'requests',
+  waitMs: number = OVERLOAD_RETRY.waitMs
+): ReplyContent {
   return rejected(
     'overloaded',
     `the node is overloaded: too many ${exceeded} in progress. The request was not run; ` +

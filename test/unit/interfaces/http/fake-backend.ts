@@ -1,4 +1,3 @@
-import type { LoadClass } from '../../../../src/client/routing/call.ts'
 import { Buffer } from 'node:buffer'
 import { assert } from '../../../../src/base/platform/assert.ts'
 import { silentLogger } from '../../../../src/base/platform/logger.ts'
@@ -32,6 +31,7 @@ import type {
   TransactionRequest,
   TransactionStep
 } from '../../../../src/client/operations/transactions/transaction-steps.ts'
+import type { LoadClass } from '../../../../src/client/routing/call.ts'
 import type {
   CallOperation,
   CallOutcome,

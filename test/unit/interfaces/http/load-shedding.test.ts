@@ -95,6 +95,7 @@ test('access checks take precedence over shedding', async () => {
 })
 
 test('the body of a shed request is discarded and the connection stays usable', async () => {
+  backend.shedding.add('large')
   shed()
   const connection = new RawHttp(server.url)
   connection.write(rawRequest('PUT /v1/kv/a', '', 'x'.repeat(1024 * 1024)))
