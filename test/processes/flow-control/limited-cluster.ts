@@ -78,7 +78,8 @@ export class LimitedCluster implements AsyncDisposable {
   /** Checks that small calls stay fast during `load`, and that the nodes hold nothing after it. */
   async withSmallCaller(load: () => Promise<void>, callMsMax = SMALL_CALL_MS_MAX): Promise<void> {
     const program = new URL('./small-caller.ts', import.meta.url)
-    const caller = fork(program, [this.seed, this.http, this.redis], {
+    const lockTtlMs = 3 * callMsMax
+    const caller = fork(program, [this.seed, this.http, this.redis, `${lockTtlMs}`], {
       execArgv: ['--no-warnings']
     })
     const exited = this.nodes.map(async (node) => {

@@ -16,7 +16,7 @@ describe('Redis', { timeout: PATIENT_MS }, () => {
   test(
     '300 values of 7 MB within 2 GiB',
     onOneNode((cluster) => sets(cluster.redis, 300), 2048 * MIB),
-2 * PATIENT_MS
+    2 * PATIENT_MS
   )
 
   test(
@@ -85,4 +85,3 @@ describe('Redis', { timeout: PATIENT_MS }, () => {
     })()
   )
 })
-

@@ -1,4 +1,4 @@
-import { expect } from 'vitest'
+import { expect, onTestFinished } from 'vitest'
 import { LimitedCluster, SMALL_CALL_MS_MAX } from './limited-cluster.ts'
 import { command, type Part, replyOf, type SendOptions, send, times } from './senders.ts'
 
@@ -11,17 +11,23 @@ type Load = (cluster: LimitedCluster) => Promise<unknown>
 
 /** A small write waits for the log entry before it, which all nodes handle on the same cores. */
 const onNodes = (count: number, load: Load, memoryBytes?: number) => async (): Promise<void> => {
-  await using cluster = await new LimitedCluster(memoryBytes).start(count)
+  const cluster = new LimitedCluster(memoryBytes)
+  onTestFinished(() => cluster[Symbol.asyncDispose]())
+  await cluster.start(count)
   await cluster.withSmallCaller(async () => void (await load(cluster)), count * SMALL_CALL_MS_MAX)
 }
 export const onOneNode = (load: Load, memoryBytes?: number) => onNodes(1, load, memoryBytes)
 export const onThreeNodes = (load: Load) => onNodes(3, load)
 
 /** The connection stays open, because an idle one must not keep the memory of its last request. */
-export async function redis(url: string, parts: Part[], reply = OK, options?: SendOptions): Promise<void> {
+export async function redis(
+  url: string,
+  parts: Part[],
+  reply = OK,
+  options?: SendOptions
+): Promise<void> {
   expect(await replyOf(send(url, parts, options), reply.split('\r\n').length - 1)).toBe(reply)
 }
 
 export const sets = (url: string, count: number, options?: SendOptions) =>
   times(count, (i) => redis(url, command('SET', `k${i}`, LARGE), OK, options))
-
