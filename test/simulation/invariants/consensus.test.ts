@@ -115,12 +115,15 @@ test('detects an entry that differs between two logs', () => {
 
 test('detects a term that starts at different indexes in two logs', () => {
   const { cluster, followers } = startCluster('matching before')
-  const later = (entry: Entry): Entry => ({ ...entry, term: entry.term + 1 })
-  patchReady(replicaOf(followers[0]), (ready) => ({ ...ready, entries: ready.entries.map(later) }))
-  patchReady(replicaOf(followers[1]), (ready) => ({
-    ...ready,
-    entries: ready.entries.map((entry) => ({ ...later(entry), index: entry.index + 1 }))
-  }))
+  // Whichever follower appends second starts the term one index later.
+  let appended = 0
+  const later = (entry: Entry): Entry => ({
+    ...entry,
+    term: entry.term + 1,
+    index: entry.index + appended++
+  })
+  for (const follower of followers)
+    patchReady(replicaOf(follower), (ready) => ({ ...ready, entries: ready.entries.map(later) }))
   expect(() => {
     request(cluster, 'put')
     request(cluster, 'put')
