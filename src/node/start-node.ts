@@ -1,7 +1,12 @@
 import { errorCode } from '../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../base/platform/logger.ts'
 import { memoryLimit } from '../base/platform/memory-limit.ts'
-import { cpuMs, measureThread, residentBytes } from '../base/platform/process-usage.ts'
+import {
+  cpuMs,
+  eventLoopBusyMs,
+  measureThread,
+  residentBytes
+} from '../base/platform/process-usage.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../base/platform/system.ts'
 import type { ClusterSettings } from '../base/protocol/cluster-map.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
@@ -112,6 +117,7 @@ export async function startNode(
       ...{ transport, store, valueDisk: store.valueDisk },
       disk: meteredDisk(openFiles(logDirectory(checked.data)), realClock, disk),
       boot: machineBoot(),
+      busyMs: eventLoopBusyMs,
       random: systemRandom(),
       limits,
       seeds: checked.seeds,

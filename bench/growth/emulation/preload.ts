@@ -13,6 +13,7 @@ import { type Thread, Throttle } from './throttle.ts'
 // Node.js only, so that it works with any commit of KeyMesh.
 
 const realNow = performance.now.bind(performance)
+const realIdleTime = (): number => performance.eventLoopUtilization().idle
 const realSetTimeout = setTimeout
 const DELAY_MS_MAX = 0x7fff_ffff
 const neverNotified = new Int32Array(new SharedArrayBuffer(4))
@@ -22,12 +23,13 @@ const mainThread: Thread = {
     // This makes the kernel update the thread's CPU time, which otherwise advances once per tick.
     process.cpuUsage()
     const { user, system } = process.threadCpuUsage()
-    return { now: realNow(), cpu: (user + system) / 1_000, idle: performance.nodeTiming.idleTime }
+    return { now: realNow(), cpu: (user + system) / 1_000, idle: realIdleTime() }
   },
   block: (ms) => void Atomics.wait(neverNotified, 0, 0, ms)
 }
 
 const clock = new ScaledClock()
+const idleTime = new ScaledClock()
 let slowdown = 1
 let throttle: Throttle | undefined
 
@@ -46,7 +48,9 @@ async function followEmulator(port: number): Promise<void> {
   createInterface(socket).on('line', (line) => {
     const speed = JSON.parse(line) as Speed
     slowdown = speed.slowdown
-    clock.setRate(speed.isPaused ? 0 : 1 / slowdown, realNow())
+    const rate = speed.isPaused ? 0 : 1 / slowdown
+    clock.setRate(rate, realNow())
+    idleTime.setRate(rate, realIdleTime())
     throttle = new Throttle(mainThread, slowdown)
     socket.write('\n')
   })
@@ -54,12 +58,18 @@ async function followEmulator(port: number): Promise<void> {
   socket.unref()
 }
 
-/** Covers the sources of `realClock` and `realTimers`. Other timers keep running in real time. */
+/**
+ * Covers the sources of `realClock`, `realTimers` and `eventLoopBusyMs`. Other timers keep running
+ * in real time.
+ */
 function slowClocks(): void {
   const wallAtStart = Date.now() - realNow()
   const uptimeAtStart = os.uptime() - realNow() / 1_000
   const now = (): number => clock.at(realNow())
   performance.now = now
+  Object.defineProperty(performance.nodeTiming, 'idleTime', {
+    get: () => idleTime.at(realIdleTime())
+  })
   Date.now = () => Math.floor(wallAtStart + now())
   os.uptime = () => uptimeAtStart + now() / 1_000
   globalThis.setTimeout = new Proxy(setTimeout, {

@@ -1,10 +1,17 @@
 import { errorCode } from './errors.ts'
 import type { MeasureUsage } from './resource-usage.ts'
+import type { BusyMs } from './utilization.ts'
 
 export function cpuMs(): number {
   const { user, system } = process.cpuUsage()
   return (user + system) / 1_000
 }
+
+/**
+ * As in `performance.eventLoopUtilization`, and unlike CPU time, this includes synchronous I/O and
+ * waiting for a core. Both keep the thread from doing other work.
+ */
+export const eventLoopBusyMs: BusyMs = () => performance.now() - performance.nodeTiming.idleTime
 
 /** Only Linux has /proc, and reading it fails when the process has no file descriptor left. */
 export function ifAvailable<T>(read: () => T): T | undefined {

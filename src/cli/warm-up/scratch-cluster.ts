@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { assert } from '../../base/platform/assert.ts'
 import { silentLogger } from '../../base/platform/logger.ts'
+import { eventLoopBusyMs } from '../../base/platform/process-usage.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../../base/platform/system.ts'
 import { openLibp2p } from '../../base/transport/libp2p.ts'
 import { NODE_LIMITS } from '../../core/server/limits.ts'
@@ -102,6 +103,7 @@ export class ScratchCluster {
       valueDisk: memoryDisk(),
       disk: meteredDisk(memoryDisk(), realClock, new DiskCounts()),
       boot: machineBoot(),
+      busyMs: eventLoopBusyMs,
       random: systemRandom(),
       limits: this.#limits,
       seeds: [...this.#seeds],

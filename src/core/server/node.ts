@@ -1,5 +1,6 @@
 import { InputBudget } from '../../base/platform/input-budget.ts'
 import { OutputBudget } from '../../base/platform/output-budget.ts'
+import { Utilization } from '../../base/platform/utilization.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
@@ -87,6 +88,8 @@ export class NodeServer implements NodeComponents {
   readonly forwarder: Forwarder
   readonly input: InputBudget
   readonly output: OutputBudget
+  /** Sampled at each tick. */
+  readonly utilization = new Utilization(() => this.deps.busyMs())
   readonly leaders = new LeaderTable()
   readonly moveTracker = new MoveTracker()
   /** Must be complete before `start`. */
@@ -481,6 +484,7 @@ export class NodeServer implements NodeComponents {
   #tick(): void {
     const { clock, limits } = this.deps
     const now = clock.monotonic()
+    this.utilization.sample(now)
     this.diskMonitor.tick()
     this.peerLinks.tick(now)
     this.host.tick()
@@ -503,13 +507,7 @@ export class NodeServer implements NodeComponents {
     if (this.maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
     this.#wasReady ||= this.notReadyReasons.length === 0
     if (this.diskMonitor.level !== 'ok' && !this.#stopping) this.#evictor.transferAll()
-    if (this.diskMonitor.takeLevelChange() || now >= this.#statusAt) {
-      this.#statusAt = now + STATUS_MS
-      this.#tickLocation = undefined
-      this.#messages.broadcastStatus()
-      this.formation.logWaitReason()
-      this.time.tick()
-    }
+    if (this.diskMonitor.takeLevelChange() || now >= this.#statusAt) this.#broadcastStatus(now)
     this.health.tick()
     this.bootChecks.advance()
     if (now >= this.#balanceAt && !this.#stopping) {
@@ -527,6 +525,14 @@ export class NodeServer implements NodeComponents {
     if (!this.#stopping) this.placementLoop.tick(now)
     if (!this.#stopping) this.transactions.tick(this.host)
     if (!this.#stopping && this.health.mayRegister) this.#registration.tick(location)
+  }
+
+  #broadcastStatus(now: number): void {
+    this.#statusAt = now + STATUS_MS
+    this.#tickLocation = undefined
+    this.#messages.broadcastStatus()
+    this.formation.logWaitReason()
+    this.time.tick()
   }
 
   #location(): NodeLocation {
@@ -582,16 +588,4 @@ export class NodeServer implements NodeComponents {
     if (isPermanentFault(fault)) this.deps.store.verification?.revoke()
     this.deps.fatal(fault, isPermanentFault(fault) ? 2 : 1)
   }
-}
-
-/**
- * The reasons for which /readyz fails. A draining node still serves requests, but it fails the
- * check so that load balancers stop using it.
- */
-export function readinessProblems(server: NodeServer): readonly string[] {
-  const { notReadyReasons, membership, access } = server
-  if (access.audit?.refusesRequests) return [...notReadyReasons, 'the audit log cannot be written']
-  const state = membership.record?.state
-  const isDraining = state === 'draining' || state === 'removing'
-  return isDraining ? [...notReadyReasons, 'this node is being drained'] : notReadyReasons
 }

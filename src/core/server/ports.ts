@@ -3,6 +3,7 @@ import type { Disk } from '../../base/platform/disk.ts'
 import type { Logger } from '../../base/platform/logger.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
+import type { BusyMs } from '../../base/platform/utilization.ts'
 import type { Transport } from '../../base/transport/transport.ts'
 import type { AuditOutput, AuditSettings } from '../auth/audit-log.ts'
 import type { ReplicaObserver } from '../replication/ports.ts'
@@ -14,6 +15,8 @@ export interface NodeDeps {
   readonly transport: Transport
   readonly clock: Clock
   readonly boot?: MachineBoot | undefined
+  /** Of the thread that runs the node. */
+  readonly busyMs: BusyMs
   readonly timers: Timers
   readonly random: Random
   readonly disk: Disk

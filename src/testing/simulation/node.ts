@@ -262,6 +262,7 @@ export class SimulatedNode {
       transport,
       clock,
       boot: { id: this.#machineBoots, uptimeAtStartMs: 0 },
+      busyMs: () => process.busyMs(),
       timers,
       random,
       disk: this.disk,

@@ -41,6 +41,10 @@ export interface Process {
   suspend(ms: number): void
   /** For the next `ms`, each event occupies the process for `costMs`. */
   slow(costMs: number, ms: number): void
+  /** Counts `share` of the time from now on as busy, without delaying any event. */
+  setUtilization(share: number): void
+  /** The time that `slow` and `setUtilization` have occupied, on the clock of the process. */
+  busyMs(): number
   shiftWall(ms: number): void
 }
 
@@ -248,15 +252,20 @@ class SimulatedProcess implements Process {
   readonly backlog: Event[] = []
   #costMs = 0
   #slowUntil = 0
+  #utilization = 0
+  #busyMs = 0
+  #busyCountedAt = 0
   #alive = true
   #wallShift = 0
   readonly #now: () => number
+  readonly #rate: number
 
   constructor(sim: Simulator, name: string, rate: number) {
     this.name = name
     this.nameHash = hashText(0, name)
     this.random = sim.random.fork(name)
     this.#now = () => sim.now
+    this.#rate = rate
     this.clock = {
       monotonic: () => sim.now * rate,
       wall: () => Math.floor(UNIX_START + sim.now * rate + this.#wallShift)
@@ -310,7 +319,26 @@ class SimulatedProcess implements Process {
   }
 
   chargeEvent(now: number): void {
-    if (now < this.#slowUntil) this.busyUntil = now + this.#costMs
+    if (now >= this.#slowUntil) return
+    this.#countBusyTime()
+    this.busyUntil = now + this.#costMs
+  }
+
+  setUtilization(share: number): void {
+    this.#countBusyTime()
+    this.#utilization = share
+  }
+
+  busyMs(): number {
+    this.#countBusyTime()
+    return this.#busyMs * this.#rate
+  }
+
+  #countBusyTime(): void {
+    const [from, to] = [this.#busyCountedAt, this.#now()]
+    const freeFrom = Math.min(to, Math.max(from, this.busyUntil))
+    this.#busyMs += freeFrom - from + (to - freeFrom) * this.#utilization
+    this.#busyCountedAt = to
   }
 
   shiftWall(ms: number): void {

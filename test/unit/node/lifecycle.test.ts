@@ -55,6 +55,7 @@ class SingleNode {
     const resources = { store, transport, listeners: new Map() }
     this.lifecycle = new Lifecycle({ ...platform, resources, onFatal })
     this.server = new NodeServer({
+      busyMs: () => 0,
       transport,
       store,
       disk: this.disk,
