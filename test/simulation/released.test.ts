@@ -182,20 +182,23 @@ function count(cluster: SimulatedCluster, { Driver }: Released): () => object {
   }
 }
 
-test.skipIf(second === undefined)(
+test.skipIf(third === undefined)(
   'a released client loses no write during a rolling update, rollback and upgrade',
   () => {
-    const old = second as Released
+    const old = third as Released
     const cluster = startReleasedCluster('updates', old)
     fill(cluster, 20)
     const stop = count(cluster, old)
     for (const program of [undefined, old.Node, undefined]) {
-      for (const node of cluster.nodes) replace(cluster, node, program)
-      expect(cluster.nodes[0]?.server?.membership.map?.clusterVersion).toBe(2)
+      for (const node of cluster.nodes) {
+        replace(cluster, node, program)
+        cluster.run(500)
+      }
+      expect(cluster.nodes[0]?.server?.membership.map?.clusterVersion).toBe(3)
     }
-    expect(requestChange(cluster, { type: 'upgrade', version: 3 })).toBe('')
+    expect(requestChange(cluster, { type: 'upgrade', version: 4 })).toBe('')
     cluster.run(5_000)
-    expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([3, 3, 3])
+    expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([4, 4, 4])
     expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
     expect(missingKeys(cluster, 20)).toEqual([])
     // The counter's partition may be returning to its preferred leader, now that it is idle.
@@ -209,24 +212,6 @@ test.skipIf(second === undefined)(
     expect(() => node.boot()).toThrow(/written by a newer version of KeyMesh/)
   }
 )
-
-test.skipIf(third === undefined)('nodes of version 3 are updated and rolled back', () => {
-  const old = third as Released
-  const cluster = startReleasedCluster('same version', old)
-  fill(cluster, 20)
-  const stop = count(cluster, old)
-  for (const program of [undefined, old.Node]) {
-    for (const node of cluster.nodes) {
-      replace(cluster, node, program)
-      cluster.run(1_000)
-    }
-  }
-  expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
-  expect(missingKeys(cluster, 20)).toEqual([])
-  cluster.runTo(1_000, () => cluster.divergence === undefined)
-  expect(cluster.divergence).toBe(undefined)
-  expect(cluster.network.malformed).toEqual([])
-})
 
 test.skipIf(third === undefined).each([
   { bootstrap: true, released: ['node1'] },
@@ -251,8 +236,9 @@ test.skipIf(third === undefined).each([
   }
 )
 
-test.skipIf(first === undefined)('all nodes of version 1 are updated at once', () => {
-  const old = first as Released
+const earlier = [first, second].filter((release) => release !== undefined)
+
+test.each(earlier)('all nodes of version $version are updated at once', (old) => {
   const cluster = startReleasedCluster('at once', old)
   const stop = count(cluster, old)
   cluster.run(2_000)
@@ -263,18 +249,20 @@ test.skipIf(first === undefined)('all nodes of version 1 are updated at once', (
     node.boot()
   }
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([1, 1, 1])
+  expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual(
+    Array(3).fill(old.version)
+  )
   fill(cluster, 20)
-  expect(requestChange(cluster, { type: 'upgrade', version: 3 })).toBe('')
+  expect(requestChange(cluster, { type: 'upgrade', version: 4 })).toBe('')
   cluster.run(5_000)
-  expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([3, 3, 3])
+  expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([4, 4, 4])
   expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
   expect(missingKeys(cluster, 20)).toEqual([])
   expect(cluster.network.malformed).toEqual([])
 })
 
-test.skipIf(second === undefined)('an upgrade fails under a released leader', () => {
-  const cluster = startReleasedCluster('old leader', second as Released)
+test.skipIf(third === undefined)('an upgrade fails under a released leader', () => {
+  const cluster = startReleasedCluster('old leader', third as Released)
   const isLeader = ({ server }: SimulatedNode): boolean =>
     server?.host.get(SYSTEM_GROUP)?.isLeader === true
   const leader = cluster.nodes.find(isLeader)
@@ -282,9 +270,9 @@ test.skipIf(second === undefined)('an upgrade fails under a released leader', ()
   expect(cluster.nodes.filter(isLeader)).toEqual([leader])
   const driver = cluster.clients[0]?.router as RequestRouter
   const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
-    changeCluster(driver, { type: 'upgrade', version: 3 }, { timeoutMs: 10_000 }, done)
+    changeCluster(driver, { type: 'upgrade', version: 4 }, { timeoutMs: 10_000 }, done)
   )
-  const message = expect.stringContaining(`${leader?.name} runs version 2`)
+  const message = expect.stringContaining(`${leader?.name} runs version 3`)
   expect(outcome).toMatchObject({ failure: { code: 'too_few_nodes', message } })
   expect(cluster.network.malformed).toEqual([])
 })

@@ -421,7 +421,7 @@ test('an upgrade ends the skew that a cluster of version 2 has kept', () => {
     return Math.max(...times) - Math.min(...times)
   }
   expect(spread()).toBeGreaterThan(3_900)
-  expect(requestChange(cluster, { type: 'upgrade', version: 3 })).toBe('')
+  expect(requestChange(cluster, { type: 'upgrade', version: 4 })).toBe('')
   expect(cluster.runTo(2_500, () => spread() < 10)).toBe(true)
 })
 
@@ -479,7 +479,7 @@ test('an idempotency key survives a jump of all clocks during an update', () => 
     node.kill()
     node.restartMachine()
     shiftAll(cluster, 2 * HOUR_MS)
-    node.version = undefined
+    node.version = 3
     node.boot()
     cluster.run(4_000)
     transferTo(cluster, node)

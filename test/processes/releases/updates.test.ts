@@ -1,14 +1,13 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
-import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { ClientLoad } from '../client-load.ts'
 import { BIN, runCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
-import { CURRENT_BUILD, type Release, releasedBuild } from '../released.ts'
+import { CURRENT_BUILD, LATEST_RELEASE, type Release, releasedBuild } from '../released.ts'
 
 // Runs nodes, data and clients of the released builds together with the current build. `npm test --
 // rolling-update` tests a complete rolling update, a rollback and the cluster upgrade.
@@ -47,16 +46,16 @@ async function encodingOf(url: string): Promise<string | null> {
 
 const isMissing = releasedBuild(2) === undefined
 
-describe.skipIf(isMissing).each(scaled<Release[]>([3], [2, 3]))('from version %i', (version) => {
+describe.skipIf(isMissing)('from the latest release', () => {
   // This code also runs when the suite is skipped.
-  const released = releasedBuild(version)
+  const released = releasedBuild(LATEST_RELEASE)
   const program = released?.program ?? ''
   const client = released?.module('client/index.js') ?? ''
   let cluster: ProcessCluster
   let load: ClientLoad
 
   beforeAll(async () => {
-    cluster = await sandbox.cluster({ name: `version-${version}`, partitions: 8, program }).start()
+    cluster = await sandbox.cluster({ name: 'latest', partitions: 8, program }).start()
     load = await ClientLoad.start(client, cluster.seeds, scaled(150, 0))
   })
   afterAll(() => Promise.all(cluster.nodes.map((_, i) => cluster.kill(i))))
@@ -68,21 +67,17 @@ describe.skipIf(isMissing).each(scaled<Release[]>([3], [2, 3]))('from version %i
     expect(load.failures).toEqual([])
   })
 
-  if (version < PROTOCOL_VERSION)
-    test('an upgrade is rejected', async () => {
-      const [seed = ''] = cluster.seeds
-      const { code, stderr } = await runCommand([
-        'cluster',
-        'upgrade',
-        '--seed',
-        seed,
-        ...LONG_TIMEOUT
-      ])
-      expect([code, stderr]).toEqual([
-        1,
-        expect.stringMatching(/runs version 2.*\(too_few_nodes\)/)
-      ])
-    })
+  test('an upgrade is rejected', async () => {
+    const [seed = ''] = cluster.seeds
+    const { code, stderr } = await runCommand([
+      'cluster',
+      'upgrade',
+      '--seed',
+      seed,
+      ...LONG_TIMEOUT
+    ])
+    expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 3.*\(too_few_nodes\)/)])
+  })
 
   longTest('the node is rolled back under load', async () => {
     await cluster.update(1, program)
@@ -99,7 +94,7 @@ describe.skipIf(isMissing).each(scaled<Release[]>([3], [2, 3]))('from version %i
   })
 })
 
-test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2]))(
+test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2, 3]))(
   'data of version %i is readable, and an upgrade locks out that build',
   async (version) => {
     const environment = { MEMBER_PROGRAM: releasedBuild(version)?.program ?? '' }
@@ -138,7 +133,7 @@ test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2]))(
     expect(await request(url, 'POST /v1/cluster/upgrade')).toMatchObject([
       200,
       null,
-      expect.stringContaining('"clusterVersion":3')
+      expect.stringContaining('"clusterVersion":4')
     ])
     expect(await readAll(url)).toEqual(written)
     await request(url, 'POST /v1/kv/hits/increment', { by: 1 })

@@ -53,7 +53,7 @@ test.for([2, 3])('at cluster version %i a restarted node counts once it is curre
   cluster.clients[0]?.restart()
   node.kill()
   fill(cluster, 20)
-  node.version = undefined
+  node.version = version + 1
   node.disk.syncDelayMs = 1_500
   node.boot()
   cluster.runTo(10_000, () => statusAt(cluster, 1).nodes[2]?.reachable === true)

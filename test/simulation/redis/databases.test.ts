@@ -148,7 +148,7 @@ longTest('the keys that version 2 has written are counted after the upgrade', ()
     fill(old, database === 1 ? 900 : 3_000)
   }
   const redis = restart(cluster)
-  expect(requestChange(cluster, { type: 'upgrade', version: 3 })).toBe('')
+  expect(requestChange(cluster, { type: 'upgrade', version: 4 })).toBe('')
   const flusher = new Connection(cluster)
   flusher.database = 2
   for (let i = 0; i < 40; i++) {
