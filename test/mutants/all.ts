@@ -11,6 +11,7 @@ import type { Mutant } from './mutant.ts'
 import { PLACEMENT_MUTANTS } from './placement.ts'
 import { RAFT_MUTANTS } from './raft.ts'
 import { RANGE_MUTANTS } from './ranges.ts'
+import { READ_MUTANTS } from './reads.ts'
 import { REDIS_MUTANTS } from './redis.ts'
 import { ROUND_MUTANTS } from './rounds.ts'
 import { ROUTING_MUTANTS } from './routing.ts'
@@ -46,6 +47,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...LOCK_MUTANTS,
   ...LEASE_MUTANTS,
   ...LOG_MUTANTS,
+  ...READ_MUTANTS,
   ...ROUND_MUTANTS,
   ...WATCH_MUTANTS
 ].sort((a, b) => numberOf(a) - numberOf(b))

@@ -111,7 +111,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/operations/transactions/snapshot-read.ts',
-        from: 'if (reads.size <= 1) done(',
+        from: 'if (isAtomic) done(',
         to: 'if (reads.size >= 0) done('
       }
     ]

@@ -71,6 +71,8 @@ const FRAMES: Since<keyof typeof FRAME> = {
   removalQuery: 1,
   removalReply: 1,
   relay: 2,
+  indexQuery: 4,
+  indexReply: 4,
   redis: 2,
   clock: 3,
   clockReply: 3,
@@ -102,6 +104,9 @@ export const PAGES_SINCE = OPERATIONS.evaluate.since
 
 /** The first version in which one request can scan several groups. */
 export const SCANS_SINCE = REQUESTS.scans.since
+
+/** The first version in which followers serve strong reads. */
+export const FOLLOWER_READS_SINCE = FRAMES.indexQuery
 
 export const MERGED_SCANS_SINCE = REQUESTS['merged-scan'].since
 
@@ -214,7 +219,9 @@ function dataSince(operation: DataOperation): number {
 }
 
 /** The version that a request requires. Throws Malformed if its command cannot be decoded. */
-export function requestSince({ kind, body }: Pick<Request, 'kind' | 'body'>): number {
+export function requestSince(request: Pick<Request, 'kind' | 'body' | 'allowsFollower'>): number {
+  const { kind, body } = request
+  if (request.allowsFollower) return FOLLOWER_READS_SINCE
   const since = REQUESTS[kind].since
   if (kind === 'scan' && marksLeases(body)) return LEASES_SINCE
   if (kind !== 'mutate' || operationTypeOf(body) === undefined) return since

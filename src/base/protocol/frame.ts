@@ -25,6 +25,8 @@ export const FRAME = {
   removalQuery: 17,
   removalReply: 18,
   relay: 19,
+  indexQuery: 20,
+  indexReply: 21,
   /** Body: published messages and queries for every node, or their answers. */
   redis: 24,
   clock: 30,

@@ -72,6 +72,45 @@ export function decodeConfirmReply(head: Head): ConfirmReply {
   return { nonce: asInteger(nonce), round: asInteger(round), failed: groups }
 }
 
+/**
+ * Follower `from` asks `to`, its leader in `term`, for the commit index. Head: [kind, the
+ * follower's boot nonce, id, group, from, to, term]
+ */
+export interface IndexQuery extends ConfirmGroup {
+  readonly nonce: number
+  readonly id: number
+}
+
+export function encodeIndexQuery({ nonce, id, group, from, to, term }: IndexQuery): Parts {
+  return encodeFrame([FRAME.indexQuery, nonce, id, group, from, to, term])
+}
+
+export function decodeIndexQuery(head: Head): IndexQuery {
+  const [, nonce, id, group, from, to, term] = asTuple(head, 7)
+  return {
+    nonce: asInteger(nonce),
+    id: asInteger(id),
+    group: asInteger(group),
+    from: asInteger(from),
+    to: asInteger(to),
+    term: asInteger(term)
+  }
+}
+
+/** Head: [kind, nonce and id of the query, the commit index or 0 for a refusal] */
+export interface IndexReply extends Pick<IndexQuery, 'nonce' | 'id'> {
+  readonly index: number
+}
+
+export function encodeIndexReply({ nonce, id, index }: IndexReply): Parts {
+  return encodeFrame([FRAME.indexReply, nonce, id, index])
+}
+
+export function decodeIndexReply(head: Head): IndexReply {
+  const [, nonce, id, index] = asTuple(head, 4)
+  return { nonce: asInteger(nonce), id: asInteger(id), index: asInteger(index, 0, LOG_NUMBER_MAX) }
+}
+
 /** Asks a leader for the applied indexes of its groups. Head: [kind, nonce, round, groups] */
 interface StalenessQuery {
   /** A random number that the sender chooses at each start. The reply echoes it. */

@@ -34,6 +34,8 @@ const NODE = { ...REPLICA, server: 'node' } as const
 export const REQUESTS = {
   /** Key → see encodeRead. */
   get: { ...REPLICA, tag: 0, since: 1, limit: 'reads' },
+  /** Keys of one log → their records at one moment, from the leader; see encodeReads. */
+  'get-many': { ...REPLICA, tag: 18, since: 4, limit: 'reads' },
   /** Command, which the leader appends unchanged → Result. See also OPERATIONS. */
   mutate: { ...REPLICA, tag: 1, since: 1, limit: 'mutations' },
   /** Fetches the applied index of any replica, for `Command.knownApplied`. */
@@ -100,6 +102,8 @@ export interface Request {
   readonly timeoutMs: number
   /** Used only by `get` and the scans. */
   readonly consistency: Consistency
+  /** With a strong `get`: a follower may serve it, so `ok` does not mean that the node leads. */
+  readonly allowsFollower?: true | undefined
   /** With `session` reads: the index the replica must have applied. */
   readonly minApplied: number
   /**
@@ -134,8 +138,10 @@ export interface Reply {
   /** The epoch of the answering node's cluster map. */
   readonly epoch: number
   /**
-   * In an `overloaded` reply, this is how long to wait before a retry.
-   * In the reply to a read, it is how stale the result may be.
+   * - `overloaded`: how long to wait before a retry.
+   * - An `eventual` read: how stale the result may be.
+   * - A strong `get` that a busy leader has served: for how long to use its followers too.
+   * - A strong `get` that a follower has rejected: for how long to use only the leader.
    */
   readonly waitMs: number
   readonly body: Uint8Array
@@ -146,6 +152,8 @@ const KINDS_BY_TAG: ReadonlyMap<unknown, RequestKind> = new Map(
 )
 /** These values are encoded as their index, so never reorder them. */
 const CONSISTENCIES: readonly Consistency[] = ['strong', 'session', 'eventual']
+/** Follows the indexes of CONSISTENCIES, and means `strong` with `allowsFollower`. */
+const STRONG_AT_FOLLOWER = 3
 const OUTCOMES: readonly ReplyOutcome[] = ['ok', 'rejected', 'unknown']
 
 const ROUTING_CODES: Readonly<Record<RoutingCode, true>> = {
@@ -225,7 +233,7 @@ function headOf(request: Request): readonly unknown[] {
     request.group,
     request.epoch,
     request.timeoutMs,
-    CONSISTENCIES.indexOf(request.consistency),
+    request.allowsFollower ? STRONG_AT_FOLLOWER : CONSISTENCIES.indexOf(request.consistency),
     request.minApplied,
     request.principal,
     request.trace
@@ -237,6 +245,7 @@ export function decodeRequest(head: readonly unknown[], body: Uint8Array): Reque
   const [kind, ...fields] = asTuple(head, REQUEST_FIELDS)
   if (kind !== FRAME.request) throw new Malformed('expected a request frame')
   const clusterId = fields[2]
+  const allowsFollower = fields[6] === STRONG_AT_FOLLOWER && fields[1] === REQUESTS.get.tag
   return {
     id: asInteger(fields[0]),
     kind: asKind(fields[1]),
@@ -244,7 +253,8 @@ export function decodeRequest(head: readonly unknown[], body: Uint8Array): Reque
     group: asInteger(fields[3], 0, GROUP_MAX),
     epoch: asInteger(fields[4]),
     timeoutMs: asInteger(fields[5], 0, TIMEOUT_MS_MAX),
-    consistency: asChoice(fields[6], CONSISTENCIES),
+    consistency: allowsFollower ? 'strong' : asChoice(fields[6], CONSISTENCIES),
+    allowsFollower: allowsFollower || undefined,
     minApplied: asInteger(fields[7]),
     principal: asText(fields[8], PRINCIPAL_LENGTH_MAX),
     trace: asText(fields[9], TRACE_LENGTH_MAX),

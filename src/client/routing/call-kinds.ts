@@ -3,6 +3,7 @@ import { decodeBackupReply, encodeBackupQuery } from '../../base/protocol/backup
 import { ByteWriter } from '../../base/protocol/bytes.ts'
 import { decodePlacementStatus } from '../../base/protocol/cluster-operation.ts'
 import type { Operation } from '../../base/protocol/command.ts'
+import { encodeKeys } from '../../base/protocol/get-many.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { decodeLockView, writeLockEntryId, writeLockName } from '../../base/protocol/lock.ts'
 import { decodeLockSetStatus, encodeLockSetRequest } from '../../base/protocol/lock-set.ts'
@@ -19,6 +20,7 @@ import {
   decodeResult,
   readClaim,
   readGet,
+  readGetMany,
   readLock,
   readMergedScan,
   readMutation,
@@ -55,6 +57,12 @@ function read(request: RequestKind, hedgeMs = HEDGE_MS) {
 
 export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   get: { ...read('get', FOLLOWER_GET_HEDGE_MS), target: ownKey, encode: ownKey, decode: readGet },
+  'get-many': {
+    ...read('get-many'),
+    target: ({ keys }) => keys[0] ?? SYSTEM_GROUP,
+    encode: ({ keys }) => encodeKeys(keys),
+    decode: readGetMany
+  },
   // Scans use the longer delay even on followers. Under load, a page often takes longer than a get
   // may, and hedging would double the load.
   scan: {
@@ -201,6 +209,7 @@ export function newCall(
     body: rule.encode(operation),
     ticket: undefined,
     copies: [],
+    followerCopy: undefined,
     inDoubt: false,
     attempt: 0,
     rejection: undefined,

@@ -59,6 +59,8 @@ export interface Call extends TimerEntry {
   /** The session and sequence number. Set when a mutation is first sent. */
   ticket: Ticket | undefined
   copies: SentRequest[]
+  /** The first request of a strong get, if it went to a follower. Later ones go to the leader. */
+  followerCopy: SentRequest | undefined
   /** The mutation may have been applied: a request was lost or had an unknown outcome. */
   inDoubt: boolean
   attempt: number
@@ -98,6 +100,8 @@ export interface GroupRoute extends TimerEntry {
   observedExpiry: ObservedExpiry | undefined
   /** A node known to have applied `minApplied`. */
   minAppliedNode: NodeId | undefined
+  /** No strong read is sent to a follower before this time. */
+  leaderOnlyUntil: number
   /** When all members were last dialled for follower reads. */
   dialledAt: number
   readonly waiting: Set<Call>

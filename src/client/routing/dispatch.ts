@@ -100,7 +100,9 @@ export class Dispatcher {
       return
     }
     call.route ??= this.#deps.leaders.routeOf(call, map)
-    this.send(call, call.route, now)
+    const follower = this.#selector.followers.select(call, call.route, now)
+    if (follower === undefined) this.send(call, call.route, now)
+    else call.followerCopy = this.#sendCopy(call, follower, now, true)
   }
 
   /** Sends the call now, or as soon as the route allows. */
@@ -127,7 +129,7 @@ export class Dispatcher {
     return isReady && connections.isLinked(leader) && !throttle.isActive(now) ? leader : undefined
   }
 
-  #sendCopy(call: Call, node: NodeId, now: number): SentRequest {
+  #sendCopy(call: Call, node: NodeId, now: number, allowsFollower?: true): SentRequest {
     const { requests, connections, leaders, links } = this.#deps
     const route = call.route as GroupRoute
     const { operation } = call
@@ -137,7 +139,7 @@ export class Dispatcher {
     call.copies.push(copy)
     route.waiting.delete(call)
     call.state = 'sent'
-    call.hedgeAt = now + call.hedgeMs
+    call.hedgeAt = now + (allowsFollower ? call.rule.hedgeMs : call.hedgeMs)
     this.schedule(call)
     links.send(copy, {
       id: copy.id,
@@ -147,6 +149,7 @@ export class Dispatcher {
       epoch: leaders.epoch,
       timeoutMs: Math.min(TIMEOUT_MS_MAX, Math.max(1, Math.ceil(call.deadline - now))),
       consistency,
+      allowsFollower,
       minApplied: consistency === 'session' ? minAppliedOf(operation, route).applied : 0,
       principal: call.principal,
       trace: call.trace,
@@ -199,7 +202,14 @@ export class Dispatcher {
   resume(call: Call, now: number): void {
     if (call.route === undefined) this.#route(call, now)
     else if (call.state === 'backoff') this.send(call, call.route, now)
+    else if (awaitsOnlyFollower(call)) this.#leaveFollower(call, now)
     else this.#hedge(call, call.route, now)
+  }
+
+  /** Asks the leader too, which is not to blame for a follower's silence. */
+  #leaveFollower(call: Call, now: number): void {
+    this.#selector.followers.onSilence(call.followerCopy as SentRequest, now)
+    this.send(call, call.route as GroupRoute, now)
   }
 
   /** Sends the call to another node too, without cancelling the requests in flight. */
@@ -394,3 +404,6 @@ export class Dispatcher {
     session.end(ticket)
   }
 }
+
+const awaitsOnlyFollower = ({ state, copies, followerCopy }: Call): boolean =>
+  state === 'sent' && copies.length === 1 && copies[0] === followerCopy

@@ -39,7 +39,12 @@ interface PickOptions {
 /** Measures the latency of follower reads, to send them to the nearest replica. */
 export class LatencyTracker {
   readonly #latencies = new Map<NodeId, Latency>()
+  readonly #staleMs: number
   #last: NodeId | undefined
+
+  constructor(staleMs = STALE_MS) {
+    this.#staleMs = staleMs
+  }
 
   /**
    * A fast reply lowers `base` immediately. A slow reply raises it only slightly, because the delay
@@ -70,7 +75,7 @@ export class LatencyTracker {
     let bestRecent = Number.POSITIVE_INFINITY
     for (const node of nodes) {
       const latency = this.#latencies.get(node)
-      if (latency === undefined || now - latency.at > STALE_MS) {
+      if (latency === undefined || now - latency.at > this.#staleMs) {
         // Mark the node as just measured, so that only one read is sent there to measure its
         // latency.
         this.#latencies.set(node, { ...(latency ?? UNKNOWN), at: now })

@@ -197,6 +197,7 @@ function newRoute(group: GroupId): GroupRoute {
     minApplied: 0,
     observedExpiry: undefined,
     minAppliedNode: undefined,
+    leaderOnlyUntil: 0,
     dialledAt: Number.NEGATIVE_INFINITY,
     waiting: new Set(),
     unencoded: new Set()

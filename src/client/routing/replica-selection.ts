@@ -1,6 +1,7 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { type Call, consistencyOf, type GroupRoute, type LoadClass } from './call.ts'
 import type { Reachability } from './connections.ts'
+import { FollowerSelector } from './follower-selection.ts'
 import type { RouterDeps } from './map-refresh.ts'
 
 /** The retry delay when no member of a group is linked or being dialled. */
@@ -18,12 +19,14 @@ export interface Target {
 }
 
 export class ReplicaSelector {
+  readonly followers: FollowerSelector
   readonly #deps: RouterDeps
   readonly #self: NodeId | undefined
 
   constructor(deps: RouterDeps, self: NodeId | undefined) {
     this.#deps = deps
     this.#self = self
+    this.followers = new FollowerSelector(deps, self, (route, now) => this.#connectAll(route, now))
   }
 
   /**

@@ -23,7 +23,7 @@ import type { Dispatcher } from './dispatch.ts'
 import type { Fetcher, RouterDeps } from './map-refresh.ts'
 import type { ReplicaSelector } from './replica-selection.ts'
 import { retryActionOf } from './retry.ts'
-import type { CallOutcome, CallResults, Transacted } from './types.ts'
+import type { CallOutcome, CallResults, ObservedGroup, Transacted } from './types.ts'
 
 /** The retry delay is short, because queues drain quickly. */
 const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is full', 20)
@@ -33,6 +33,8 @@ interface ReplyContext {
   readonly route: GroupRoute
   readonly node: NodeId
   readonly reply: Reply
+  /** Whether only the leader could have served the request. */
+  readonly isForLeader: boolean
 }
 
 export class ReplyHandler {
@@ -70,11 +72,20 @@ export class ReplyHandler {
     if (consistencyOf(call.operation) !== 'strong' && reply.outcome === 'ok') {
       this.#deps.latencies.record(node, now - sent.sentAt, now)
     }
-    const context = { call, route, node, reply }
+    this.#selector.followers.onReply(call, sent, reply, now)
+    const isOfFollower = sent === call.followerCopy
+    const context = { call, route, node, reply, isForLeader: call.needsLeader && !isOfFollower }
     if (reply.outcome === 'ok') this.#onAccepted(context, now)
+    else if (isOfFollower && !isDenial(reply)) this.#askLeader(context, now)
     else if (reply.outcome === 'unknown') this.#onUnknown(context, now)
     else this.#onRejected(context, now)
     this.#dispatcher.sendWaiting(route, now)
+  }
+
+  /** A follower's rejection of a strong read says nothing about the leader. */
+  #askLeader({ call, route }: ReplyContext, now: number): void {
+    probe('routing: a follower leaves a strong read to the leader')
+    if (call.state === 'sent' && call.copies.length === 0) this.#dispatcher.send(call, route, now)
   }
 
   /** A relay replies `closed` if it has no link to `node`. */
@@ -127,18 +138,20 @@ export class ReplyHandler {
       route.observedExpiry = mergeExpiries(route.observedExpiry, outcome.observedExpiry)
     }
     if (outcome.ok && outcome.kind === 'transact') this.#onDecision(call, outcome)
-    if (outcome.ok && outcome.kind === 'watch') {
-      // Later session reads must reflect the changes that a watch has delivered.
-      for (const { group, applied } of outcome.pages)
-        this.#deps.leaders.observeApplied(group, applied, node)
-    }
+    // Later session reads must reflect the changes that a watch has delivered.
+    if (outcome.ok && outcome.kind === 'watch') this.#observe(outcome.pages, node)
+    if (outcome.ok && outcome.kind === 'get-many') this.#observe(outcome.reads, node)
     if (outcome.ok && outcome.kind === 'merged-scan') this.#onPages(outcome.pages, node)
     if (call.operation.kind !== 'watch' && call.operation.kind !== 'inspect') {
       this.#deps.throttle.onAccepted(node, loadOf(call))
     }
     const isServed = !(outcome.ok && outcome.kind === 'merged-scan' && !outcome.pages[0])
-    if (call.needsLeader && isServed) this.#deps.leaders.confirmLeader(route, node)
+    if (context.isForLeader && isServed) this.#deps.leaders.confirmLeader(route, node)
     this.#dispatcher.complete(call, outcome, now)
+  }
+
+  #observe(groups: readonly ObservedGroup[], node: NodeId): void {
+    for (const { group, applied } of groups) this.#deps.leaders.observeApplied(group, applied, node)
   }
 
   #onPages(pages: CallResults['merged-scan']['pages'], node: NodeId): void {

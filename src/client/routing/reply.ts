@@ -1,5 +1,6 @@
 import { ByteReader, Malformed } from '../../base/protocol/bytes.ts'
 import { failure } from '../../base/protocol/errors.ts'
+import { decodeReads } from '../../base/protocol/get-many.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { type Granted, LOCK_RESULT, type LockResult, type Lost } from '../../base/protocol/lock.ts'
 import { decodeMergedReply } from '../../base/protocol/merged-scan.ts'
@@ -84,6 +85,19 @@ export function readGet(
     stalenessMs,
     ...absence
   }
+}
+
+export function readGetMany(
+  { applied, body }: Reply,
+  { group }: GroupRoute,
+  { operation }: Call
+): CallOutcome<'get-many'> {
+  const { keys } = operation as CallOf<'get-many'>
+  const reads = decodeReads(body, keys.length).map(({ read, ...observed }) => ({
+    ...observed,
+    record: decodeRead(read).record
+  }))
+  return { ok: true, kind: 'get-many', group, applied, reads }
 }
 
 export function readScan(reply: Reply, route: GroupRoute, call: Call): CallOutcome<'scan'> {

@@ -54,6 +54,8 @@ export type CallOperation =
       /** The minimum state that a `session` read must see. Default: what this router has seen. */
       readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
     }
+  /** A strong read of keys that are probably in one log. */
+  | { readonly kind: 'get-many'; readonly keys: readonly Uint8Array[] }
   | {
       readonly kind: 'scan'
       readonly group: GroupId
@@ -164,6 +166,10 @@ export interface Stored extends Served<'stored'> {
 export interface CallResults {
   /** `record` is undefined if the key does not exist. */
   get: Read<'get'> & { readonly record: ReadRecord | undefined; readonly absentSince?: number }
+  /** One read for each key, all of one moment; or none if the leader could not do that. */
+  'get-many': Served<'get-many'> & {
+    readonly reads: readonly (ObservedGroup & { readonly record: ReadRecord | undefined })[]
+  }
   scan: Read<'scan'> & { readonly page: ScanPage }
   /** One page for each group, or undefined if the node did not serve it. */
   'merged-scan': {

@@ -4,6 +4,7 @@ import { decodeBackupQuery } from '../../base/protocol/backup/query.ts'
 import { ByteReader, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { type ClusterChange, isOperatorChange } from '../../base/protocol/cluster-operation.ts'
 import { decodeCommand, type Operation } from '../../base/protocol/command.ts'
+import { decodeKeys } from '../../base/protocol/get-many.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import { isDataOperation } from '../../base/protocol/key-operation.ts'
 import { type LockName, readLockName } from '../../base/protocol/lock.ts'
@@ -43,6 +44,8 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
   switch (kind) {
     case 'get':
       return getAction(body)
+    case 'get-many':
+      return getManyAction(decodeKeys(body))
     case 'mutate':
       return actionOfCommand(decodeCommand(body).operation)
     case 'scan':
@@ -78,6 +81,8 @@ export function actionOfCall(call: CallOperation): Action {
   switch (call.kind) {
     case 'get':
       return getAction(call.key)
+    case 'get-many':
+      return getManyAction(call.keys)
     case 'claim':
       return { call: 'claim', category: 'other', needs: [] }
     case 'mutate':
@@ -242,6 +247,10 @@ function redisAction(category: 'read' | 'write', redisBody: Uint8Array): Action 
 function getAction(key: Uint8Array): Action {
   if (equalBytes(key, REDIS_SETTINGS_KEY)) return { call: 'get', category: 'other', needs: [] }
   return { call: 'get', category: 'read', needs: [{ permission: 'read', key }] }
+}
+
+function getManyAction(keys: readonly Uint8Array[]): Action {
+  return { call: 'get', category: 'read', needs: keys.flatMap((key) => getAction(key).needs) }
 }
 
 function lockAction(

@@ -90,6 +90,11 @@ function rejectAppend(core: Core, append: Append): void {
   })
 }
 
+/** Two logs that have the same term at an index are equal up to it (paper 5.3). */
+export function handleCommitted({ role, log }: Core, index: Index, term: Term): void {
+  if (role === 'follower' && log.term(index) === term) log.commitTo(index)
+}
+
 /** Adopts the commit index, which the leader has capped at this follower's match index. */
 export function handleHeartbeat(core: Core, heartbeat: Heartbeat): void {
   core.log.commitTo(heartbeat.commit)

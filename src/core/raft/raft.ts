@@ -22,6 +22,7 @@ import {
 import {
   followLeader,
   handleAppend,
+  handleCommitted,
   handleHeartbeat,
   handleLeaderGone,
   handleSnapshot,
@@ -100,6 +101,9 @@ export class Raft {
         return
       case 'persisted':
         this.#handlePersisted(input.hardState, input.index, input.term)
+        return
+      case 'committed':
+        handleCommitted(core, input.index, input.term)
         return
       case 'leader-gone':
         handleLeaderGone(core)

@@ -144,6 +144,8 @@ export type Input =
       readonly index: Index
       readonly term: Term
     }
+  /** The leader of `term` has committed its own entry at `index`, which this log may lack. */
+  | { readonly type: 'committed'; readonly index: Index; readonly term: Term }
   /** The leader's process has exited: its link closed and a redial was refused. */
   | { readonly type: 'leader-gone' }
   /** Transfers leadership once `to` has caught up. Aborted after one election timeout. */

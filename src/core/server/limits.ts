@@ -46,6 +46,8 @@ export interface NodeLimits extends ValueLimits {
   readonly stepMsMax: number
   /** On a node that applies this many entries per tick, followers may apply them in batches. */
   readonly busyEntriesPerTick: number
+  /** A leader that works for this much of the time has its followers serve strong reads too. */
+  readonly busyPercent: number
   /** The number of flushed entries that each partition keeps for lagging followers. */
   readonly logEntriesKept: number
   /** Above this log size, flushed entries are dropped even if a follower needs them. */
@@ -112,6 +114,7 @@ export const NODE_LIMITS: NodeLimits = {
   forgetMs: 1_000,
   stepMsMax: 4_000,
   busyEntriesPerTick: 100,
+  busyPercent: 80,
   logEntriesKept: 10_000,
   logBytesMax: 1024 * MIB,
   logAgeMsMax: 45_000,

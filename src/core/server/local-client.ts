@@ -25,7 +25,13 @@ const CALLS_MAX = 10_000
 const GROUP_CONCURRENCY_MIN = 16
 
 /** A large reply to these requests has a buffer of its own. */
-const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set(['get', 'scan', 'scans', 'merged-scan'])
+const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set([
+  'get',
+  'get-many',
+  'scan',
+  'scans',
+  'merged-scan'
+])
 
 type LocalHandler = Pick<LocalNode, 'request' | 'cancel' | 'relayFor'>
 

@@ -1,6 +1,11 @@
 import { encodeFrame, FRAME } from '../../base/protocol/frame.ts'
 import type { LogId, NodeId } from '../../base/protocol/ids.ts'
-import { type ConfirmGroup, encodeConfirm } from '../../base/protocol/node-messages.ts'
+import {
+  type ConfirmGroup,
+  encodeConfirm,
+  encodeIndexQuery,
+  type IndexQuery
+} from '../../base/protocol/node-messages.ts'
 import type { Transport } from '../../base/transport/transport.ts'
 import { encodeGroupMessages, type GroupMessage, headBytesMax } from '../raft/codec.ts'
 import type { Message } from '../raft/types.ts'
@@ -60,6 +65,10 @@ export class MessageBatcher implements Outbox {
 
   confirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void {
     this.#transport.send(node, encodeConfirm({ nonce: this.#nonce, round, groups }))
+  }
+
+  queryIndex(node: NodeId, query: Omit<IndexQuery, 'nonce'>): void {
+    this.#transport.send(node, encodeIndexQuery({ ...query, nonce: this.#nonce }))
   }
 
   flush(): void {

@@ -17,16 +17,11 @@ import { FRAME_HEAD_BYTES_MAX } from '../../base/protocol/limits.ts'
 import { asBytes, asTuple } from '../../base/protocol/msgpack.ts'
 import {
   type DigestClaim,
-  decodeConfirm,
-  decodeConfirmReply,
   decodeDigests,
   decodeRefused,
   decodeSnapshotChunk,
   decodeSnapshotReply,
-  decodeStalenessQuery,
-  decodeStalenessReply,
   decodeStatus,
-  encodeConfirmReply,
   encodeDigests,
   encodeMapPush,
   encodeRefused,
@@ -73,6 +68,7 @@ import type { FailureDetector } from './health/failure-detector.ts'
 import type { NodeHealth } from './health/node-health.ts'
 import type { LocalTransport } from './local-client.ts'
 import type { NodeDeps } from './ports.ts'
+import { onReadFrame } from './read-frames.ts'
 import type { Forwarder } from './requests/forwarding.ts'
 import type { LinkOutput } from './requests/link-output.ts'
 import { RequestFrames } from './requests/request-frames.ts'
@@ -91,6 +87,8 @@ const QUORUM_FRAMES: ReadonlySet<number> = new Set([
   FRAME.raft,
   FRAME.confirm,
   FRAME.confirmReply,
+  FRAME.indexQuery,
+  FRAME.indexReply,
   FRAME.snapshot
 ])
 /** Frames that mean something only on their own link. */
@@ -403,12 +401,12 @@ export class MessageHandler {
         this.#onRaft(peer, head, body)
         return
       case FRAME.confirm:
-        this.#onConfirm(peer, head)
-        return
       case FRAME.confirmReply:
+      case FRAME.indexQuery:
+      case FRAME.indexReply:
       case FRAME.staleness:
       case FRAME.stalenessReply:
-        this.#onReadFrame(peer, kind, head)
+        onReadFrame(this.#node, this.#bootNonce, peer, frame)
         return
       case FRAME.status:
         this.#node.linkLog.onAcceptedBy(peer)
@@ -458,22 +456,6 @@ export class MessageHandler {
   }
 
   /**
-   * Handles staleness queries, their replies, and ReadIndex replies. A reply with another nonce is
-   * from before this node restarted, and is ignored.
-   */
-  #onReadFrame(peer: PeerId, kind: number, head: Frame['head']): void {
-    const { host, staleness } = this.#node.services
-    if (kind === FRAME.staleness) staleness.onQuery(peer, decodeStalenessQuery(head))
-    else if (kind === FRAME.stalenessReply) {
-      const progress = decodeStalenessReply(head)
-      if (progress.nonce === this.#bootNonce) staleness.onReport(progress)
-    } else {
-      const { nonce, round, failed } = decodeConfirmReply(head)
-      if (nonce === this.#bootNonce) host.onConfirmReply(peer, round, failed)
-    }
-  }
-
-  /**
    * Handles a peer's refusal of this node. Even one `stale_disk` is fatal: this node has lost votes
    * and entries, yet members that have not noticed would count it towards a quorum.
    */
@@ -486,15 +468,6 @@ export class MessageHandler {
     if (older !== undefined && membership.map?.nodes.some(({ id }) => id === peer))
       maps.stopAsDuplicateOf(older)
     if (reason === 'stale_disk') throw membership.rollbackDetector.onRefusedBy(peer)
-  }
-
-  #onConfirm(peer: PeerId, head: readonly unknown[]): void {
-    const { nonce, round, groups } = decodeConfirm(head)
-    const failed: number[] = []
-    for (const query of groups) {
-      if (!this.#node.host.confirmLeader(query)) failed.push(query.group)
-    }
-    this.relays.send(peer, encodeConfirmReply({ nonce, round, failed }))
   }
 
   #onStatus(peer: PeerId, head: readonly unknown[]): void {

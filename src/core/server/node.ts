@@ -324,6 +324,7 @@ export class NodeServer implements NodeComponents {
       clientReport: (from) => this.clientLinks.report(from),
       limits: this.deps.limits,
       unflushedBytes: () => this.services.flusher.unflushedBytes,
+      utilization: this.utilization,
       isStoreBehind: () => this.diskMonitor.isBehind,
       callerOf: (peer) => this.peerLinks.callerOf(peer),
       leaderOf: (group) => this.leaders.leaderOf(group, host.get(group))

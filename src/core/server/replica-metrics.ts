@@ -176,6 +176,16 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'Read-index rounds that timed out and were retried.',
     ({ server }) => server.host.readIndex.retried
   ),
+  counter(
+    'keymesh_follower_reads_total',
+    'Strong reads that this node served as a follower.',
+    ({ server }) => server.host.followerReads.strong.served
+  ),
+  counter(
+    'keymesh_follower_reads_redirected_total',
+    'Strong reads left to the leader, because of a pending transaction, an expiry or lag.',
+    ({ server }) => server.host.followerReads.strong.redirected
+  ),
   timing(
     'keymesh_read_round_duration_seconds',
     'Duration of each read-index round.',

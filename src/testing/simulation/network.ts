@@ -20,6 +20,8 @@ const REPLAYABLE_FRAMES: ReadonlySet<number> = new Set([
   FRAME.raft,
   FRAME.confirm,
   FRAME.confirmReply,
+  FRAME.indexQuery,
+  FRAME.indexReply,
   FRAME.staleness,
   FRAME.stalenessReply,
   FRAME.snapshot

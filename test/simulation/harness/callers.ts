@@ -147,6 +147,7 @@ export function readCheckedSnapshot(
 /** Returns the applied index of each group in the outcome. */
 function observedGroups(outcome: CallOutcome & { ok: true }): readonly ObservedGroup[] {
   if (outcome.kind === 'watch') return []
+  if (outcome.kind === 'get-many') return outcome.reads
   if (outcome.kind === 'merged-scan') return outcome.pages.flatMap((page) => page ?? [])
   return outcome.kind === 'transact' ? outcome.groups : [outcome]
 }

@@ -147,6 +147,7 @@ function drawTiny(random: Random): Partial<NodeLimits> {
     logEntriesKept: random.below(2) === 0 ? 0 : random.below(50),
     tailBytesMax: 512,
     busyEntriesPerTick: 1,
+    busyPercent: 0,
     uncommittedBytesMax: random.below(2) === 0 ? 16_384 : 1_024 + random.below(4_096),
     appendBytesMax: 256,
     inflightAppendsMax: 3,

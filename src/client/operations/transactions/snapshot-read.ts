@@ -1,10 +1,14 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import { MANY_KEY_BYTES_MAX, totalBytes } from '../../../base/protocol/get-many.ts'
 import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
+import { logOf, placementOf } from '../../../base/protocol/log-placement.ts'
 import type { ReadRecord } from '../../../base/protocol/read.ts'
-import type { Consistency } from '../../../base/protocol/request.ts'
+import { type Consistency, REQUESTS } from '../../../base/protocol/request.ts'
 import type { TransactionRef } from '../../../base/protocol/transaction.ts'
+import { groupOf } from '../../routing/transaction-plan.ts'
 import type {
   CallFailure,
   CallOutcome,
@@ -38,6 +42,7 @@ const READS_IN_FLIGHT_MAX = 64
 const REREADS_IN_FLIGHT_MAX = 256
 /** Over a longer round trip, a lock holder sends more at once, to finish before its locks end. */
 const LOCKED_ROUND_MS = 100
+const CANNOT_HOLD = failure('overloaded', 'the node cannot hold the values now')
 
 /** The records at one point in time, in the order of the keys. */
 export type SnapshotOutcome =
@@ -59,7 +64,7 @@ type Validation =
   | { readonly ok: false; readonly failure: Failure }
 
 /** `keysRead` is in the order of the requested keys. */
-type ReadAllOutcome =
+export type ReadAllOutcome =
   | { readonly ok: true; readonly keysRead: readonly ReadKey[] }
   | { readonly ok: false; readonly failure: Failure }
 
@@ -74,8 +79,9 @@ export type ReadManyOutcome =
   | { readonly ok: false; readonly failure: Failure }
 
 /**
- * Reads keys at one point in time. The store keeps no old versions and read locks would cost log
- * syncs, so the keys are read twice and their revisions compared.
+ * Reads keys at one point in time. Within a log, its leader does that in one request. Otherwise the
+ * keys are read twice and their revisions compared, because the store keeps no old versions and
+ * read locks would cost log syncs.
  */
 export function readSnapshot(
   context: CallContext,
@@ -99,7 +105,7 @@ export function readSnapshot(
       done({ ok: true, records, groups: validation.groups })
     }
   }
-  readAll(loop, { keys: distinctKeys, consistency: 'strong' }, (first) => {
+  readTogether(loop, distinctKeys, (first) => {
     if (first.ok) validateReads(loop, toReadSet(first.keysRead), end)
     else end(first)
   })
@@ -115,8 +121,8 @@ export function validateReads(
   reads: ReadSet,
   done: (validation: Validation) => void
 ): void {
-  // A single read is already atomic.
-  if (reads.size <= 1) done({ ok: true, reads, groups: groupsOf(reads), id: undefined })
+  const isAtomic = reads.size <= 1 || [...reads.values()].every((read) => read.isOfSnapshot)
+  if (isAtomic) done({ ok: true, reads, groups: groupsOf(reads), id: undefined })
   else new ReadValidator(loop, done).reread(reads)
 }
 
@@ -255,6 +261,39 @@ export function asReadFailure(failed: Failure): Failure {
   return failed.outcome === 'unknown' ? failure('timeout', failed.message) : failed
 }
 
+/** Like a strong `readAll`, but first tries one request, whose reads need no validation. */
+export function readTogether(
+  loop: TransactionRetries,
+  keys: readonly Uint8Array[],
+  done: (all: ReadAllOutcome) => void
+): void {
+  const readEach = (): void => readAll(loop, { keys, consistency: 'strong' }, done)
+  if (!fitsOneRequest(loop.context.view?.map, keys)) return readEach()
+  loop.call({ kind: 'get-many', keys }, (outcome) => {
+    if (!outcome.ok) return done(outcome)
+    const { reads } = outcome
+    if (reads.length === 0) return readEach()
+    const bytes = totalBytes(reads.flatMap(({ record }) => record?.value ?? []))
+    if (loop.options.mayHold?.(bytes) === false) return done({ ok: false, failure: CANNOT_HOLD })
+    const keysRead = reads.map((read, i) => ({
+      ...read,
+      key: keys[i] as Uint8Array,
+      isOfSnapshot: true
+    }))
+    done({ ok: true, keysRead })
+  })
+}
+
+function fitsOneRequest(map: ClusterMap | undefined, keys: readonly Uint8Array[]): boolean {
+  if (map === undefined || map.clusterVersion < REQUESTS['get-many'].since) return false
+  if (keys.length < 2 || keys.length > TRANSACTION_OPERATIONS_MAX) return false
+  const logs = keys.map((key) => {
+    const placement = placementOf(map, groupOf(key, map.settings.partitions))
+    return placement && logOf(placement)
+  })
+  return logs.every((log) => log === logs[0]) && totalBytes(keys) <= MANY_KEY_BYTES_MAX
+}
+
 /** Reads the keys concurrently. The first failure cancels the remaining reads. */
 export function readAll(
   loop: TransactionRetries,
@@ -333,7 +372,7 @@ class ParallelReader {
     const expectedBytes = (this.#bytes / this.#completed) * this.#query.keys.length
     const { mayHold } = this.#loop.options
     if (mayHold?.(this.#bytes, Math.min(expectedBytes, TRANSACTION_BYTES_MAX)) === false) {
-      this.#fail(failure('overloaded', 'the node cannot hold the values now'))
+      this.#fail(CANNOT_HOLD)
       return
     }
     const key = this.#query.keys[index] as Uint8Array

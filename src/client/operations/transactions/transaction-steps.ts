@@ -82,6 +82,8 @@ export interface ReadKey {
   readonly group: GroupId
   readonly applied: number
   readonly absentSince?: number
+  /** Whether one request has read all keys of the read set at the same moment. */
+  readonly isOfSnapshot?: boolean
 }
 
 /**

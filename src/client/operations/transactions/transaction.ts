@@ -29,7 +29,15 @@ import type {
 } from '../../routing/types.ts'
 import type { CallContext } from '../call-context.ts'
 import type { KeyModes } from './key-queues.ts'
-import { groupsOf, hasSameRevisions, readAll, toReadSet, validateReads } from './snapshot-read.ts'
+import {
+  groupsOf,
+  hasSameRevisions,
+  type ReadAllOutcome,
+  readAll,
+  readTogether,
+  toReadSet,
+  validateReads
+} from './snapshot-read.ts'
 import {
   decodeStoredReads,
   encodeStoredReads,
@@ -231,13 +239,17 @@ class TransactionRunner {
       this.#claim(idempotency)
       return
     }
-    readAll(this.#loop, { keys: this.#keys, consistency: 'strong' }, (all) => {
+    const onRead = (all: ReadAllOutcome): void => {
       if (!all.ok) this.#fail(all.failure)
       else
         this.#checkLocks(locksOf(this.#request.if), new Set(), (held) => {
           this.#decide(toReadSet(all.keysRead), held)
         })
-    })
+    }
+    // A commit checks the reads of a transaction that writes.
+    if (this.#writtenKeys.length === 0 && !this.#loop.isLocked)
+      readTogether(this.#loop, this.#keys, onRead)
+    else readAll(this.#loop, { keys: this.#keys, consistency: 'strong' }, onRead)
   }
 
   /**

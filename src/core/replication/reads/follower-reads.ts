@@ -6,6 +6,7 @@ import type { Index } from '../../raft/types.ts'
 import type { TrustedClock } from '../log/group-clock.ts'
 import type { LocalRead, Replica } from '../replica.ts'
 import { ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
+import type { IndexQueries } from './index-queries.ts'
 import type { ReadIndex } from './read-index.ts'
 import { isObstacle, type ReadView } from './read-view.ts'
 
@@ -14,6 +15,7 @@ interface FollowerReadsOptions {
   readonly trusted: TrustedClock
   readonly timers: Timers
   readonly readIndex: ReadIndex
+  readonly indexQueries: IndexQueries
   readonly markDirty: (replica: Replica) => void
 }
 
@@ -26,11 +28,15 @@ const WAIT_MS_MAX = 20
 const WAITS_MAX = 1_000
 /** The maximum clock skew between nodes; see ClusterClock. */
 const SKEW_MS = 5_000
+/** After a follower has rejected a strong read, its sender uses the leader for this long. */
+const LEADER_ONLY_MS = 250
 const UNKNOWN_AGE_MS = Number.MAX_SAFE_INTEGER
 
 export class FollowerReads {
-  /** Increases with every `session` or `eventual` read and scan. */
+  /** Increases with every read and scan that does not need the leader. */
   count = 0
+  /** The strong reads that this node has served as a follower, or sent on to the leader. */
+  readonly strong = { served: 0, redirected: 0 }
   readonly #options: FollowerReadsOptions
   /** Ordered by `until`. */
   #waits: Wait[] = []
@@ -38,6 +44,38 @@ export class FollowerReads {
 
   constructor(options: FollowerReadsOptions) {
     this.#options = options
+  }
+
+  /** Calls `run` once a follower's state is current, or redirects the read to the leader. */
+  confirm(replica: Replica, responder: Responder, run: () => void): void {
+    this.count++
+    this.#options.indexQueries.request(replica, {
+      run,
+      fail: () => this.#redirectStrong(replica, responder),
+      isExpired: (now) => responder.isExpired(now)
+    })
+  }
+
+  /** Serves a strong read after `confirm`. Only the leader decides about intents and expiry. */
+  serveStrong(replica: Replica, key: Uint8Array, responder: Responder): void {
+    const view = replica.tryRead()
+    if (view === undefined || view.pendingSince(key) !== undefined)
+      return this.#redirectStrong(replica, responder)
+    // Time 0 also finds an expired record, which is still valid if the leader has paused expiry.
+    const record = view.peek(key, 0)
+    const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
+    const marginMs = this.#options.trusted.isKnown ? SKEW_MS : Number.POSITIVE_INFINITY
+    if (record?.expiresAt !== undefined && now + marginMs >= record.expiresAt)
+      return this.#redirectStrong(replica, responder)
+    probe('replication: a follower serves a strong read')
+    this.strong.served++
+    const absentSince = record === undefined ? view.absentSince(key) : 0
+    responder.respond(ok(view.applied, encodeRead(record, now, absentSince)))
+  }
+
+  #redirectStrong(replica: Replica, responder: Responder): void {
+    this.strong.redirected++
+    responder.respond({ ...replica.notLeader(), waitMs: LEADER_ONLY_MS })
   }
 
   /** Replies immediately. The reply's `waitMs` carries the staleness. */

@@ -29,7 +29,7 @@ interface ReadIndexDeps {
 }
 
 /** A read of one partition. It fails if that has left the log, which another may now write. */
-class IndexedRead implements PendingRead {
+export class IndexedRead implements PendingRead {
   /** The commit index of the log at the time of the read. */
   index: Index = 0
   /** The number of rounds that have timed out for this read. */
@@ -287,7 +287,7 @@ function otherVoters({ raft, id }: LogView): Member[] {
   return raft.configuration.members.filter(({ voter, replica }) => voter && replica !== id)
 }
 
-function failAll({ reads }: Batch): void {
+export function failAll({ reads }: { readonly reads: PendingRead[] }): void {
   for (const read of reads.splice(0)) read.fail()
 }
 
@@ -297,7 +297,8 @@ function dropExpired(batch: Batch, now: number): boolean {
   return batch.reads.length > 0
 }
 
-export function followsLeader({ id, raft }: LogView, requested: ConfirmGroup): boolean {
+/** Whether the request is for this replica, in its current term. */
+export function isAddressedInTerm({ id, raft }: LogView, requested: ConfirmGroup): boolean {
   return id === requested.to && raft.currentTerm === requested.term
 }
 

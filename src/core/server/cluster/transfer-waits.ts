@@ -6,7 +6,13 @@ import type { Replica } from '../../replication/replica.ts'
  * The kinds of request that are held during a leadership transfer. Admission control bounds how
  * many there can be.
  */
-const HELD_KINDS: ReadonlySet<Request['kind']> = new Set(['mutate', 'get', 'scan', 'evaluate'])
+const HELD_KINDS: ReadonlySet<Request['kind']> = new Set([
+  'mutate',
+  'get',
+  'get-many',
+  'scan',
+  'evaluate'
+])
 
 /**
  * Holds requests while a replica transfers its leadership or replaces a leader that has exited,

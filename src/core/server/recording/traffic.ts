@@ -13,7 +13,16 @@ const WIDTH = FIRST_CODE + ERROR_CODES.length
 /** Errors with a lower HTTP status, such as `conflict`, are not failures of the cluster. */
 const FAILURE_STATUS_MIN = 429
 
-const READ_KINDS = ['get', 'get-session', 'get-eventual', 'scan', 'scans', 'lock', 'evaluate-read']
+const READ_KINDS = [
+  'get',
+  'get-many',
+  'get-session',
+  'get-eventual',
+  'scan',
+  'scans',
+  'lock',
+  'evaluate-read'
+]
 
 /** The kinds of requests that applications make, with the field that counts each. */
 export const COUNTED_KINDS: ReadonlyMap<string, number> = new Map<string, number>([

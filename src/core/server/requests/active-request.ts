@@ -43,6 +43,8 @@ export class ActiveRequest implements Responder {
   isAdmitted = true
   /** What it counts against the limit of parked requests instead. */
   parkedBytes = 0
+  /** Set for a strong read at a busy leader; see `Reply.waitMs`. */
+  spreadMs = 0
   readonly #tracker: RequestTracker
   readonly #isRead: boolean
   readonly #deadline: number
@@ -76,7 +78,9 @@ export class ActiveRequest implements Responder {
     if (respond === undefined) return
     this.#respond = undefined
     this.#tracker.onFinished(this, answer)
-    if (!this.#isCancelled) respond(answer)
+    if (this.#isCancelled) return
+    const { spreadMs } = this
+    respond(spreadMs > 0 && answer.outcome === 'ok' ? { ...answer, waitMs: spreadMs } : answer)
   }
 
   park(options?: ParkOptions): void {

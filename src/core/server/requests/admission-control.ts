@@ -1,5 +1,6 @@
 import { TransientMap } from '../../../base/platform/transient-map.ts'
 import { COMMAND_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { type ReplyContent, rejected } from '../../replication/replies.ts'
 import { isLargeWrite } from '../../replication/writes/large-writes.ts'
 
 /** The shortest window for measuring throughput. Disk syncs would distort a shorter window. */
@@ -59,6 +60,24 @@ export const PREPARE_EXTRA_BYTES = 2 * COMMAND_BYTES_MAX
 /** The limit for requests that wait for other writes or locks, and have left the other limits. */
 export const PARKED_BYTES_MAX = 16 * MIB
 export const PARKED_OVERHEAD_BYTES = 1_024
+
+/**
+ * How long a rejected caller should wait under overload. This is less than the latency that
+ * admission control aims for, so retries arrive before the node runs out of work.
+ */
+export const OVERLOAD_RETRY = { waitMs: 250 } as const
+
+export function overloaded(
+  exceeded: 'bytes' | 'requests',
+  waitMs: number = OVERLOAD_RETRY.waitMs
+): ReplyContent {
+  return rejected(
+    'overloaded',
+    `the node is overloaded: too many ${exceeded} in progress. The request was not run; ` +
+      'retry later',
+    { waitMs }
+  )
+}
 
 const RISE_WEIGHT = 0.5
 const FALL_WEIGHT = 0.3

@@ -9,7 +9,8 @@ const BYTES_PER_TURN = 2 * 1024 * 1024
 
 interface DeferredRead {
   readonly sender: PeerId
-  readonly key: Uint8Array
+  /** Undefined for a read of several keys. */
+  readonly key: Uint8Array | undefined
   readonly run: () => void
 }
 
@@ -41,6 +42,10 @@ export class ReadPacer {
     return this.#allowance.isSpent
   }
 
+  spend(bytes: number): void {
+    this.#allowance.spend(bytes)
+  }
+
   onRead(key: Uint8Array, bytes: number): void {
     if (bytes < LARGE_BYTES_MIN) return
     this.#allowance.spend(bytes)
@@ -55,7 +60,7 @@ export class ReadPacer {
   #resume(): void {
     while (!this.isSpent && this.#unknown.size > 0) {
       const read = this.#unknown.take() as DeferredRead
-      if (this.#largeKeys.has(keyText(read.key))) this.#large.add(read)
+      if (read.key !== undefined && this.#largeKeys.has(keyText(read.key))) this.#large.add(read)
       else read.run()
     }
     do this.#large.take()?.run()

@@ -45,7 +45,10 @@ export class ReadInvariants {
     const newest = this.#terms.newest(group)
     const committed = this.#commits.of(group).terms.last
     const arrivedAt = ++this.#moment
-    const { configuration } = replica.raft
+    // A follower may not have received the configuration by which its leader counts.
+    const initial = replica.isLeader
+      ? [replica.raft.configuration]
+      : this.#members.activeConfigurations(group)
     const count = this.#members.count(group)
     return {
       run: () => {
@@ -63,7 +66,7 @@ export class ReadInvariants {
               'read arrived'
           )
         }
-        const configurations = [configuration, ...this.#members.since(group, count)]
+        const configurations = [...initial, ...this.#members.since(group, count)]
         this.#checkConfirmed(replica, { term, arrivedAt, configurations })
         read.run()
       },

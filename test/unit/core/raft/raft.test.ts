@@ -235,3 +235,13 @@ test('misaddressed messages and replies from non-members are ignored', () => {
   solo.acknowledge(2, 1_000)
   expect(solo.raft.status).toBe(before)
 })
+
+test.each([
+  { index: 3, term: 2, commit: 3 },
+  { index: 3, term: 3, commit: 1 },
+  { index: 4, term: 2, commit: 1 }
+])('a follower commits entry $index of term $term only if it has it', ({ commit, ...entry }) => {
+  const { raft } = new SingleReplica({ members: three, log: [2, 2] })
+  raft.step({ type: 'committed', ...entry })
+  expect(raft.commit).toBe(commit)
+})

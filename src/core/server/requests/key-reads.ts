@@ -1,0 +1,102 @@
+import type { Timers } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { Utilization } from '../../../base/platform/utilization.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { decodeKeys, encodeReads, totalBytes } from '../../../base/protocol/get-many.ts'
+import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { readAtOneIndex } from '../../replication/reads/get-many.ts'
+import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaHost } from '../../replication/replica-host.ts'
+import { decodeOrReject, ok, type ReplyContent, rejected } from '../../replication/replies.ts'
+import { runUnlessDamaged } from '../../state/damage.ts'
+import type { NodeLimits } from '../limits.ts'
+import type { ActiveRequest } from './active-request.ts'
+import { overloaded } from './admission-control.ts'
+import { ReadPacer } from './read-pacer.ts'
+
+const DEFERRED_READS_MAX = 20_000
+/** Looking a key up takes about as long as reading this many bytes. */
+const LOOKUP_BYTES = 2_048
+/** A busy leader asks its callers to use the followers too, for this long. */
+const SPREAD_MS = 2_000
+
+export interface KeyReadsDeps {
+  readonly host: ReplicaHost
+  readonly timers: Timers
+  readonly limits: NodeLimits
+  readonly utilization: Utilization
+  map(): ClusterMap | undefined
+}
+
+/** Serves admitted `get` and `get-many` requests. */
+export class KeyReads {
+  readonly #deps: KeyReadsDeps
+  readonly #pacer: ReadPacer
+  readonly #releaseAdmission: (active: ActiveRequest) => void
+
+  constructor(deps: KeyReadsDeps, releaseAdmission: (active: ActiveRequest) => void) {
+    this.#deps = deps
+    this.#pacer = new ReadPacer(deps.host.clock, deps.timers)
+    this.#releaseAdmission = releaseAdmission
+  }
+
+  get(replica: Replica, active: ActiveRequest): void {
+    const { body: key, consistency, minApplied, allowsFollower } = active.request
+    const { followerReads } = this.#deps.host
+    if (key.length === 0 || key.length > KEY_BYTES_MAX) {
+      const message = `the key has ${key.length} bytes; it must have 1 to ${KEY_BYTES_MAX}`
+      active.respond(rejected('invalid_argument', message))
+    } else if (consistency === 'eventual') {
+      this.#pace(active, () => followerReads.readEventual(replica, key, active))
+    } else if (consistency === 'session') {
+      const read = { key, index: minApplied }
+      this.#pace(active, () => followerReads.readSession(replica, read, active))
+    } else if (allowsFollower && !replica.isLeader) {
+      const serve = (): void => followerReads.serveStrong(replica, key, active)
+      followerReads.confirm(replica, active, () => this.#pace(active, serve))
+    } else {
+      if (100 * this.#deps.utilization.latest >= this.#deps.limits.busyPercent)
+        active.spreadMs = SPREAD_MS
+      const serve = (): void => replica.leaderReads.serve(key, active)
+      replica.read('strong', active, () => this.#pace(active, serve))
+    }
+  }
+
+  getMany(replica: Replica, active: ActiveRequest): void {
+    const keys = decodeOrReject(active.request.body, decodeKeys, active)
+    if (keys === undefined) return
+    const { partitions } = (this.#deps.map() as ClusterMap).settings
+    replica.read('strong', active, ({ applied }) => {
+      const { log } = replica
+      this.#pace(active, () => {
+        const reads = readAtOneIndex(log, keys, partitions)
+        this.#pacer.spend(totalBytes(reads.map(({ read }) => read)) + LOOKUP_BYTES * keys.length)
+        const isComplete = reads.length === keys.length
+        if (isComplete) probe('server: reads several keys at one index')
+        active.respond(ok(applied, encodeReads(isComplete ? reads : [])))
+      })
+    })
+  }
+
+  onFinished({ request }: ActiveRequest, { body }: ReplyContent): void {
+    if (request.kind === 'get') this.#pacer.onRead(request.body, body.length)
+  }
+
+  /**
+   * Runs a read now, or in a later turn if this one has read enough. A deferred `get` gives up its
+   * admission, so that a burst of large reads does not get small ones rejected.
+   */
+  #pace(active: ActiveRequest, read: () => void): void {
+    if (!this.#pacer.isSpent) read()
+    else if (this.#pacer.waiting >= DEFERRED_READS_MAX) active.respond(overloaded('requests'))
+    else {
+      const { host } = this.#deps
+      const { kind, body } = active.request
+      if (kind === 'get') this.#releaseAdmission(active)
+      const run = (): void => {
+        if (!host.isStopped && !active.isExpired(host.clock.monotonic())) runUnlessDamaged(read)
+      }
+      this.#pacer.defer({ sender: active.from, key: kind === 'get' ? body : undefined, run })
+    }
+  }
+}

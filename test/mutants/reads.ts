@@ -1,0 +1,121 @@
+import type { Mutant } from './mutant.ts'
+
+const STRONG = 'test/simulation/requests/strong-reads.test.ts'
+const MANY = 'test/simulation/requests/get-many.test.ts'
+const RAFT = 'test/unit/core/raft/raft.test.ts'
+
+export const READ_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M2400',
+    detectedBy: STRONG,
+    description: 'a leader answers a follower of another term',
+    edits: [
+      {
+        file: 'src/core/replication/reads/index-queries.ts',
+        from: ' || !isAddressedInTerm(host.log, query)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2401',
+    detectedBy: STRONG,
+    description: 'a leader names its commit index before it has committed in its term',
+    edits: [
+      {
+        file: 'src/core/replication/reads/index-queries.ts',
+        from: 'if (!raft.committedInTerm) return reply(0)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2402',
+    detectedBy: STRONG,
+    description: 'a leader and one follower count as a majority of five',
+    edits: [
+      {
+        file: 'src/core/replication/reads/index-queries.ts',
+        from: '(replica) => replica === query.from',
+        to: '() => true'
+      }
+    ]
+  },
+  {
+    id: 'M2403',
+    description: 'a follower serves a strong read before it has applied the index',
+    edits: [
+      {
+        file: 'src/core/replication/reads/index-queries.ts',
+        from: 'log.states.applied.index >= index',
+        to: 'index > 0'
+      }
+    ]
+  },
+  {
+    id: 'M2404',
+    detectedBy: STRONG,
+    description: 'a follower does not learn the commit from the reply',
+    edits: [
+      {
+        file: 'src/core/replication/reads/index-queries.ts',
+        from: "log.raft.step({ type: 'committed', index, term })",
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2405',
+    detectedBy: STRONG,
+    description: 'a follower ignores the intent on a key',
+    edits: [
+      {
+        file: 'src/core/replication/reads/follower-reads.ts',
+        from: ' || view.pendingSince(key) !== undefined',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2406',
+    detectedBy: STRONG,
+    description: 'a follower decides about an expiry',
+    edits: [
+      {
+        file: 'src/core/replication/reads/follower-reads.ts',
+        from: 'now + marginMs >= record.expiresAt',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2407',
+    detectedBy: RAFT,
+    description: 'a follower commits its own entry of another term',
+    edits: [{ file: 'src/core/raft/follower.ts', from: ' && log.term(index) === term', to: '' }]
+  },
+  {
+    id: 'M2408',
+    detectedBy: MANY,
+    description: 'a snapshot within a log ignores intents',
+    edits: [
+      {
+        file: 'src/core/replication/reads/get-many.ts',
+        from: 'view?.get(key)',
+        to: 'view?.peek(key)'
+      }
+    ]
+  },
+  {
+    id: 'M2409',
+    detectedBy: MANY,
+    description: 'a snapshot reports an expiry that is not committed',
+    edits: [
+      {
+        file: 'src/core/replication/reads/get-many.ts',
+        from: 'record.expiresAt <= now',
+        to: 'false'
+      }
+    ]
+  }
+]
