@@ -12,6 +12,7 @@ import {
   decodeClusterMap,
   encodeClusterMap
 } from '../../../../base/protocol/cluster-map.ts'
+import { PROTOCOL_VERSION } from '../../../../base/protocol/handshake.ts'
 import {
   type ClusterId,
   type GroupId,
@@ -26,10 +27,11 @@ const IDENTITY_FILE = 'identity.json'
 /** Format 2 added the checksum field `check`. */
 const IDENTITY_FORMAT = 2
 /**
- * Format 3 may have `damageFoundIn`, and marks a directory of cluster version 3. Older builds read
- * this file first, and so report a newer version instead of a map that they would take for damaged.
+ * From here on, the format is the cluster version, and the file may have `damageFoundIn`. Older
+ * builds read it first, and so report a newer version instead of a map that they would take for
+ * damaged.
  */
-const UPGRADED_FORMAT = 3
+const VERSIONED_FORMAT_MIN = 3
 
 /** The latest known map, from which the node finds its peers after a restart. */
 const MAP_FILE = 'cluster-map'
@@ -112,16 +114,24 @@ export function openIdentity(disk: Disk, nodeId: NodeId, random: Random): Identi
 }
 
 export function saveIdentity(disk: Disk, identity: Identity): Identity {
-  const isUpgraded = identityFields(disk)?.format === UPGRADED_FORMAT
-  return writeIdentity(disk, identity, isUpgraded ? UPGRADED_FORMAT : IDENTITY_FORMAT)
+  return writeIdentity(disk, identity, currentFormat(disk))
 }
 
 /** Locks out the builds that do not support the cluster version of `map`. */
 export function markClusterVersion(disk: Disk, { clusterVersion }: ClusterMap): void {
-  if (clusterVersion < UPGRADED_FORMAT || identityFields(disk)?.format === UPGRADED_FORMAT) return
+  const format = Math.min(clusterVersion, PROTOCOL_VERSION)
+  if (format <= currentFormat(disk)) return
   const identity = readIdentity(disk)
-  if (identity !== undefined) writeIdentity(disk, identity, UPGRADED_FORMAT)
+  if (identity !== undefined) writeIdentity(disk, identity, format)
 }
+
+function currentFormat(disk: Disk): number {
+  const format = identityFields(disk)?.format
+  return hasChecksum(format) ? format : IDENTITY_FORMAT
+}
+
+const hasChecksum = (format: unknown): format is number =>
+  typeof format === 'number' && format >= IDENTITY_FORMAT && format <= PROTOCOL_VERSION
 
 function identityFields(disk: Disk): Readonly<Record<string, unknown>> | undefined {
   const size = disk.size(IDENTITY_FILE)
@@ -140,7 +150,7 @@ export function readIdentity(disk: Disk): Identity | undefined {
   if (fields === undefined) return undefined
   const { format, nodeId, storeId, clusterId, bootCount, logBorn, damaged, check } = fields
   const { damageFoundIn } = fields
-  if (typeof format === 'number' && format > UPGRADED_FORMAT) {
+  if (typeof format === 'number' && format > PROTOCOL_VERSION) {
     throw new UnusableData(
       'the data directory was written by a newer version of KeyMesh. Update KeyMesh'
     )
@@ -158,8 +168,7 @@ export function readIdentity(disk: Disk): Identity | undefined {
   }
   const marks = { damaged, ...(damageFoundIn && { damageFoundIn }) }
   const identity = { nodeId, storeId, clusterId, bootCount, logBorn, ...marks }
-  const hasChecksum = format === IDENTITY_FORMAT || format === UPGRADED_FORMAT
-  if (format !== 1 && (!hasChecksum || check !== identityChecksum(identity, format)))
+  if (format !== 1 && (!hasChecksum(format) || check !== identityChecksum(identity, format)))
     throw damagedIdentityError()
   return identity
 }
@@ -168,7 +177,9 @@ export function readIdentity(disk: Disk): Identity | undefined {
 function identityChecksum(identity: Identity, format: number): number {
   const { nodeId, storeId, clusterId, bootCount, logBorn, damaged, damageFoundIn } = identity
   const fields = [nodeId, storeId, clusterId, bootCount, logBorn, damaged, ...(damageFoundIn ?? [])]
-  return checksum(utf8(JSON.stringify(format < UPGRADED_FORMAT ? fields : [...fields, format])))
+  return checksum(
+    utf8(JSON.stringify(format < VERSIONED_FORMAT_MIN ? fields : [...fields, format]))
+  )
 }
 
 const damagedIdentityError = (): UnusableData =>

@@ -100,6 +100,17 @@ test('an identity of format 1 is accepted and upgraded', () => {
   expect(JSON.parse(text)).toMatchObject({ format: 2, bootCount: 8 })
 })
 
+test('the format follows the cluster version, and never decreases', () => {
+  const disk = emptyDisk()
+  saveIdentity(disk, IDENTITY)
+  const formats = [1, 2, 3, 4, 3].map((clusterVersion) => {
+    saveMap(disk, { ...MAP, clusterVersion })
+    openIdentity(disk, 'node1', random)
+    return JSON.parse(utf8Text(disk.read('identity.json', 0, 10_000)) ?? '').format
+  })
+  expect(formats).toEqual([2, 2, 3, 4, 4])
+})
+
 test('every corruption of a map file is rejected', () => {
   const disk = emptyDisk()
   saveMap(disk, MAP)
