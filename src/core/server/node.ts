@@ -544,7 +544,8 @@ export class NodeServer implements NodeComponents {
     const nodes = this.formation.tick(location)
     const { formation, random, clock, transport } = this.deps
     if (nodes === undefined || !this.time.bootstrap(nodes, transport.self)) return
-    const version = Math.min(...nodes.map(({ id }) => this.versions.of(id) ?? 1))
+    const supported = Math.min(...nodes.map(({ id }) => this.versions.of(id) ?? 1))
+    const version = this.deps.initialClusterVersion ?? supported
     const inputs = { random: random.fork('cluster'), wallMs: clock.wall(), version }
     this.maps.onClusterFormed()
     this.#publish(createBootstrapMap(nodes, formation, inputs))

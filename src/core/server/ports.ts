@@ -31,6 +31,10 @@ export interface NodeDeps {
   readonly formation: FormationOptions
   /** For tests only: limits the node to the formats of an older version. */
   readonly version?: number | undefined
+  /**
+   * For tests only: a new cluster starts at this version, although its nodes support a later one.
+   */
+  readonly initialClusterVersion?: number | undefined
   /** The advertised URL of the HTTP API; empty if there is none. */
   readonly http: string
   readonly zone: string

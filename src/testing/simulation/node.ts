@@ -77,6 +77,8 @@ export class SimulatedNode {
   removalRequests = 0
   /** The highest supported protocol version. Default: the latest. */
   version: number | undefined
+  /** See NodeDeps. */
+  initialClusterVersion: number | undefined
   /** The server class to run. Default: the NodeServer of this build. */
   program: typeof NodeServer | undefined
   /** The features of the running server. */
@@ -274,6 +276,7 @@ export class SimulatedNode {
       seeds,
       formation,
       version: this.version,
+      initialClusterVersion: this.initialClusterVersion,
       http: this.http,
       access: this.access?.(process),
       zone: this.zone,

@@ -56,7 +56,7 @@ test('backups show one moment under random faults and moves', () => {
     workload.start()
     cluster.runTo(20_000, () => workload.completed > 0)
     const swarm = new Swarm(cluster)
-    // Such a swarm restarts nodes as version 1, which cannot join this cluster and has no backups.
+    // Such a swarm restarts nodes with an older version, which cannot join this cluster.
     if (swarm.upgrades.isMixed) continue
     runs++
     swarm.start()

@@ -1,4 +1,3 @@
-import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { groupsByLog } from '../../../src/base/protocol/log-placement.ts'
 import type { KeyMesh, Runtime } from '../../../src/client/api.ts'
@@ -69,8 +68,7 @@ class RecipeRun {
     const cluster = this.#cluster
     const swarm = new Swarm(cluster)
     // The recipes need the latest cluster version.
-    swarm.upgrades.stop()
-    for (const node of cluster.nodes) node.version = PROTOCOL_VERSION
+    swarm.upgrades.disable()
     cluster.boot()
     cluster.runTo(20_000, () => cluster.isHealthy)
     await this.#scheduler.run(async () => {

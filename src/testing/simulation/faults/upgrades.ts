@@ -3,19 +3,26 @@ import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import { between, pick } from '../draws.ts'
-import { newestMap } from '../invariants/placement.ts'
 import type { Process } from '../simulator.ts'
 import type { DurationRange } from './fault.ts'
 
 const PAUSE_MS: DurationRange = [100, 4_000]
 const TIMEOUT_MS = 3_000
-/** One run in this many starts with the previous protocol version. */
-const ONE_IN = 4
+
+const PREVIOUS_VERSION = PROTOCOL_VERSION - 1
+/** Such a cluster commits transactions, moves replicas and keeps time unlike all later ones. */
+const OLDEST_CLUSTER_VERSION = 2
+
+function drawClusterVersion(random: Random): number {
+  if (random.below(4) === 0) return OLDEST_CLUSTER_VERSION
+  return random.below(6) === 0 ? PREVIOUS_VERSION : PROTOCOL_VERSION
+}
 
 /**
- * Simulates rolling upgrades and rollbacks, starting from the previous version. When all nodes are
- * updated, a client may request the new cluster version. From then on no node is rolled back,
- * unless that request is rejected.
+ * Simulates rolling updates and rollbacks, starting from nodes of the previous version. Their
+ * cluster may be older still, as if its last upgrade had been left out. When all nodes are updated,
+ * a client may request the new cluster version. From then on no node is rolled back, unless that
+ * request is rejected.
  */
 export class Upgrades {
   readonly isMixed: boolean
@@ -30,10 +37,14 @@ export class Upgrades {
     this.#cluster = cluster
     this.#random = cluster.sim.random.fork('upgrades')
     this.#process = cluster.sim.spawn('upgrades')
-    this.isMixed = this.#random.below(ONE_IN) === 0
+    const clusterVersion = drawClusterVersion(this.#random)
+    this.isMixed = clusterVersion < PROTOCOL_VERSION
     this.#stopped = !this.isMixed
     if (!this.isMixed) return
-    for (const node of cluster.nodes) node.version = PROTOCOL_VERSION - 1
+    for (const node of cluster.nodes) {
+      node.version = PREVIOUS_VERSION
+      node.initialClusterVersion = clusterVersion
+    }
   }
 
   start(): void {
@@ -56,12 +67,19 @@ export class Upgrades {
     this.#stopped = true
   }
 
+  /** Makes the cluster form at the latest version after all. Call it before the nodes boot. */
+  disable(): void {
+    this.stop()
+    for (const node of this.#cluster.nodes) {
+      node.version = undefined
+      node.initialClusterVersion = undefined
+    }
+  }
+
   /** Restarts a random node, usually with the new version and otherwise with the old version. */
   #replace(): void {
-    // Wait until the cluster has formed; otherwise updated nodes would form it at the new version.
-    if (newestMap(this.#cluster) === undefined) return
     const node = pick(this.#random, this.#cluster.nodes)
-    node.version = this.#random.below(4) === 0 ? PROTOCOL_VERSION - 1 : PROTOCOL_VERSION
+    node.version = this.#random.below(4) === 0 ? PREVIOUS_VERSION : PROTOCOL_VERSION
     if (node.server === undefined || node.server.versions.own === node.version) return
     node.kill(false)
     node.boot()
