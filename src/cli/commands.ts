@@ -376,7 +376,10 @@ moves that a change would cause, or why it would be rejected. Changes nothing.`,
     list('remove', 'NODE', 'preview removing NODE'),
     count('replicas', 'N', 'preview a replication factor of N'),
     anyText('leaderZones', 'ZONES', 'preview these leader zones'),
-    list('weight', 'NODE=WEIGHT', 'preview a weight')
+    list('weight', 'NODE=WEIGHT', 'preview a weight'),
+    anyText('placement', 'MODE', 'preview the placement sets or partitions'),
+    anyText('spares', 'on|off', 'preview turning spares on or off'),
+    flag('regroup', 'preview a regrouping')
   ]),
   examples: [
     'keymesh cluster plan',
@@ -438,7 +441,9 @@ const set: ClientCommand = {
   moves N              logs that move at the same time
   move-rate SIZE       bytes per second that each node sends for moves
   logs N               least number of Raft logs that the partitions share
-  leader-zones ZONES   zones whose replicas lead, such as a,b; '' for all`,
+  leader-zones ZONES   zones whose replicas lead, such as a,b; '' for all
+  placement MODE       sets (few logs) or partitions (less data moves)
+  spares on|off        nodes beyond a whole number of sets stay empty`,
   options: options(CLIENT_SETTINGS, [WAIT]),
   examples: [
     'keymesh cluster set',
@@ -458,6 +463,18 @@ const weight: ClientCommand = {
   options: options(CLIENT_SETTINGS, [WAIT]),
   examples: ['keymesh cluster weight 3fGh7KqW 2 --wait'],
   run: async (invocation) => (await import('./cluster/weight.ts')).weight(invocation)
+}
+
+const regroup: ClientCommand = {
+  kind: 'client',
+  name: 'cluster regroup',
+  args: [],
+  summary: 'move partitions to the fewest sets of nodes',
+  description: `Joins and removals copy little data, which can leave more logs than necessary.
+This removes them. Preview it with "keymesh cluster plan --regroup".`,
+  options: options(CLIENT_SETTINGS, [WAIT]),
+  examples: ['keymesh cluster regroup --wait'],
+  run: async (invocation) => (await import('./cluster/change.ts')).regroup(invocation)
 }
 
 const upgrade: ClientCommand = {
@@ -535,6 +552,7 @@ export const COMMANDS: readonly CliCommand[] = [
   drain,
   undrain,
   weight,
+  regroup,
   removeNode,
   set,
   upgrade,

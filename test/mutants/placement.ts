@@ -9,8 +9,8 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/cluster/leadership-transfer.ts',
-        from: 'i === 0 || inLeaderZones.has(node)',
-        to: 'i === 0'
+        from: '[preferred, ...inZones, ',
+        to: '[preferred, '
       }
     ]
   },

@@ -1,5 +1,6 @@
 import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
+import { PLACEMENT_NAMES, type PlacementName } from '../../src/testing/simulation/cluster.ts'
 import { reportFacts } from '../report/facts.ts'
 import { spreadLines, spreadOf } from '../report/spread.ts'
 import { ProbeCoverage } from './harness/probe-coverage.ts'
@@ -12,12 +13,14 @@ const HELP = `npm run simulate -- [options]
   --seeds 100     the number of seeds to run
   --from 1        the first of them
   --workers 2     the number of processes
+  --placement P   use only this one: ${PLACEMENT_NAMES.join(', ')}
   --all-probes    fail if no seed has reached some code probe
   --seed NAME     replay only this seed, and print its report`
 const FLAGS = {
   seeds: { type: 'string', default: '100' },
   from: { type: 'string', default: '1' },
   seed: { type: 'string' },
+  placement: { type: 'string' },
   workers: { type: 'string', default: '2' },
   'all-probes': { type: 'boolean', default: false },
   help: { type: 'boolean', default: false }
@@ -30,13 +33,19 @@ function parseOptions(args: readonly string[]) {
     if (!/^\d+$/.test(values[flag]))
       throw new UserError(`--${flag} must be a whole number; got ${values[flag]}`)
   }
-  return values.help ? undefined : values
+  const placement = PLACEMENT_NAMES.find((name) => name === values.placement)
+  if (placement !== values.placement)
+    throw new UserError(
+      `--placement must be one of ${PLACEMENT_NAMES.join(', ')}; got ${values.placement}`
+    )
+  return values.help ? undefined : { ...values, placement }
 }
 
 async function main(values: NonNullable<ReturnType<typeof parseOptions>>): Promise<number> {
-  if (values.seed !== undefined) return replay(values.seed)
-  const campaign = new Campaign(values['all-probes'])
-  const seeds = { from: Number(values.from), count: Number(values.seeds) }
+  const { placement } = values
+  if (values.seed !== undefined) return replay(values.seed, placement)
+  const campaign = new Campaign(values['all-probes'], placement)
+  const seeds = { from: Number(values.from), count: Number(values.seeds), placement }
   const workers = Number(values.workers)
   const pool = new SeedPool({ ...seeds, workers, replayEvery: REPLAY_EVERY }, (run) =>
     campaign.take(run)
@@ -45,8 +54,8 @@ async function main(values: NonNullable<ReturnType<typeof parseOptions>>): Promi
   return campaign.end(seeds.count)
 }
 
-function replay(seed: string): number {
-  const report = runSeed(seed)
+function replay(seed: string, placement: PlacementName | undefined): number {
+  const report = runSeed(seed, undefined, placement)
   console.log(JSON.stringify(report, undefined, 2))
   return report.failure === undefined ? 0 : 1
 }
@@ -57,10 +66,12 @@ class Campaign {
   readonly #reports = new Map<string, SeedReport>()
   readonly #coverage = new ProbeCoverage()
   readonly #allProbes: boolean
+  readonly #replayFlags: string
   #replayed = 0
   #mismatches = 0
 
-  constructor(allProbes: boolean) {
+  constructor(allProbes: boolean, placement: PlacementName | undefined) {
+    this.#replayFlags = placement === undefined ? '' : ` --placement ${placement}`
     this.#allProbes = allProbes
   }
 
@@ -78,7 +89,7 @@ class Campaign {
     this.#coverage.add(probes)
     if (failure === undefined) return
     console.log(`seed ${seed}: ${failure}`)
-    console.log(`  replay: npm run simulate -- --seed ${seed}`)
+    console.log(`  replay: npm run simulate -- --seed ${seed}${this.#replayFlags}`)
   }
 
   /** Prints the summary and returns the exit code. */

@@ -40,7 +40,16 @@ export const PURE_LAYERS: ReadonlySet<string> = new Set([
 export const PURE_FILES: ReadonlySet<string> = new Set([
   'src/core/placement/balancing.ts',
   'src/core/placement/hash-ring.ts',
-  'src/core/placement/planner.ts',
+  ...[
+    'domain-tree',
+    'layout',
+    'planner',
+    'set-decomposition',
+    'set-dissolution',
+    'set-matching',
+    'set-planner',
+    'spares'
+  ].map((name) => `src/core/placement/${name}.ts`),
   'src/client/routing/request-router.ts',
   'src/core/two-phase-commit/coordinator.ts'
 ])

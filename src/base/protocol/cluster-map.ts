@@ -36,6 +36,10 @@ export interface Member {
   readonly voter: boolean
 }
 
+/** What the ring places: a few sets of nodes that share their partitions, or each partition. */
+export const PLACEMENT_MODES = ['sets', 'partitions'] as const
+export type PlacementMode = (typeof PLACEMENT_MODES)[number]
+
 /** Partitions and hash are fixed when the cluster is formed. */
 export interface ClusterSettings {
   /** A power of two. */
@@ -52,11 +56,15 @@ export interface ClusterSettings {
   readonly logs?: number | undefined
   /** The zones whose replicas lead if they can. Never empty. */
   readonly leaderZones?: readonly string[] | undefined
+  /** Read it with `placementModeOf`. */
+  readonly placement?: PlacementMode | undefined
+  /** Whether the nodes beyond a whole number of sets stay empty. */
+  readonly spares?: boolean | undefined
   /** Names the key hash and its seed; see base/protocol/partitioning.ts. */
   readonly hash: 'xxh64-0'
 }
 
-/** The settings that an operator can change in a running cluster. */
+/** The numbers that an operator can change in a running cluster. */
 export type SettingName = keyof typeof SETTING_BOUNDS
 
 export interface Placement {
@@ -83,6 +91,12 @@ export interface PendingLogChange {
   readonly epoch: number
 }
 
+/** The nodes on which some partitions should end up. */
+export interface Destination {
+  readonly nodes: readonly NodeId[]
+  readonly groups: readonly GroupId[]
+}
+
 /** The state of the system group. Every node and client caches a copy. */
 export interface ClusterMap {
   readonly clusterId: ClusterId
@@ -95,6 +109,10 @@ export interface ClusterMap {
   readonly nodes: readonly NodeRecord[]
   /** One per group, the system group's first. */
   readonly placements: readonly Placement[]
+  /** The planner's target, until the placements have reached it. Never empty. */
+  readonly destinations?: readonly Destination[] | undefined
+  /** Set from an operator's request until the planner has recorded new destinations. */
+  readonly wantsRegrouping?: true | undefined
   /** Replicas up to this id were created at bootstrap; all others joined later. */
   readonly firstReplicas: ReplicaId
   readonly nextReplica: ReplicaId
@@ -119,6 +137,9 @@ const POLICY_MAP_VERSION = 3
 const LOGS_MAP_VERSION = 4
 /** The format of a map with leader zones or weights. It needs cluster version 3. */
 const PREFERENCES_MAP_VERSION = 5
+/** The format of a map with sets of nodes or destinations. It needs cluster version 4. */
+const SETS_MAP_VERSION = 6
+const SET_FLAGS = { sets: 1, spares: 2, wantsRegrouping: 4, all: 7 } as const
 const CHANGE_TYPES = [undefined, 'split', 'merge'] as const
 /** A flag in the byte of the change type. */
 const HAS_INITIAL_MEMBERS = 4
@@ -170,7 +191,7 @@ export function decodeNodeRecord(bytes: Uint8Array): NodeRecord {
  * A placement is group · count, members. A member is replica · 2 * node index + (1 if voter). Node
  * indexes count the nodes, then the unlisted ids; they keep 4,096 placements at 40 KiB.
  * Version 3 ends with the policy. Version 4 goes on with `writeLogs`; its policy may be empty.
- * Version 5 goes on with `writePreferences`.
+ * Version 5 goes on with `writePreferences`, and version 6 with `writeSets`.
  */
 export function encodeClusterMap(map: ClusterMap): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -223,10 +244,8 @@ export function writeMap(writer: ByteWriter, map: ClusterMap): NodeIndexes {
     nodes.length <= NODES_MAX && placements.length <= GROUPS_MAX,
     'the cluster map has too many nodes or groups'
   )
-  const isWithPreferences = hasPreferences(map)
-  const hasLogs = isWithPreferences || settings.logs !== undefined || placements.some(hasLogFields)
-  const olderVersion = map.policy === undefined ? MAP_VERSION : POLICY_MAP_VERSION
-  writer.u8(isWithPreferences ? PREFERENCES_MAP_VERSION : hasLogs ? LOGS_MAP_VERSION : olderVersion)
+  const version = formatOf(map)
+  writer.u8(version)
   writer.text(map.clusterId).varint(map.epoch).varint(map.clusterVersion)
   writer.varint(settings.partitions).varint(settings.replicas)
   writer.varint(settings.replaceAfterMs).varint(settings.movesMax)
@@ -243,18 +262,37 @@ export function writeMap(writer: ByteWriter, map: ClusterMap): NodeIndexes {
   for (const name of unlisted) writer.text(name)
   writer.varint(placements.length)
   for (const placement of placements) writePlacement(writer, placement, nodeIndexes)
-  if (map.policy !== undefined || hasLogs) writer.bytes(map.policy ?? new Uint8Array(0))
-  if (hasLogs) writeLogs(writer, map, nodeIndexes)
-  if (isWithPreferences) writePreferences(writer, map)
+  if (version >= POLICY_MAP_VERSION) writer.bytes(map.policy ?? new Uint8Array(0))
+  if (version >= LOGS_MAP_VERSION) writeLogs(writer, map, nodeIndexes)
+  if (version >= PREFERENCES_MAP_VERSION) writePreferences(writer, map)
+  if (version >= SETS_MAP_VERSION) writeSets(writer, map)
   return nodeIndexes
+}
+
+/** The oldest format that can hold `map`. */
+function formatOf(map: ClusterMap): number {
+  if (setFlagsOf(map) !== 0 || map.destinations !== undefined) return SETS_MAP_VERSION
+  if (hasPreferences(map)) return PREFERENCES_MAP_VERSION
+  if (map.settings.logs !== undefined || map.placements.some(hasLogFields)) return LOGS_MAP_VERSION
+  return map.policy === undefined ? MAP_VERSION : POLICY_MAP_VERSION
 }
 
 const hasLogFields = ({ log, change, size, initialMembers }: Placement): boolean =>
   (log ?? change ?? size ?? initialMembers) !== undefined
 
-/** Omits what a receiver of protocol `version` cannot read. It sees one log per partition. */
+/** Omits what a receiver of protocol `version` cannot read. */
 export function mapFor(version: number, map: ClusterMap): ClusterMap {
-  if (version >= 3) return map
+  if (version >= 4) return map
+  return version === 3 ? withoutSets(map) : withoutLogs(withoutSets(map))
+}
+
+function withoutSets({ destinations: _, wantsRegrouping: _wants, ...map }: ClusterMap): ClusterMap {
+  const { placement: _placement, spares: _spares, ...settings } = map.settings
+  return { ...map, settings }
+}
+
+/** The receiver sees one log per partition. */
+function withoutLogs(map: ClusterMap): ClusterMap {
   const { logs: _, leaderZones: _zones, ...settings } = map.settings
   const nodes = map.nodes.map(({ weight: _weight, ...node }) => node)
   const placements = map.placements.map(({ group, members }) => ({ group, members }))
@@ -318,6 +356,55 @@ function readPreferences(reader: ByteReader, map: ClusterMap): ClusterMap {
   return { ...map, nodes, settings }
 }
 
+const setFlagsOf = ({ settings, wantsRegrouping }: ClusterMap): number =>
+  (settings.placement === 'sets' ? SET_FLAGS.sets : 0) |
+  (settings.spares ? SET_FLAGS.spares : 0) |
+  (wantsRegrouping ? SET_FLAGS.wantsRegrouping : 0)
+
+/** Layout: flags u8 · destinations. */
+function writeSets(writer: ByteWriter, map: ClusterMap): void {
+  writeDestinations(writer.u8(setFlagsOf(map)), map.destinations ?? [])
+}
+
+function readSets(reader: ByteReader, map: ClusterMap): ClusterMap {
+  const flags = reader.flags(SET_FLAGS.all)
+  const has = (flag: keyof typeof SET_FLAGS): boolean => (flags & SET_FLAGS[flag]) !== 0
+  const destinations = readDestinations(reader)
+  return {
+    ...map,
+    settings: {
+      ...map.settings,
+      ...(has('sets') && { placement: 'sets' }),
+      ...(has('spares') && { spares: true })
+    },
+    ...(destinations.length > 0 && { destinations }),
+    ...(has('wantsRegrouping') && { wantsRegrouping: true })
+  }
+}
+
+/** Layout: count, node ids · count, destinations (count, node indexes · count, groups). */
+export function writeDestinations(writer: ByteWriter, destinations: readonly Destination[]): void {
+  const names = [...new Set(destinations.flatMap(({ nodes }) => nodes))]
+  const indexes = new Map(names.map((name, index) => [name, index]))
+  writer.varint(names.length)
+  for (const name of names) writer.text(name)
+  writer.varint(destinations.length)
+  for (const { nodes, groups } of destinations) {
+    writer.varint(nodes.length)
+    for (const node of nodes) writer.varint(indexes.get(node) ?? 0)
+    writer.varint(groups.length)
+    for (const group of groups) writer.varint(group)
+  }
+}
+
+export function readDestinations(reader: ByteReader): readonly Destination[] {
+  const names = reader.list(NODES_MAX, readName)
+  return reader.list(GROUPS_MAX, () => ({
+    nodes: reader.list(MEMBERS_MAX, () => nameAt(names, reader.varint())),
+    groups: reader.list(GROUPS_MAX, () => reader.varint())
+  }))
+}
+
 export function writePlacement(
   writer: ByteWriter,
   { group, members }: Placement,
@@ -351,7 +438,7 @@ function indexUnlistedNodes(
 
 export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
   const version = reader.u8()
-  if (version < MAP_VERSION || version > PREFERENCES_MAP_VERSION)
+  if (version < MAP_VERSION || version > SETS_MAP_VERSION)
     throw new Malformed('unknown cluster map version')
   const clusterId = asHexId(readName(reader))
   const epoch = reader.varint()
@@ -375,7 +462,7 @@ export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly 
   }
   const policy = version === MAP_VERSION ? [] : reader.bytes()
   const hasPolicy = version === POLICY_MAP_VERSION || policy.length > 0
-  const map = {
+  let map: ClusterMap = {
     clusterId,
     epoch,
     clusterVersion,
@@ -386,9 +473,10 @@ export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly 
     nextReplica,
     ...(hasPolicy && { policy: new Uint8Array(policy) })
   }
-  if (version < LOGS_MAP_VERSION) return { map, names }
-  const withLogs = readLogs(reader, map, names)
-  return { map: version === LOGS_MAP_VERSION ? withLogs : readPreferences(reader, withLogs), names }
+  if (version >= LOGS_MAP_VERSION) map = readLogs(reader, map, names)
+  if (version >= PREFERENCES_MAP_VERSION) map = readPreferences(reader, map)
+  if (version >= SETS_MAP_VERSION) map = readSets(reader, map)
+  return { map, names }
 }
 
 function readSettings(reader: ByteReader): ClusterSettings {

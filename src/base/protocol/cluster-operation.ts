@@ -1,6 +1,16 @@
 import { unreachable } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
-import { GROUPS_MAX, ID_BYTES_MAX, MEMBERS_MAX, type SettingName } from './cluster-map.ts'
+import {
+  type Destination,
+  GROUPS_MAX,
+  ID_BYTES_MAX,
+  MEMBERS_MAX,
+  PLACEMENT_MODES,
+  type PlacementMode,
+  readDestinations,
+  type SettingName,
+  writeDestinations
+} from './cluster-map.ts'
 import { type ClusterView, decodeClusterView, encodeClusterView } from './cluster-view.ts'
 import type { GroupId, LogId, NodeId } from './ids.ts'
 import { readGroups, writeGroups } from './log-change.ts'
@@ -16,6 +26,8 @@ export interface PlacementTarget {
 export type NewSettings = { readonly [Name in SettingName]?: number } & {
   /** With none, every zone leads. */
   readonly leaderZones?: readonly string[]
+  readonly placement?: PlacementMode
+  readonly spares?: boolean
 }
 
 /** A change requested by an operator. It is refused if too few nodes would remain. */
@@ -26,6 +38,8 @@ export type OperatorChange =
   | { readonly type: 'weight'; readonly node: NodeId; readonly weight: number }
   /** Changes all given settings atomically. */
   | { readonly type: 'set'; readonly settings: NewSettings }
+  /** Asks for the fewest sets of nodes, however many replicas that copies. */
+  | { readonly type: 'regroup' }
   /** Enables the formats of `version`, which every node must support. */
   | { readonly type: 'upgrade'; readonly version: number }
   /** An encoded change of users or roles; see access/policy-change.ts. */
@@ -45,6 +59,7 @@ export interface Merge {
 /** A decision of the placement driver. It is refused unless the map is still at `epoch`. */
 export type PlacementChange = { readonly epoch: number } & (
   | { readonly type: 'place'; readonly targets: readonly PlacementTarget[] }
+  | { readonly type: 'set-destinations'; readonly destinations: readonly Destination[] }
   /** Marks a node as down after a long outage, or as removed once it has no replicas. */
   | { readonly type: 'mark-down' | 'mark-removed'; readonly node: NodeId }
   /** Replaces the damaged replica of `group` with a new one on the same node. */
@@ -89,12 +104,18 @@ const CHANGE = {
   'begin-log-changes': 11,
   'end-log-changes': 12,
   'log-size': 13,
-  weight: 16
+  weight: 16,
+  regroup: 18,
+  'set-destinations': 19
 } as const
 /** The tag of a `set` that has `logs` after the other settings. */
 const SET_WITH_LOGS = 14
 /** The tag of a `set` that has the leader zones after `logs`. */
 const SET_WITH_ZONES = 15
+/** The tag of a `set` that has `placement`, `spares` and optional leader zones after `logs`. */
+const SET_WITH_PLACEMENT = 17
+const PLACEMENTS = [undefined, ...PLACEMENT_MODES] as const
+const SPARES = [undefined, false, true] as const
 /** The order is part of the encoding and must not change. */
 const SETTINGS: readonly SettingName[] = [
   'replicas',
@@ -119,7 +140,7 @@ export interface PlacementStatus {
 
 export function isOperatorChange(change: ClusterChange): change is OperatorChange {
   const { type } = change
-  return type === 'upgrade' || type === 'policy' || type === 'weight' || CHANGE[type] <= CHANGE.set
+  return ['upgrade', 'policy', 'weight', 'regroup'].includes(type) || CHANGE[type] <= CHANGE.set
 }
 
 export const CLUSTER_CODEC: Codec<ClusterOperation> = {
@@ -144,9 +165,9 @@ function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation)
   writer.u8(tag)
   if ('epoch' in change) writer.varint(change.epoch)
   if (change.type === 'set') {
-    for (const name of tag === CHANGE.set ? SETTINGS : ALL_SETTINGS)
-      writer.varint((change.settings[name] ?? -1) + 1)
-    if (tag === SET_WITH_ZONES) writeZones(writer, change.settings.leaderZones ?? [])
+    writeSettings(writer, tag, change.settings)
+  } else if (change.type === 'set-destinations') {
+    writeDestinations(writer, change.destinations)
   } else if (change.type === 'begin-log-changes') {
     writer.varint(change.splits.length)
     for (const { log, parts } of change.splits) {
@@ -169,14 +190,15 @@ function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation)
       writer.varint(group).varint(nodes.length)
       for (const node of nodes) writer.text(node)
     }
-  } else {
+  } else if (change.type !== 'regroup') {
     writer.text(change.node)
     if (change.type === 'renew') writer.varint(change.group)
     if (change.type === 'weight') writeWeight(writer, change.weight)
   }
 }
 
-function tagOfSet({ logs, leaderZones }: NewSettings): number {
+function tagOfSet({ logs, leaderZones, placement, spares }: NewSettings): number {
+  if ((placement ?? spares) !== undefined) return SET_WITH_PLACEMENT
   if (leaderZones !== undefined) return SET_WITH_ZONES
   return logs === undefined ? CHANGE.set : SET_WITH_LOGS
 }
@@ -184,12 +206,8 @@ function tagOfSet({ logs, leaderZones }: NewSettings): number {
 /** Reads the fields after the tag. Throws Malformed. */
 function readClusterOperation(reader: ByteReader): ClusterOperation {
   const tag = reader.u8()
-  if (tag === SET_WITH_LOGS || tag === SET_WITH_ZONES) {
-    const numbers = readSettings(reader, ALL_SETTINGS)
-    const settings =
-      tag === SET_WITH_LOGS ? numbers : { ...numbers, leaderZones: readZones(reader) }
-    return { type: 'change-cluster', change: { type: 'set', settings } }
-  }
+  if (tag === SET_WITH_LOGS || tag === SET_WITH_ZONES || tag === SET_WITH_PLACEMENT)
+    return { type: 'change-cluster', change: { type: 'set', settings: readSettings(reader, tag) } }
   const type = TYPES.get(tag)
   if (type === undefined) throw new Malformed('unknown type of cluster change')
   return { type: 'change-cluster', change: readChange(reader, type) }
@@ -202,7 +220,11 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
     case 'remove':
       return { type, node: readNode(reader) }
     case 'set':
-      return { type, settings: readSettings(reader, SETTINGS) }
+      return { type, settings: readSettings(reader, CHANGE.set) }
+    case 'regroup':
+      return { type }
+    case 'set-destinations':
+      return { type, epoch: reader.varint(), destinations: readDestinations(reader) }
     case 'weight':
       return { type, node: readNode(reader), weight: readWeight(reader) }
     case 'begin-log-changes': {
@@ -242,9 +264,39 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
   }
 }
 
-function readSettings(reader: ByteReader, names: readonly SettingName[]): NewSettings {
+function writeSettings(writer: ByteWriter, tag: number, settings: NewSettings): void {
+  const { placement, spares, leaderZones } = settings
+  for (const name of tag === CHANGE.set ? SETTINGS : ALL_SETTINGS)
+    writer.varint((settings[name] ?? -1) + 1)
+  if (tag === SET_WITH_PLACEMENT)
+    writer
+      .u8(PLACEMENTS.indexOf(placement))
+      .u8(SPARES.indexOf(spares))
+      .u8(leaderZones ? 1 : 0)
+  if (leaderZones !== undefined) writeZones(writer, leaderZones)
+}
+
+function readSettings(reader: ByteReader, tag: number): NewSettings {
+  const names = tag === CHANGE.set ? SETTINGS : ALL_SETTINGS
   const values = names.map((name) => [name, reader.varint() - 1] as const)
-  return Object.fromEntries(values.filter(([, value]) => value >= 0))
+  const numbers = Object.fromEntries(values.filter(([, value]) => value >= 0))
+  if (tag === SET_WITH_ZONES) return { ...numbers, leaderZones: readZones(reader) }
+  if (tag !== SET_WITH_PLACEMENT) return numbers
+  const [placement, spares] = [readChoice(reader, PLACEMENTS), readChoice(reader, SPARES)]
+  // An older node cannot read this tag, and only these two settings make it wait for the upgrade.
+  if ((placement ?? spares) === undefined) throw new Malformed('a change of the placement is empty')
+  return {
+    ...numbers,
+    ...(placement !== undefined && { placement }),
+    ...(spares !== undefined && { spares }),
+    ...(reader.flags(1) === 1 && { leaderZones: readZones(reader) })
+  }
+}
+
+function readChoice<T>(reader: ByteReader, choices: readonly T[]): T {
+  const index = reader.u8()
+  if (index >= choices.length) throw new Malformed('unknown value of a cluster setting')
+  return choices[index] as T
 }
 
 function readTargets(reader: ByteReader): readonly PlacementTarget[] {

@@ -1,4 +1,9 @@
-import type { ClusterChange } from './cluster-operation.ts'
+import {
+  type ClusterChange,
+  decodePlacementStatus,
+  encodePlacementStatus
+} from './cluster-operation.ts'
+import { decodeClusterView, encodeClusterView } from './cluster-view.ts'
 import { decodeCommand, type Operation, operationTypeOf } from './command.ts'
 import { FRAME } from './frame.ts'
 import { PROTOCOL_VERSION } from './handshake.ts'
@@ -48,7 +53,9 @@ const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   'begin-log-changes': 3,
   'end-log-changes': 3,
   'log-size': 3,
-  weight: 3
+  weight: 3,
+  regroup: 4,
+  'set-destinations': 4
 }
 
 const FRAMES: Since<keyof typeof FRAME> = {
@@ -176,6 +183,9 @@ export const CLOSE_SESSION_SINCE = OPERATIONS['close-session'].since
 
 const LEADER_ZONES_SINCE = 3
 
+/** The first version in which partitions can be placed on sets of nodes. */
+export const SETS_SINCE = CLUSTER_CHANGES.regroup
+
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
 )
@@ -194,9 +204,11 @@ export function commandSince(operation: Operation): number {
 }
 
 function changeSince(change: ClusterChange): number {
-  if (change.type === 'set' && change.settings.leaderZones !== undefined) return LEADER_ZONES_SINCE
-  const setsLogs = change.type === 'set' && change.settings.logs !== undefined
-  return setsLogs ? SHARED_LOGS_SINCE : CLUSTER_CHANGES[change.type]
+  if (change.type !== 'set') return CLUSTER_CHANGES[change.type]
+  const { placement, spares, leaderZones, logs } = change.settings
+  if ((placement ?? spares) !== undefined) return SETS_SINCE
+  if (leaderZones !== undefined) return LEADER_ZONES_SINCE
+  return logs === undefined ? CLUSTER_CHANGES.set : SHARED_LOGS_SINCE
 }
 
 function workSince({ checks, writes, priority }: Work): number {
@@ -239,6 +251,8 @@ export const isOlderVersion = (clusterVersion: number): boolean => clusterVersio
 
 /** Removes the fields that `version` cannot read from the body of an `ok` reply. */
 export function downgradeBody(version: number, kind: RequestKind, body: Uint8Array): Uint8Array {
+  if (version < SETS_SINCE && (kind === 'map' || kind === 'prospect'))
+    return downgradeView(version, kind, body)
   if (kind === 'lock' && version < LEASES_SINCE) return withoutLimit(body)
   if (version >= ATTRIBUTES_SINCE) return body
   switch (kind) {
@@ -262,6 +276,17 @@ export function downgradeBody(version: number, kind: RequestKind, body: Uint8Arr
     default:
       return body
   }
+}
+
+/**
+ * The node that answers a forwarded request does not know the client's version. Before the upgrade,
+ * the forwarding node may not know it either, because a link has the lower version of its two ends.
+ */
+function downgradeView(version: number, kind: 'map' | 'prospect', body: Uint8Array): Uint8Array {
+  const status = kind === 'prospect' ? decodePlacementStatus(body) : undefined
+  const view = status?.view ?? decodeClusterView(body)
+  if (view.map.clusterVersion < SETS_SINCE) return body
+  return status ? encodePlacementStatus(status, version) : encodeClusterView(view, version)
 }
 
 function withoutLimit(body: Uint8Array): Uint8Array {

@@ -15,7 +15,9 @@ import {
 import { toPromise } from '../../client/promises.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { clusterStatus, settingsStatus } from '../../core/placement/cluster-status.ts'
+import { countSets } from '../../core/placement/layout.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
+import { layoutOf, targetOf } from '../../core/placement/target.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage, writeStdout } from '../output.ts'
@@ -98,6 +100,17 @@ export async function upgrade(invocation: Invocation): Promise<CommandResult> {
   return {
     json: () => ({ epoch, settings: settingsStatus(view) }),
     plain: () => `the cluster is ${already}at version ${clusterVersion}`,
+    exitCode: EXIT.done
+  }
+}
+
+export async function regroup(invocation: Invocation): Promise<CommandResult> {
+  const { view } = await applyChange(invocation, () => ({ type: 'regroup' }))
+  const sets = countSets(layoutOf(view.map, targetOf(view.map)))
+  const verb = invocation.values.get('wait') === true ? 'are' : 'will be'
+  return {
+    json: () => ({ epoch: view.map.epoch, sets }),
+    plain: () => `the partitions ${verb} on ${sets} ${sets === 1 ? 'set' : 'sets'} of nodes`,
     exitCode: EXIT.done
   }
 }

@@ -19,6 +19,13 @@ import { parseSetting } from './set.ts'
 import { LOGS_CHANGING, shortNames } from './status.ts'
 import { parseWeight } from './weight.ts'
 
+const SETTING_FLAGS = {
+  replicas: 'replicas',
+  leaderZones: 'leader-zones',
+  placement: 'placement',
+  spares: 'spares'
+} as const
+
 export async function plan({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const { timeoutMs } = connection
   const { placement } = await withRouter(connection, signal, (router) =>
@@ -40,12 +47,10 @@ function parseChanges(
     ((values.get(type) ?? []) as readonly string[]).map((name) => {
       return { type, node: resolveNodeName(nodes, name) }
     })
-  const replicas = values.get('replicas')
-  const zones = values.get('leaderZones')
-  const settings = [
-    ...(replicas === undefined ? [] : [parseSetting('replicas', String(replicas))]),
-    ...(zones === undefined ? [] : [parseSetting('leader-zones', String(zones))])
-  ]
+  const settings = Object.entries(SETTING_FLAGS).flatMap(([flag, name]) => {
+    const value = values.get(flag)
+    return value === undefined ? [] : parseSetting(name, String(value))
+  })
   const weights = ((values.get('weight') ?? []) as readonly string[]).map(
     (text): OperatorChange => {
       const [, name, weight] = /^(.+)=(.*)$/.exec(text) ?? []
@@ -57,7 +62,10 @@ function parseChanges(
   )
   // Apply settings first, because removing a node may require a lower replication factor.
   return [
-    ...settings.map((setting) => ({ type: 'set', settings: setting }) as const),
+    ...(settings.length > 0
+      ? [{ type: 'set', settings: Object.assign({}, ...settings) } as const]
+      : []),
+    ...(values.get('regroup') === true ? [{ type: 'regroup' } as const] : []),
     ...weights,
     ...nodeChanges('drain'),
     ...nodeChanges('remove')

@@ -1,10 +1,11 @@
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../base/platform/units.ts'
-import type { SettingName } from '../../base/protocol/cluster-map.ts'
+import { PLACEMENT_MODES, type SettingName } from '../../base/protocol/cluster-map.ts'
 import type { NewSettings } from '../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
-import { logsWanted } from '../../base/protocol/log-placement.ts'
 import { zonesProblem } from '../../base/protocol/preferences.ts'
+import { settingsStatus } from '../../core/placement/cluster-status.ts'
+import { candidateNodes } from '../../core/state/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { permittedView, withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
@@ -62,6 +63,7 @@ const SETTINGS: Readonly<
 }
 
 const LEADER_ZONES = 'leader-zones'
+const NAMES = [...Object.keys(SETTINGS), LEADER_ZONES, 'placement', 'spares']
 
 /** Without arguments, lists the current settings. */
 export async function set(invocation: Invocation): Promise<CommandResult> {
@@ -78,11 +80,12 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
 
 export function parseSetting(name: string, value: string | undefined): NewSettings {
   if (name === LEADER_ZONES) return { leaderZones: parseZones(value) }
+  if (name === 'placement') return { placement: parseChoice(name, value, PLACEMENT_MODES) }
+  if (name === 'spares') return { spares: parseChoice(name, value, ['on', 'off']) === 'on' }
   const definition = SETTINGS[name]
   if (definition === undefined) {
     throw new InvalidOptions(
-      `NAME: must be one of ${Object.keys(SETTINGS).join(', ')}, ${LEADER_ZONES}, not ` +
-        JSON.stringify(name)
+      `NAME: must be one of ${NAMES.join(', ')}, not ${JSON.stringify(name)}`
     )
   }
   const { setting, type } = definition
@@ -102,6 +105,23 @@ export function parseSetting(name: string, value: string | undefined): NewSettin
   return { [setting]: parsed }
 }
 
+function parseChoice<T>(name: string, value: string | undefined, choices: readonly T[]): T {
+  const choice = choices.find((one) => one === value)
+  if (choice !== undefined) return choice
+  throw new InvalidOptions(
+    `VALUE: ${name} must be ${choices.join(' or ')}, not ${value || 'empty'}`
+  )
+}
+
+/** Says so if the setting is on, but has no effect at present. */
+function describeSpares({ map }: ClusterView): string {
+  const help = 'nodes beyond a whole number of sets stay empty'
+  const { spares, replicas } = map.settings
+  const { length } = candidateNodes(map.nodes)
+  const hasNone = length < replicas || length % replicas === 0
+  return spares && hasNone ? `${help}; there are none now` : help
+}
+
 function parseZones(value: string | undefined): readonly string[] {
   if (value === undefined)
     throw new InvalidOptions(`VALUE: ${LEADER_ZONES} needs zones such as a,b, or '' for all zones`)
@@ -111,18 +131,23 @@ function parseZones(value: string | undefined): readonly string[] {
   throw new InvalidOptions(`${LEADER_ZONES}: ${problem}`)
 }
 
-function settingsResult({ map }: ClusterView): CommandResult {
-  const settings = { ...map.settings, logs: logsWanted(map) }
+function settingsResult(view: ClusterView): CommandResult {
+  const settings = settingsStatus(view)
   const rows = Object.entries(SETTINGS).map(([name, { setting, type, help }]) => {
     return { name, value: type.format(settings[setting]), help }
   })
   const zones = settings.leaderZones?.join(',') ?? '(all)'
-  rows.push({ name: LEADER_ZONES, value: zones, help: 'zones whose replicas lead if they can' })
+  rows.push(
+    { name: LEADER_ZONES, value: zones, help: 'zones whose replicas lead if they can' },
+    {
+      name: 'placement',
+      value: settings.placement,
+      help: 'whether sets of nodes or single partitions are placed'
+    },
+    { name: 'spares', value: settings.spares ? 'on' : 'off', help: describeSpares(view) }
+  )
   return {
-    json: () => ({
-      epoch: map.epoch,
-      settings: { ...settings, clusterVersion: map.clusterVersion }
-    }),
+    json: () => ({ epoch: view.map.epoch, settings }),
     plain: () =>
       formatTable(
         [

@@ -10,7 +10,9 @@ const DATA_CALLS: ReadonlySet<string> = new Set([
 ])
 
 const CLUSTER_CALLS: ReadonlySet<string> = new Set(
-  ['set', 'upgrade', 'drain', 'undrain', 'remove', 'weight'].map((type) => `cluster ${type}`)
+  ['set', 'upgrade', 'drain', 'undrain', 'remove', 'weight', 'regroup'].map(
+    (type) => `cluster ${type}`
+  )
 )
 
 /**

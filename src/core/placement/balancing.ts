@@ -6,10 +6,19 @@ const RING_WALK_MAX = 32
 /** `spreadOverZones` gives up after failing this often to find room for a replica. */
 const FAILED_SEARCHES_MAX = 16
 const LOAD_FACTOR_MAX = 1.1
+const LOAD_FACTOR_MIN = 0.75
 /** Absorbs floating-point error before rounding. */
 const EPSILON = 1e-9
 /** This many bisection steps reach full floating-point precision. */
 const BISECTION_STEPS = 100
+
+export const roundDown = (share: number): number => Math.floor(share + EPSILON)
+export const roundUp = (share: number): number => Math.ceil(share - EPSILON)
+
+/** A node with fewer replicas is underloaded. */
+export const loadMin = (share: number): number => roundDown(share * LOAD_FACTOR_MIN)
+/** A node with more replicas is overloaded. */
+export const loadMax = (share: number): number => roundUp(share * LOAD_FACTOR_MAX)
 
 interface Hop {
   /** The preceding hop in a chain of replica moves; undefined for the first hop. */
@@ -440,8 +449,8 @@ export function sharesOf(
     const parts = distribute(zoneShares[zone] as number, buckets)
     for (const [i, node] of members.entries()) {
       const ideal = parts[i] as number
-      const bound = Math.min(partitions, Math.ceil(ideal * LOAD_FACTOR_MAX - EPSILON))
-      shares[node] = { zone, ideal, low: Math.floor(ideal + EPSILON), bound }
+      const bound = Math.min(partitions, loadMax(ideal))
+      shares[node] = { zone, ideal, low: roundDown(ideal), bound }
     }
   }
   return shares

@@ -2,7 +2,7 @@ import type { Placement } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ClusterStatus, GroupStatus, NodeStatus } from '../../base/protocol/inspection/api.ts'
-import { logOf, logsWanted } from '../../base/protocol/log-placement.ts'
+import { logOf, logsWanted, placementModeOf } from '../../base/protocol/log-placement.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import { Majorities } from './majorities.ts'
 import { systemReplicas } from './planner.ts'
@@ -64,9 +64,16 @@ function healthOf({
 }
 
 export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] {
-  const { leaderZones, ...settings } = map.settings
+  const { leaderZones, spares = false, ...settings } = map.settings
   const { clusterVersion } = map
-  return { ...settings, logs: logsWanted(map), ...(leaderZones && { leaderZones }), clusterVersion }
+  return {
+    ...settings,
+    logs: logsWanted(map),
+    placement: placementModeOf(map),
+    spares,
+    ...(leaderZones && { leaderZones }),
+    clusterVersion
+  }
 }
 
 function groupReader(

@@ -48,6 +48,16 @@ export class HashRing {
   }
 }
 
+/** Sorts nodes by their first point on the ring. */
+export function inRingOrder<Node extends { readonly id: string }>(
+  nodes: readonly Node[]
+): readonly Node[] {
+  return nodes
+    .map((node) => ({ node, at: position(...hashHalves(node.id), 0) }))
+    .sort((a, b) => a.at - b.at || (a.node.id < b.node.id ? -1 : 1))
+    .map(({ node }) => node)
+}
+
 function hashHalves(name: string): readonly [number, number] {
   const hash = hash64(utf8(name))
   return [Number(hash >> 32n) | 0, Number(hash & 0xffff_ffffn) | 0]

@@ -1,19 +1,12 @@
 import type { ClusterMap, Member, Placement } from '../../base/protocol/cluster-map.ts'
-import { hasPreferences } from '../../base/protocol/cluster-map.ts'
 import type { Merge, PlacementTarget, Split } from '../../base/protocol/cluster-operation.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
-import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import {
-  changingLogs,
-  groupsByLog,
-  LOG_SIZE_MAX,
-  logsWanted,
-  nodesInLeaderZones
-} from '../../base/protocol/log-placement.ts'
+import { changingLogs, LOG_SIZE_MAX, logsWanted } from '../../base/protocol/log-placement.ts'
 import { withMembersOfHosts } from '../state/cluster-logs.ts'
-
-/** The planned nodes of each group, with the preferred leader first. */
-export type Target = ReadonlyMap<GroupId, readonly NodeId[]>
+import { keyOf } from './layout.ts'
+import { choosesLeaders, withSpreadLeaders } from './log-leaders.ts'
+import { apportion, distribute, type Log, logsOf } from './logs.ts'
+import { currentTarget, type Target } from './target.ts'
 
 /** The next steps towards the target. Each log has at most one, except as the target of merges. */
 export interface LogPlan {
@@ -21,14 +14,6 @@ export interface LogPlan {
   /** Logs that need other nodes, or another preferred leader. */
   readonly moves: readonly PlacementTarget[]
   readonly merges: readonly Merge[]
-}
-
-interface Log {
-  readonly group: GroupId
-  /** The host comes first. */
-  readonly partitions: readonly GroupId[]
-  readonly nodes: readonly NodeId[]
-  readonly size: number
 }
 
 /**
@@ -72,63 +57,6 @@ export function planLogs(map: ClusterMap, target: Target): LogPlan {
   return { splits, moves: moves.sort((a, b) => a.group - b.group), merges }
 }
 
-/** The partitions' logs, or only that of the system group, which is never shared. */
-function logsOf(map: ClusterMap, isSystem = false): readonly Log[] {
-  const groups = isSystem ? undefined : groupsByLog(map)
-  return map.placements.flatMap(({ group, members, log, size = 0 }) => {
-    if (log !== undefined || (group === SYSTEM_GROUP) !== isSystem) return []
-    return {
-      group,
-      partitions: groups?.get(group) ?? [group],
-      nodes: members.map(({ node }) => node),
-      size
-    }
-  })
-}
-
-const keyOf = (nodes: readonly NodeId[]): string => nodes.toSorted().join()
-
-/** Otherwise the leaders of the target apply, which knows neither logs nor leader zones. */
-const choosesLeaders = (map: ClusterMap, logs: readonly Log[]): boolean =>
-  hasPreferences(map) || logs.some(({ partitions }) => partitions.length > 1)
-
-/**
- * A log's preferred leader is in a leader zone, if one of its nodes is. The log keeps that leader,
- * unless another would even out the partitions that the nodes lead per unit of weight. Each such
- * change lowers the sum of load² / weight, so they come to an end.
- */
-function withSpreadLeaders(
-  map: ClusterMap,
-  whole: readonly Log[],
-  all: readonly Log[],
-  target: Target
-): Target {
-  const inLeaderZones = nodesInLeaderZones(map)
-  const weights = new Map(map.nodes.map(({ id, weight }) => [id, weight]))
-  const loads = new Map<NodeId | undefined, number>()
-  const loadOf = (node: NodeId): number => loads.get(node) ?? 0
-  const add = (node: NodeId | undefined, count: number) =>
-    loads.set(node, (loads.get(node) ?? 0) + count)
-  for (const { nodes, partitions } of all) add(nodes[0], partitions.length)
-  return new Map(
-    whole.map(({ group, nodes, partitions }) => {
-      const wanted = target.get(group) ?? nodes
-      const ordered = [
-        ...nodes.filter((node) => wanted.includes(node)),
-        ...wanted.filter((node) => !nodes.includes(node))
-      ]
-      add(nodes[0], -partitions.length)
-      const costOf = (node: NodeId): number =>
-        (2 * loadOf(node) + partitions.length) / (weights.get(node) ?? 1)
-      const preferred = ordered.filter((node) => inLeaderZones.has(node))
-      const eligible = preferred.length > 0 ? preferred : ordered
-      const leader = eligible.reduce((best, node) => (costOf(node) < costOf(best) ? node : best))
-      add(leader, partitions.length)
-      return [group, [leader, ...ordered.filter((node) => node !== leader)]]
-    })
-  )
-}
-
 /** The preferred leader of each partition after the splits and moves, but before any merges. */
 export function leadersAt(map: ClusterMap, target: Target): readonly NodeId[] {
   let logs = logsOf(map).flatMap((log) => {
@@ -156,7 +84,8 @@ function splitsFor(logs: readonly Log[], missing: number): readonly Split[] {
   distribute(counts, lengths, lengths, logs.length + missing)
   return logs.flatMap(({ group, partitions }, i) => {
     const count = counts[i] as number
-    const parts = Map.groupBy(partitions, (_, at) => Math.floor((at * count) / partitions.length))
+    // Alternate, because the lowest partition of a transaction coordinates it.
+    const parts = Map.groupBy(partitions, (_, at) => at % count)
     return count === 1 ? [] : [{ log: group, parts: [...parts.values()].slice(1) }]
   })
 }
@@ -165,26 +94,12 @@ function splitsFor(logs: readonly Log[], missing: number): readonly Split[] {
  * Merges logs on the same nodes until about `wanted` are left, with similar numbers of partitions.
  */
 function mergesFor(logs: readonly Log[], wanted: number): readonly Merge[] {
-  const sorted = logs.toSorted((a, b) => b.partitions.length - a.partitions.length)
-  const classes = [...Map.groupBy(sorted, ({ nodes }) => keyOf(nodes)).values()]
-  const counts = classes.map(() => 1)
-  const weights = classes.map((own) =>
-    own.reduce((sum, { partitions }) => sum + partitions.length, 0)
-  )
-  distribute(
-    counts,
-    weights,
-    classes.map(({ length }) => length),
-    wanted
-  )
-  return classes.flatMap((own, i) => {
+  return apportion(logs, wanted).flatMap(({ own, count }) => {
     const kept: { readonly group: GroupId; length: number; size: number }[] = []
     return own.flatMap(({ group, partitions: { length }, size }) => {
       // The margin keeps a merged log from being split again soon.
       const fitting =
-        kept.length < (counts[i] as number)
-          ? []
-          : kept.filter((one) => one.size + size <= LOG_SIZE_MAX / 2)
+        kept.length < count ? [] : kept.filter((one) => one.size + size <= LOG_SIZE_MAX / 2)
       if (fitting.length === 0) {
         kept.push({ group, length, size })
         return []
@@ -197,33 +112,10 @@ function mergesFor(logs: readonly Log[], wanted: number): readonly Merge[] {
   })
 }
 
-/** Raises `counts` up to `limits` until they add up to `total`, in proportion to `weights`. */
-function distribute(
-  counts: number[],
-  weights: readonly number[],
-  limits: readonly number[],
-  total: number
-): void {
-  const shareOf = (i: number): number =>
-    (counts[i] as number) < (limits[i] as number)
-      ? (weights[i] as number) / (counts[i] as number)
-      : 0
-  for (let sum = counts.reduce((a, b) => a + b, 0); sum < total; sum++) {
-    let best = 0
-    for (let i = 1; i < counts.length; i++) if (shareOf(i) > shareOf(best)) best = i
-    if (counts.length === 0 || shareOf(best) === 0) return
-    counts[best] = (counts[best] as number) + 1
-  }
-}
-
 /** Whether logs are being split or merged, or are yet to be although no partition moves. */
 export function hasLogChanges(map: ClusterMap): boolean {
   const { splits, merges } = planLogs(map, currentTarget(map))
   return splits.length + merges.length + changingLogs(map).size > 0
-}
-
-function currentTarget({ placements }: ClusterMap): Target {
-  return new Map(placements.map(({ group, members }) => [group, members.map(({ node }) => node)]))
 }
 
 /** Gives the first map of a cluster the logs that merges would lead to. */

@@ -2,34 +2,15 @@ import { probe } from '../../base/platform/code-probe.ts'
 import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import type { PlacementChange, PlacementTarget } from '../../base/protocol/cluster-operation.ts'
 import { REPAIR_IN_PLACE_SINCE, SHARED_LOGS_SINCE } from '../../base/protocol/formats.ts'
-import {
-  groupOfPartition,
-  type LogId,
-  type NodeId,
-  type ReplicaId,
-  SYSTEM_GROUP
-} from '../../base/protocol/ids.ts'
+import type { LogId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import { changingLogs, logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import { candidateNodes } from '../state/cluster.ts'
-import type { PlannedNode } from './balancing.ts'
-import type { LogPlan, Target } from './log-planner.ts'
+import type { ClusterHealth } from './cluster-health.ts'
+import type { LogPlan } from './log-planner.ts'
 import { planLogs } from './log-planner.ts'
-import { machinesOf, plan, planSystem } from './planner.ts'
-
-/** The system leader's view of the cluster. These are hints; safety does not depend on them. */
-export interface ClusterHealth {
-  readonly map: ClusterMap
-  /** Monotonic time in ms. */
-  readonly now: number
-  /** Whether the node is reachable, directly or through another node, and its disk responds. */
-  readonly isWorking: (node: NodeId) => boolean
-  /** Whether the group has the members in `map`; undefined if it has no known leader. */
-  readonly isSettled: (group: LogId) => boolean | undefined
-  readonly isDamaged: (node: NodeId, group: LogId) => boolean
-  readonly hasDiskSpace: (node: NodeId) => boolean
-  /** Whether two other nodes reach each other only through this one. */
-  readonly isLastRelay: (map: ClusterMap, node: NodeId) => boolean
-}
+import { machinesOf } from './planner.ts'
+import { repairsFirst } from './repairs.ts'
+import { destinationsToRecord, type Target, targetOf } from './target.ts'
 
 /**
  * If two calls of `observeNodes` are further apart than this, the downtime of every node is counted
@@ -91,6 +72,7 @@ export class PlacementDriver {
       this.#markDown(health) ??
       finishRemoval(health) ??
       this.#replaceDamaged(health) ??
+      this.#recordTarget(health) ??
       this.#startMoves(health) ??
       this.#startLogChanges(health)
     )
@@ -176,6 +158,11 @@ export class PlacementDriver {
     return splits.length + merges.length + changingLogs(map).size > 0
   }
 
+  #recordTarget({ map }: ClusterHealth): PlacementChange | undefined {
+    const destinations = destinationsToRecord(map, this.#targetOf(map))
+    return destinations && { type: 'set-destinations', epoch: map.epoch, destinations }
+  }
+
   #startMoves(health: ClusterHealth): PlacementChange | undefined {
     const { map, isSettled, hasDiskSpace, isWorking } = health
     const plan = this.#planOf(map)
@@ -192,9 +179,9 @@ export class PlacementDriver {
     }
     // A log whose move cannot finish cannot split either, so it first moves as a whole.
     const unsplit = plan.splits
-      .filter(({ log }) => !isSettled(log))
+      .filter(({ log }) => health.isMoving(log))
       .map(({ log }) => ({ group: log, nodes: target.get(log) ?? [] }))
-    for (const { group, nodes } of [...plan.moves, ...unsplit]) {
+    for (const { group, nodes } of repairsFirst(health, target, [...plan.moves, ...unsplit])) {
       const { members } = placementOf(map, group) as Placement
       const settled = isSettled(group)
       // Do not move a group without a known leader: it may be new and still need its initial
@@ -251,17 +238,15 @@ export class PlacementDriver {
     return this.#plan.plan
   }
 
-  /** The planned nodes of each group. The plan stays fixed until nodes or settings change. */
+  /** The target stays fixed until nodes, settings or the recorded destinations change. */
   #targetOf(map: ClusterMap): Target {
-    const candidates = candidateNodes(map.nodes)
+    const { replicas, placement, spares } = map.settings
     const cacheKey = JSON.stringify([
-      map.settings.replicas,
-      candidates.map(({ id, zone, machine, weight }) => [id, zone, machine, weight])
+      [replicas, placement, spares, map.wantsRegrouping, map.destinations],
+      candidateNodes(map.nodes).map(({ id, zone, machine, weight }) => [id, zone, machine, weight])
     ])
-    if (this.#target?.cacheKey === cacheKey) return this.#target.groups
-    const groups = candidates.length === 0 ? new Map() : targetOf(map, candidates)
-    this.#target = { cacheKey, groups }
-    return groups
+    if (this.#target?.cacheKey !== cacheKey) this.#target = { cacheKey, groups: targetOf(map) }
+    return this.#target.groups
   }
 }
 
@@ -272,18 +257,6 @@ function hasHealthyMembers(
 ): boolean {
   const { members = [] } = placementOf(map, log) ?? {}
   return members.every(({ node }) => isWorking(node) && hasDiskSpace(node) && !isDamaged(node, log))
-}
-
-export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): Target {
-  const { settings, placements } = map
-  const now = new Map(placements.map(({ group, members }) => [group, members.map((m) => m.node)]))
-  const current = Array.from({ length: settings.partitions }, (_, partition) => {
-    return now.get(groupOfPartition(partition)) ?? []
-  })
-  const { desired } = plan({ nodes: candidates, settings, current })
-  const target = new Map(desired.map((nodes, partition) => [groupOfPartition(partition), nodes]))
-  target.set(SYSTEM_GROUP, planSystem(candidates, settings.replicas, now.get(SYSTEM_GROUP) ?? []))
-  return target
 }
 
 /**

@@ -1,15 +1,11 @@
 import { assert } from '../../base/platform/assert.ts'
-import type { ClusterSettings, Placement } from '../../base/protocol/cluster-map.ts'
-import {
-  groupOfPartition,
-  type NodeId,
-  type ReplicaId,
-  SYSTEM_GROUP
-} from '../../base/protocol/ids.ts'
+import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
+import type { NodeId } from '../../base/protocol/ids.ts'
 import {
   Assignment,
   fillMissing,
   fillUnderloaded,
+  loadMin,
   type PlannedNode,
   RingNeighbours,
   relieveOverloaded,
@@ -18,20 +14,19 @@ import {
   spreadOverZones
 } from './balancing.ts'
 import { HashRing } from './hash-ring.ts'
+import type { Layout } from './layout.ts'
 
-const UNDERLOADED_RATIO = 0.75
-
-interface PlanInput {
+export interface PlanInput {
   /** The nodes that may hold replicas (neither draining nor down), in any order. */
   readonly nodes: readonly PlannedNode[]
   readonly settings: Pick<ClusterSettings, 'partitions' | 'replicas'>
   /** The nodes of each partition, preferred leader first. Empty for a new cluster. */
-  readonly current: readonly (readonly NodeId[])[]
+  readonly current: Layout
 }
 
 export interface Plan {
   /** Has the same layout as `PlanInput.current`. */
-  readonly desired: readonly (readonly NodeId[])[]
+  readonly desired: Layout
   /** The partitions whose set of nodes changes. A new preferred leader is not a move. */
   readonly moves: readonly Move[]
 }
@@ -78,7 +73,7 @@ export function plan({ nodes, settings, current }: PlanInput): Plan {
   return { desired, moves: movesBetween(current, desired) }
 }
 
-const machineOf = ({ id, machine }: PlannedNode): NodeId => machine ?? id
+export const machineOf = ({ id, machine }: PlannedNode): NodeId => machine ?? id
 
 export const weightOf = (nodes: readonly PlannedNode[]): number =>
   nodes.reduce((sum, { weight = 1 }) => sum + weight, 0)
@@ -89,7 +84,7 @@ export const machinesOf = (nodes: readonly PlannedNode[]): Map<NodeId, PlannedNo
 /** Assigns replicas to machines, and then the replicas of each machine to its nodes. */
 function spreadOverMachines(
   nodes: readonly PlannedNode[],
-  current: Plan['desired'],
+  current: Layout,
   replicas: number
 ): NodeId[][] {
   const machines = machinesOf(nodes)
@@ -125,11 +120,7 @@ function spreadOverMachines(
 /**
  * Assigns replicas to nodes, balancing zones and load (rules 1 to 4 of `plan`). Ignores machines.
  */
-function assign(
-  nodes: readonly PlannedNode[],
-  current: Plan['desired'],
-  replicas: number
-): NodeId[][] {
+function assign(nodes: readonly PlannedNode[], current: Layout, replicas: number): NodeId[][] {
   const indexes = new Map(nodes.map((node, index) => [node.id, index]))
   const lists = current.map((ids) => indexesOf(indexes, ids))
   const assignment = new Assignment(sharesOf(nodes, lists.length, replicas), lists)
@@ -141,25 +132,6 @@ function assign(
   fillUnderloaded(assignment, neighbours, underloaded)
   spreadOverZones(assignment, neighbours)
   return lists.map((list) => list.map((node) => (nodes[node] as PlannedNode).id))
-}
-
-/** Places all groups of a new cluster. `nextReplica` is the first unused replica id. */
-export function initialPlacement(
-  nodes: readonly PlannedNode[],
-  settings: Pick<ClusterSettings, 'partitions' | 'replicas'>,
-  firstReplicaId: ReplicaId
-): { placements: readonly Placement[]; nextReplica: ReplicaId } {
-  let nextReplica = firstReplicaId
-  const members = (ids: readonly NodeId[]): Placement['members'] =>
-    ids.map((node) => ({ replica: nextReplica++, node, voter: true }))
-  const placements: Placement[] = [
-    { group: SYSTEM_GROUP, members: members(planSystem(nodes, settings.replicas, [])) }
-  ]
-  const { desired } = plan({ nodes, settings, current: [] })
-  for (const [partition, ids] of desired.entries()) {
-    placements.push({ group: groupOfPartition(partition), members: members(ids) })
-  }
-  return { placements, nextReplica }
 }
 
 /**
@@ -197,14 +169,11 @@ function indexesOf(indexes: ReadonlyMap<NodeId, number>, ids: readonly NodeId[])
 
 function underloadedNodes(assignment: Assignment): ReadonlySet<number> {
   const isUnderloaded = (node: number): boolean =>
-    assignment.load(node) < Math.floor(assignment.share(node).ideal * UNDERLOADED_RATIO)
+    assignment.load(node) < loadMin(assignment.share(node).ideal)
   return new Set([...assignment.shares.keys()].filter(isUnderloaded))
 }
 
-function movesBetween(
-  current: readonly (readonly NodeId[])[],
-  desired: readonly (readonly NodeId[])[]
-): readonly Move[] {
+function movesBetween(current: Layout, desired: Layout): readonly Move[] {
   const moves: Move[] = []
   for (const [partition, target] of desired.entries()) {
     const existing = current[partition] ?? []

@@ -8,10 +8,10 @@ import {
   SYSTEM_GROUP
 } from '../../base/protocol/ids.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
-import { applyClusterChange, candidateNodes } from '../state/cluster.ts'
+import { applyClusterChange } from '../state/cluster.ts'
 import { relayRefusal } from './last-relays.ts'
 import { leadersAt } from './log-planner.ts'
-import { targetOf } from './placement-driver.ts'
+import { targetOf } from './target.ts'
 
 interface PlannedMove {
   /** Null for the system group. */
@@ -55,7 +55,7 @@ export function computePlan(
     if (refusal !== undefined) return failure('too_few_nodes', refusal)
     map = changed
   }
-  const target = targetOf(map, candidateNodes(map.nodes))
+  const target = targetOf(map)
   const plan = diffPlacements(map, now, target)
   if (!changes.some(isPreference)) return plan
   const before = placed.flatMap(([group, [first]]) => (group === SYSTEM_GROUP ? [] : [first]))

@@ -24,6 +24,12 @@ import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
 import { changingLogs, placementOf } from '../../base/protocol/log-placement.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import { beginLogChanges, endLogChanges, setLogSize, withMembersOfHosts } from './cluster-logs.ts'
+import {
+  changePlacementMode,
+  requestRegrouping,
+  setDestinations,
+  withoutReachedDestinations
+} from './cluster-target.ts'
 import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
 import { applyPolicyChange } from './policy.ts'
 import { CLUSTER_MAP_KEY } from './row-keys.ts'
@@ -199,6 +205,10 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
       return replaceReplica(map, change)
     case 'set':
       return changeSettings(map, change.settings)
+    case 'regroup':
+      return requestRegrouping(map)
+    case 'set-destinations':
+      return setDestinations(map, change.destinations)
     case 'weight':
       return changeWeight(map, change)
     case 'policy':
@@ -218,8 +228,9 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
 }
 
 function changeSettings(map: ClusterMap, settings: NewSettings): ClusterMap | string {
-  const { leaderZones, ...numbers } = settings
-  const changed = changeNumbers(map, numbers)
+  const { leaderZones, placement: _, spares: _spares, ...numbers } = settings
+  const placed = changePlacementMode(map, settings)
+  const changed = typeof placed === 'string' ? placed : changeNumbers(placed, numbers)
   if (typeof changed === 'string' || leaderZones === undefined) return changed
   return changeLeaderZones(changed, [...new Set(leaderZones)])
 }
@@ -329,5 +340,9 @@ function applyTargets(map: ClusterMap, requested: readonly PlacementTarget[]): C
     return { ...placement, members: membersFor(placement, nodes) }
   })
   if (changes.size > 0) return 'bad_placement: of a group that does not exist'
-  return { ...map, placements: withMembersOfHosts(placements), nextReplica }
+  return withoutReachedDestinations({
+    ...map,
+    placements: withMembersOfHosts(placements),
+    nextReplica
+  })
 }

@@ -21,6 +21,15 @@ import { ProtocolSteps } from './protocol-steps.ts'
 import type { Simulator } from './simulator.ts'
 import { Violation } from './violation.ts'
 
+export const PLACEMENTS = {
+  partitions: { placement: 'partitions', spares: false },
+  sets: { placement: 'sets', spares: false },
+  spares: { placement: 'sets', spares: true }
+} as const
+
+export type PlacementName = keyof typeof PLACEMENTS
+export const PLACEMENT_NAMES = Object.keys(PLACEMENTS) as readonly PlacementName[]
+
 export interface ClusterOptions {
   readonly nodes: number
   /** The number of nodes, at the end of the list, that `boot` skips so that they can join later. */
@@ -37,6 +46,10 @@ export interface ClusterOptions {
   readonly partitions: number
   /** The least number of logs, from cluster version 3 on. Default: one for each partition. */
   readonly logs?: number | undefined
+  /** The settings `placement` and `spares`, from cluster version 4 on. Default: `sets`. */
+  readonly placement?: PlacementName | undefined
+  /** Whether faults change `placement`. */
+  readonly changesPlacement?: boolean
   /** Whether faults change `logs`. */
   readonly changesLogs?: boolean
   readonly clients: number
@@ -64,6 +77,8 @@ export class SimulatedCluster {
   /** Whether nodes join, leave and get replaced during the run. */
   readonly isElastic: boolean
   readonly changesLogs: boolean
+  /** The placements that faults may ask for. */
+  readonly placements: readonly PlacementName[]
   readonly #initialNodes: number
 
   constructor(sim: Simulator, options: ClusterOptions) {
@@ -71,12 +86,13 @@ export class SimulatedCluster {
     this.network = new SimulatedNetwork(sim, options.knobs)
     this.stateLimits = options.stateLimits
     const names = Array.from({ length: options.nodes }, (_, i) => `node${i + 1}`)
-    const { nodes, spares = 0, replicas, partitions } = options
+    const { nodes, spares = 0, replicas, partitions, placement = 'sets' } = options
     const expect = nodes - spares
     this.#initialNodes = expect
     this.replicasMin = options.replicasMin ?? replicas
     this.isElastic = options.moves !== undefined
     this.changesLogs = options.changesLogs === true
+    this.placements = options.changesPlacement ? PLACEMENT_NAMES : [placement]
     this.nodes = names.map((name, i) => {
       const { moves, logs = partitions } = options
       const neighbours = names.filter((other) => other !== name).map(addressOf)
@@ -92,7 +108,7 @@ export class SimulatedCluster {
           expect,
           partitions,
           replicas,
-          moves: { ...moves, logs },
+          moves: { ...moves, logs, ...PLACEMENTS[placement] },
           listenMs: 0
         },
         limits: options.limits,

@@ -1,5 +1,6 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
+import type { PlacementName } from '../../../src/testing/simulation/cluster.ts'
 import type { SeedAnswer } from './seed-worker.ts'
 
 export interface Seeds {
@@ -9,6 +10,8 @@ export interface Seeds {
   readonly workers: number
   /** Seeds divisible by this are replayed in another process. */
   readonly replayEvery: number
+  /** Default: each seed draws one. */
+  readonly placement?: PlacementName | undefined
 }
 
 export interface SeedRun extends SeedAnswer {
@@ -38,7 +41,7 @@ export class SeedPool {
     this.#onRun = onRun
     this.#next = seeds.from
     this.#workers = Array.from({ length: Math.max(2, seeds.workers) }, (_, i) => ({
-      child: fork(SCRIPT, { stdio: 'inherit' }),
+      child: fork(SCRIPT, [seeds.placement ?? ''], { stdio: 'inherit' }),
       takesNew: i < seeds.workers,
       running: undefined
     }))

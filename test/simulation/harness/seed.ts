@@ -3,7 +3,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { type PlacementName, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { breakLinks } from '../../../src/testing/simulation/faults/network.ts'
 import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -68,9 +68,9 @@ const FOLLOWER_READS_OF_TEN = 6
  * Runs a random cluster with random faults, a register workload and a random set of other
  * workloads. Then ends the faults and checks liveness, convergence and linearizability.
  */
-export function runSeed(seed: string, chaosMs = CHAOS_MS): SeedReport {
+export function runSeed(seed: string, chaosMs = CHAOS_MS, placement?: PlacementName): SeedReport {
   const sim = new Simulator(seed)
-  const run = new SeedScenario(sim)
+  const run = new SeedScenario(sim, placement)
   let failure: string | undefined
   try {
     run.runWithFaults(chaosMs)
@@ -126,12 +126,12 @@ class SeedScenario {
   /** The number of writes with an unknown outcome, per key. */
   readonly #unknown = new Map<string, number>()
 
-  constructor(sim: Simulator) {
+  constructor(sim: Simulator, placement: PlacementName | undefined) {
     this.#sim = sim
     this.#random = sim.random.fork('register')
     this.#process = sim.spawn('callers')
     const draw = <T>(...from: readonly T[]): T => from[this.#random.below(from.length)] as T
-    this.#shape = drawShape(sim.random.fork('shape'))
+    this.#shape = drawShape(sim.random.fork('shape'), placement)
     this.#keepsAllNodes = sim.random.fork('ending').below(2) === 0
     this.#cluster = new SimulatedCluster(sim, this.#shape)
     this.#firewalls = new Firewalls(this.#cluster)

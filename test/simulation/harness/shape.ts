@@ -2,6 +2,8 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import type { FormationOptions } from '../../../src/core/server/cluster/membership.ts'
 import type { NodeLimits } from '../../../src/core/server/limits.ts'
 import type { StateLimits } from '../../../src/core/state/state-machine.ts'
+import type { PlacementName } from '../../../src/testing/simulation/cluster.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
 
 /** The cluster of one seed. */
 export interface Shape {
@@ -16,6 +18,8 @@ export interface Shape {
   /** The least number of logs at the start. */
   readonly logs: number
   readonly changesLogs: boolean
+  readonly placement: PlacementName
+  readonly changesPlacement: boolean
   readonly clients: number
   readonly limits: Partial<NodeLimits>
   readonly stateLimits: Partial<StateLimits>
@@ -55,7 +59,10 @@ const PARTITIONS: Weights = [
   [64, 1]
 ]
 
-export function drawShape(random: Random): Shape {
+const PLACEMENTS: readonly PlacementName[] = ['sets', 'sets', 'spares', 'partitions', 'partitions']
+
+/** A given `placement` holds for the whole run. */
+export function drawShape(random: Random, placement?: PlacementName): Shape {
   const nodes = drawWeighted(random, NODES)
   const possible = REPLICAS.filter(([replicas]) => replicas <= nodes)
   const isTiny = random.below(2) === 0
@@ -70,6 +77,8 @@ export function drawShape(random: Random): Shape {
     partitions: drawWeighted(random, PARTITIONS),
     logs: 1,
     changesLogs: false,
+    placement: placement ?? pick(random.fork('placement'), PLACEMENTS),
+    changesPlacement: placement === undefined,
     clients: 2 + random.below(4),
     limits: isTiny ? { ...timing, ...drawTiny(random) } : timing,
     stateLimits: isTiny && random.below(2) === 0 ? drawSessions(random) : {},
@@ -175,9 +184,11 @@ function drawWeighted(random: Random, weights: Weights): number {
 
 /** Returns the properties for the summary. `gone` counts absent nodes, `lost` damaged disks. */
 export function factsOf(
-  { nodes, spares, zones, machines, replicas, partitions, logs, changesLogs, isTiny, moves }: Shape,
+  shape: Shape,
   { gone, lost }: { readonly gone: number; readonly lost: number }
 ): Readonly<Record<string, string>> {
+  const { nodes, spares, zones, machines, replicas, partitions } = shape
+  const { placement, logs, changesLogs, isTiny, moves } = shape
   return {
     nodes: String(nodes - spares),
     members: moves === undefined ? 'fixed' : 'changing',
@@ -185,6 +196,7 @@ export function factsOf(
     machines: String(machines ?? 'one per node'),
     replicas: String(replicas),
     partitions: String(partitions),
+    placement,
     logs: changesLogs ? 'changing' : logs === partitions ? 'one per partition' : 'shared',
     limits: isTiny ? 'tiny' : 'plain',
     'absent nodes': String(gone),

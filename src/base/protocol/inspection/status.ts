@@ -1,3 +1,4 @@
+import { PLACEMENT_MODES, type PlacementMode } from '../cluster-map.ts'
 import { DISK_LEVELS, SETTING_BOUNDS } from '../limits.ts'
 import {
   choice,
@@ -55,10 +56,28 @@ export const LEADER_ZONES = {
   description: 'The zones whose replicas lead if they can. With none, all zones lead.'
 } as const
 
+export const PLACEMENT_SETTINGS = {
+  placement: {
+    type: 'string',
+    enum: PLACEMENT_MODES,
+    title: PLACEMENT_MODES.join(' or '),
+    description:
+      'Whether partitions share a few `sets` of nodes, or `partitions` are placed one by one. ' +
+      'A change moves replicas.'
+  },
+  spares: {
+    type: 'boolean',
+    title: 'true or false',
+    description: 'Whether nodes beyond a whole number of sets stay empty until another node fails.'
+  }
+} as const
+
 export const SETTINGS = object(
   {
     partitions: integer,
     ...MUTABLE_SETTINGS,
+    placement: PLACEMENT_SETTINGS.placement as Schema<PlacementMode>,
+    spares: PLACEMENT_SETTINGS.spares as Schema<boolean>,
     hash: text,
     clusterVersion: integer
   },

@@ -1,8 +1,9 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { nodesInLeaderZones } from '../../../base/protocol/log-placement.ts'
+import { firstSiblings } from '../../placement/log-leaders.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
@@ -30,7 +31,8 @@ interface BalancerDeps {
 
 /**
  * Transfers leadership to each group's preferred replica, which spreads leaders evenly. While that
- * one cannot lead, a leader outside the leader zones transfers to any replica inside them.
+ * one cannot lead, a leader outside the leader zones transfers to any replica inside them, and the
+ * halves of a large log gather at one leader.
  */
 export class LeaderBalancer {
   readonly #detector: FailureDetector
@@ -39,8 +41,9 @@ export class LeaderBalancer {
   readonly #membership: BalancerDeps['membership']
   readonly #clock: Clock
   readonly #linkedSince = new Map<string, number>()
-  /** When each replica was last seen to follow each node that it would transfer to. */
+  /** When each replica was last seen to follow each node. */
   readonly #followedAt = new WeakMap<LogReplica, Map<NodeId, number>>()
+  #siblings: { readonly map: ClusterMap; readonly first: ReadonlyMap<LogId, LogId> } | undefined
 
   constructor({ detector, host, peerLinks, membership }: BalancerDeps, clock: Clock) {
     this.#membership = membership
@@ -62,15 +65,33 @@ export class LeaderBalancer {
     const inLeaderZones = map === undefined ? new Set<NodeId>() : nodesInLeaderZones(map)
     let remaining = TRANSFERS_MAX
     for (const replica of this.#host.logs()) {
-      const nodes = replica.locations.placement.members.map(({ node }) => node)
-      const wanted = nodes.filter((node, i) => i === 0 || inLeaderZones.has(node))
       const { isLeader, leaderNode = '' } = replica
-      if (!isLeader && wanted.includes(leaderNode)) this.#onFollowing(replica, leaderNode, now)
-      else if (isLeader && remaining > 0) {
-        const successors = wanted.includes(leaderNode) ? wanted.slice(0, 1) : wanted
+      if (!isLeader) this.#onFollowing(replica, leaderNode, now)
+      else if (remaining > 0) {
+        const successors = this.#successorsOf(replica, inLeaderZones)
         if (successors.some((node) => this.#transferTo(node, replica, now))) remaining--
       }
     }
+  }
+
+  /** The nodes that should rather lead the log, the best first. */
+  #successorsOf(replica: LogReplica, inLeaderZones: ReadonlySet<NodeId>): readonly NodeId[] {
+    const { leaderNode = '', locations, group } = replica
+    const [preferred = '', ...others] = locations.placement.members.map(({ node }) => node)
+    if (leaderNode === preferred) return []
+    const inZones = others.filter((node) => inLeaderZones.has(node))
+    const sibling = this.#leaderOfSibling(group)
+    return inZones.includes(leaderNode)
+      ? [preferred, ...inZones.filter((node) => node === sibling)]
+      : [preferred, ...inZones, ...others.filter((node) => node === sibling)]
+  }
+
+  #leaderOfSibling(log: LogId): NodeId | undefined {
+    const { map } = this.#membership
+    if (map === undefined) return undefined
+    if (this.#siblings?.map !== map) this.#siblings = { map, first: firstSiblings(map) }
+    const first = this.#siblings.first.get(log)
+    return first === undefined ? undefined : this.#host.getLog(first)?.leaderNode
   }
 
   #onFollowing(replica: LogReplica, leader: NodeId, now: number): void {

@@ -10,7 +10,7 @@ import {
   isNodeRecord,
   type NodeRecord
 } from '../../../base/protocol/cluster-map.ts'
-import { SHARED_LOGS_SINCE } from '../../../base/protocol/formats.ts'
+import { SETS_SINCE, SHARED_LOGS_SINCE } from '../../../base/protocol/formats.ts'
 import {
   decodeHello,
   type Hello,
@@ -27,7 +27,7 @@ import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import type { Link, PeerId, Transport } from '../../../base/transport/transport.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import { withSharedLogs } from '../../placement/log-planner.ts'
-import { initialPlacement } from '../../placement/planner.ts'
+import { initialPlacement } from '../../placement/target.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
 import type { Identity } from '../data/identity/identity.ts'
 import type { RollbackDetector } from '../data/identity/rollback-detection.ts'
@@ -352,17 +352,22 @@ export function createBootstrapMap(
     version
   }: { readonly random: Random; readonly wallMs: number; readonly version: number }
 ): ClusterMap {
-  const settings = { ...MOVE_DEFAULTS, ...moves, partitions, replicas, hash: 'xxh64-0' } as const
+  const { logs, placement = 'sets', spares, ...common } = { ...MOVE_DEFAULTS, ...moves }
+  const hasSets = version >= SETS_SINCE && placement === 'sets'
+  const settings: ClusterSettings = {
+    ...common,
+    partitions,
+    replicas,
+    hash: 'xxh64-0',
+    ...(version >= SHARED_LOGS_SINCE && logs !== undefined && { logs }),
+    ...(hasSets && { placement, ...(spares && { spares }) })
+  }
   const { placements, nextReplica } = initialPlacement(nodes, settings, 1)
   const clusterId = newClusterId(wallMs, random.bytes(16))
   const versions = { epoch: 1, clusterVersion: version }
   const firstReplicas = nextReplica - 1
-  const { logs, ...common } = settings
-  const map = { clusterId, ...versions, nodes, placements, firstReplicas, nextReplica }
-  return withSharedLogs({
-    ...map,
-    settings: version < SHARED_LOGS_SINCE || logs === undefined ? common : settings
-  })
+  const map = { clusterId, ...versions, settings, nodes, placements, firstReplicas, nextReplica }
+  return withSharedLogs(map)
 }
 
 /**

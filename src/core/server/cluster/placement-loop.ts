@@ -193,7 +193,8 @@ export class PlacementLoop {
     const isSettled = (group: GroupId): boolean | undefined =>
       moveTracker.isSettled(group, map.epoch)
     this.#waiting = this.#driver.pendingMoves(map).length
-    const change = this.#driver.decide({ ...this.#deps, map, now, isSettled })
+    const isMoving = (group: GroupId): boolean => moveTracker.isMoving(group)
+    const change = this.#driver.decide({ ...this.#deps, map, now, isSettled, isMoving })
     if (change !== undefined) this.#propose(change)
   }
 
@@ -259,6 +260,10 @@ export class MoveTracker {
   isSettled(group: GroupId, epoch: number): boolean | undefined {
     const entry = this.#groups.get(group)
     return entry && !entry.isMoving && entry.report.epoch >= epoch
+  }
+
+  isMoving(group: GroupId): boolean {
+    return this.#groups.get(group)?.isMoving === true
   }
 
   movesIn({ placements }: ClusterMap): readonly GroupMove[] {

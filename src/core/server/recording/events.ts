@@ -103,8 +103,8 @@ function* mapEvents(before: ClusterMap, after: ClusterMap): Iterable<EventDetail
   })
   for (const [name, to] of Object.entries(settingsOf(after))) {
     const from = settingsOf(before)[name]
-    if (name !== 'leaderZones' && from !== to)
-      yield { type: 'setting', name, from: Number(from), to: Number(to) }
+    if (typeof to === 'number' && from !== to)
+      yield { type: 'setting', name, from: Number(from), to }
   }
   const moved = after.placements.filter(({ members }) =>
     members.some(({ replica }) => replica >= before.nextReplica)

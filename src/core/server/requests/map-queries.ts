@@ -2,6 +2,7 @@ import { assert } from '../../../base/platform/assert.ts'
 import { type ClusterMap, encodeClusterMap, mapFor } from '../../../base/protocol/cluster-map.ts'
 import { encodePlacementStatus } from '../../../base/protocol/cluster-operation.ts'
 import { type ClusterView, encodeClusterView } from '../../../base/protocol/cluster-view.ts'
+import { SETS_SINCE } from '../../../base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
@@ -48,7 +49,7 @@ export function mapQueries(node: Node, publishMap: () => void): MapQueries {
       const view = node.view()
       if (view === undefined) return undefined
       const visible = isClient(from) ? node.clientLinks.routingView(view, from, principal) : view
-      // A client that has this request forwarded is new enough to ignore unknown fields.
+      // The forwarding node downgrades the reply for its client.
       const version = isForwarded(from) ? node.versions.own : node.versions.of(from)
       return encodeClusterView(visible, version)
     },
@@ -57,7 +58,9 @@ export function mapQueries(node: Node, publishMap: () => void): MapQueries {
       const full = node.health.viewOf(map)
       const view = isClient(from) ? withoutPolicy(full) : full
       const status = node.placementLoop.placementStatus(map)
-      return encodePlacementStatus({ view, ...status }, node.versions.of(from))
+      const isDowngraded = isForwarded(from) && map.clusterVersion >= SETS_SINCE
+      const version = isDowngraded ? map.clusterVersion : node.versions.of(from)
+      return encodePlacementStatus({ view, ...status }, version)
     }
   }
 }

@@ -68,6 +68,7 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   cluster: 'monitor',
   metrics: 'monitor',
   setCluster: 'admin',
+  regroupCluster: 'admin',
   upgradeCluster: 'admin',
   drain: 'admin',
   undrain: 'admin',

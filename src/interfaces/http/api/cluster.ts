@@ -3,6 +3,7 @@ import {
   LEADER_ZONES,
   MUTABLE_SETTINGS,
   NODE,
+  PLACEMENT_SETTINGS,
   SETTINGS,
   STATUS
 } from '../../../base/protocol/inspection/status.ts'
@@ -18,7 +19,7 @@ export const SETTINGS_BODY = {
     type: 'object',
     additionalProperties: false,
     minProperties: 1,
-    properties: { ...MUTABLE_SETTINGS, leaderZones: LEADER_ZONES }
+    properties: { ...MUTABLE_SETTINGS, ...PLACEMENT_SETTINGS, leaderZones: LEADER_ZONES }
   }
 } as const satisfies BodyShape
 

@@ -352,6 +352,16 @@ export const API = {
     responses: { 200: SETTINGS_RESPONSE },
     errors: ['too_few_nodes', 'idempotency_reused', 'unavailable', 'unknown_outcome']
   },
+  regroupCluster: {
+    method: 'POST',
+    path: '/v1/cluster/regroup',
+    summary: 'Move the partitions to as few sets of nodes as possible',
+    description: 'Needs the placement `sets`. The replicas move in the background.',
+    query: { timeout },
+    headers: { 'idempotency-key': idempotencyKey },
+    responses: { 200: SETTINGS_RESPONSE },
+    errors: ['too_few_nodes', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+  },
   upgradeCluster: {
     method: 'POST',
     path: '/v1/cluster/upgrade',

@@ -23,7 +23,8 @@ import { traceOf } from '../tracing.ts'
 const READERS = {
   cluster: requestReader(API.cluster),
   setCluster: requestReader(API.setCluster),
-  upgrade: requestReader(API.upgradeCluster),
+  regroupCluster: requestReader(API.regroupCluster),
+  upgradeCluster: requestReader(API.upgradeCluster),
   drain: requestReader(API.drain),
   undrain: requestReader(API.undrain),
   weight: requestReader(API.setWeight),
@@ -35,6 +36,12 @@ const readSettings = jsonReader(API.setCluster.body.schema)
 const readWeight = jsonReader(API.setWeight.body.schema)
 
 const NODE_ENDPOINTS = { drain: 'drain', undrain: 'undrain', remove: 'removeNode' } as const
+
+/** The changes of the endpoints that take no arguments. */
+const FIXED_CHANGES = {
+  regroupCluster: { type: 'regroup' },
+  upgradeCluster: { type: 'upgrade', version: PROTOCOL_VERSION }
+} as const
 
 const NO_KEY = new Uint8Array(0)
 
@@ -98,12 +105,15 @@ export class ClusterRoutes {
     )
   }
 
-  /** Upgrades the cluster to the highest version that this node supports. */
-  upgrade(request: FastifyRequest, reply: FastifyReply): void {
-    const { headers, timeoutMs } = READERS.upgrade(request)
+  request(
+    endpoint: keyof typeof FIXED_CHANGES,
+    request: FastifyRequest,
+    reply: FastifyReply
+  ): void {
+    const { headers, timeoutMs } = READERS[endpoint](request)
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
-    const change = { type: 'upgrade', version: PROTOCOL_VERSION } as const
-    const idempotency = idempotentRequestOf(idempotencyKey, 'upgradeCluster', NO_KEY, change)
+    const change = FIXED_CHANGES[endpoint]
+    const idempotency = idempotentRequestOf(idempotencyKey, endpoint, NO_KEY, change)
     this.#applyChange(reply, { change, timeoutMs, idempotency }, settingsBody)
   }
 

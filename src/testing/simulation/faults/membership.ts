@@ -2,8 +2,9 @@ import { unreachable } from '../../../base/platform/assert.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { OperatorChange } from '../../../base/protocol/cluster-operation.ts'
+import { SETS_SINCE } from '../../../base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import type { SimulatedCluster } from '../cluster.ts'
+import { PLACEMENTS, type SimulatedCluster } from '../cluster.ts'
 import { between, pick } from '../draws.ts'
 import { newestMap } from '../invariants/placement.ts'
 import type { Process } from '../simulator.ts'
@@ -22,7 +23,9 @@ const NAMES = [
   'undrain',
   'remove',
   'replicas',
-  'moves'
+  'moves',
+  /** Chooses a placement, or asks for a regrouping. */
+  'placement'
 ] as const
 type MembershipFault = (typeof NAMES)[number]
 
@@ -97,6 +100,8 @@ export class MembershipFaults {
         return this.#requestChange(() => {
           return { type: 'set', settings: { movesMax: pick(this.#random, MOVES) } }
         })
+      case 'placement':
+        return this.#changePlacement()
       default:
         return unreachable(name)
     }
@@ -132,6 +137,14 @@ export class MembershipFaults {
         if (!this.#stopped && this.#lose()) this.#count('lose-at-step')
       })
     })
+  }
+
+  #changePlacement(): boolean {
+    if ((newestMap(this.#cluster)?.clusterVersion ?? 0) < SETS_SINCE) return false
+    const settings = PLACEMENTS[pick(this.#random, this.#cluster.placements)]
+    return this.#requestChange(() =>
+      this.#random.below(3) === 0 ? { type: 'regroup' } : { type: 'set', settings }
+    )
   }
 
   #setReplicas(): boolean {

@@ -2,9 +2,10 @@ import type { ClusterMap, NodeRecord, Placement } from '../../../base/protocol/c
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { logOf } from '../../../base/protocol/log-placement.ts'
 import { type PlannedNode, sharesOf } from '../../../core/placement/balancing.ts'
+import { unitsOf } from '../../../core/placement/domain-tree.ts'
 import { planLogs } from '../../../core/placement/log-planner.ts'
-import { targetOf } from '../../../core/placement/placement-driver.ts'
 import { machinesOf, weightOf } from '../../../core/placement/planner.ts'
+import { spareNodes, targetOf } from '../../../core/placement/target.ts'
 import { candidateNodes } from '../../../core/state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { SimulatedNode } from '../node.ts'
@@ -92,7 +93,8 @@ function misplaced(
 }
 
 function unplanned(map: ClusterMap): string | undefined {
-  const { splits, moves, merges } = planLogs(map, targetOf(map, candidateNodes(map.nodes)))
+  if (map.wantsRegrouping || map.destinations) return 'the map still records a target'
+  const { splits, moves, merges } = planLogs(map, targetOf(map))
   const [step] = [...splits, ...moves, ...merges, ...map.placements.filter(({ change }) => change)]
   return step && `the planner still has this step: ${JSON.stringify(step)}`
 }
@@ -100,24 +102,15 @@ function unplanned(map: ClusterMap): string | undefined {
 /** Describes a node or a machine with too many partitions. The system group does not count. */
 function overloaded(running: readonly SimulatedNode[], map: ClusterMap): string | undefined {
   const { partitions } = map.settings
-  const nodes = candidateNodes(map.nodes)
+  const spares = spareNodes(map)
+  const nodes = candidateNodes(map.nodes).filter(({ id }) => !spares.has(id))
   const replicas = Math.min(map.settings.replicas, nodes.length)
-  const machines = [...machinesOf(nodes)]
   const loadOf = (own: readonly PlannedNode[]): number =>
     running
       .filter(({ name }) => own.some(({ id }) => id === name))
       .flatMap(({ server }) => [...(server?.host.replicas() ?? [])])
       .filter(({ group }) => group !== SYSTEM_GROUP).length
-  // Too few machines act as zones. Otherwise each has a share, which its nodes divide by weight.
-  const units =
-    machines.length < replicas
-      ? nodes.map((node) => ({
-          id: node.id,
-          zone: node.machine ?? node.id,
-          weight: node.weight,
-          own: [node]
-        }))
-      : machines.map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: weightOf(own), own }))
+  const units = unitsOf(nodes, replicas)
   const shares = sharesOf(units, partitions, replicas)
   const exceeds = (load: number, share: number) => load > Math.ceil(share * IMBALANCE_MAX - 1e-9)
   for (const [i, { id, own }] of units.entries()) {

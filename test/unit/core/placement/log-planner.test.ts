@@ -1,11 +1,8 @@
 import { expect, test } from 'vitest'
 import type { ClusterMap } from '../../../../src/base/protocol/cluster-map.ts'
 import { groupsByLog, LOG_SIZE_MAX } from '../../../../src/base/protocol/log-placement.ts'
-import {
-  planLogs,
-  type Target,
-  withSharedLogs
-} from '../../../../src/core/placement/log-planner.ts'
+import { planLogs, withSharedLogs } from '../../../../src/core/placement/log-planner.ts'
+import type { Target } from '../../../../src/core/placement/target.ts'
 import { setLogSize } from '../../../../src/core/state/cluster-logs.ts'
 import { clusterMap, nodeRecord } from '../state/cluster-maps.ts'
 
@@ -87,7 +84,7 @@ test('a log moves as a whole if all its partitions need the same nodes', () => {
 
 test('a log is halved for the setting, and at its size limit', () => {
   const map = withSharedLogs(mapOf(FOUR, 1))
-  const halved = { ...NOTHING, splits: [{ log: 1, parts: [[3, 4]] }] }
+  const halved = { ...NOTHING, splits: [{ log: 1, parts: [[2, 4]] }] }
   expect(plan(withLogs(map, 2))).toEqual(halved)
   expect(plan(withSize(map, 1, LOG_SIZE_MAX))).toEqual(halved)
   expect(plan(withSize(map, 1, LOG_SIZE_MAX - 1))).toEqual(NOTHING)

@@ -12,6 +12,7 @@ test('no move to an unreachable node starts', () => {
       now: 0,
       isWorking: (node) => node !== silent,
       isSettled: () => true,
+      isMoving: () => false,
       isDamaged: () => false,
       isLastRelay: () => false,
       hasDiskSpace: () => true
@@ -34,6 +35,7 @@ test('movesMax holds even if an existing member is low on disk space', () => {
       now: 0,
       isWorking: () => true,
       isSettled: (group) => !begun.has(group),
+      isMoving: () => false,
       isDamaged: () => false,
       isLastRelay: () => false,
       hasDiskSpace: (node) => node !== low
@@ -62,6 +64,7 @@ test.each([
   driver.observeNodes({ map, now: 0, isWorking })
   const health = {
     isSettled: () => undefined,
+    isMoving: () => false,
     isDamaged: () => false,
     isLastRelay: () => false,
     hasDiskSpace: () => true
@@ -78,6 +81,7 @@ test('a merge waits until a node that has returned has had time to catch up', ()
   const health = {
     map,
     isSettled: () => true,
+    isMoving: () => false,
     isDamaged: () => false,
     isLastRelay: () => false,
     hasDiskSpace: () => true

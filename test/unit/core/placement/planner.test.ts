@@ -1,7 +1,8 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type PlannedNode, sharesOf } from '../../../../src/core/placement/balancing.ts'
-import { initialPlacement, type Plan, plan } from '../../../../src/core/placement/planner.ts'
+import { type Plan, plan } from '../../../../src/core/placement/planner.ts'
+import { initialPlacement } from '../../../../src/core/placement/target.ts'
 import { longTest } from '../../../long-test.ts'
 import { scaled } from '../../../scale.ts'
 

@@ -1,5 +1,12 @@
 import type { ClusterStatus, GroupStatus } from '../../../../src/base/protocol/inspection/api.ts'
 
+const FIXED = {
+  placement: 'partitions',
+  spares: false,
+  hash: 'xxh64-0',
+  clusterVersion: 2
+} as const
+
 /** Nodes `n0`, `n1`, … in three zones. Each partition is on three consecutive nodes. */
 export function sampleCluster(
   size: number,
@@ -30,7 +37,7 @@ export function sampleCluster(
     clusterId: 'sample',
     epoch: 1,
     health: down.length === 0 ? 'healthy' : 'degraded',
-    settings: { ...layout, hash: 'xxh64-0', clusterVersion: 2, ...limits },
+    settings: { ...layout, ...FIXED, ...limits },
     nodes: ids.map((id, i) => ({
       id,
       addresses: [`/dns4/node-${i}.test/tcp/7101/p2p/${id}`],

@@ -12,7 +12,7 @@ import {
   SYSTEM_GROUP
 } from '../../../../base/protocol/ids.ts'
 import { LOG_NUMBER_MAX, NUMBERS_PER_CLUSTER } from '../../../../base/protocol/limits.ts'
-import { initialPlacement } from '../../../placement/planner.ts'
+import { initialPlacement } from '../../../placement/target.ts'
 import { encodeConfiguration } from '../../../raft/codec.ts'
 import type { Index, Term } from '../../../raft/types.ts'
 import { StateDamaged } from '../../../state/damage.ts'
@@ -379,5 +379,6 @@ function singleNodeMap(before: ClusterMap, node: NodeRecord, clusterId: ClusterI
   const { settings, epoch } = before
   const { placements, nextReplica } = initialPlacement([node], settings, before.nextReplica)
   const replicas = { firstReplicas: nextReplica - 1, nextReplica }
-  return { ...before, clusterId, epoch: epoch + 1, nodes: [node], placements, ...replicas }
+  const { destinations: _, ...kept } = before
+  return { ...kept, clusterId, epoch: epoch + 1, nodes: [node], placements, ...replicas }
 }

@@ -1,0 +1,19 @@
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { LogId, NodeId } from '../../base/protocol/ids.ts'
+
+/** The system leader's view of the cluster. These are hints; safety does not depend on them. */
+export interface ClusterHealth {
+  readonly map: ClusterMap
+  /** Monotonic time in ms. */
+  readonly now: number
+  /** Whether the node is reachable, directly or through another node, and its disk responds. */
+  readonly isWorking: (node: NodeId) => boolean
+  /** Whether the group has the members in `map`; undefined if it has no known leader. */
+  readonly isSettled: (group: LogId) => boolean | undefined
+  /** Whether its leader reports a move. An unsettled group may merely not know `map` yet. */
+  readonly isMoving: (group: LogId) => boolean
+  readonly isDamaged: (node: NodeId, group: LogId) => boolean
+  readonly hasDiskSpace: (node: NodeId) => boolean
+  /** Whether two other nodes reach each other only through this one. */
+  readonly isLastRelay: (map: ClusterMap, node: NodeId) => boolean
+}
