@@ -20,19 +20,23 @@ import { markdown } from '../rig/markdown.ts'
 const HELP = `npm run bench -- micro:cluster [options]
   --clusters 8,64   numbers of partitions; 64@DIRECTORY runs the source of another checkout
   --loads put,txn   any of put, txn, tagged
+  --logs 1          with more, transactions use two-phase commit
+  --in-flight 64    concurrent calls
   --warm-rounds 30  rounds that are not measured
   --rounds 31`
 
 const FLAGS = {
   clusters: { type: 'string', default: '8,64' },
   loads: { type: 'string', default: 'put,txn' },
+  logs: { type: 'string', default: '1' },
+  'in-flight': { type: 'string', default: '64' },
   'warm-rounds': { type: 'string', default: '30' },
   rounds: { type: 'string', default: '31' }
 } as const
 
-const CALLS_PER_ROUND = { put: 1_500, txn: 500, tagged: 1_000 } as const
+/** The calls that each caller makes in a round. */
+const CALLS_PER_ROUND = { put: 24, txn: 8, tagged: 16 } as const
 const NODES = ['node1', 'node2', 'node3']
-const IN_FLIGHT = 64
 const KEYS = 10_000
 const VALUE = filled(100)
 
@@ -56,6 +60,8 @@ const options = parseCommandLine((args) => {
   return {
     clusters: values.clusters.split(','),
     loads: parseChoices<Load>('loads', values.loads, ['put', 'txn', 'tagged']),
+    logs: count('logs', values.logs, 4_096),
+    inFlight: count('in-flight', values['in-flight'], 4_096),
     warmRounds: count('warm-rounds', values['warm-rounds'], 10_000),
     rounds: count('rounds', values.rounds, 10_000)
   }
@@ -63,7 +69,7 @@ const options = parseCommandLine((args) => {
 
 if (options !== undefined) {
   await loadHash()
-  const clusters = await Promise.all(options.clusters.map(startCluster))
+  const clusters = await Promise.all(options.clusters.map((title) => startCluster(title, options)))
   const rows = options.loads.flatMap((load) => {
     compare(clusters, load, options.warmRounds)
     return compare(clusters, load, options.rounds)
@@ -89,7 +95,10 @@ async function importSource(checkout: string): Promise<Source> {
   )
 }
 
-async function startCluster(title: string) {
+async function startCluster(
+  title: string,
+  { logs, inFlight }: Record<'logs' | 'inFlight', number>
+) {
   const [size = '', checkout = '.'] = title.split('@')
   const partitions = count('clusters', size, 4_096)
   const source = await importSource(checkout)
@@ -100,7 +109,13 @@ async function startCluster(title: string) {
     return new source.SimulatedNode(sim, network, {
       name,
       seeds: addresses.slice(0, i),
-      formation: { bootstrap: i === 0, expect: NODES.length, partitions, replicas: NODES.length },
+      formation: {
+        bootstrap: i === 0,
+        expect: NODES.length,
+        partitions,
+        moves: { logs },
+        replicas: NODES.length
+      },
       limits: {},
       onFatal: (_, fault) => {
         throw fault
@@ -110,7 +125,7 @@ async function startCluster(title: string) {
   for (const node of nodes) node.boot()
   sim.runUntil(sim.now + 5_000)
   const client = new source.SimulatedClient(sim, network, 'client1', { seeds: addresses })
-  return { title, partitions, sim, nodes, client }
+  return { title, partitions, inFlight, sim, nodes, client }
 }
 
 function compare(clusters: readonly Cluster[], load: Load, rounds: number): string[][] {
@@ -133,8 +148,8 @@ function compare(clusters: readonly Cluster[], load: Load, rounds: number): stri
   ])
 }
 
-function runRound({ sim, nodes, client }: Cluster, load: Load, pair: () => Pair): Cost {
-  const calls = CALLS_PER_ROUND[load]
+function runRound({ sim, nodes, client, inFlight }: Cluster, load: Load, pair: () => Pair): Cost {
+  const calls = CALLS_PER_ROUND[load] * inFlight
   const entries = (): number =>
     nodes.reduce((sum, { server }) => sum + (server?.host.counts.entryCommands.count ?? 0), 0)
   let [started, finished] = [0, 0]
@@ -147,7 +162,7 @@ function runRound({ sim, nodes, client }: Cluster, load: Load, pair: () => Pair)
     })
   }
   const before = { entries: entries(), cpu: process.cpuUsage() }
-  for (let i = 0; i < IN_FLIGHT; i++) next()
+  for (let i = 0; i < inFlight; i++) next()
   while (finished < calls) sim.runUntil(sim.now + 1)
   const { user, system } = process.cpuUsage(before.cpu)
   return { micros: (user + system) / calls, entries: (entries() - before.entries) / calls }
