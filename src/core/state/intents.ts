@@ -22,7 +22,8 @@ import {
   transactionKey,
   transactionName
 } from './row-keys.ts'
-import { addRows, DirtyRows, type Row, type Table } from './rows.ts'
+import { addRows, type Row, StoredRows, type Table } from './rows.ts'
+import { TransactionMap } from './transaction-map.ts'
 
 /** A write that takes effect if its transaction commits. */
 export interface Intent {
@@ -98,16 +99,16 @@ const HAS_LEASE = 0x40
  * Invariant: a key has either one writer or any number of readers.
  */
 export class PreparedParts {
-  readonly #parts = new TransientMap<string, PreparedPart>()
+  readonly #parts = new TransactionMap<PreparedPart>(({ ref }) => ref)
   readonly #locks = new TransientMap<string, Lock>()
   readonly #withRanges = new Set<PreparedPart>()
-  readonly #rows = new DirtyRows<PreparedPart>(rowsOf)
+  readonly #rows = new StoredRows<PreparedPart>(rowsOf)
 
   /** Throws Malformed if `rows` are inconsistent. */
   constructor(rows: readonly Row[]) {
     for (const part of loadParts(rows)) {
       this.#index(part)
-      this.#rows.markStored(transactionName(part.ref), part)
+      this.#rows.markStored(part)
     }
   }
 
@@ -120,7 +121,7 @@ export class PreparedParts {
   }
 
   get(id: TransactionId): PreparedPart | undefined {
-    return this.#parts.size === 0 ? undefined : this.#parts.get(transactionName(id))
+    return this.#parts.get(id)
   }
 
   intentOn(key: Uint8Array): Intent | undefined {
@@ -204,21 +205,18 @@ export class PreparedParts {
   /** The part's intents and locks must be distinct and must not conflict with other parts. */
   add(part: PreparedPart): void {
     // Copy the keys and values, because views would keep the whole log entry in memory.
-    const copy = { ...part, holds: part.holds.map(copyHold), ranges: part.ranges?.map(copySpan) }
-    this.#index(copy)
-    this.#rows.markChanged(transactionName(part.ref), copy)
+    const { ref, time, vote, holds, ranges } = part
+    this.#index({ ref, time, vote, holds: holds.map(copyHold), ranges: ranges?.map(copySpan) })
   }
 
   remove(part: PreparedPart): void {
-    const name = transactionName(part.ref)
-    assert(this.#parts.delete(name), `transaction ${name} is not prepared`)
-    this.#withRanges.delete(part)
+    assert(this.#parts.delete(part.ref), 'the transaction is not prepared')
+    if (part.ranges?.length) this.#withRanges.delete(part)
     for (const hold of part.holds) this.#unlock(part, hold)
-    this.#rows.markChanged(name, undefined)
   }
 
   flush(table: Table): void {
-    this.#rows.flush(table)
+    this.#rows.flush(table, this.#parts.values())
   }
 
   addTo(hash: MultisetHash): void {
@@ -226,7 +224,7 @@ export class PreparedParts {
   }
 
   #index(part: PreparedPart): void {
-    this.#parts.set(transactionName(part.ref), part)
+    this.#parts.set(part)
     if (part.ranges?.length) this.#withRanges.add(part)
     for (const hold of part.holds) {
       const name = holdText(hold)

@@ -116,18 +116,7 @@ export function lockText({ guard, key }: LockName): string {
   return (guard ? '\u0101' : '\u0100') + keyText(key)
 }
 
-/**
- * The last result of `transactionName`. A command looks up its transaction in several maps, and
- * reusing the string saves V8 from hashing it again.
- */
-let lastNamed = { session: '', seq: 0, name: '-0' }
-
-export function transactionName({ session, seq }: TransactionId): string {
-  if (seq !== lastNamed.seq || session !== lastNamed.session) {
-    lastNamed = { session, seq, name: `${session}-${seq}` }
-  }
-  return lastNamed.name
-}
+export const transactionName = ({ session, seq }: TransactionId): string => `${session}-${seq}`
 
 export function transactionKey(
   kind: (typeof TRANSACTION_ROW)[keyof typeof TRANSACTION_ROW],

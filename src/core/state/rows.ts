@@ -1,4 +1,3 @@
-import { TransientMap } from '../../base/platform/transient-map.ts'
 import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 
 /**
@@ -17,44 +16,39 @@ export interface Table {
 
 export type Row = readonly [key: Uint8Array, value: Uint8Array]
 
-/** Tracks items that changed since the last flush, and encodes their rows only at the flush. */
-export class DirtyRows<T> {
+/**
+ * Remembers which immutable items have their rows in the table. An item that comes and goes between
+ * two flushes, as most do, costs nothing.
+ */
+export class StoredRows<T> {
   readonly #rowsOf: (item: T) => readonly Row[]
-  /** An undefined value marks a deleted item. */
-  #changed = new TransientMap<string, T | undefined>()
-  /** The row keys that the table currently has for each item. */
-  readonly #written = new Map<string, readonly Uint8Array[]>()
+  readonly #rowKeys = new Map<T, readonly Uint8Array[]>()
 
   constructor(rowsOf: (item: T) => readonly Row[]) {
     this.#rowsOf = rowsOf
   }
 
-  markStored(name: string, item: T): void {
-    this.#written.set(
-      name,
-      this.#rowsOf(item).map(([key]) => key)
+  markStored(item: T, rows = this.#rowsOf(item)): void {
+    this.#rowKeys.set(
+      item,
+      rows.map(([key]) => key)
     )
   }
 
-  markChanged(name: string, item: T | undefined): void {
-    if (item === undefined && !this.#written.has(name)) this.#changed.delete(name)
-    else this.#changed.set(name, item)
-  }
-
-  flush(table: Table): void {
-    for (const name of this.#changed.keys()) {
-      const item = this.#changed.get(name)
-      for (const key of this.#written.get(name) ?? []) table.set(key, undefined)
-      this.#written.delete(name)
-      if (item === undefined) continue
+  /** Leaves the table with the rows of `items`. Deletes come first, since a row key can recur. */
+  flush(table: Table, items: readonly T[]): void {
+    const current = new Set(items)
+    for (const [item, keys] of this.#rowKeys) {
+      if (current.has(item)) continue
+      for (const key of keys) table.set(key, undefined)
+      this.#rowKeys.delete(item)
+    }
+    for (const item of items) {
+      if (this.#rowKeys.has(item)) continue
       const rows = this.#rowsOf(item)
       for (const [key, value] of rows) table.set(key, value)
-      this.#written.set(
-        name,
-        rows.map(([key]) => key)
-      )
+      this.markStored(item, rows)
     }
-    this.#changed = new TransientMap()
   }
 }
 

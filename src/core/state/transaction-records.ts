@@ -1,5 +1,4 @@
 import { probe } from '../../base/platform/code-probe.ts'
-import { TransientMap } from '../../base/platform/transient-map.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import { DIGEST_BYTES, type IdempotentTransaction } from '../../base/protocol/idempotency.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
@@ -9,14 +8,9 @@ import { stateSlab } from '../../base/protocol/slab.ts'
 import type { TransactionId } from '../../base/protocol/transaction.ts'
 import type { IdempotencyId, IdempotencyKeys } from './idempotency-keys.ts'
 import type { MultisetHash } from './multiset-hash.ts'
-import {
-  keyText,
-  readTransactionKey,
-  TRANSACTION_ROW,
-  transactionKey,
-  transactionName
-} from './row-keys.ts'
-import { addRows, DirtyRows, type Row, type Table } from './rows.ts'
+import { keyText, readTransactionKey, TRANSACTION_ROW, transactionKey } from './row-keys.ts'
+import { addRows, type Row, StoredRows, type Table } from './rows.ts'
+import { TransactionMap } from './transaction-map.ts'
 
 const STATES = ['pending', 'committed', 'aborted'] as const
 
@@ -27,8 +21,6 @@ const STATES = ['pending', 'committed', 'aborted'] as const
  */
 export interface TransactionRecord {
   readonly id: TransactionId
-  /** The record's Map key, from `transactionName`. */
-  readonly name: string
   /** The term in which the record was created. Only the leader of that term may commit. */
   readonly term: number
   /** The participants other than the anchor, ascending. */
@@ -43,14 +35,14 @@ const VERSION = 1
 const IDEMPOTENT_VERSION = 2
 
 export class TransactionRecords {
-  readonly #records = new TransientMap<string, TransactionRecord>()
-  readonly #rows = new DirtyRows<TransactionRecord>((record) => [rowOf(record)])
+  readonly #records = new TransactionMap<TransactionRecord>(({ id }) => id)
+  readonly #rows = new StoredRows<TransactionRecord>((record) => [rowOf(record)])
 
   constructor(rows: readonly Row[]) {
     for (const [key, value] of rows) {
       const record = decodeTransactionRecord(key, value)
-      this.#records.set(record.name, record)
-      this.#rows.markStored(record.name, record)
+      this.#records.set(record)
+      this.#rows.markStored(record)
     }
   }
 
@@ -70,21 +62,19 @@ export class TransactionRecords {
   }
 
   get(id: TransactionId): TransactionRecord | undefined {
-    return this.#records.size === 0 ? undefined : this.#records.get(transactionName(id))
+    return this.#records.get(id)
   }
 
   set(record: TransactionRecord): void {
-    this.#records.set(record.name, record)
-    this.#rows.markChanged(record.name, record)
+    this.#records.set(record)
   }
 
-  remove({ name }: TransactionRecord): void {
-    this.#records.delete(name)
-    this.#rows.markChanged(name, undefined)
+  remove({ id }: TransactionRecord): void {
+    this.#records.delete(id)
   }
 
   flush(table: Table): void {
-    this.#rows.flush(table)
+    this.#rows.flush(table, this.#records.values())
   }
 
   addTo(hash: MultisetHash): void {
@@ -200,7 +190,7 @@ export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): Tra
   const idempotent = version === IDEMPOTENT_VERSION ? { idempotent: readIdempotencyId(reader) } : {}
   reader.end()
   const id = { session, seq }
-  return { id, name: transactionName(id), term, time, state, others, ...idempotent }
+  return { id, term, time, state, others, ...idempotent }
 }
 
 function readIdempotencyId(reader: ByteReader): IdempotencyId {

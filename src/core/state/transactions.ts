@@ -29,7 +29,7 @@ import type { CommandContext, CommandPosition, KeyRecord, Keys } from './keys.ts
 import type { Leases } from './leases.ts'
 import type { LockedKey, Locks } from './locks.ts'
 import { MultisetHash } from './multiset-hash.ts'
-import { keyText, lockText, transactionName } from './row-keys.ts'
+import { keyText, lockText } from './row-keys.ts'
 import type { Row, Table } from './rows.ts'
 import type { Sessions } from './sessions.ts'
 import {
@@ -246,7 +246,6 @@ export class Transactions {
     this.#sessions.pin(id.session)
     const record = {
       id: { session, seq },
-      name: transactionName(id),
       term,
       others,
       time: context.time
@@ -272,10 +271,9 @@ export class Transactions {
     const own = this.transact(id, { work }, context)
     if ('by' in own) return BLOCKED
     if (own.type !== 'transacted') return own
-    const name = transactionName(id)
     const others = votes.map(({ group }) => group)
     this.#sessions.pin(id.session)
-    this.#records.set({ id, name, term, others, time: context.time, state: 'committed' })
+    this.#records.set({ id, term, others, time: context.time, state: 'committed' })
     return { type: 'transacted', votes: own.votes.concat(votes) }
   }
 
@@ -480,9 +478,10 @@ export class Transactions {
     const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, context.time))
     // Overwriting an expired key takes two revisions: one for the expiry and one for the write.
     const own = overwritesExpired ? { ...context, number: context.nextNumber() } : context
+    // No transaction holds a written key, or it would have blocked this one.
     const tentative = dryRun(
       { group: this.#group, writes },
-      (key) => this.read(key, context.time),
+      (key) => this.#keys.read(key, context.time),
       own
     )
     if ('why' in tentative) return tentative

@@ -1,6 +1,5 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import { TransientMap } from '../../base/platform/transient-map.ts'
 import { type Command, encodeCommand } from '../../base/protocol/command.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { FORGET_BATCH_MAX } from '../../base/protocol/limits.ts'
@@ -13,7 +12,7 @@ import {
   type TransactionOperation,
   type Work
 } from '../../base/protocol/transaction.ts'
-import { transactionName } from '../state/row-keys.ts'
+import { TransactionMap } from '../state/transaction-map.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
 import { TransactionCounts } from './counts.ts'
 
@@ -39,7 +38,6 @@ export interface Transact extends Command {
 }
 
 interface ActiveTransaction {
-  readonly name: string
   readonly id: TransactionId
   readonly anchor: Anchor
   readonly term: number
@@ -110,9 +108,9 @@ export class Coordinator {
   readonly counts = new TransactionCounts()
   readonly #sender: CoordinatorDeps
   readonly #clock: Clock
-  readonly #running = new TransientMap<string, ActiveTransaction>()
+  readonly #running = new TransactionMap<ActiveTransaction>(({ id }) => id)
   /** Resolved transactions whose records can be deleted, by anchor. */
-  readonly #forgettable = new Map<GroupId, Map<string, TransactionId>>()
+  readonly #forgettable = new Map<GroupId, TransactionMap<TransactionId>>()
   readonly #forgetMs: number
   /** The anchors that have a FORGET in flight. */
   readonly #forgetting = new Set<GroupId>()
@@ -131,8 +129,7 @@ export class Coordinator {
 
   /** Starts a multi-group transaction. `anchor` must be leader and have no stored result for it. */
   begin(anchor: Anchor, command: Transact, onOutcome: OutcomeCallback): void {
-    const name = transactionName(command)
-    const known = this.#running.get(name)
+    const known = this.#running.get(command)
     if (known !== undefined) {
       probe('two-phase-commit: a retry arrives while the transaction is active')
       // Reply `unknown` if the transaction is already decided: `begin` is called only if the anchor
@@ -149,7 +146,6 @@ export class Coordinator {
     }
     const hasRanges = operation.parts.some(({ checks }) => checks.some(isRangeCheck))
     const running: ActiveTransaction = {
-      name,
       id: { session, seq },
       anchor,
       term: anchor.term,
@@ -165,7 +161,7 @@ export class Coordinator {
       phase: 'preparing',
       unresolved: others.length
     }
-    this.#running.set(name, running)
+    this.#running.set(running)
     this.counts.started++
     if (!running.isAnchorLast) this.#create(running, command, own)
     // Send no PREPARE here if the parts are prepared in order, or if CREATE was already rejected.
@@ -175,7 +171,7 @@ export class Coordinator {
 
   /** The transaction, if this node coordinates it in `group` and has no decision yet. */
   awaitingDecision(group: GroupId, id: TransactionId): Pick<Command, 'knownApplied'> | undefined {
-    const running = this.#running.get(transactionName(id))
+    const running = this.#running.get(id)
     const isUndecided = running?.anchor.canDecide && running.phase !== 'resolving'
     return isUndecided && running.anchor.group === group ? running : undefined
   }
@@ -186,7 +182,7 @@ export class Coordinator {
     for (const running of this.#running.values()) {
       if (running.anchor.group !== group) continue
       probe('two-phase-commit: a coordinator loses leadership')
-      this.#running.delete(running.name)
+      this.#running.delete(running.id)
       notify(running, { type: 'unknown' })
     }
   }
@@ -362,7 +358,7 @@ export class Coordinator {
    * participants resolve any remaining intents themselves.
    */
   #drop(running: ActiveTransaction, outcome: CommandOutcome): void {
-    this.#running.delete(running.name)
+    this.#running.delete(running.id)
     // Report a rejection only if no group can have prepared the transaction. Otherwise the outcome
     // is unknown.
     const isDefinite = outcome.type === 'refused' && running.sent === 0 && !running.created
@@ -376,7 +372,7 @@ export class Coordinator {
       if (!this.#isCurrent(running, 'resolving')) return
       if (outcome.type !== 'result' && committed) {
         // Give up for now. The next tick finds the transaction's record and sends RESOLVE again.
-        this.#running.delete(running.name)
+        this.#running.delete(running.id)
         return
       }
       // Count an abort as delivered even if sending failed: a missing transaction record means
@@ -390,19 +386,19 @@ export class Coordinator {
 
   #onResolved(running: ActiveTransaction): void {
     this.counts.resolvedMs.observe(this.#endPhase(running))
-    this.#running.delete(running.name)
+    this.#running.delete(running.id)
     // Send no FORGET for a transaction without a record: recovery from a single disk would take a
     // FORGET after its DECIDE as proof that it committed.
     if (running.anchor.record(running.id) === undefined) return
-    const ids = this.#forgettable.get(running.anchor.group) ?? new Map()
-    ids.set(running.name, running.id)
+    const ids = this.#forgettable.get(running.anchor.group) ?? new TransactionMap((id) => id)
+    ids.set(running.id)
     this.#forgettable.set(running.anchor.group, ids)
   }
 
   /** Finishes a transaction that has a record but no active coordinator. */
   #adopt(anchor: Anchor, record: TransactionRecord, now: number): void {
-    const { id, name, state } = record
-    if (this.#running.has(name) || this.#forgettable.get(anchor.group)?.has(name)) return
+    const { id, state } = record
+    if (this.#running.get(id) || this.#forgettable.get(anchor.group)?.get(id)) return
     if (this.#running.size >= RUNNING_MAX) return
     probe('two-phase-commit: an orphaned record is adopted')
     this.counts.recovered++
@@ -413,7 +409,6 @@ export class Coordinator {
       writes: []
     }))
     const running: ActiveTransaction = {
-      name,
       id,
       anchor,
       term: record.term,
@@ -428,7 +423,7 @@ export class Coordinator {
       phase: 'preparing',
       unresolved: others.length
     }
-    this.#running.set(name, running)
+    this.#running.set(running)
     if (state === 'pending') this.#abort(running, 'ended')
     else {
       running.phase = 'resolving'
@@ -440,7 +435,7 @@ export class Coordinator {
   #forget(anchor: Anchor): void {
     if (this.#forgetting.has(anchor.group)) return
     const ids = this.#forgettable.get(anchor.group)
-    const transactions = [...(ids?.values() ?? [])].slice(0, FORGET_BATCH_MAX)
+    const transactions = (ids?.values() ?? []).slice(0, FORGET_BATCH_MAX)
     const [first] = transactions
     if (ids === undefined || first === undefined) return
     const command = decisionCommand(first, { type: 'forget', transactions })
@@ -448,7 +443,7 @@ export class Coordinator {
     // If FORGET is lost, a later tick finds the records and resolves them again.
     anchor.propose(command, () => {
       this.#forgetting.delete(anchor.group)
-      for (const id of transactions) ids.delete(transactionName(id))
+      for (const id of transactions) ids.delete(id)
       if (ids.size >= FORGET_BATCH_MAX) this.#forget(anchor)
     })
   }
@@ -464,7 +459,7 @@ export class Coordinator {
     running: ActiveTransaction,
     ...phases: readonly ActiveTransaction['phase'][]
   ): boolean {
-    return this.#running.get(running.name) === running && phases.includes(running.phase)
+    return this.#running.get(running.id) === running && phases.includes(running.phase)
   }
 }
 

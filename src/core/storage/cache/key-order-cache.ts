@@ -130,7 +130,7 @@ export class KeyOrderCache {
 
   /** Call for every change of the group's rows. */
   onChange(rowKey: Uint8Array, value: Uint8Array | undefined): void {
-    if (this.#runs.length === 0 && this.#fills.size === 0) return
+    if (this.#fills.size === 0 && !this.#hasRunsOfKind(rowKey)) return
     const key = keyText(rowKey)
     const kind = value === undefined ? 'delete' : isCacheable(value) ? 'put' : 'largePut'
     for (const fill of this.#fills) {
@@ -143,6 +143,13 @@ export class KeyOrderCache {
   clear(): void {
     this.#runs = []
     for (const fill of this.#fills) fill.isOutdated = true
+  }
+
+  /** Compares only the first byte. Unless keys are scanned, all runs are those of the sweepers. */
+  #hasRunsOfKind(rowKey: Uint8Array): boolean {
+    const first = String.fromCharCode(rowKey[0] as number)
+    const run = this.#runs[indexOfFirst(this.#runs, ({ lt }) => lt > first)]
+    return run !== undefined && run.gte.slice(0, 1) <= first
   }
 
   #apply(key: string, kind: ChangeKind): void {
