@@ -310,8 +310,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: STATE,
-        from: 'this.#records.set({ id, name,',
-        to: 'void ({ id, name,'
+        from: 'this.#records.set({ id, term,',
+        to: 'void ({ id, term,'
       }
     ]
   },
