@@ -13,8 +13,10 @@ import {
   writePlacement
 } from './cluster-map.ts'
 import { type Failure, failure } from './errors.ts'
+import { LOADS_SINCE, readLoad, writeLoad } from './health/load.ts'
 import { decodeHealthReport, encodeHealthReport, type HealthReport } from './health/report.ts'
 import type { GroupId, NodeId } from './ids.ts'
+import type { NodeLoad } from './inspection/api.ts'
 
 /** A group whose members are being changed to match the map. */
 export interface GroupMove {
@@ -45,6 +47,8 @@ export interface ClusterView {
   readonly versions?: ReadonlyMap<NodeId, number> | undefined
   /** The latest report of each reachable node. Absent if the reporting node is below version 3. */
   readonly reports?: ReadonlyMap<NodeId, HealthReport> | undefined
+  /** A node knows only its own load. Absent if the reporting node is below version 4. */
+  readonly loads?: ReadonlyMap<NodeId, NodeLoad> | undefined
   /**
    * Set if the receiver lacks permission to see the status. The view then has only routing data.
    */
@@ -59,7 +63,8 @@ const VIEW_VERSION = 4
  * indexes (unreachable, low, full) · count, moves (placement, sentBytes) · waiting.
  * `reader` is the receiver's protocol version. From version 2 on, the version of each node follows
  * (0 if unknown), then optionally a refusal (code u8, message). From version 3 on, the code 0 and
- * each node's report (empty if unknown) take its place. The receiver ignores any further bytes.
+ * each node's report (empty if unknown) take its place. From version 4 on, the reports may be
+ * followed by count, loads (node index, load). The receiver ignores any further bytes.
  */
 export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -94,10 +99,13 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   writer.varint(view.waiting)
   if (reader >= 2) {
     for (const { id } of view.map.nodes) writer.varint(view.versions?.get(id) ?? 0)
-    const { refusal, reports } = view
+    const { refusal, reports, loads } = view
     if (refusal !== undefined)
       writer.u8(refusal.code === 'unauthenticated' ? 1 : 2).text(refusal.message)
-    else if (reader >= 3 && reports !== undefined) writeReports(writer.u8(0), view.map, reports)
+    else if (reader >= 3 && reports !== undefined) {
+      writeReports(writer.u8(0), view.map, reports)
+      if (reader >= LOADS_SINCE && loads !== undefined) writeLoads(writer, loads, nodeIndexes)
+    }
   }
   return writer.finish()
 }
@@ -121,7 +129,15 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
   const versions = readVersions(reader, map)
   if (reader.remaining === 0) return { ...view, versions }
   const tag = reader.u8()
-  if (tag === 0) return { ...view, versions, reports: readReports(reader, map) }
+  if (tag === 0) {
+    const reports = readReports(reader, map)
+    return {
+      ...view,
+      versions,
+      reports,
+      ...(reader.remaining > 0 && { loads: readLoads(reader, names) })
+    }
+  }
   const code = REFUSAL_CODES[tag]
   return { ...view, versions, ...(code && { refusal: failure(code, reader.text()) }) }
 }
@@ -144,6 +160,20 @@ function readReports(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, H
     if (bytes.length > 0) reports.set(id, decodeHealthReport(bytes))
   }
   return reports
+}
+
+function writeLoads(
+  writer: ByteWriter,
+  loads: ReadonlyMap<NodeId, NodeLoad>,
+  nodeIndexes: ReadonlyMap<NodeId, number>
+): void {
+  const known = [...loads].filter(([node]) => nodeIndexes.has(node))
+  writer.varint(known.length)
+  for (const [node, load] of known) writeLoad(writer.varint(nodeIndexes.get(node) as number), load)
+}
+
+function readLoads(reader: ByteReader, names: readonly NodeId[]): ReadonlyMap<NodeId, NodeLoad> {
+  return new Map(reader.list(NODES_MAX, () => [nameAt(names, reader.varint()), readLoad(reader)]))
 }
 
 function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, number> {

@@ -6,6 +6,7 @@ import { clusterStatus } from '../../core/placement/cluster-status.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
+import { formatLoad, type LoadSummary, summarizeLoad } from './load.ts'
 import { pollNow, pollUntil } from './poll.ts'
 
 type Partition = ClusterStatus['partitions'][number]
@@ -52,6 +53,7 @@ export interface Summary {
   readonly system: ClusterStatus['system']['state']
   /** The nodes with a replica that is not current; absent if there are none. */
   readonly lagging?: readonly string[]
+  readonly load?: LoadSummary
 }
 
 export const LOGS_CHANGING = 'logs are being split or merged'
@@ -69,7 +71,8 @@ export async function status(invocation: Invocation): Promise<CommandResult> {
 export function summarizeView(view: ClusterView): Summary {
   return {
     ...summarize(clusterStatus(view)),
-    ...(hasLogChanges(view.map) && { logsChanging: true })
+    ...(hasLogChanges(view.map) && { logsChanging: true }),
+    ...(view.loads && { load: summarizeLoad(view) })
   }
 }
 
@@ -106,10 +109,12 @@ export function statusResult(summary: Summary, needsHealthy = false): CommandRes
 
 function formatSummary(summary: Summary): readonly string[] {
   const { state, clusterId, epoch, replicas, nodes, partitions, moves } = summary
-  const { clusterVersion, upgradeTo, brokenLinks = [], lagging = [] } = summary
+  const { clusterVersion, upgradeTo, brokenLinks = [], lagging = [], load } = summary
   const { down, withoutRoom, stalled = [] } = nodes
   const problems = { down, 'low on disk space': withoutRoom, 'disk stalled': stalled, lagging }
-  const name = shortNames([...Object.values(problems), ...brokenLinks].flat())
+  const name = shortNames(
+    [...Object.values(problems), ...brokenLinks, Object.keys(load?.nodes ?? {})].flat()
+  )
   const nodeProblems = Object.entries(problems)
     .map(([label, ids]) => (ids.length === 0 ? '' : `; ${label}: ${ids.map(name).join(', ')}`))
     .join('')
@@ -139,7 +144,8 @@ function formatSummary(summary: Summary): readonly string[] {
       : [`moves       ${moves.running} running, ${moves.waiting} waiting`]),
     ...(state === 'degraded' && nodes.up >= replicas ? nodes.down : []).map(
       (id) => `hint        if ${name(id)} will not return: keymesh cluster remove ${name(id)}`
-    )
+    ),
+    ...(load === undefined ? [] : formatLoad(load, name))
   ]
 }
 

@@ -163,6 +163,11 @@ const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
     ({ server }) => server.transactions.coordinator.counts.started
   ),
   counter(
+    'keymesh_transactions_two_phase_total',
+    'Two-phase commits that this node started.',
+    ({ server }) => server.transactions.coordinator.counts.twoPhase
+  ),
+  counter(
     'keymesh_transactions_committed_total',
     'Multi-partition transactions that this node committed.',
     ({ server }) => server.transactions.coordinator.counts.committed

@@ -163,6 +163,7 @@ export class Coordinator {
     }
     this.#running.set(running)
     this.counts.started++
+    this.counts.twoPhase++
     if (!running.isAnchorLast) this.#create(running, command, own)
     // Send no PREPARE here if the parts are prepared in order, or if CREATE was already rejected.
     if (operation.inOrder || !this.#isCurrent(running, 'preparing')) return

@@ -5,6 +5,8 @@ import { ABORT_REASONS, abortCodeOf } from '../../base/protocol/result.ts'
 /** Counters since the node started. */
 export class TransactionCounts {
   started = 0
+  /** Those of `started` that use two-phase commit. */
+  twoPhase = 0
   committed = 0
   readonly aborted = new Map<string, number>(ABORT_REASONS.map((reason) => [reason, 0]))
   recovered = 0

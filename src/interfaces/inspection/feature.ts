@@ -45,6 +45,7 @@ export class InspectionFeature implements Feature {
       leaderOf: (group) => node.leaders.leaderOf(group, services.host.get(group)) ?? '',
       isLinked: (peer) => node.detector.isReachable(peer),
       mayLead: (peer, group) => peerLinks.mayLead(peer, group),
+      recentLoad: () => node.health.load.latest,
       diskSpace: () => store.space(),
       processFigures: () => this.#processFigures(),
       databaseSizes

@@ -3,7 +3,7 @@ import type { DiskSpace } from '../../base/platform/disk.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
-import type { NodeStats } from '../../base/protocol/inspection/api.ts'
+import type { NodeLoad, NodeStats } from '../../base/protocol/inspection/api.ts'
 import type { DatabaseSize } from '../../client/redis/messages.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { ReplicaHost } from '../../core/replication/replica-host.ts'
@@ -48,6 +48,7 @@ export interface ReporterDeps extends ClusterDeps {
   readonly requests: RequestRecords
   /** When the node started, on the monotonic clock. */
   readonly startedAt: number
+  recentLoad(): NodeLoad | undefined
   diskSpace(): DiskSpace
   processFigures(): Pick<NodeStats, 'cpu' | 'memoryBytes' | 'urls'>
   mayLead(node: NodeId, group: GroupId): boolean

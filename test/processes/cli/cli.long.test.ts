@@ -227,6 +227,9 @@ test('status, nodes and partitions describe a one-node cluster', async () => {
     nodes: { total: 1, up: 1, down: [] },
     partitions: { total: 4, withLeader: 4 }
   })
+  await expect
+    .poll(async () => (await keymesh(['status'])).stdout, { timeout: 40_000 })
+    .toMatch(/^load +\w{8} +\d+% busy, [\d.]+ requests\/s$/m)
   const id = seed.replace(/^.*\/p2p\//, '')
   const { stdout } = await keymesh(['cluster', 'nodes'])
   expect(

@@ -6,6 +6,7 @@ import type {
   LOAD,
   LOCATION,
   LOCKS,
+  NODE_LOAD,
   PLAN,
   SLOW_REQUESTS,
   STATS,
@@ -26,6 +27,7 @@ export type Identity = ValueOf<typeof IDENTITY>
 export type ClusterStatus = ValueOf<typeof STATUS>
 export type GroupStatus = ClusterStatus['system']
 export type NodeStatus = ClusterStatus['nodes'][number]
+export type NodeLoad = ValueOf<typeof NODE_LOAD>
 export type ClusterStats = ValueOf<typeof STATS>
 export type Rates = ClusterStats['rates']
 export type NodeStats = ClusterStats['nodes'][number]

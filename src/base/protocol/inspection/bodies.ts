@@ -66,6 +66,13 @@ export const IDENTITY = object({
   endpoints: list(object({ node, http: text }))
 })
 
+export const NODE_LOAD = object({
+  busy: described(number, 'The share of time in which the main thread was busy, from 0 to 1.'),
+  requests: described(number, 'The reads, writes and transactions that it served per second.'),
+  transactions: described(number, 'The transactions among them, committed or aborted.'),
+  twoPhaseCommits: described(number, 'The two-phase commits that it began per second.')
+})
+
 export const STATS = object({
   ...merged,
   rates: rates(number),
@@ -87,6 +94,7 @@ export const STATS = object({
         )
       },
       {
+        load: described(NODE_LOAD, 'The load of the node in the last five seconds.'),
         cpu: described(number, 'The CPU time of the process in the last second; 1 is one core.'),
         memoryBytes: described(count, 'The resident memory of the process.'),
         urls: described(textsByName, 'The URL of each open port, by the name of its option.')

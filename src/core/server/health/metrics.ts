@@ -1,6 +1,7 @@
-import { gauge, type Metric } from '../../../base/platform/metrics.ts'
+import { counter, gauge, type Metric } from '../../../base/platform/metrics.ts'
 import { clusterStatus } from '../../placement/cluster-status.ts'
 import type { MetricsSource } from '../replica-metrics.ts'
+import { loadTotals } from './recent-load.ts'
 
 const HEALTH_VALUES = { healthy: 0, degraded: 1, unavailable: 2 } as const
 
@@ -27,5 +28,15 @@ export const HEALTH_METRICS: readonly Metric<MetricsSource>[] = [
     'keymesh_nodes_relayed',
     'Nodes that this node reaches only through another node.',
     ({ server }) => server.detector.relayedNodes.length
+  ),
+  counter(
+    'keymesh_busy_seconds_total',
+    'Time in which the main thread was not waiting for events.',
+    ({ server }) => loadTotals(server).busy
+  ),
+  counter(
+    'keymesh_requests_served_total',
+    'Reads, writes and transactions that this node served, without rejected and internal requests.',
+    ({ server }) => loadTotals(server).requests
   )
 ]

@@ -25,6 +25,7 @@ import type { DiskMonitor } from '../data/disk-monitor.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
 import type { NodeDeps } from '../ports.ts'
 import type { FailureDetector } from './failure-detector.ts'
+import { type LoadSources, RecentLoad } from './recent-load.ts'
 import { nodesWithSingleLink } from './single-links.ts'
 
 /** An idle follower is stale by about a second. Beyond this time, a replica is not current. */
@@ -40,7 +41,7 @@ const FLUSH_MS_MAX = 30_000
  */
 const BYPASS_MS = 3_700
 
-interface Node {
+interface Node extends LoadSources {
   readonly detector: FailureDetector
   readonly diskMonitor: DiskMonitor
   readonly leaders: LeaderTable
@@ -58,6 +59,7 @@ interface Node {
 /** Reports this node's health to the others, and builds its view of the cluster from theirs. */
 export class NodeHealth {
   readonly initialLinks: InitialLinks
+  readonly load: RecentLoad
   readonly #node: Node
   readonly #deps: NodeDeps
   /** The problems in the last broadcast. */
@@ -68,6 +70,7 @@ export class NodeHealth {
     this.#node = node
     this.#deps = deps
     this.initialLinks = new InitialLinks(node)
+    this.load = new RecentLoad(node)
   }
 
   /** Whether the disk hangs. Even an idle node finds out, because it touches its log. */
@@ -133,6 +136,7 @@ export class NodeHealth {
       const report = id === this.#deps.transport.self ? this.report : detector.reportOf(id)
       if (report !== undefined) reports.set(id, report)
     }
+    const load = this.load.latest
     const leaderOf = (group: GroupId) => leaders.leaderOf(group, services.host.get(group))
     return {
       map,
@@ -143,7 +147,8 @@ export class NodeHealth {
       moving: moveTracker.movesIn(map),
       waiting: moveTracker.waiting,
       versions: versions.ofNodes(nodes),
-      reports
+      reports,
+      loads: new Map(load && [[this.#deps.transport.self, load]])
     }
   }
 
@@ -161,7 +166,9 @@ export class NodeHealth {
   /** Reacts to broken links, and sends a report at once if a problem has begun or ended. */
   tick(): void {
     const { detector, leaders, moveTracker, peerLinks } = this.#node
-    this.initialLinks.tick(this.#deps.clock.monotonic())
+    const now = this.#deps.clock.monotonic()
+    this.load.tick(now)
+    this.initialLinks.tick(now)
     for (const { peer } of peerLinks.links()) {
       if (detector.silenceMs(peer) > BYPASS_MS && detector.relayFor(peer) !== undefined)
         this.#deps.transport.close(peer, 'silent')

@@ -1,4 +1,5 @@
-import type { ClusterStatus } from '../../../base/protocol/inspection/api.ts'
+import { describeTwoPhaseShare } from '../../../base/protocol/health/load.ts'
+import type { ClusterStats, ClusterStatus } from '../../../base/protocol/inspection/api.ts'
 import { Notice, Problem } from '../components/layout.tsx'
 import { useSession } from '../connection/session.ts'
 import { linkTo } from '../route.ts'
@@ -18,6 +19,7 @@ export function ClusterView() {
       <header class="head">
         <h1>Cluster</h1>
         <p>{describe(cluster)}</p>
+        <p>Two-phase commit: {describeTransactions(cluster, live.stats)}</p>
       </header>
       {!identity.admin && (
         <Notice tone="locks">Your roles let you see the cluster, but not change it.</Notice>
@@ -38,6 +40,11 @@ function describe(cluster: ClusterStatus): string {
   const { partitions, replicas } = cluster.settings
   const nodes = plural(membersOf(cluster).length, 'node')
   return `${nodes}, ${plural(partitions, 'partition')}, replication factor ${replicas}`
+}
+
+function describeTransactions(cluster: ClusterStatus, stats: ClusterStats | undefined): string {
+  const loads = new Map(stats?.nodes.map(({ id, load }) => [id, load]))
+  return describeTwoPhaseShare(membersOf(cluster).map(({ id }) => loads.get(id) ?? null))
 }
 
 export function NoClusterStatus({ title }: { title: string }) {

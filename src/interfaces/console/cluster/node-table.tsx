@@ -6,7 +6,7 @@ import { Meter, type Parent, Scroll, Section } from '../components/layout.tsx'
 import { Table } from '../components/table.tsx'
 import { UserText } from '../components/user-text.tsx'
 import { useSession } from '../connection/session.ts'
-import { count, duration, percent, plural, size } from '../text/format.ts'
+import { count, duration, percent, plural, rate, size } from '../text/format.ts'
 import { AddNodeDialog } from './add-node.tsx'
 import { LeaderDialog } from './leader-dialog.tsx'
 import { type NodeAction, NodeDialog, RestartDialog } from './node-dialogs.tsx'
@@ -24,6 +24,8 @@ const COLUMNS = {
   Leads: 'number',
   Replicas: 'number',
   Weight: 'number',
+  Busy: 'number',
+  'Req/s': 'number',
   CPU: 'number',
   Memory: 'number',
   Data: 'number',
@@ -130,6 +132,8 @@ function Row({
         <Figure name="Leads" value={node.leads} format={count} />
         <Figure name="Replicas" value={node.replicas} format={count} />
         <Figure name="Weight" value={node.weight ?? 1} format={String} />
+        <Figure name="Busy" value={stats?.load?.busy} format={percent} />
+        <Figure name="Requests/s" value={stats?.load?.requests} format={rate} />
         <Figure name="CPU" value={stats?.cpu} format={percent} />
         <Figure name="Memory" value={stats?.memoryBytes} format={size} />
         <Figure name="Data" value={dataBytes} format={size} />

@@ -127,11 +127,13 @@ export class Reporter {
     const { traffic, events, requests, host, diskSpace } = this.#deps
     const { freeBytes, totalBytes } = diskSpace()
     const diskUsed = Math.round(1_000 * (1 - freeBytes / totalBytes)) / 1_000
+    const load = this.#deps.recentLoad()
     return {
       release: RELEASE,
       startedAt: this.#startTime,
       diskUsed: Number.isFinite(diskUsed) ? diskUsed : null,
       ...this.#deps.processFigures(),
+      ...(load && { load }),
       roundTripMs: this.#roundTrips.read(),
       counts: traffic.latest,
       lag: followerLag(host.logs()),

@@ -66,6 +66,20 @@ replicas    3 per partition
 exit 0`)
 })
 
+test('the status ends with the load, the busiest node first', () => {
+  const loads = new Map([
+    [B, { busy: 0.05, requests: 0.2, transactions: 0, twoPhaseCommits: 0 }],
+    [C, { busy: 1, requests: 1234.5, transactions: 400, twoPhaseCommits: 100 }]
+  ])
+  expect(statusText({ ...view([A, B, C]), loads })).toContain(`replicas    3 per partition
+two-phase   25% of recent transactions on 2 of 3 nodes
+load        CCCC3333 100% busy, 1235 requests/s
+load        BBBB2222   5% busy, 0.2 requests/s
+load        AAAA1111  unknown
+exit 0`)
+  expect(statusText({ ...view([A, B, C]), loads: new Map() })).toContain('two-phase   unknown')
+})
+
 test('--wait also waits for the merges and splits that are due or running', () => {
   const old = view([A, B, C])
   const unmerged = { ...old.map, clusterVersion: 3 }
