@@ -49,6 +49,11 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   fairness: { about: 'how much large jobs delay another client' },
   elastic: { about: 'adding and removing nodes under load' },
   growth: { about: 'throughput of 3 to 9 nodes on emulated machines, or of a running cluster' },
+  'growth:plot': {
+    about: 'the results of growth as an SVG',
+    program: 'growth/run-plot.ts',
+    usesSources: true
+  },
   processes: { about: 'one process per machine against several', program: 'scale/processes.ts' },
   scale: { about: 'traffic and recovery in large simulated clusters', usesSources: true },
   micro: { about: 'each component of the write path', usesSources: true },

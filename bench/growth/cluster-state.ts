@@ -6,6 +6,8 @@ import { type Endpoints, httpHeaders, TIMEOUT_MS } from './endpoints.ts'
 /** Attempts of transactions that span partitions. */
 export interface TransactionCounts {
   readonly started: number
+  /** Committed without two-phase commit. */
+  readonly oneEntry: number
   /** Taken over or forced to a decision. Several nodes may count the same transaction. */
   readonly recovered: number
   readonly aborted: number
@@ -32,6 +34,7 @@ export async function readClusterState(endpoints: Endpoints): Promise<ClusterSta
     logs: new Set(partitions.map(({ log, partition }) => log ?? partition)).size,
     residentBytes: ofEach('process_resident_memory_bytes'),
     started: total('started'),
+    oneEntry: partitions[0]?.log === undefined ? 0 : total('one_entry'),
     recovered: total('recovered') + total('pushed'),
     aborted: total('aborted')
   }
@@ -46,7 +49,11 @@ export function metricTotal(text: string, name: string): number {
 
 async function read(url: string, endpoints: Endpoints): Promise<string> {
   const signal = AbortSignal.timeout(TIMEOUT_MS)
-  const response = await fetch(url, { headers: httpHeaders(endpoints), signal })
+  const response = await fetch(url, { headers: httpHeaders(endpoints), signal }).catch(
+    (error: Error) => {
+      throw new UserError(`cannot read ${url}: ${error.cause ?? error}`)
+    }
+  )
   const text = await response.text()
   if (!response.ok) throw new UserError(`${url} answers ${response.status}: ${text}`)
   return text

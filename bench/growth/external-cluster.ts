@@ -5,17 +5,18 @@ import { childSandbox } from '../rig/child-sandbox.ts'
 import { readClusterState } from './cluster-state.ts'
 import { connectTo, type Endpoints } from './endpoints.ts'
 import type { Setup } from './local-cluster.ts'
-import { type Subject, startGenerator } from './subject.ts'
+import { buildOf, type Subject, startGenerator } from './subject.ts'
 
 const CLEAR_ATTEMPTS_MAX = 10
 
 /** Writes only under a new prefix, which is cleared when the sandbox ends, also after Ctrl-C. */
 export async function openExternal(
-  { sandbox, build, options }: Setup,
+  { sandbox, options }: Setup,
   endpoints: Endpoints
 ): Promise<Subject> {
   // A wrong address or token ends the run before anything is written.
   await readClusterState(endpoints)
+  const build = buildOf(options.commit)
   const kv = await connectTo(endpoints, build.client)
   const prefix = `keymesh-bench/${randomUUID().slice(-12)}/`
   console.error(`writing under ${prefix}`)
@@ -24,8 +25,7 @@ export async function openExternal(
     kill: () => writers.disposeSync(),
     async exited() {
       await writers[Symbol.asyncDispose]()
-      await clear(kv, prefix)
-      await kv.close()
+      await clear(kv, prefix).finally(() => kv.close())
       console.error(`deleted the keys under ${prefix}`)
     }
   })

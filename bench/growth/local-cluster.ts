@@ -5,31 +5,37 @@ import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import { KEY_PREFIX } from '../load/job.ts'
 import { childSandbox } from '../rig/child-sandbox.ts'
-import { type Build, startKeyMesh } from '../rig/keymesh.ts'
+import { startKeyMesh } from '../rig/keymesh.ts'
 import { Emulator } from './emulation/emulator.ts'
-import type { Options } from './options.ts'
-import { type Subject, startGenerator } from './subject.ts'
+import type { ClusterSpec, Options } from './options.ts'
+import { buildOf, type Subject, startGenerator } from './subject.ts'
 
 export interface Setup {
   readonly sandbox: Sandbox
-  readonly build: Build
   readonly options: Options
 }
 
-export async function startEmulated(setup: Setup, nodes: number, syncMs: number): Promise<Subject> {
+/** The cluster is paused when this returns. */
+export async function startEmulated(
+  setup: Setup,
+  spec: ClusterSpec,
+  syncMs: number
+): Promise<Subject> {
   const emulator = await new Emulator(syncMs).start()
-  const { cluster, ...subject } = await startProcesses(setup, nodes, emulator)
+  const { cluster, ...subject } = await startProcesses(setup, spec, emulator)
   const pids = [...subject.pids, subject.generator.pid]
   const resume = async (slowdown: number): Promise<void> => {
     await emulator.resume(pids, slowdown)
     await waitUntilBalanced(cluster)
   }
-  return { ...subject, kind: 'emulated', emulation: { resume, pause: () => emulator.pause(pids) } }
+  const pause = (): Promise<void> => emulator.pause(pids)
+  await pause()
+  return { ...subject, kind: 'emulated', variant: spec.variant, emulation: { resume, pause } }
 }
 
 /** Gives each main thread a core. As in the emulation, background threads run on any core. */
-export async function startPinned(setup: Setup, nodes: number): Promise<Subject> {
-  const { endpoints, generator, pids } = await startProcesses(setup, nodes)
+export async function startPinned(setup: Setup, spec: ClusterSpec): Promise<Subject> {
+  const { endpoints, generator, pids } = await startProcesses(setup, spec)
   const cores = allowedCores(readFileSync('/proc/self/status', 'utf8'))
   for (const [i, pid] of [generator.pid, ...pids].entries()) {
     execFileSync('taskset', ['--cpu-list', '--pid', String(cores[i]), String(pid)])
@@ -47,16 +53,17 @@ export function allowedCores(status: string): number[] {
 }
 
 async function startProcesses(
-  { sandbox: parent, build, options }: Setup,
-  nodes: number,
+  { sandbox: parent, options }: Setup,
+  { nodes, commit, settings }: ClusterSpec,
   emulator?: Emulator
 ) {
+  const build = buildOf(commit)
   const sandbox = childSandbox(parent)
   const cluster = await startKeyMesh(sandbox, nodes, options.partitions, {
     program: build.program,
     ...(emulator && { preload: emulator.preloadFor('machine') })
   })
-  for (const setting of options.clusterSettings) {
+  for (const setting of settings) {
     await cluster.run('cluster', 'set', ...setting.split('='), '--wait', '--timeout', '120s')
   }
   await waitUntilBalanced(cluster)

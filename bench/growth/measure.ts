@@ -1,4 +1,5 @@
 import { availableParallelism, cpus } from 'node:os'
+import { UserError } from '../../cluster/arguments.ts'
 import { HTTP_WARM_SHARE } from '../compare/cluster.ts'
 import { orderOf } from '../compare/measure.ts'
 import type { Failed, Outcome } from '../load/job.ts'
@@ -6,13 +7,12 @@ import { sum } from '../load/results.ts'
 import { whole } from '../rig/figures.ts'
 import { type ClusterState, readClusterState } from './cluster-state.ts'
 import { IN_FLIGHT, type Options } from './options.ts'
-import type { GrowthJob, Subject } from './subject.ts'
+import { clusterName, type GrowthJob, type Subject } from './subject.ts'
 
 type Workload = Pick<GrowthJob, 'api' | 'load'>
 
 /** One measurement. Its transaction counts include the ramp. */
-export interface Sample extends Workload, ClusterState {
-  readonly kind: Subject['kind']
+export interface Sample extends Workload, ClusterState, Pick<Subject, 'kind' | 'variant'> {
   readonly nodes: number
   readonly callers: number
   readonly calls: number
@@ -30,6 +30,7 @@ export interface Sample extends Workload, ClusterState {
 /** Fast enough to keep the cores busy, and lets the compiler see the code of the emulation. */
 const WARM_SLOWDOWN = 2
 const WARM_SECONDS_MAX = 3_600
+const WARM_ATTEMPTS_MAX = 20
 /** The length of the ramp, relative to the measurement. */
 const RAMP_SHARE = 1 / 3
 
@@ -40,28 +41,31 @@ export async function warmUp(subject: Subject, options: Options): Promise<void> 
   await subject.emulation?.resume(WARM_SLOWDOWN)
   for (const { api, load } of workloadsOf(options)) {
     const apiShare = api === options.apis[0] ? 1 : HTTP_WARM_SHARE
-    const calls = Math.ceil((nodes * options.warmCalls * apiShare) / (load === 'txn' ? 1 : 3))
-    const job = { api, load, inFlight, calls, rampMs: 0, seconds: WARM_SECONDS_MAX }
-    await runJob(subject, job, 'warm-up')
+    let calls = Math.ceil((nodes * options.warmCalls * apiShare) / (load === 'txn' ? 1 : 3))
+    const job = { api, load, inFlight, rampMs: 0, seconds: WARM_SECONDS_MAX }
+    // A failed call ends a job, which would leave this cluster colder than the others.
+    for (let attempt = 0; attempt < WARM_ATTEMPTS_MAX && calls > 0; attempt++)
+      calls -= (await runJob(subject, { ...job, calls }, 'warm-up')).operations
+    if (calls > 0)
+      throw new UserError(`calls of ${load} keep failing in the warm-up; try a lower --in-flight`)
   }
   await subject.emulation?.pause()
 }
 
-/** Measures every load on one cluster after another, `options.rounds` times. */
-export async function measureRounds(
+/** Measures every load on one cluster after another. */
+export async function measureRound(
   subjects: readonly Subject[],
+  round: number,
   options: Options
 ): Promise<Sample[]> {
   const samples: Sample[] = []
-  for (let round = 0; round < options.rounds; round++) {
-    const phase = `round ${round + 1} of ${options.rounds}`
-    for (const subject of orderOf(subjects, round)) {
-      await subject.emulation?.resume(options.slowdown)
-      for (const workload of workloadsOf(options)) {
-        samples.push(await measure(subject, workload, options, phase))
-      }
-      await subject.emulation?.pause()
+  const phase = `round ${round + 1} of ${options.rounds}`
+  for (const subject of orderOf(subjects, round)) {
+    await subject.emulation?.resume(options.slowdown)
+    for (const workload of workloadsOf(options)) {
+      samples.push(await measure(subject, workload, options, phase))
     }
+    await subject.emulation?.pause()
   }
   return samples
 }
@@ -76,14 +80,15 @@ async function measure(
   options: Options,
   phase: string
 ): Promise<Sample> {
-  const { kind, endpoints } = subject
+  const { kind, variant, endpoints } = subject
   const nodes = endpoints.urls.length
   const callers = nodes * options.inFlight
   const slowdown = kind === 'emulated' ? options.slowdown : 1
   // The emulation slows the timer that ends a `Window`, but not that of its ramp.
   const length = {
     rampMs: 1_000 * options.seconds * RAMP_SHARE,
-    seconds: options.seconds / slowdown
+    seconds: options.seconds / slowdown,
+    isAligned: true
   }
   const before = await readClusterState(endpoints)
   const busySinceStart = watchCores()
@@ -94,9 +99,10 @@ async function measure(
   const realMicros = seconds * slowdown * 1e6
   const nodesMicros = sum(outcome.cpuMicros.map((micros) => micros ?? Number.NaN))
   return {
-    ...{ ...workload, ...after, kind, nodes, callers, calls, failed },
+    ...{ ...workload, ...after, kind, variant, nodes, callers, calls, failed },
     perSecond: calls / seconds,
     started: after.started - before.started,
+    oneEntry: after.oneEntry - before.oneEntry,
     recovered: after.recovered - before.recovered,
     aborted: after.aborted - before.aborted,
     nodesMicros: kind === 'external' ? Number.NaN : nodesMicros / calls,
@@ -108,7 +114,7 @@ async function measure(
 
 /** Reports progress on stderr. */
 async function runJob(
-  { kind, endpoints, generator, pids }: Subject,
+  { kind, variant, endpoints, generator, pids }: Subject,
   job: Omit<GrowthJob, 'pids' | 'firstNode'>,
   phase: string
 ): Promise<Outcome> {
@@ -116,7 +122,8 @@ async function runJob(
   const { operations, seconds, failed } = outcome
   const figures = [`${whole(operations)} calls`, `${whole(operations / seconds)}/s`]
   figures.push(...failed.map(({ count, code }) => `${whole(count)} failed (${code})`))
-  const name = `${endpoints.urls.length} ${kind}, ${job.api}, ${job.load}`
+  const cluster = clusterName({ nodes: endpoints.urls.length, kind, variant })
+  const name = `${cluster}, ${job.api}, ${job.load}`
   console.error(`${phase}: ${name}: ${figures.join(', ')}`)
   return outcome
 }

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { parseChoices, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { resolveCommit } from '../compare/build.ts'
@@ -6,9 +7,20 @@ import { count, parseNumber, secondsFlag } from '../rig/flags.ts'
 import type { Endpoints } from './endpoints.ts'
 import { APIS, type Api, type GrowthLoad, KEYS_PER_CALLER_MIN, LOADS } from './workload.ts'
 
+/** A cluster to start on this machine. */
+export interface ClusterSpec {
+  readonly nodes: number
+  /** Undefined for the current build. */
+  readonly commit: string | undefined
+  /** Each as `NAME=VALUE`. */
+  readonly settings: readonly string[]
+  /** Names a cluster of `--also` in the results. */
+  readonly variant?: string
+}
+
 export type Mode =
-  | { readonly type: 'emulated'; readonly sizes: readonly number[] }
-  | { readonly type: 'check'; readonly nodes: number }
+  | { readonly type: 'emulated'; readonly clusters: readonly ClusterSpec[] }
+  | { readonly type: 'check'; readonly cluster: ClusterSpec }
   | { readonly type: 'external'; readonly endpoints: Endpoints }
 
 /** `inFlight`, `keys` and `warmCalls` are per node. */
@@ -23,8 +35,6 @@ export interface Options {
   readonly seconds: number
   readonly slowdown: number
   readonly partitions: number
-  /** Each as `NAME=VALUE`. */
-  readonly clusterSettings: readonly string[]
   readonly commit: string | undefined
   readonly directory: string | undefined
   readonly json: string | undefined
@@ -42,12 +52,14 @@ export const HELP = `npm run bench -- growth [options]
   --rounds 3               measurements of each load
   --seconds 4              length of each of them, in real time
   --commit COMMIT          use the nodes and the client of another commit
-  --json FILE              also write every measurement to FILE
+  --json FILE              also write every measurement to FILE, after each round
 On emulated machines:
   --nodes 3,4,5,6,9        cluster sizes; rates are compared with the first
   --slowdown 10            how many times slower than this machine they run
   --partitions 64          partitions of each cluster
   --set NAME=VALUE         a setting of \`keymesh cluster set\`; may be repeated
+  --also SIZES:NAME=VALUE  further clusters with their own settings and commit, such as
+                           3,6:logs=6:commit=HEAD~1; may be repeated
   --check                  compare one size (default: 1) with real nodes that have a core each
   --dir DIR                parent of the data directories (default: the temporary directory)
 On a running cluster:
@@ -63,6 +75,7 @@ const LOCAL_FLAGS = {
   slowdown: TEXT,
   partitions: TEXT,
   set: { type: 'string', multiple: true },
+  also: { type: 'string', multiple: true },
   check: { type: 'boolean' },
   dir: TEXT
 } as const
@@ -93,8 +106,10 @@ type Values = ReturnType<typeof parseFlags<typeof FLAGS>>
 export function parseOptions(args: readonly string[]): Options | undefined {
   if (args.includes('--help')) return undefined
   const values = parseFlags(args, FLAGS, HELP)
+  const commit = parseCommit(values.commit)
   const options: Options = {
-    mode: values.seeds === undefined ? localMode(values) : externalMode(values.seeds, values),
+    mode:
+      values.seeds === undefined ? localMode(values, commit) : externalMode(values.seeds, values),
     apis: parseChoices('only', values.only, APIS),
     loads: parseChoices('loads', values.loads, LOADS),
     inFlight: count('in-flight', values['in-flight'], 4_096),
@@ -104,8 +119,7 @@ export function parseOptions(args: readonly string[]): Options | undefined {
     seconds: parseNumber('seconds', secondsFlag(4), values.seconds),
     slowdown: count('slowdown', values.slowdown ?? '10', 100),
     partitions: count('partitions', values.partitions ?? '64', 4_096),
-    clusterSettings: (values.set ?? []).map(parseSetting),
-    commit: values.commit === undefined ? undefined : parseCommit(values.commit),
+    commit,
     directory: values.dir,
     json: values.json
   }
@@ -113,30 +127,63 @@ export function parseOptions(args: readonly string[]): Options | undefined {
   return options
 }
 
-function localMode(values: Values): Mode {
+function localMode(values: Values, commit: string | undefined): Mode {
   const misplaced = Object.keys(EXTERNAL_FLAGS).find((flag) => flag in values)
   if (misplaced !== undefined) throw new UserError(`--${misplaced} needs --seeds`)
   const list = values.nodes ?? (values.check ? '1' : '3,4,5,6,9')
-  const sizes = list.split(',').map((size) => count('nodes', size, 100))
-  if (new Set(sizes).size < sizes.length) throw new UserError(`--nodes: ${list} repeats a size`)
-  if (!values.check) return { type: 'emulated', sizes }
-  const [nodes = 1] = sizes
+  const settings = (values.set ?? []).map(parseSetting)
+  const clusters = parseSizes('nodes', list).map((nodes) => ({ nodes, commit, settings }))
+  const further = (values.also ?? []).flatMap(parseVariant)
+  if (hasDuplicates(further.map(({ nodes, variant }) => `${nodes} ${variant}`)))
+    throw new UserError('--also repeats a cluster')
+  if (!values.check) return { type: 'emulated', clusters: [...clusters, ...further] }
+  if (further.length > 0) throw new UserError('--also cannot be used with --check')
+  const [cluster] = clusters
   const cores = availableParallelism()
-  if (sizes.length === 1 && nodes < cores) return { type: 'check', nodes }
+  if (cluster && clusters.length === 1 && cluster.nodes < cores) return { type: 'check', cluster }
   throw new UserError(`--check needs one size below the number of cores (${cores}), not ${list}`)
 }
+
+function parseSizes(flag: string, list: string): number[] {
+  const sizes = list.split(',').map((size) => count(flag, size, 100))
+  if (hasDuplicates(sizes)) throw new UserError(`--${flag}: ${list} repeats a size`)
+  return sizes
+}
+
+function parseVariant(text: string): ClusterSpec[] {
+  const [sizes = '', ...changes] = text.split(':')
+  if (changes.length === 0 || !changes.every(isSetting))
+    throw new UserError(`--also: SIZES:NAME=VALUE, not ${text}`)
+  const { commits = [], settings = [] } = Object.groupBy(changes, (change) =>
+    change.startsWith('commit=') ? 'commits' : 'settings'
+  )
+  if (commits.length > 1) throw new UserError(`--also: ${text} names more than one commit`)
+  const commit = parseCommit(commits[0]?.split('=')[1])
+  const variant = [...(commit === undefined ? [] : [`commit ${commit}`]), ...settings].join(', ')
+  return parseSizes('also', sizes).map((nodes) => ({ nodes, commit, settings, variant }))
+}
+
+const hasDuplicates = (items: readonly unknown[]): boolean => new Set(items).size < items.length
+
+const isSetting = (text: string): boolean => /^[^=]+=[^=]+$/.test(text)
 
 function externalMode(seeds: string, values: Values): Mode {
   const misplaced = Object.keys(LOCAL_FLAGS).find((flag) => flag in values)
   if (misplaced !== undefined) throw new UserError(`--${misplaced} cannot be used with --seeds`)
   if (values.urls === undefined) throw new UserError('--seeds needs --urls, to read the metrics')
+  const fileOf = (flag: keyof typeof EXTERNAL_FLAGS): string | undefined => {
+    const file = values[flag]
+    if (file === undefined || existsSync(file)) return file
+    throw new UserError(`--${flag}: there is no file ${file}`)
+  }
   const endpoints = {
     seeds: seeds.split(','),
     urls: values.urls.split(',').map(parseUrl),
-    clusterKeyFile: values['cluster-key-file'],
-    tokenFile: values['token-file'],
-    httpTokenFile: values['http-token-file']
+    clusterKeyFile: fileOf('cluster-key-file'),
+    tokenFile: fileOf('token-file'),
+    httpTokenFile: fileOf('http-token-file')
   }
+  if (hasDuplicates(endpoints.urls)) throw new UserError(`--urls: ${values.urls} repeats a node`)
   return { type: 'external', endpoints }
 }
 
@@ -146,11 +193,12 @@ function parseUrl(text: string): string {
 }
 
 function parseSetting(text: string): string {
-  if (/^[^=]+=[^=]+$/.test(text)) return text
+  if (isSetting(text)) return text
   throw new UserError(`--set: NAME=VALUE, not ${text}`)
 }
 
-function parseCommit(revision: string): string {
+function parseCommit(revision: string | undefined): string | undefined {
+  if (revision === undefined) return undefined
   const hash = resolveCommit(revision)
   if (hash !== undefined) return hash
   throw new UserError(`no commit ${revision} in this clone: check the name, or fetch the history`)

@@ -3,6 +3,7 @@ import { sum } from '../load/results.ts'
 import { spread, whole } from '../rig/figures.ts'
 import { markdown } from '../rig/markdown.ts'
 import type { Sample } from './measure.ts'
+import { clusterName } from './subject.ts'
 
 interface Warning {
   readonly applies: (sample: Sample) => boolean
@@ -31,9 +32,8 @@ const WARNINGS: readonly Warning[] = [
   }
 ]
 
-const clusterOf = ({ nodes, kind }: Sample): string => `${nodes} ${kind}`
 const workloadOf = ({ load, api }: Sample): string => `${load}, ${api}`
-const rowOf = (sample: Sample): string => `${workloadOf(sample)}, ${clusterOf(sample)}`
+const rowOf = (sample: Sample): string => `${workloadOf(sample)}, ${clusterName(sample)}`
 
 /**
  * One row per load and cluster. Multiples of the first cluster are taken within each round, which
@@ -41,12 +41,12 @@ const rowOf = (sample: Sample): string => `${workloadOf(sample)}, ${clusterOf(sa
  */
 export function growthTable(samples: readonly Sample[]): string {
   const rows = [...Map.groupBy(samples, workloadOf)].flatMap(([workload, group]) => {
-    const clusters = Map.groupBy(group, clusterOf)
+    const clusters = Map.groupBy(group, clusterName)
     const [baseline = []] = clusters.values()
     return [...clusters].map(([name, rounds]) => [workload, name, ...cellsOf(rounds, baseline)])
   })
   const head = ['load', 'nodes', 'logs', 'calls/s', 'multiple', 'recovered', 'aborted']
-  return markdown([...head, 'CPU µs/call', 'MiB/node'], rows)
+  return markdown([...head, 'CPU µs/call', 'MiB/node', 'two-phase'], rows)
 }
 
 function cellsOf(rounds: readonly Sample[], baseline: readonly Sample[]): string[] {
@@ -62,19 +62,26 @@ function cellsOf(rounds: readonly Sample[], baseline: readonly Sample[]): string
     share('recovered'),
     share('aborted'),
     Number.isFinite(micros) ? whole(micros) : '-',
-    whole(Math.max(...rounds.flatMap((one) => one.residentBytes)) / 2 ** 20)
+    whole(Math.max(...rounds.flatMap((one) => one.residentBytes)) / 2 ** 20),
+    twoPhasePercent(rounds)
   ]
+}
+
+/** Of the committed transactions that span partitions. */
+export function twoPhasePercent(rounds: readonly Sample[]): string {
+  const committed = sum(rounds.map(({ started, aborted }) => started - aborted))
+  const oneEntry = sum(rounds.map((one) => one.oneEntry))
+  return committed <= 0 ? '-' : `${Math.round(100 * (1 - oneEntry / committed))}%`
 }
 
 /** Reasons to distrust the figures, each with the rows that it affects. */
 export function warningsOf(samples: readonly Sample[]): string[] {
   const doubts = WARNINGS.flatMap(({ applies, text }) => {
     const affected = samples.filter(applies)
-    const names = (nameOf: typeof clusterOf): string =>
-      [...new Set(affected.map(nameOf))].join('; ')
+    const names = (nameOf: typeof rowOf): string => [...new Set(affected.map(nameOf))].join('; ')
     const where = `${affected.length} of ${samples.length} measurements`
     if (affected.length === 0) return []
-    return `${text} (${where}: ${names(affected.length > LISTED_ROWS_MAX ? clusterOf : rowOf)})`
+    return `${text} (${where}: ${names(affected.length > LISTED_ROWS_MAX ? clusterName : rowOf)})`
   })
   const failures = samples.flatMap((sample) =>
     sample.failed.map(

@@ -1,15 +1,12 @@
 import process from 'node:process'
-import { pathToFileURL } from 'node:url'
 import { parseCommandLine, UserError } from '../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
-import { buildCommit } from '../compare/build.ts'
 import { whole } from '../rig/figures.ts'
-import { buildAt, CURRENT_BUILD } from '../rig/keymesh.ts'
 import { commitOf, type Machine, machineLine, machineOf } from '../rig/machine.ts'
 import { writeResults } from '../rig/report.ts'
 import { openExternal } from './external-cluster.ts'
 import { type Setup, startEmulated, startPinned } from './local-cluster.ts'
-import { measureRounds, warmUp } from './measure.ts'
+import { measureRound, type Sample, warmUp } from './measure.ts'
 import { HELP, type Options, parseOptions } from './options.ts'
 import { growthTable, warningsOf } from './report.ts'
 import type { Subject } from './subject.ts'
@@ -25,23 +22,21 @@ if (options !== undefined) await runInSandbox((sandbox) => run(sandbox, options)
 async function run(sandbox: Sandbox, options: Options): Promise<number> {
   const { json, directory: _, commit: other, ...settings } = options
   const commit = other ?? commitOf()
-  const build =
-    other === undefined ? CURRENT_BUILD : buildAt(pathToFileURL(`${buildCommit(other)}/`))
   const machine = await machineOf(sandbox.directory)
+  const at = new Date().toISOString()
+  // All clusters start before any warms up, so that a wrong setting ends the run early.
   const subjects: Subject[] = []
-  for await (const subject of startSubjects({ sandbox, build, options }, machine)) {
-    await warmUp(subject, options)
-    subjects.push(subject)
+  for await (const subject of startSubjects({ sandbox, options }, machine)) subjects.push(subject)
+  for (const subject of subjects) await warmUp(subject, options)
+  const samples: Sample[] = []
+  for (let round = 0; round < options.rounds; round++) {
+    samples.push(...(await measureRound(subjects, round, options)))
+    const results = { format: 1, at, commit, machine, settings, samples }
+    if (json !== undefined) writeResults(json, { ...results, warnings: warningsOf(samples) })
   }
-  const samples = await measureRounds(subjects, options)
-  const warnings = warningsOf(samples)
   console.log(`${growthTable(samples)}\n\n${conditions(options)}`)
   console.log(`Commit ${commit} on ${machineLine(machine)}.`)
-  for (const warning of warnings) console.log(`warning: ${warning}`)
-  if (json !== undefined) {
-    const at = new Date().toISOString()
-    writeResults(json, { format: 1, at, commit, machine, settings, samples, warnings })
-  }
+  for (const warning of warningsOf(samples)) console.log(`warning: ${warning}`)
   return samples.some(({ failed }) => failed.length > 0) ? 1 : 0
 }
 
@@ -53,10 +48,10 @@ async function* startSubjects(setup: Setup, machine: Machine): AsyncGenerator<Su
   } else if (process.platform !== 'linux' || typeof process.threadCpuUsage !== 'function') {
     throw new UserError('emulated machines need Linux and Node.js 22.19 or newer')
   } else if (mode.type === 'check') {
-    yield await startPinned(setup, mode.nodes)
-    yield await startEmulated(setup, mode.nodes, machine.fdatasyncMs.p50)
+    yield await startPinned(setup, mode.cluster)
+    yield await startEmulated(setup, mode.cluster, machine.fdatasyncMs.p50)
   } else {
-    for (const nodes of mode.sizes) yield await startEmulated(setup, nodes, SYNC_MS)
+    for (const cluster of mode.clusters) yield await startEmulated(setup, cluster, SYNC_MS)
   }
 }
 

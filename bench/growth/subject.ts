@@ -1,6 +1,9 @@
+import { pathToFileURL } from 'node:url'
 import type { Sandbox } from '../../cluster/sandbox.ts'
+import { buildCommit } from '../compare/build.ts'
 import type { Job, Outcome } from '../load/job.ts'
 import { Generator } from '../rig/generator.ts'
+import { type Build, buildAt, CURRENT_BUILD } from '../rig/keymesh.ts'
 import type { Endpoints } from './endpoints.ts'
 import type { Options } from './options.ts'
 import type { Api, GrowthLoad, KeySpace } from './workload.ts'
@@ -23,6 +26,7 @@ export interface GeneratorSettings extends KeySpace {
 export interface Subject {
   /** A `pinned` node has a core of this machine. An `external` cluster was already running. */
   readonly kind: 'emulated' | 'pinned' | 'external'
+  readonly variant?: string | undefined
   readonly endpoints: Endpoints
   readonly generator: Generator<GrowthJob, Outcome>
   /** Of the nodes; empty for an external cluster. */
@@ -32,6 +36,18 @@ export interface Subject {
     resume(slowdown: number): Promise<void>
     pause(): Promise<void>
   }
+}
+
+export function clusterName({
+  nodes,
+  kind,
+  variant
+}: Pick<Subject, 'kind' | 'variant'> & { readonly nodes: number }): string {
+  return `${nodes} ${kind}${variant === undefined ? '' : ` (${variant})`}`
+}
+
+export function buildOf(commit: string | undefined): Build {
+  return commit === undefined ? CURRENT_BUILD : buildAt(pathToFileURL(`${buildCommit(commit)}/`))
 }
 
 /** The callers and the keys grow with the cluster. */

@@ -35,6 +35,11 @@ export interface Job {
   readonly seconds: number
   /** Ends the measurement before `seconds`: after this many calls, or at the first failure. */
   readonly calls?: number
+  /**
+   * Begins and ends the measurement at the end of a call. Calls end in batches, so the rate of a
+   * short measurement would otherwise be off by up to one batch.
+   */
+  readonly isAligned?: boolean
   /** Limits the transactions of a client library to this many keys, so that they conflict. */
   readonly keys?: number
   /** Processes whose CPU time is measured. */

@@ -1,16 +1,11 @@
-import { parse, View } from 'vega'
-import { compile, type TopLevelSpec } from 'vega-lite'
+import type { TopLevelSpec } from 'vega-lite'
+import { AXIS_COLOURS, COLOURS, FONT, INK, toSvg } from '../rig/chart.ts'
 import { whole } from '../rig/figures.ts'
 import { LOADS } from './job.ts'
 import { type Figures, type Percentiles, type Results, sum } from './results.ts'
 import { apiName } from './table.ts'
 
-// The chart suits light and dark pages: its background is transparent, and its colours have a
-// contrast of at least 4.0 with both white and #0d1117.
-
-const INK = '#717984'
-const GRID = '#71798440'
-const COLOURS = { client: '#1a7f8e', http: '#3f7fd9', etcd: '#b8691a' }
+const API_COLOURS = { client: COLOURS.teal, http: COLOURS.blue, etcd: COLOURS.orange }
 const LOAD_NAMES = {
   put: 'put',
   get: 'strong get',
@@ -28,13 +23,11 @@ const PERCENTILES: readonly (readonly [keyof Percentiles, string])[] = [
   ['p999', 'p99.9']
 ]
 const WIDTH = 150
-const FONT = 'system-ui, -apple-system, "Segoe UI", Helvetica, Arial, sans-serif'
 
 /** Plots throughput and latency of each API at one concurrency level, as SVG. */
 export async function plot(results: Results): Promise<string> {
   const shown = results.figures.filter((one) => one.refused === null && isShown(one, results))
-  const spec = compile(specOf(shown, results)).spec
-  return await new View(parse(spec), { renderer: 'none' }).toSVG()
+  return await toSvg(specOf(shown, results))
 }
 
 /** Selects the middle concurrency level, so that each API has one bar per load. */
@@ -52,7 +45,6 @@ function specOf(shown: readonly Figures[], results: Results): TopLevelSpec {
     vconcat: [throughput(shown), latency(shown)],
     resolve: { scale: { color: 'independent', shape: 'independent' } },
     spacing: 8,
-    background: 'transparent',
     padding: 12,
     config: {
       font: FONT,
@@ -77,8 +69,7 @@ function titleOf({ settings, machine, commit, at }: Results) {
 }
 
 function axisStyle() {
-  const colours = { labelColor: INK, titleColor: INK, gridColor: GRID, domainColor: INK }
-  return { ...colours, tickColor: INK, labelFontSize: 12, titleFontSize: 12, ticks: false }
+  return { ...AXIS_COLOURS, labelFontSize: 12, titleFontSize: 12, ticks: false }
 }
 
 /** A row for each percentile; bars use those of the first. */
@@ -103,7 +94,7 @@ function whoScale(shown: readonly Figures[]) {
     const who = `${apiName(api)} ×${inFlight}`
     if (domain.includes(who)) continue
     domain.push(who)
-    range.push(COLOURS[api])
+    range.push(API_COLOURS[api])
   }
   return { domain, range }
 }

@@ -13,12 +13,14 @@ export class Window {
   isOver = false
   #isOpen = false
   #calls: number | undefined
+  #nextCall: PromiseWithResolvers<void> | undefined
   readonly #end = Promise.withResolvers<void>()
   readonly #latencies = new Latencies()
   readonly #failed = new Map<string, { count: number; example: string }>()
 
   /** Records the latency of a successful operation. */
   succeeded(ms: number): void {
+    this.#nextCall?.resolve()
     if (!this.#isOpen) return
     this.#latencies.record(ms)
     if (this.#latencies.count === this.#calls) this.#end.resolve()
@@ -26,6 +28,7 @@ export class Window {
 
   /** Counts a failed operation. */
   failed(code: string, example: string): void {
+    this.#nextCall?.resolve()
     if (this.#calls !== undefined) this.#end.resolve()
     const known = this.#failed.get(code)
     if (known !== undefined) known.count++
@@ -36,6 +39,7 @@ export class Window {
   async measure(job: Job): Promise<Outcome> {
     this.#calls = job.calls
     if (job.rampMs > 0) await wait(job.rampMs)
+    if (job.isAligned) await this.#untilCallEnds()
     const before = job.pids.map(cpuMicros)
     const own = process.cpuUsage()
     const began = performance.now()
@@ -43,6 +47,7 @@ export class Window {
     const timer = setTimeout(this.#end.resolve, job.seconds * 1_000)
     await this.#end.promise
     clearTimeout(timer)
+    if (job.isAligned) await this.#untilCallEnds()
     this.#isOpen = false
     const seconds = (performance.now() - began) / 1_000
     const { user, system } = process.cpuUsage(own)
@@ -56,6 +61,12 @@ export class Window {
       cpuMicros: cpu,
       ownMicros: user + system
     }
+  }
+
+  async #untilCallEnds(): Promise<void> {
+    this.#nextCall = Promise.withResolvers()
+    await this.#nextCall.promise
+    this.#nextCall = undefined
   }
 
   failures(): Failed[] {

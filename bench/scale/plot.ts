@@ -1,10 +1,5 @@
-import { parse, View } from 'vega'
-import { compile } from 'vega-lite'
+import { AXIS_COLOURS, COLOURS, INK, toSvg } from '../rig/chart.ts'
 import type { Traffic } from './large-cluster.ts'
-
-const INK = '#717984'
-const GRID = '#71798440'
-const COLOURS = ['#1a7f8e', '#b8691a']
 
 export interface Line {
   readonly nodes: number
@@ -37,20 +32,17 @@ export async function plot(lines: readonly Line[]): Promise<string> {
       color: {
         field: 'load',
         type: 'nominal' as const,
-        scale: { range: COLOURS },
+        scale: { range: Object.values(COLOURS) },
         legend: { title: null, orient: 'top' as const }
       }
     }
   })
-  const colours = { labelColor: INK, titleColor: INK, gridColor: GRID, domainColor: INK }
-  const { spec } = compile({
+  return await toSvg({
     data: { values },
     hconcat: [
       chart('frames', 'frames per second per node'),
       chart('kib', 'KiB per second per node')
     ],
-    background: 'transparent',
-    config: { view: { stroke: null }, axis: { ...colours, tickColor: INK }, legend: colours }
+    config: { view: { stroke: null }, axis: AXIS_COLOURS, legend: { labelColor: INK } }
   })
-  return await new View(parse(spec), { renderer: 'none' }).toSVG()
 }

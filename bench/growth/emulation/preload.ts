@@ -36,6 +36,7 @@ let throttle: Throttle | undefined
 if (isMainThread) {
   const parameters = new URL(import.meta.url).searchParams
   slowClocks()
+  keepIdleSockets()
   if (parameters.get('slowed') === 'machine') {
     slowProcessor()
     slowDisk(Number(parameters.get('syncMs')))
@@ -76,6 +77,15 @@ function slowClocks(): void {
     apply: (real, _, [run, ms = 1, ...args]) =>
       real(run, Math.min(DELAY_MS_MAX, Math.max(1, ms) * slowdown), ...args)
   })
+}
+
+/**
+ * Socket timeouts run in real time, so libp2p would close all links after a pause of two minutes.
+ */
+function keepIdleSockets(): void {
+  Socket.prototype.setTimeout = function (this: Socket): Socket {
+    return this
+  }
 }
 
 /** Waits before each write to a socket and after each turn, so that no result is seen early. */

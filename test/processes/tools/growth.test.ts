@@ -5,8 +5,11 @@ import { Throttle } from '../../../bench/growth/emulation/throttle.ts'
 import { allowedCores } from '../../../bench/growth/local-cluster.ts'
 import type { Sample } from '../../../bench/growth/measure.ts'
 import { parseOptions } from '../../../bench/growth/options.ts'
+import { plot } from '../../../bench/growth/plot.ts'
 import { growthTable, warningsOf } from '../../../bench/growth/report.ts'
 import { cycle, LOADS, pairsByCaller } from '../../../bench/growth/workload.ts'
+import { Window } from '../../../bench/load/window.ts'
+import { realTimers } from '../../../src/base/platform/system.ts'
 
 test('a scaled clock slows down, stops and resumes without a jump', () => {
   const clock = new ScaledClock()
@@ -61,6 +64,17 @@ test('each caller cycles through its own items', () => {
   expect([0, 1, 0, 0, 1].map(cycle([[...'ab'], [...'xy']])).join('')).toBe('axbay')
 })
 
+test('an aligned measurement lasts from one batch of calls to another', async () => {
+  const window = new Window()
+  const job = { load: 'put', inFlight: 3, pids: [], firstNode: 0, rampMs: 0, seconds: 0 } as const
+  const outcome = window.measure({ ...job, isAligned: true })
+  while (!window.isOver) {
+    await new Promise<void>((resolve) => realTimers.after(0, () => realTimers.soon(resolve)))
+    for (let i = 0; i < job.inFlight; i++) window.succeeded(1)
+  }
+  expect((await outcome).operations).toBe(3)
+})
+
 test('a metric is summed over its labels, and must exist', () => {
   const text = '# TYPE a counter\na{x="1"} 2\na{x="2"} 3\na_b 7\n# TYPE c counter\n'
   expect([metricTotal(text, 'a'), metricTotal(text, 'c')]).toEqual([5, 0])
@@ -73,13 +87,21 @@ test('allowed cores are read from ranges', () => {
 
 describe('the report', () => {
   const THREE: Sample = {
-    ...({ kind: 'emulated', api: 'client', load: 'txn', nodes: 3, logs: 1, failed: [] } as const),
+    ...({
+      kind: 'emulated',
+      oneEntry: 100,
+      api: 'client',
+      load: 'txn',
+      nodes: 3,
+      logs: 1,
+      failed: []
+    } as const),
     ...{ callers: 10, calls: 100, perSecond: 100, started: 100, recovered: 0, aborted: 0 },
     ...{ residentBytes: [2 ** 20], nodesMicros: 50, machineBusy: 0.3, generatorBusy: 0.1 }
   }
 
   test('compares sizes round by round', () => {
-    const six = { ...THREE, nodes: 6, logs: 2 }
+    const six = { ...THREE, nodes: 6, logs: 2, oneEntry: 40 }
     const samples = [
       THREE,
       { ...six, perSecond: 200, recovered: 4 },
@@ -87,9 +109,23 @@ describe('the report', () => {
       { ...THREE, perSecond: 400 }
     ]
     expect(growthTable(samples).split('\n').slice(2)).toEqual([
-      '| txn, client | 3 emulated | 1 | 250 (100-400) | 1 | 0.00% | 0.00% | 50 | 1 |',
-      '| txn, client | 6 emulated | 2 | 300 (200-400) | 1.50 (1.00-2.00) | 2.00% | 0.50% | 50 | 4 |'
+      '| txn, client | 3 emulated | 1 | 250 (100-400) | 1 | 0.00% | 0.00% | 50 | 1 | 0% |',
+      '| txn, client | 6 emulated | 2 | 300 (200-400) | 1.50 (1.00-2.00) | ' +
+        '2.00% | 0.50% | 50 | 4 | 60% |'
     ])
+  })
+
+  test('keeps a variant apart from the cluster of the same size', async () => {
+    const samples = [THREE, { ...THREE, variant: 'logs=3', perSecond: 50 }]
+    expect(growthTable(samples)).toMatch(/\| 3 emulated \(logs=3\) \| 1 \| 50[^|]*\| 0.50/)
+    const svg = await plot({ commit: 'abc', samples })
+    expect(svg).toContain('on emulated machines')
+    expect(svg).toContain('nodes: 3; median: 50; series: logs=3')
+  })
+
+  test('does not plot a real cluster as emulated', async () => {
+    const samples = [{ ...THREE, kind: 'external' } as const]
+    await expect(plot({ commit: 'abc', samples })).rejects.toThrow('no put, get or txn')
   })
 
   test.each([
@@ -103,7 +139,24 @@ describe('the report', () => {
   })
 })
 
+test('further clusters have only their own settings and commit', () => {
+  const args = '--nodes 3 --set logs=2 --also 4:logs=4 --also 3:commit=HEAD'
+  expect(parseOptions(args.split(' '))?.mode).toMatchObject({
+    clusters: [
+      { nodes: 3, commit: undefined, settings: ['logs=2'] },
+      { nodes: 4, commit: undefined, settings: ['logs=4'], variant: 'logs=4' },
+      { nodes: 3, commit: expect.stringMatching(/^[\da-f]+$/), settings: [] }
+    ]
+  })
+})
+
 test.each([
+  ['--also 4', 'SIZES:NAME=VALUE'],
+  ['--also 3,4:logs=3 --also 4:logs=3', 'repeats a cluster'],
+  ['--also 3:commit=a:commit=b', 'more than one commit'],
+  ['--check --also 1:logs=3', 'cannot be used with --check'],
+  ['--seeds a:1 --urls http://a:2,http://a:2/', 'repeats a node'],
+  ['--seeds a:1 --urls http://a:2 --token-file no-such-file', 'there is no file'],
   ['--nodes 3,3', 'repeats a size'],
   ['--check --nodes 1,3', 'needs one size'],
   ['--in-flight 2000', 'need at least 8000'],
