@@ -385,5 +385,29 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     edits: [
       { file: 'src/core/storage/cache/group-cache.ts', from: 'this.#storedKeys.clear()', to: '' }
     ]
+  },
+  {
+    id: 'M1560',
+    detectedBy: 'test/simulation/cluster/restart-checks.test.ts',
+    description: 'a member omits its records whatever the digest of a boot query',
+    edits: [
+      {
+        file: 'src/core/server/cluster/boot-filters.ts',
+        from: 'equalBytes(filter.digest, digestOf(runningBoots(membership)))',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M1561',
+    detectedBy: 'test/simulation/cluster/restart-checks.test.ts',
+    description: 'a member that holds back its first report is not awaited in a boot check',
+    edits: [
+      {
+        file: 'src/core/server/cluster/boot-checks.ts',
+        from: 'detector.awaitsReportOf(id)',
+        to: 'false'
+      }
+    ]
   }
 ]

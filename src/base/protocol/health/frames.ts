@@ -2,9 +2,13 @@ import { encodeFrame, FRAME, type Frame } from '../frame.ts'
 import type { Boot } from '../handshake.ts'
 import type { NodeId, StoreId } from '../ids.ts'
 import { FRAME_BODY_BYTES_MAX } from '../limits.ts'
-import { asArray, asBoolean, asInteger, asPeerId, asText, asTuple } from '../msgpack.ts'
+import { asArray, asBoolean, asBytes, asInteger, asPeerId, asText, asTuple } from '../msgpack.ts'
 import { decodeHealthReport, type HealthReport } from './report.ts'
 
+/** The first version in which a boot query may have a filter. */
+export const BOOT_FILTERS_SINCE = 4
+
+const DIGEST_BYTES = 32
 const SEEN_MAX = 4_096
 const STORE_ID_BYTES = 32
 
@@ -47,24 +51,43 @@ export function decodeEnvelope({ head, body }: Frame): Route & { readonly bytes:
   return { from: asPeerId(from), to: asPeerId(to), bootNonce: asNumber(nonce), bytes: body }
 }
 
-interface BootQuery {
+/** Shortens the reply to a boot query, which otherwise has the records of all nodes. */
+export type BootFilter =
+  /** Asks for the records of these data directories. */
+  | { readonly stores: readonly StoreId[] }
+  /** Asks for no records if the boots of the receiver and its linked nodes have this digest. */
+  | { readonly digest: Uint8Array }
+
+interface BootRound {
   readonly nonce: number
   readonly round: number
 }
 
-interface BootReply extends BootQuery {
+interface BootQuery extends BootRound {
+  readonly filter?: BootFilter | undefined
+}
+
+interface BootReply extends BootRound {
   /** The latest boot and log position that the sender has seen of each data directory. */
   readonly seen: readonly (Boot & { readonly storeId: StoreId })[]
 }
 
-/** Head: [kind, sender's boot nonce, round] */
-export function encodeBootQuery({ nonce, round }: BootQuery): Parts {
-  return encodeFrame([FRAME.bootQuery, nonce, round])
+/** Head: [kind, sender's boot nonce, round], and optionally a list of store ids or a digest. */
+export function encodeBootQuery({ nonce, round, filter }: BootQuery): Parts {
+  const head = [FRAME.bootQuery, nonce, round] as const
+  if (filter === undefined) return encodeFrame(head)
+  return encodeFrame([...head, 'stores' in filter ? filter.stores : filter.digest])
 }
 
 export function decodeBootQuery(head: Frame['head']): BootQuery {
-  const [, nonce, round] = asTuple(head, 3)
-  return { nonce: asNumber(nonce), round: asNumber(round) }
+  const [, nonce, round, filter] = asTuple(head, head.length > 3 ? 4 : 3)
+  const query = { nonce: asNumber(nonce), round: asNumber(round) }
+  return filter === undefined ? query : { ...query, filter: asBootFilter(filter) }
+}
+
+function asBootFilter(value: unknown): BootFilter {
+  if (!Array.isArray(value)) return { digest: asBytes(value, DIGEST_BYTES) }
+  return { stores: asArray(value, SEEN_MAX).map((id) => asText(id, STORE_ID_BYTES)) }
 }
 
 /** Head: [kind, nonce, round, [[storeId, bootCount, bootNonce, durableSequence], …]] */

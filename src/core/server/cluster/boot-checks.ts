@@ -3,6 +3,7 @@ import { BOOT_CHECKS_SINCE } from '../../../base/protocol/formats.ts'
 import { FRAME, type Frame } from '../../../base/protocol/frame.ts'
 import type { Hello } from '../../../base/protocol/handshake.ts'
 import {
+  BOOT_FILTERS_SINCE,
   decodeBootQuery,
   decodeBootReply,
   encodeBootQuery,
@@ -11,6 +12,7 @@ import {
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import type { NodeDeps } from '../ports.ts'
+import { bootFilterFor, recordsFor } from './boot-filters.ts'
 import type { InitialLinks } from './initial-links.ts'
 import type { Membership } from './membership.ts'
 import type { Relays } from './relays.ts'
@@ -47,9 +49,12 @@ interface Check {
  * it since can tell. So it counts towards no majority here until all reachable members have said
  * what they last saw of it, and this node has durably recorded the new boot.
  *
- * While a cluster forms, every node checks every other, and each reply lists all nodes. There, a
+ * While a cluster forms, every node checks every other. There, a
  * member's link to the node takes the place of its reply: it has accepted the hello by the same
  * records. That applies only to the first boot of a directory, which is never an old copy.
+ *
+ * When all nodes restart, they first link with each other. They have then seen the same boots,
+ * which a digest in the query confirms.
  */
 export class BootChecks {
   readonly #node: Node
@@ -104,7 +109,8 @@ export class BootChecks {
     const { rollbackDetector } = this.#node.membership
     if (kind === FRAME.bootQuery) {
       this.#node.health.initialLinks.onBootQuery()
-      const reply = { ...decodeBootQuery(head), seen: rollbackDetector.seen }
+      const query = decodeBootQuery(head)
+      const reply = { ...query, seen: recordsFor(this.#node.membership, query.filter) }
       this.#node.relays.send(peer, encodeBootReply(reply))
       return
     }
@@ -154,19 +160,33 @@ export class BootChecks {
     const { detector, relays, versions } = this.#node
     const { initialLinks } = this.#node.health
     const due = [...this.#pending.values()].filter(
-      ({ hello, isInitial }) => !(isInitial && initialLinks.isSettling(hello.nodeId))
+      ({ hello, isInitial }) =>
+        !initialLinks.isRestarting && !(isInitial && initialLinks.isSettling(hello.nodeId))
     )
     return others.filter((id) => {
       const member = this.#members.get(id) ?? { reachableAt: now, askedAt: -RESEND_MS, round: 0 }
       this.#members.set(id, member)
-      if (detector.isReachable(id) || initialLinks.isSettling(id)) member.reachableAt = now
+      const isExpected =
+        initialLinks.isRestarting || initialLinks.isSettling(id) || detector.awaitsReportOf(id)
+      if (isExpected || detector.isReachable(id)) member.reachableAt = now
       const isOwed = due.some((check) => this.#owesReply(id, check))
       const canRead = (versions.of(id) ?? versions.own) >= BOOT_CHECKS_SINCE
       if (isOwed && canRead && now >= member.askedAt + RESEND_MS) {
-        const query = encodeBootQuery({ nonce: this.#nonce, round: this.#round })
-        if (relays.send(id, query)) member.askedAt = now
+        if (relays.send(id, this.#queryFor(id, member.round))) member.askedAt = now
       }
       return now - member.reachableAt < UNREACHABLE_MS
     })
+  }
+
+  /** The reply counts for all rounds so far, so the filter covers all since `answeredRound`. */
+  #queryFor(member: NodeId, answeredRound: number): readonly Uint8Array[] {
+    const { membership, versions } = this.#node
+    const query = { nonce: this.#nonce, round: this.#round }
+    if (Math.min(versions.cluster, versions.of(member) ?? versions.own) < BOOT_FILTERS_SINCE)
+      return encodeBootQuery(query)
+    const hellos = [...this.#pending.values()]
+      .filter(({ round }) => round > answeredRound)
+      .map(({ hello }) => hello)
+    return encodeBootQuery({ ...query, filter: bootFilterFor(membership, hellos) })
   }
 }

@@ -102,6 +102,12 @@ export class FailureDetector {
     return this.#linked.get(peer)?.isAccepted !== false || this.directReportOf(peer) !== undefined
   }
 
+  /** Whether `peer` has accepted the link, but holds back its first report while it starts. */
+  awaitsReportOf(peer: NodeId): boolean {
+    const linked = this.#linked.get(peer)
+    return linked?.isAccepted === true && linked.message === undefined && this.receivesFrom(peer)
+  }
+
   /** The latest report that `peer` has sent on a working link, rather than an assumed one. */
   directReportOf(peer: NodeId): HealthReport | undefined {
     const report = this.#linked.get(peer)?.message?.report

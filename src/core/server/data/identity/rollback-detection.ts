@@ -2,7 +2,7 @@ import type { Clock } from '../../../../base/platform/clock.ts'
 import type { Disk } from '../../../../base/platform/disk.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../../base/protocol/bytes.ts'
-import { BOOTS_MAX, type Boot, type Hello } from '../../../../base/protocol/handshake.ts'
+import { BOOTS_MAX, type Hello } from '../../../../base/protocol/handshake.ts'
 import type { NodeId, StoreId } from '../../../../base/protocol/ids.ts'
 import type { NodeLog } from '../../../storage/log/log.ts'
 import { incarnationKey, readRecord } from '../records/node-records.ts'
@@ -75,7 +75,7 @@ export class RollbackDetector {
     if (size >= 0) throw refusedError(utf8Text(disk.read(REFUSED_FILE, 0, size)) ?? 'unknown')
   }
 
-  get boots(): readonly Boot[] {
+  get boots(): readonly BootRecord[] {
     return this.#boots
   }
 
