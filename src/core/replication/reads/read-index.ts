@@ -10,10 +10,11 @@ import type { LogView, ReplicaView } from '../replica-view.ts'
 import type { PendingRead } from './apply-waits.ts'
 import { runRead } from './apply-waits.ts'
 
-/** A round that takes longer than this is repeated, since its frames may have been lost. */
+/**
+ * A round that takes longer than this is repeated, since its frames may have been lost. After as
+ * long again, its reads fail, so that their callers have time to try another node.
+ */
 const ROUND_AGE_MS_MAX = 300
-/** A read fails after this many rounds, so that the caller has time to try another node. */
-const ROUNDS_MAX = 2
 /** The other voters are asked once a round has taken this many times as long as usual. */
 const LATE_FACTOR = 3
 const LATE_MS_MIN = 5
@@ -32,8 +33,6 @@ interface ReadIndexDeps {
 export class IndexedRead implements PendingRead {
   /** The commit index of the log at the time of the read. */
   index: Index = 0
-  /** The number of rounds that have timed out for this read. */
-  rounds = 0
   readonly #replica: ReplicaView
   readonly #moves: number
   readonly #read: PendingRead
@@ -67,6 +66,7 @@ interface Batch {
   readonly term: Term
   readonly acks: ReplicaId[]
   reads: IndexedRead[]
+  repeatedAt: number | undefined
 }
 
 interface Round {
@@ -132,7 +132,7 @@ export class ReadIndex {
     const term = log.raft.currentTerm
     const queued = this.#nextRound.get(log)
     if (queued?.term === term) return queued
-    const batch = { log, term, acks: [], reads: [] }
+    const batch = { log, term, acks: [], reads: [], repeatedAt: undefined }
     this.#nextRound.set(log, batch)
     if (queued !== undefined) failAll(queued)
     return batch
@@ -237,12 +237,8 @@ export class ReadIndex {
     for (const batch of this.#nextRound.values()) dropExpired(batch, now)
     for (const [number, { asked, startedAt }] of this.#inFlight) {
       for (const batch of asked.keys()) if (!dropExpired(batch, now)) asked.delete(batch)
-      if (asked.size > 0 && now - startedAt < ROUND_AGE_MS_MAX) continue
-      this.#inFlight.delete(number)
-      if (asked.size === 0) continue
-      this.retried++
-      probe('replication: a ReadIndex round is repeated')
-      for (const batch of asked.keys()) this.#requeue(batch)
+      if (asked.size === 0) this.#inFlight.delete(number)
+      else if (now - startedAt >= ROUND_AGE_MS_MAX) this.#onOverdue(asked.keys(), startedAt, now)
     }
   }
 
@@ -256,15 +252,24 @@ export class ReadIndex {
     }
   }
 
-  #requeue(batch: Batch): void {
-    if (!isLeading(batch)) failAll(batch)
-    for (const read of batch.reads.splice(0)) {
-      if (++read.rounds < ROUNDS_MAX) this.#nextBatchOf(batch.log).reads.push(read)
-      else {
+  /** The overdue round stays valid, because its frames may only be waiting behind large ones. */
+  #onOverdue(batches: Iterable<Batch>, startedAt: number, now: number): void {
+    const asked = new Map<Batch, readonly Member[]>()
+    for (const batch of batches) {
+      if (this.#finishIfDone(batch)) continue
+      if (batch.repeatedAt === undefined) {
+        batch.repeatedAt = now
+        asked.set(batch, otherVoters(batch.log))
+      } else if (now - batch.repeatedAt >= ROUND_AGE_MS_MAX) {
         probe('replication: a read fails because no majority confirms it')
-        read.fail()
+        failAll(batch)
       }
     }
+    if (asked.size === 0) return
+    this.rounds++
+    this.retried++
+    probe('replication: a ReadIndex round is repeated')
+    this.#send({ startedAt, asked, isComplete: true })
   }
 
   #finishIfDone(batch: Batch): boolean {

@@ -217,3 +217,13 @@ test('an unconfirmed read is retried once and then fails', () => {
   expect([...leader.tick(), ...leader.wait(301), log.failed]).toEqual([...both, 0])
   expect([leader.tick(), log.failed, log.served]).toEqual([[], 1, 0])
 })
+
+test('a round that has been repeated still confirms its own reads, and no later ones', () => {
+  const [leader, log] = [new Leader(), new Log(voters(1, 2, 3))]
+  leader.read(log)
+  leader.wait(400)
+  leader.tick()
+  leader.read(log)
+  leader.reply(2, { round: 1 })
+  expect([log.served, log.failed]).toEqual([1, 0])
+})
