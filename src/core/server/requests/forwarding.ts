@@ -17,6 +17,7 @@ import {
 } from '../../../base/protocol/request.ts'
 import type { PeerId, Transport } from '../../../base/transport/transport.ts'
 import { type ReplyContent, rejected, unknown } from '../../replication/replies.ts'
+import { isLargeWrite } from '../../replication/writes/large-writes.ts'
 import { mayForward } from '../local-client.ts'
 import { AdmissionLimiter, ByteLimiters, REQUEST_BOUNDS } from './admission-control.ts'
 
@@ -193,6 +194,7 @@ export class Forwarder {
   #admit({ body }: Request, isCounted: boolean): boolean {
     if (this.#pending.size >= PENDING_MAX) return false
     if (!isCounted) return true
+    if (isLargeWrite(body)) return this.#bytes.large.admit(body.length)
     if (!this.#requests.admit(1)) return false
     if (this.#bytes.of(body).admit(body.length)) return true
     this.#requests.release(1, false)
@@ -219,7 +221,7 @@ export class Forwarder {
     ids?.delete(request.id)
     if (ids?.size === 0) this.#clients.delete(from)
     if (!isCounted) return
-    this.#requests.release(1, isCompleted)
+    if (!isLargeWrite(request.body)) this.#requests.release(1, isCompleted)
     this.#bytes.of(request.body).release(request.body.length, isCompleted)
   }
 }
