@@ -65,7 +65,11 @@ export class LongWriteRows implements AsyncRows {
       this.#loaded.has(toByteString(changedKey(change)))
   }
 
-  /** Whether the applied state would pass the checks of a batch that lists all loaded keys. */
+  /**
+   * Whether the applied state would pass the checks of a batch that lists all loaded keys. Like
+   * those checks, and unlike `obstacleOf`, it ignores lock sets: they are granted even while the
+   * write postpones their commits, so they could make every attempt fail.
+   */
   isCurrent({ writes, chunked }: LongResult['changes']): boolean {
     const { transactions } = this.#replica.state
     if (this.hasChanged) return false
