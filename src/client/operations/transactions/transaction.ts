@@ -239,12 +239,19 @@ class TransactionRunner {
       this.#claim(idempotency)
       return
     }
+    const checkLocks = (done: (held: HeldLocks) => void): void =>
+      this.#checkLocks(locksOf(this.#request.if), new Set(), done)
+    // A lock that was lost before the reads is also lost at their time. A fenced write relies on
+    // the converse instead; see `#decide`.
+    if (this.#request.isFencedWrite)
+      this.#read((reads) => checkLocks((held) => this.#decide(reads, held)))
+    else checkLocks((held) => this.#read((reads) => this.#decide(reads, held)))
+  }
+
+  #read(done: (reads: ReadSet) => void): void {
     const onRead = (all: ReadAllOutcome): void => {
-      if (!all.ok) this.#fail(all.failure)
-      else
-        this.#checkLocks(locksOf(this.#request.if), new Set(), (held) => {
-          this.#decide(toReadSet(all.keysRead), held)
-        })
+      if (all.ok) done(toReadSet(all.keysRead))
+      else this.#fail(all.failure)
     }
     // A commit checks the reads of a transaction that writes.
     if (this.#writtenKeys.length === 0 && !this.#loop.isLocked)
