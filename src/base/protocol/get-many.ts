@@ -23,6 +23,11 @@ export function encodeKeys(keys: readonly Uint8Array[]): Uint8Array {
   return writer.finish()
 }
 
+/** Reads only the count of `encodeKeys`, which is a varint of at most two bytes. */
+export function keyCountOf([low = 0, high = 0]: Uint8Array): number {
+  return low < 0x80 ? low : low - 0x80 + 0x80 * high
+}
+
 /** Throws Malformed. */
 export function decodeKeys(bytes: Uint8Array): readonly Uint8Array[] {
   const reader = new ByteReader(bytes)

@@ -141,7 +141,6 @@ export interface Reply {
    * - `overloaded`: how long to wait before a retry.
    * - An `eventual` read: how stale the result may be.
    * - A strong `get` that a busy leader has served: for how long to use its followers too.
-   * - A strong `get` that a follower has rejected: for how long to use only the leader.
    */
   readonly waitMs: number
   readonly body: Uint8Array

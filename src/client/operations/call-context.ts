@@ -1,4 +1,5 @@
 import { Semaphore } from '../../base/platform/semaphore.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import { LockManager } from './locks/lock-manager.ts'
@@ -15,6 +16,8 @@ const CALLS_WAITING_MAX = 65_536
 /** A router, and the state that all transactions and locks of one client share. */
 export interface CallContext extends BaseContext {
   readonly view: ClusterView | undefined
+  /** Cheaper than `view.map`, because a node builds its view on every access. */
+  readonly map: ClusterMap | undefined
   /** Absent if the calls do not go straight to a router. */
   readonly merging?: (BaseContext & Pick<RequestRouter, 'mergeableGroups'>) | undefined
   /**
@@ -28,7 +31,8 @@ export interface CallContext extends BaseContext {
 }
 
 export function createCallContext(
-  router: Omit<BaseContext, 'limiter'> & Partial<Pick<RequestRouter, 'view' | 'mergeableGroups'>>,
+  router: Omit<BaseContext, 'limiter'> &
+    Partial<Pick<RequestRouter, 'view' | 'mergeableGroups'> & Pick<CallContext, 'map'>>,
   callsInFlightMax = CALLS_IN_FLIGHT_MAX
 ): CallContext {
   const base: BaseContext = {
@@ -48,6 +52,9 @@ export function createCallContext(
     locks: new LockManager(base),
     get view() {
       return router.view
+    },
+    get map() {
+      return router.map ?? router.view?.map
     }
   }
 }

@@ -100,8 +100,10 @@ export interface GroupRoute extends TimerEntry {
   observedExpiry: ObservedExpiry | undefined
   /** A node known to have applied `minApplied`. */
   minAppliedNode: NodeId | undefined
-  /** No strong read is sent to a follower before this time. */
-  leaderOnlyUntil: number
+  /** For each follower that has rejected a strong get, when it may be sent another. */
+  readonly avoidedUntil: Map<NodeId, number>
+  /** The latency of the last strong get that was served. */
+  strongGetMs: number
   /** When all members were last dialled for follower reads. */
   dialledAt: number
   readonly waiting: Set<Call>

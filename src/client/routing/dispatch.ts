@@ -20,6 +20,7 @@ import {
   throttledReply,
   unknownOutcome
 } from './call.ts'
+import { followerHedgeMs } from './follower-selection.ts'
 import type { Fetcher, RouterDeps } from './map-refresh.ts'
 import type { ReplicaSelector } from './replica-selection.ts'
 import { transactionOf } from './reply.ts'
@@ -139,7 +140,7 @@ export class Dispatcher {
     call.copies.push(copy)
     route.waiting.delete(call)
     call.state = 'sent'
-    call.hedgeAt = now + (allowsFollower ? call.rule.hedgeMs : call.hedgeMs)
+    call.hedgeAt = now + (allowsFollower ? followerHedgeMs(call, route) : call.hedgeMs)
     this.schedule(call)
     links.send(copy, {
       id: copy.id,
@@ -202,12 +203,12 @@ export class Dispatcher {
   resume(call: Call, now: number): void {
     if (call.route === undefined) this.#route(call, now)
     else if (call.state === 'backoff') this.send(call, call.route, now)
-    else if (awaitsOnlyFollower(call)) this.#leaveFollower(call, now)
+    else if (awaitsOnlyFollower(call)) this.#hedgeToLeader(call, now)
     else this.#hedge(call, call.route, now)
   }
 
-  /** Asks the leader too, which is not to blame for a follower's silence. */
-  #leaveFollower(call: Call, now: number): void {
+  /** Asks the leader too. Unlike `#hedge`, this does not mark the leader as suspect. */
+  #hedgeToLeader(call: Call, now: number): void {
     this.#selector.followers.onSilence(call.followerCopy as SentRequest, now)
     this.send(call, call.route as GroupRoute, now)
   }

@@ -7,6 +7,8 @@ import type { RouterDeps } from './map-refresh.ts'
 
 /** These latencies include the load of the leader, which changes quickly. */
 const LATENCY_STALE_MS = 1_000
+/** After a follower has rejected a strong get, it gets no more of that group for this long. */
+const AVOID_MS = 250
 
 /**
  * Decides which strong gets go to a follower. A node always uses its own replica, which saves a
@@ -36,9 +38,9 @@ export class FollowerSelector {
     const { leader } = route
     const self = this.#self
     if (!isStrongGet(call) || leader === undefined || leader === self) return undefined
-    const isAllowed = (leaders.map?.clusterVersion ?? 1) >= FOLLOWER_READS_SINCE
-    if (!isAllowed || now < route.leaderOnlyUntil) return undefined
-    if (self !== undefined && leaders.members(route).includes(self)) return self
+    if ((leaders.map?.clusterVersion ?? 1) < FOLLOWER_READS_SINCE) return undefined
+    if (self !== undefined && leaders.members(route).includes(self))
+      return isAvoided(route, self, now) ? undefined : self
     const node = this.#isBusy(leader, now) ? this.#leastLoaded(route, now) : leader
     return node === leader ? undefined : node
   }
@@ -48,7 +50,8 @@ export class FollowerSelector {
     const { leaders, connections, requests, random } = this.#deps
     this.#connectAll(route, now)
     const isUsable = (node: NodeId): boolean =>
-      node === route.leader || (connections.isLinked(node) && !this.#isBusy(node, now))
+      node === route.leader ||
+      (connections.isLinked(node) && !this.#isBusy(node, now) && !isAvoided(route, node, now))
     return this.#latencies.pick(leaders.members(route).filter(isUsable), now, {
       randomOffset: random.below(0x1_0000),
       preferred: undefined,
@@ -60,12 +63,13 @@ export class FollowerSelector {
     if (!isStrongGet(call)) return
     const route = call.route as GroupRoute
     if (outcome !== 'ok') {
-      if (sent === call.followerCopy) route.leaderOnlyUntil = now + waitMs
+      if (sent === call.followerCopy) route.avoidedUntil.set(sent.node, now + AVOID_MS)
       return
     }
+    route.strongGetMs = now - sent.sentAt
     if (waitMs > 0) this.#busyUntil.set(sent.node, now + waitMs)
     if (this.#isBusy(route.leader ?? sent.node, now))
-      this.#latencies.record(sent.node, now - sent.sentAt, now)
+      this.#latencies.record(sent.node, route.strongGetMs, now)
   }
 
   onSilence({ node, sentAt }: SentRequest, now: number): void {
@@ -76,6 +80,16 @@ export class FollowerSelector {
     return now < (this.#busyUntil.get(node) ?? now)
   }
 }
+
+/**
+ * How long a strong get waits for a follower before it also goes to the leader. With a fixed delay,
+ * every read would run twice over a long link or on an overloaded node.
+ */
+export const followerHedgeMs = ({ rule, hedgeMs }: Call, { strongGetMs }: GroupRoute): number =>
+  Math.min(hedgeMs, Math.max(rule.hedgeMs, 2 * strongGetMs))
+
+const isAvoided = ({ avoidedUntil }: GroupRoute, node: NodeId, now: number): boolean =>
+  now < (avoidedUntil.get(node) ?? now)
 
 const isStrongGet = ({ operation, needsLeader }: Call): boolean =>
   needsLeader && operation.kind === 'get'

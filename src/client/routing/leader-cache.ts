@@ -197,7 +197,8 @@ function newRoute(group: GroupId): GroupRoute {
     minApplied: 0,
     observedExpiry: undefined,
     minAppliedNode: undefined,
-    leaderOnlyUntil: 0,
+    avoidedUntil: new Map(),
+    strongGetMs: 0,
     dialledAt: Number.NEGATIVE_INFINITY,
     waiting: new Set(),
     unencoded: new Set()

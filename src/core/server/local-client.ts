@@ -179,6 +179,9 @@ export function createLocalContext(server: {
     random,
     get view() {
       return server.view()
+    },
+    get map() {
+      return server.localClient.view?.map
     }
   })
 }

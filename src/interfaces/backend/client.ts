@@ -16,6 +16,9 @@ export function clientOf(backend: Backend, trace = ''): KeyMesh {
     random,
     get view() {
       return backend.view()
+    },
+    get map() {
+      return backend.map()
     }
   })
   const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const

@@ -36,7 +36,7 @@ export interface Caller {
   readonly process: Process
   /** Overrides the limit on concurrent calls of its transactions. */
   readonly callsMax?: number | undefined
-  /** Without a view, its transactions lock keys as older clients do. */
+  /** Without a view, its transactions lock keys and read snapshots as older clients do. */
   readonly view?: ClusterView | undefined
   /** Without it, nodes do not merge its scans. */
   readonly mergeableGroups?: RequestRouter['mergeableGroups'] | undefined
@@ -68,7 +68,7 @@ export function contextOf(caller: Caller, { clock, timers }: Process, random: Ra
   const own = { call, clock, timers, random }
   const shared = contexts.get(caller) ?? createCallContext(own, caller.callsMax)
   contexts.set(caller, shared)
-  return { ...shared, ...own, view: caller.view }
+  return { ...shared, ...own, view: caller.view, map: caller.view?.map }
 }
 
 /** All transactions of one caller or router share their queues and locks. */

@@ -1,6 +1,13 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { ReadFixture } from '../harness/read-fixture.ts'
+import { readSnapshot } from '../../../src/client/operations/transactions/snapshot-read.ts'
+import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
+import type { CallOperation } from '../../../src/client/routing/types.ts'
+import { createLocalContext } from '../../../src/core/server/local-client.ts'
+import { RecordingLogger } from '../../unit/core/server/recording-logger.ts'
+import { routerContext } from '../harness/callers.ts'
+import { awaitResult } from '../harness/cluster.ts'
+import { ReadFixture, serverOf } from '../harness/read-fixture.ts'
 
 // Goal: a snapshot of keys in one log takes one round trip, and is right where it cannot.
 
@@ -55,4 +62,76 @@ test('a leader reads no key of another log, which its round has not confirmed', 
 test('a request with an empty key is refused', () => {
   const outcome = new ReadFixture(1).call({ kind: 'get-many', keys: ['k', ''].map(utf8) })
   expect(outcome).toMatchObject({ failure: { code: 'invalid_argument' } })
+})
+
+test('the log of slow requests shows how long the round has taken', () => {
+  const logger = new RecordingLogger(false)
+  const fixture = new ReadFixture(3, { logger, slowMs: 50 })
+  fixture.roundTrips(() => fixture.getMany(KEYS))
+  const expected = { kind: 'get-many', roundMs: expect.closeTo(100, -1) }
+  expect(logger.of('slow request').at(-1)).toMatchObject(expected)
+})
+
+test('a node does not build its cluster view for a snapshot', () => {
+  const fixture = new ReadFixture(1)
+  const { localClient, call } = serverOf(fixture.leaderOf('k'))
+  const context = createLocalContext({ localClient, call, view: () => expect.unreachable() })
+  const outcome = awaitResult(fixture.cluster, (done) =>
+    readSnapshot(context, KEYS.map(utf8), { timeoutMs: 5_000 }, done)
+  )
+  expect(outcome).toMatchObject({ ok: true })
+})
+
+/** Starts all calls in one turn, and returns their kinds or error codes as they end. */
+function runBurst(fixture: ReadFixture, calls: readonly CallOperation[]): string[] {
+  const ended: string[] = []
+  const client = serverOf(fixture.leaderOf('k')).localClient
+  for (const call of calls)
+    client.call(call, { timeoutMs: 10_000 }, (it) => ended.push(it.ok ? it.kind : it.failure.code))
+  expect(fixture.cluster.runTo(10_000, () => ended.length === calls.length)).toBe(true)
+  return ended
+}
+
+test.each([
+  { name: 'many keys', count: 1_024, bytes: 1 },
+  { name: 'large values', count: 2, bytes: 700_000 }
+])('gets overtake snapshots of $name', ({ count, bytes }) => {
+  const fixture = new ReadFixture(3)
+  fixture.put('k1', 'x'.repeat(bytes))
+  const snapshots = Array(7).fill({ kind: 'get-many', keys: namesOf(count).map(utf8) })
+  const get = { kind: 'get', key: utf8('warm'), consistency: 'strong' }
+  expect(runBurst(fixture, [...snapshots, get, ...snapshots]).indexOf('get')).toBeLessThan(4)
+})
+
+test('admission counts the keys of a snapshot, however short they are', () => {
+  const keys = Array.from({ length: 1_024 }, (_, i) => Uint8Array.of(i >> 8, i))
+  const ended = runBurst(new ReadFixture(3), Array(100).fill({ kind: 'get-many', keys }))
+  expect(new Set(ended)).toEqual(new Set(['get-many', 'overloaded']))
+})
+
+test.each([1, 2])('a txn of %i gets that finds a lock released sees the last write', (count) => {
+  const fixture = new ReadFixture(1)
+  const lock = { key: utf8('lock'), guard: false }
+  const spec = { ...lock, shared: false, wait: false, ttlMs: 60_000, owner: '' }
+  const granted = fixture.call({ kind: 'mutate-lock', operation: { type: 'acquire', ...spec } })
+  const { token } = Object(granted).result
+  const context = routerContext(fixture.client)
+  // The holder writes and releases just before the lock is checked.
+  const call: typeof context.call = (operation, options, done) => {
+    if (operation.kind !== 'transact') return context.call(operation, options, done)
+    const put = { type: 'put', key: utf8('k0'), value: utf8('last') } as const
+    const release = { type: 'release', ...lock, token } as const
+    return context.call({ kind: 'mutate', operation: put }, options, () =>
+      context.call({ kind: 'mutate-lock', operation: release }, options, () =>
+        context.call(operation, options, done)
+      )
+    )
+  }
+  const otherwise = namesOf(count).map((key) => ({ type: 'get', key: utf8(key) }) as const)
+  const request = { if: [{ type: 'lock', ...lock, token }], steps: [], otherwise } as const
+  const outcome = awaitResult(fixture.cluster, (done) =>
+    runTransaction({ ...context, call }, request, { timeoutMs: 5_000 }, done)
+  )
+  expect(outcome).toMatchObject({ committed: false })
+  expect(outcome).toHaveProperty('results.0.record.revision')
 })

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { RecordingLogger } from '../../unit/core/server/recording-logger.ts'
 import { ReadFixture, serverOf } from '../harness/read-fixture.ts'
 
 // Goal: followers serve strong reads where that helps, and never an old value. Method: read through
@@ -11,6 +12,8 @@ const GET = { kind: 'get', key: utf8('k'), consistency: 'strong' } as const
 
 const countsOf = (node: SimulatedNode) => serverOf(node).host.followerReads.strong
 const routerOf = (node: SimulatedNode) => serverOf(node).localClient
+const getsOf = (node: SimulatedNode, caller: 'client' | 'peer', result = 'ok') =>
+  serverOf(node).requestLog.stats[caller].kinds.get('get')?.outcomes.get(result)
 
 test.each([
   [3, 1],
@@ -170,4 +173,50 @@ test('a cluster of version 3 serves strong reads only at the leader', () => {
   const fixture = new ReadFixture(3, { version: 3, limits: { busyPercent: 0 } })
   expect(fixture.get('warm', routerOf(fixture.followersOf('k')[0]))).toBe('up')
   expect(sharesOfBursts(fixture)).toEqual([0, 0])
+})
+
+test('a distant follower does not send each of its reads to the leader too', () => {
+  const fixture = new ReadFixture(3)
+  const { cluster } = fixture
+  const [far] = fixture.followersOf('k')
+  cluster.network.delay = (from, to) => (from === far.name || to === far.name ? 150 : 0.5)
+  for (let i = 0; i < 10; i++) fixture.get('k', routerOf(far))
+  expect([countsOf(far).served, getsOf(fixture.leaderOf('k'), 'peer')]).toEqual([10, 1])
+})
+
+test('a client avoids a follower that is stopping', () => {
+  const fixture = new ReadFixture(3, { limits: { busyPercent: 0 } })
+  const [stopping] = fixture.followersOf('k')
+  sharesOfBursts(fixture)
+  serverOf(stopping).requestHandler.close()
+  const [, other] = sharesOfBursts(fixture)
+  expect(getsOf(stopping, 'client', 'not_leader')).toBeLessThan(200)
+  expect(other).toBeGreaterThan(0.3)
+})
+
+test('the log of slow requests shows how long a follower has waited for its leader', () => {
+  const logger = new RecordingLogger(false)
+  const fixture = new ReadFixture(3, { logger, slowMs: 50 })
+  const [follower] = fixture.followersOf('k')
+  fixture.roundTrips(() => fixture.get('k', routerOf(follower)))
+  expect(logger.of('slow request').at(-1)).toMatchObject({
+    kind: 'get',
+    roundMs: expect.closeTo(100, -1)
+  })
+})
+
+test('a follower whose disk is only somewhat slower delays few reads', () => {
+  const fixture = new ReadFixture(3)
+  const { cluster } = fixture
+  const [follower] = fixture.followersOf('k')
+  cluster.network.delay = () => 0.5
+  follower.disk.syncDelayMs = 30
+  let delayed = 0
+  for (let i = 0; i < 40; i++) {
+    fixture.put('other', `${i}`)
+    const start = cluster.sim.now
+    fixture.get('k', routerOf(follower))
+    if (cluster.sim.now - start > 10) delayed++
+  }
+  expect(delayed).toBeLessThan(5)
 })

@@ -268,7 +268,7 @@ export function readTogether(
   done: (all: ReadAllOutcome) => void
 ): void {
   const readEach = (): void => readAll(loop, { keys, consistency: 'strong' }, done)
-  if (!fitsOneRequest(loop.context.view?.map, keys)) return readEach()
+  if (!fitsOneRequest(loop.context.map, keys)) return readEach()
   loop.call({ kind: 'get-many', keys }, (outcome) => {
     if (!outcome.ok) return done(outcome)
     const { reads } = outcome

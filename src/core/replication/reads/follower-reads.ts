@@ -28,8 +28,6 @@ const WAIT_MS_MAX = 20
 const WAITS_MAX = 1_000
 /** The maximum clock skew between nodes; see ClusterClock. */
 const SKEW_MS = 5_000
-/** After a follower has rejected a strong read, its sender uses the leader for this long. */
-const LEADER_ONLY_MS = 250
 const UNKNOWN_AGE_MS = Number.MAX_SAFE_INTEGER
 
 export class FollowerReads {
@@ -75,7 +73,7 @@ export class FollowerReads {
 
   #redirectStrong(replica: Replica, responder: Responder): void {
     this.strong.redirected++
-    responder.respond({ ...replica.notLeader(), waitMs: LEADER_ONLY_MS })
+    responder.respond(replica.notLeader())
   }
 
   /** Replies immediately. The reply's `waitMs` carries the staleness. */

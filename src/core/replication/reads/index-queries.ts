@@ -1,19 +1,19 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import { RecentSpans } from '../../../base/platform/metrics.ts'
 import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { IndexQuery } from '../../../base/protocol/node-messages.ts'
 import type { Index, Term } from '../../raft/types.ts'
 import type { ReplicaObserver } from '../ports.ts'
 import type { LogView, ReplicaView } from '../replica-view.ts'
 import { type PendingRead, runRead } from './apply-waits.ts'
+import { FollowerLag } from './follower-lag.ts'
 import { failAll, IndexedRead, isAddressedInTerm, type ReadIndex } from './read-index.ts'
 
 /** After this time the query counts as lost. Callers then try another node anyway. */
 const REPLY_MS_MAX = 1_000
-/** A follower that takes longer than this to apply the index is lagging. */
+/** Reads go to the leader at the first tick after they have waited this long for the index. */
 const APPLY_MS_MAX = 50
-/** After either delay, the follower refuses strong reads for this long. */
-const REFUSAL_MS = 2_000
 
 interface IndexQueriesDeps {
   readonly clock: Clock
@@ -34,6 +34,10 @@ interface Batch {
   readonly term: Term
   readonly leader: ReplicaId
   readonly reads: PendingRead[]
+}
+
+interface SentBatch extends Batch {
+  readonly sentAt: number
   deadline: number
 }
 
@@ -44,11 +48,13 @@ interface Batch {
  * The protocol is model-checked in test/model/follower-reads.ts.
  */
 export class IndexQueries {
+  /** Recent intervals from a query to its reply. */
+  readonly spans = new RecentSpans()
   readonly #deps: IndexQueriesDeps
   readonly #unsent = new Map<LogView, Batch>()
   /** By query id. These wait for the reply, or for the entries up to its index. */
-  readonly #sent = new Map<number, Batch>()
-  readonly #refusesUntil = new WeakMap<LogView, number>()
+  readonly #sent = new Map<number, SentBatch>()
+  readonly #lags = new WeakMap<LogView, FollowerLag>()
   #lastId = 0
 
   constructor(deps: IndexQueriesDeps) {
@@ -65,13 +71,18 @@ export class IndexQueries {
   }
 
   #open(log: LogView): Batch | undefined {
-    const now = this.#deps.clock.monotonic()
-    if (now < (this.#refusesUntil.get(log) ?? now)) return undefined
+    if (this.#lagOf(log).refuses(this.#deps.clock.monotonic())) return undefined
     const { currentTerm: term, leader } = log.raft
-    const batch = { log, term, leader, reads: [], deadline: now + REPLY_MS_MAX }
+    const batch = { log, term, leader, reads: [] }
     this.#unsent.set(log, batch)
     this.#deps.scheduleTurn()
     return batch
+  }
+
+  #lagOf(log: LogView): FollowerLag {
+    const lag = this.#lags.get(log) ?? new FollowerLag()
+    this.#lags.set(log, lag)
+    return lag
   }
 
   endTurn(): void {
@@ -81,13 +92,14 @@ export class IndexQueries {
       const node = hasSameLeader(batch) ? log.nodeOf(to) : undefined
       if (node === undefined) failAll(batch)
       else {
-        this.#sent.set(++this.#lastId, batch)
+        const sentAt = this.#deps.clock.monotonic()
+        this.#sent.set(++this.#lastId, { ...batch, sentAt, deadline: sentAt + REPLY_MS_MAX })
         this.#deps.send(node, { id: this.#lastId, group: log.group, from: log.id, to, term })
       }
     }
   }
 
-  /** The leader's side. `reply` gets the commit index, or 0 if this node cannot vouch for one. */
+  /** The leader's side. `reply` gets the commit index, or 0 if it cannot confirm that it leads. */
   answer(query: IndexQuery, reply: (index: Index) => void): void {
     const { readIndex, observer } = this.#deps
     const host = this.#deps.hostOf(query.group)
@@ -97,24 +109,33 @@ export class IndexQueries {
     const { commit } = raft
     observer?.onConfirm(host.log, query)
     if (raft.isQuorum((replica) => replica === query.from)) return reply(commit)
-    readIndex.request(host, { run: () => reply(commit), fail: () => reply(0), isExpired: NEVER })
+    readIndex.request(host, {
+      run: () => reply(commit),
+      fail: () => reply(0),
+      isExpired: () => false
+    })
   }
 
   onReply(id: number, index: Index): void {
     const batch = this.#sent.get(id)
     if (batch === undefined) return
-    const { log, term } = batch
+    const { log, term, sentAt } = batch
+    const { clock } = this.#deps
+    const repliedAt = clock.monotonic()
+    this.spans.record(sentAt, repliedAt)
     const fail = (): void => this.#fail(id, batch)
     const run = (): void => {
       // A snapshot can release the partitions without the entry that their replicas would notice.
       if (log.states.release !== undefined) return fail()
       this.#sent.delete(id)
+      const now = clock.monotonic()
+      this.#lagOf(log).onServed(repliedAt - sentAt, now - repliedAt, now)
       for (const read of batch.reads.splice(0)) runRead(read)
     }
     if (index === 0) return fail()
     if (log.states.applied.index >= index) return run()
     probe('replication: a strong read waits for a follower to catch up')
-    batch.deadline = this.#deps.clock.monotonic() + APPLY_MS_MAX
+    batch.deadline = repliedAt + APPLY_MS_MAX
     log.waits.untilApplied(index, { run, fail, isExpired: () => batch.reads.length === 0 })
     log.raft.step({ type: 'committed', index, term })
     log.raft.deliverInBatches(false)
@@ -127,7 +148,7 @@ export class IndexQueries {
       if (!hasSameLeader(batch)) this.#fail(id, batch)
       else if (now >= batch.deadline) {
         probe('replication: a strong read times out on a follower')
-        this.#refusesUntil.set(batch.log, now + REFUSAL_MS)
+        this.#lagOf(batch.log).onLate(now)
         this.#fail(id, batch)
       }
     }
@@ -138,8 +159,6 @@ export class IndexQueries {
     failAll(batch)
   }
 }
-
-const NEVER = (): boolean => false
 
 const hasSameLeader = ({ log: { raft }, term, leader }: Batch): boolean =>
   leader !== 0 && raft.leader === leader && raft.currentTerm === term

@@ -2,7 +2,7 @@ import type { Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Utilization } from '../../../base/platform/utilization.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { decodeKeys, encodeReads, totalBytes } from '../../../base/protocol/get-many.ts'
+import { decodeKeys, encodeReads, keyCountOf } from '../../../base/protocol/get-many.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { readAtOneIndex } from '../../replication/reads/get-many.ts'
 import type { Replica } from '../../replication/replica.ts'
@@ -15,8 +15,8 @@ import { overloaded } from './admission-control.ts'
 import { ReadPacer } from './read-pacer.ts'
 
 const DEFERRED_READS_MAX = 20_000
-/** Looking a key up takes about as long as reading this many bytes. */
-const LOOKUP_BYTES = 2_048
+/** For admission, a `get-many` counts as one request per this many keys, or bytes of keys. */
+const PER_REQUEST = { keys: 16, bytes: 1_024 } as const
 /** A busy leader asks its callers to use the followers too, for this long. */
 const SPREAD_MS = 2_000
 
@@ -27,6 +27,9 @@ export interface KeyReadsDeps {
   readonly utilization: Utilization
   map(): ClusterMap | undefined
 }
+
+export const costOfGetMany = (body: Uint8Array): number =>
+  Math.ceil(Math.max(keyCountOf(body) / PER_REQUEST.keys, body.length / PER_REQUEST.bytes))
 
 /** Serves admitted `get` and `get-many` requests. */
 export class KeyReads {
@@ -67,14 +70,16 @@ export class KeyReads {
     if (keys === undefined) return
     const { partitions } = (this.#deps.map() as ClusterMap).settings
     replica.read('strong', active, ({ applied }) => {
+      // Only this log is confirmed, even if the partition moves while the read is deferred.
       const { log } = replica
-      this.#pace(active, () => {
+      const serve = (): void => {
         const reads = readAtOneIndex(log, keys, partitions)
-        this.#pacer.spend(totalBytes(reads.map(({ read }) => read)) + LOOKUP_BYTES * keys.length)
+        this.#pacer.onReadMany(keys, reads)
         const isComplete = reads.length === keys.length
         if (isComplete) probe('server: reads several keys at one index')
         active.respond(ok(applied, encodeReads(isComplete ? reads : [])))
-      })
+      }
+      this.#pace(active, serve, keys)
     })
   }
 
@@ -86,7 +91,7 @@ export class KeyReads {
    * Runs a read now, or in a later turn if this one has read enough. A deferred `get` gives up its
    * admission, so that a burst of large reads does not get small ones rejected.
    */
-  #pace(active: ActiveRequest, read: () => void): void {
+  #pace(active: ActiveRequest, read: () => void, keys?: readonly Uint8Array[]): void {
     if (!this.#pacer.isSpent) read()
     else if (this.#pacer.waiting >= DEFERRED_READS_MAX) active.respond(overloaded('requests'))
     else {
@@ -96,7 +101,7 @@ export class KeyReads {
       const run = (): void => {
         if (!host.isStopped && !active.isExpired(host.clock.monotonic())) runUnlessDamaged(read)
       }
-      this.#pacer.defer({ sender: active.from, key: kind === 'get' ? body : undefined, run })
+      this.#pacer.defer({ sender: active.from, keys: keys ?? [body], run })
     }
   }
 }

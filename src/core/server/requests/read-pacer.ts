@@ -1,16 +1,20 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { LARGE_BYTES_MIN, LargeKeys } from '../../../base/platform/large-keys.ts'
 import { TurnAllowance } from '../../../base/platform/turn-allowance.ts'
+import type { EncodedRead } from '../../../base/protocol/get-many.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import { keyText } from '../../state/row-keys.ts'
 
 /** Reading and sending this much takes about 10 ms. */
 const BYTES_PER_TURN = 2 * 1024 * 1024
+/** Looking a key up takes about as long as reading this many bytes. */
+const LOOKUP_BYTES = 2_048
+/** A read of more keys counts as large, whatever their values. */
+const SMALL_READ_KEYS_MAX = 16
 
 interface DeferredRead {
   readonly sender: PeerId
-  /** Undefined for a read of several keys. */
-  readonly key: Uint8Array | undefined
+  readonly keys: readonly Uint8Array[]
   readonly run: () => void
 }
 
@@ -19,7 +23,7 @@ interface DeferredRead {
  * turn would take a gigabyte of memory, and would delay Raft messages by seconds.
  *
  * The size of a value is unknown before the read, so small reads wait too. To keep that short, they
- * overtake the reads of keys that were large recently.
+ * overtake the reads of many keys, and of keys that were large recently.
  */
 export class ReadPacer {
   readonly #allowance: TurnAllowance
@@ -42,14 +46,18 @@ export class ReadPacer {
     return this.#allowance.isSpent
   }
 
-  spend(bytes: number): void {
-    this.#allowance.spend(bytes)
-  }
-
   onRead(key: Uint8Array, bytes: number): void {
     if (bytes < LARGE_BYTES_MIN) return
     this.#allowance.spend(bytes)
     this.#largeKeys.add(keyText(key))
+  }
+
+  /** `reads` are those of the first keys. */
+  onReadMany(keys: readonly Uint8Array[], reads: readonly EncodedRead[]): void {
+    for (const [i, { read }] of reads.entries()) {
+      this.#allowance.spend(LOOKUP_BYTES + read.length)
+      if (read.length >= LARGE_BYTES_MIN) this.#largeKeys.add(keyText(keys[i] as Uint8Array))
+    }
   }
 
   /** Runs the read in a later turn. Call it only while `isSpent` is true. */
@@ -57,10 +65,16 @@ export class ReadPacer {
     this.#unknown.add(read)
   }
 
+  #isLarge({ keys }: DeferredRead): boolean {
+    return (
+      keys.length > SMALL_READ_KEYS_MAX || keys.some((key) => this.#largeKeys.has(keyText(key)))
+    )
+  }
+
   #resume(): void {
     while (!this.isSpent && this.#unknown.size > 0) {
       const read = this.#unknown.take() as DeferredRead
-      if (read.key !== undefined && this.#largeKeys.has(keyText(read.key))) this.#large.add(read)
+      if (this.#isLarge(read)) this.#large.add(read)
       else read.run()
     }
     do this.#large.take()?.run()

@@ -136,7 +136,7 @@ export class RequestLog {
 
   #requestFields({ caller, request, result, startedAt }: FinishedRequest, now: number): Fields {
     const { kind, group, trace, body, consistency } = request
-    const isStrong = kind === 'get' && consistency === 'strong'
+    const isStrong = (kind === 'get' || kind === 'get-many') && consistency === 'strong'
     const since = this.#host.counts.leaderSince.get(group)
     return {
       door: caller,
@@ -148,7 +148,7 @@ export class RequestLog {
       ...(trace === '' ? {} : { trace }),
       tookMs: rounded(now - startedAt),
       ...(kind === 'mutate' ? this.#writeFields(startedAt, now) : {}),
-      ...(isStrong ? this.#readFields(startedAt, now) : {}),
+      ...(isStrong ? this.#readFields(request, startedAt, now) : {}),
       ...(since !== undefined && now - since < NEW_LEADER_MS ? { ledMs: rounded(now - since) } : {})
     }
   }
@@ -171,8 +171,9 @@ export class RequestLog {
     }
   }
 
-  #readFields(startedAt: number, now: number): Fields {
-    const round = this.#host.readIndex.spans.firstFrom(startedAt)
+  #readFields({ allowsFollower }: Request, startedAt: number, now: number): Fields {
+    const { spans } = allowsFollower ? this.#host.indexQueries : this.#host.readIndex
+    const round = spans.firstFrom(startedAt)
     if (round === undefined) return {}
     const roundMs = rounded(round.ended - round.began)
     return { turnMs: rounded(round.began - startedAt), roundMs, restMs: rounded(now - round.ended) }

@@ -20,7 +20,7 @@ function runBurst(reads: readonly (readonly [sender: string, key: string])[]): s
       bytesPerTurn.set(sim.now, (bytesPerTurn.get(sim.now) ?? 0) + bytes)
       pacer.onRead(key, bytes)
     }
-    if (pacer.isSpent) pacer.defer({ sender, key, run })
+    if (pacer.isSpent) pacer.defer({ sender, keys: [key], run })
     else run()
   }
   sim.runUntil(10_000)
