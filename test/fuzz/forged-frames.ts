@@ -8,6 +8,7 @@ import {
 } from '../../src/base/protocol/cluster-view.ts'
 import { encodeCommand } from '../../src/base/protocol/command.ts'
 import { decodeFrame, encodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
+import { encodeKeys } from '../../src/base/protocol/get-many.ts'
 import type { DataOperation } from '../../src/base/protocol/key-operation.ts'
 import { DISK_LEVELS, VALUE_BYTES_MAX } from '../../src/base/protocol/limits.ts'
 import { encodeMapPush, encodeStatus } from '../../src/base/protocol/node-messages.ts'
@@ -76,7 +77,7 @@ export function forgedMap(views: readonly ClusterView[]): fc.Arbitrary<RecordedF
   })
 }
 
-/** Status, read confirmation, staleness, digest and snapshot reply frames. */
+/** Status, read confirmation, commit index, staleness, digest and snapshot reply frames. */
 export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
   fc
     .record({
@@ -108,6 +109,12 @@ export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
       fc.array(fc.oneof(group, replica, edgeInteger), { maxLength: 12 })
     )
     .map((head) => frame(encodeFrame(head))),
+  fc
+    .tuple(edgeInteger, edgeInteger, group, replica, replica, fc.oneof(fc.nat(3), edgeInteger))
+    .map((head) => frame(encodeFrame([FRAME.indexQuery, ...head]))),
+  fc
+    .tuple(edgeInteger, edgeInteger, edgeInteger)
+    .map((head) => frame(encodeFrame([FRAME.indexReply, ...head]))),
   edgeInteger.map((queriedAt) => frame(encodeFrame([FRAME.clock, queriedAt]))),
   fc
     .tuple(fc.constant(FRAME.clockReply), edgeInteger, edgeInteger, fc.boolean())
@@ -192,7 +199,15 @@ export function forgedRequest(clusterId: string): fc.Arbitrary<RecordedFrame> {
   return fc
     .record({
       id: edgeInteger,
-      kind: fc.constantFrom<Request['kind']>('get', 'mutate', 'mutate', 'basis', 'map', 'outcome'),
+      kind: fc.constantFrom<Request['kind']>(
+        'get',
+        'get-many',
+        'mutate',
+        'mutate',
+        'basis',
+        'map',
+        'outcome'
+      ),
       clusterId: fc.constantFrom(clusterId, clusterId, clusterId, '', 'ab'.repeat(16)),
       group: group.filter((it) => it < 2 ** 32),
       epoch: edgeInteger,
@@ -204,6 +219,7 @@ export function forgedRequest(clusterId: string): fc.Arbitrary<RecordedFrame> {
       body: fc.oneof(
         { weight: 6, arbitrary: command },
         { weight: 2, arbitrary: key },
+        { weight: 2, arbitrary: fc.array(key).map(encodeKeys) },
         { weight: 1, arbitrary: transactionName },
         { weight: 1, arbitrary: fc.uint8Array() },
         {
@@ -213,6 +229,10 @@ export function forgedRequest(clusterId: string): fc.Arbitrary<RecordedFrame> {
             .map((size) => new Uint8Array(size))
         }
       )
+    })
+    .chain((request) => {
+      const variants = request.kind === 'get' ? [{ ...request, allowsFollower: true as const }] : []
+      return fc.constantFrom<Request>(request, ...variants)
     })
     .map((request) => frame(encodeRequest(request)))
 }

@@ -122,6 +122,11 @@ function runWorkload(cluster: SmallCluster, client: SimulatedClient, count: numb
       left++
       client.call({ kind: 'get', key, consistency }, 20_000, done)
     }
+    left += 2
+    client.call({ kind: 'get-many', keys: [key, utf8(`{key ${i % 17}}`)] }, 20_000, done)
+    // A node that reads from its own follower sends a query for the commit index.
+    const get = { kind: 'get', key, consistency: 'strong' } as const
+    cluster.nodes[0]?.server?.localClient.call(get, { timeoutMs: 20_000 }, done)
     cluster.run(20)
   }
   // Cancel a request, to record a cancel frame.

@@ -61,6 +61,18 @@ test('HTTP and client requests are counted exactly', async () => {
   expect(requests({ kind: 'increment', code: 'ok' })).toBe(10)
 })
 
+test('followers serve the latest write over HTTP, and count that', async () => {
+  const served = async () => sum(await scrapes(), 'keymesh_follower_reads_total')
+  const before = await served()
+  let writes = 0
+  while ((await served()) < before + 20) {
+    const value = `${++writes}`
+    expect((await put(cluster.urls[writes % 3] ?? '', 'k0', value)).status).toBe(200)
+    for (const url of cluster.urls)
+      expect(await (await fetch(`${url}/v1/kv/k0`)).text()).toBe(value)
+  }
+})
+
 test('metrics describe the groups, the log and the links', async () => {
   const names = ['groups', 'groups_led', 'groups_leaderless', 'ready']
   const readGauges = async (): Promise<number[]> => {

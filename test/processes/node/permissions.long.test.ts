@@ -164,7 +164,7 @@ async function callClient({ client }: Case, user: string, prefix: string): Promi
   )
 }
 
-async function callHttp({ http }: Case, user: string, prefix: string) {
+async function callHttp({ http }: Pick<Case, 'http'>, user: string, prefix: string) {
   const [line = '', body] = http ?? []
   const [method = '', path = ''] = line.replaceAll('@', encodeURIComponent(prefix)).split(' ')
   await using lock = await admin.lock(`${prefix}leased`)
@@ -210,6 +210,38 @@ test.each(ROWS)('$name needs $needs, and is audited: $via', async (row) => {
     if (isRefused) expect([await entries(), await kv.count()]).toEqual([before, keys.length])
   }
 })
+
+test.each(['libp2p', 'WebSocket', 'HTTP'])(
+  'a snapshot needs every key, and audits each: %s',
+  async (via) => {
+    const token = formatToken(tokenOf('none'))
+    const addresses = node.server.access.policy.listeners.flatMap(({ addresses }) => addresses)
+    const seeds = via === 'WebSocket' ? `${node.urls.http}`.replace('http', 'ws') : addresses
+    await using kv = await connect({ seeds, token, timeout })
+    const read = (keys: readonly string[]): Promise<string> =>
+      via === 'HTTP'
+        ? callHttp(
+            { http: ['POST /v1/txn', { ops: keys.map((get) => ({ get })) }] },
+            'none',
+            'app/'
+          )
+        : kv.getMany(keys).then(
+            () => 'ok',
+            ({ code }) => code
+          )
+    const stats = node.server.requestLog.stats[via === 'HTTP' ? 'self' : 'client']
+    const served = (): number => stats.kinds.get('get-many')?.outcomes.get('ok') ?? 0
+    const before = served()
+    const own = [`app/${via}/a`, `app/${via}/b`]
+    for (const at of [0, 1, 2]) expect(await read(own.toSpliced(at, 0, 'other'))).toBe('forbidden')
+    expect([await read(own), served() - before]).toEqual(['ok', 1])
+    for (const key of own) {
+      await expect
+        .poll(() => auditLinesOf(key))
+        .toMatch(/^(none \S+ refusal \S+ forbidden\n){3}none \S+ read \S+ ok$/)
+    }
+  }
+)
 
 test('a fenced write needs `read` only if the same write without a fence does', async () => {
   await admin.put('app/fenced', 1)

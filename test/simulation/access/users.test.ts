@@ -43,6 +43,12 @@ function poll(node: string, prefix: string, holdMs: number): CallOperation {
   return { kind: 'watch', node, group: 1, query }
 }
 
+/** A get of the key, and snapshots that have it at each position among keys of ada. */
+function readsOf(key: string): readonly CallOperation[] {
+  const keysWith = (at: number) => ['ada/a', 'ada/b'].toSpliced(at, 0, key).map(utf8)
+  return [get(key), ...[0, 1, 2].map((at) => ({ kind: 'get-many', keys: keysWith(at) }) as const)]
+}
+
 /** One call of each kind. The transactions also write a key of ada. */
 function callsBelow(prefix: string, node: string): readonly CallOperation[] {
   const key = utf8(`${prefix}k`)
@@ -58,7 +64,7 @@ function callsBelow(prefix: string, node: string): readonly CallOperation[] {
   }
   return [
     put(`${prefix}k`),
-    get(`${prefix}k`),
+    ...readsOf(`${prefix}k`),
     mutate({ type: 'increment', key, by: 1 }),
     mutate({ type: 'touch', key }),
     mutate({ type: 'delete', key }),

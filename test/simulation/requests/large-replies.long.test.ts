@@ -24,9 +24,9 @@ interface Fixture {
   readonly follower: SimulatedNode
 }
 
-function setUp(seed: string): Fixture {
+function setUp(seed: string, replicas = 3): Fixture {
   const limits = { outputBytesMax: BUDGET_BYTES }
-  const cluster = startCluster(seed, 3, 0, { partitions: 1, clients: 4, limits })
+  const cluster = startCluster(seed, 3, 0, { partitions: 1, replicas, clients: 4, limits })
   const client = cluster.clients[0] as SimulatedClient
   cluster.run(5_000)
   for (const operation of [put('large', VALUE_BYTES), put('small', 1)])
@@ -61,6 +61,7 @@ function readMany(router: RequestRouter, operation = get('large'), timeoutMs = 6
     router.call(operation, { timeoutMs }, (outcome) => {
       if (!outcome.ok) results.push(outcome.failure.code)
       else if (outcome.kind === 'get') results.push(outcome.record?.value.length)
+      else if (outcome.kind === 'get-many') results.push(outcome.reads[0]?.record?.value.length)
     })
   }
   return results
@@ -92,9 +93,18 @@ test.each(['strong', 'session', 'eventual'] as const)(
   }
 )
 
-test('a node gets all the replies of another node', () => {
-  const fixture = setUp('between nodes')
+test.each([
+  ['another node', 1],
+  ['its own follower', 3]
+])('a node gets all the replies of %s', (_, replicas) => {
+  const fixture = setUp('between nodes', replicas)
   expectAllValues(fixture, readMany(fixture.follower.server?.localClient as RequestRouter))
+})
+
+test('a client gets all its snapshots', () => {
+  const fixture = setUp('snapshots')
+  const keys = ['large', 'small'].map(utf8)
+  expectAllValues(fixture, readMany(fixture.client.router, { kind: 'get-many', keys }))
 })
 
 test('a client gets all the replies that a node relays', () => {

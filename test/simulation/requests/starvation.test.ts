@@ -84,14 +84,18 @@ test.each(SHAPES.slice(0, scaled(1, SHAPES.length)))(
   }
 )
 
-test('getMany, txn and a read-only callback see 1,024 busy keys at one moment', async () => {
-  await besideWriters({ accounts: 1_024 }, async (kv, keys) => {
-    expect(sum(await kv.getMany(keys))).toBe(0)
-    const { results } = await kv.txn({ ops: keys.map((get) => ({ get })) })
-    expect(sum(results.map((result) => (result as { value: number }).value))).toBe(0)
-    expect(sum(await kv.transaction((tx) => tx.getMany(keys)))).toBe(0)
-  })
-})
+// Only keys of several logs make `getMany` and `txn` validate their reads and take locks.
+test.each(IS_LONG ? [2, 1] : [2])(
+  'readers see 1,024 busy keys of %i logs at once',
+  async (logs) => {
+    await besideWriters({ accounts: 1_024, logs }, async (kv, keys) => {
+      expect(sum(await kv.getMany(keys))).toBe(0)
+      const { results } = await kv.txn({ ops: keys.map((get) => ({ get })) })
+      expect(sum(results.map((result) => (result as { value: number }).value))).toBe(0)
+      expect(sum(await kv.transaction((tx) => tx.getMany(keys)))).toBe(0)
+    })
+  }
+)
 
 test('a transaction scans a range in which keys are changed, added and deleted', async () => {
   const write: Scenario['write'] = (kv, keys, i) => {
@@ -134,7 +138,7 @@ test.runIf(IS_LONG)('a callback of three seconds commits, and no write times out
 })
 
 test.runIf(IS_LONG)('wide transactions of several clients take turns', async () => {
-  const scenario = { accounts: 80, clients: 5, stallMsMax: 2_000 }
+  const scenario = { accounts: 80, clients: 5, logs: 2, stallMsMax: 2_000 }
   await besideWriters(scenario, async (_, keys, { clients, sleep }) => {
     const rotate = (kv: KeyMesh, i: number) =>
       kv.transaction(async (tx) => {

@@ -61,6 +61,12 @@ test('a request round-trips for each kind and consistency', () => {
   expect(roundTrip(encodeRequest(first), decodeRequest)).toEqual(first)
 })
 
+test('only a get may allow a follower', () => {
+  const get: Request = { ...REQUEST, kind: 'get', consistency: 'strong', allowsFollower: true }
+  expect(roundTrip(encodeRequest(get), decodeRequest)).toEqual(get)
+  expect(() => roundTrip(encodeRequest({ ...get, kind: 'scan' }), decodeRequest)).toThrow(Malformed)
+})
+
 test('a reply round-trips for each outcome', () => {
   const replies: Reply[] = [
     REPLY,
