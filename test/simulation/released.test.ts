@@ -15,6 +15,7 @@ import type { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
 import { addressOf, type SimulatedNode } from '../../src/testing/simulation/node.ts'
 import { releasedBuild, withReleasedSource } from '../processes/released.ts'
 import { IS_LONG } from '../scale.ts'
+import { RecordingLogger } from '../unit/core/server/recording-logger.ts'
 import { awaitResult, fill, missingKeys, requestChange, startCluster } from './harness/cluster.ts'
 import { clusterOf, FormationFixture, reasons } from './harness/formation-fixture.ts'
 
@@ -141,11 +142,15 @@ function startReleasedCluster(seed: string, { version, Node }: Released): Simula
   return cluster
 }
 
-function replace(cluster: SimulatedCluster, node: SimulatedNode, program?: typeof NodeServer) {
+function restart(cluster: SimulatedCluster, node: SimulatedNode, program?: typeof NodeServer) {
   node.kill(cluster.sim.random.fork(`${cluster.sim.now}`).below(2) === 0)
   node.program = program
   node.version = undefined
   node.boot()
+}
+
+function replace(cluster: SimulatedCluster, node: SimulatedNode, program?: typeof NodeServer) {
+  restart(cluster, node, program)
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
 }
 
@@ -257,6 +262,27 @@ test.each(earlier)('all nodes of version $version are updated at once', (old) =>
   cluster.run(5_000)
   expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([4, 4, 4])
   expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
+  expect(missingKeys(cluster, 20)).toEqual([])
+  expect(cluster.network.malformed).toEqual([])
+})
+
+test.skipIf(second === undefined)('a node that skips a version logs why, and can go back', () => {
+  const { version, Node } = second as Released
+  const logger = new RecordingLogger()
+  const cluster = startCluster('skipped', 3, 0, { version, program: Node, logger })
+  fill(cluster, 20)
+  const node = cluster.nodes[2] as SimulatedNode
+  restart(cluster, node)
+  cluster.run(3_000)
+  const advice = /runs version 2; .* runs version 4.*one version at a time, or all nodes at once/
+  expect(logger.of('peer refused')).toEqual(
+    expect.arrayContaining([
+      { peer: 'node1', reason: expect.stringMatching(advice) },
+      { peer: 'node3', reason: expect.stringMatching(/^protocol version: .*4.*2/) }
+    ])
+  )
+  expect(node.server?.notReadyReasons.join()).toContain('protocol version')
+  replace(cluster, node, Node)
   expect(missingKeys(cluster, 20)).toEqual([])
   expect(cluster.network.malformed).toEqual([])
 })

@@ -316,12 +316,14 @@ export class MessageHandler {
   }
 
   /**
-   * Handles a frame from a refused peer. Only one message matters: that this node's address belongs
-   * to a missing member of the peer's cluster.
+   * Handles a frame from a refused peer. Only its own refusal matters: it may explain why this node
+   * is not ready, or say that this node's address belongs to a member of the peer's cluster.
    */
   #onRefusedPeerFrame(peer: PeerId, clusterId: ClusterId, { kind, head }: Frame): void {
     if (kind !== FRAME.refused) return
     const { reason, nonce } = decodeRefused(head)
+    if (clusterId === this.#node.membership.map?.clusterId)
+      this.#node.linkLog.onRefusedBy(peer, reason)
     if (reason !== LOST_MEMBER_ADDRESS || nonce !== this.#bootNonce) return
     this.#node.maps.onAddressClaimed(clusterId, peer)
   }

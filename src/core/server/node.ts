@@ -180,12 +180,6 @@ export class NodeServer implements NodeComponents {
     this.localReplicas = this.#createLocalReplicas()
   }
 
-  /** Infinity while there is no cluster map, so that no set of nodes counts as a majority. */
-  get #memberCount(): number {
-    const { nodes } = this.membership.map ?? {}
-    return nodes?.filter(({ state }) => state !== 'removed').length ?? Number.POSITIVE_INFINITY
-  }
-
   #createPeerLinks(): PeerLinks {
     const { transport, seeds, random, formation } = this.deps
     return new PeerLinks(transport, {
@@ -385,7 +379,10 @@ export class NodeServer implements NodeComponents {
 
   /** Whether so many members refuse this node that it cannot be part of a majority. */
   get #isRefused(): boolean {
-    return !this.membership.isMember || this.linkLog.reasons.length > (this.#memberCount - 1) / 2
+    if (!this.membership.isMember) return true
+    const members = this.membership.map?.nodes.filter(({ state }) => state !== 'removed') ?? []
+    const refusing = members.filter(({ id }) => this.linkLog.isRefusedBy(id))
+    return refusing.length > (members.length - 1) / 2
   }
 
   view(): ClusterView | undefined {

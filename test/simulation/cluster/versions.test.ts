@@ -292,6 +292,24 @@ test('a node that is too old is rejected, and both sides log the reason', () => 
   })
 })
 
+test('removed nodes of an incompatible version leave the members ready', () => {
+  const cluster = startCluster('incompatible', 5, 0, { replicas: 5, partitions: 1 })
+  const [members, leaving] = [cluster.nodes.slice(0, 3), cluster.nodes.slice(3)]
+  for (const node of leaving) {
+    node.kill(false)
+    node.version = 6
+    node.boot()
+  }
+  cluster.run(3_000)
+  expect(requestChange(cluster, { type: 'set', settings: { replicas: 3 } })).toBe('')
+  for (const { name: node } of leaving)
+    expect(requestChange(cluster, { type: 'remove', node })).toBe('')
+  const knowsRemovals = ({ server }: SimulatedNode): boolean =>
+    server?.membership.map?.nodes.filter(({ state }) => state !== 'removed').length === 3
+  expect(cluster.runTo(60_000, () => members.every(knowsRemovals))).toBe(true)
+  expect(members.flatMap(({ server }) => server?.notReadyReasons)).toEqual([])
+})
+
 test('a node that is rolled back during the upgrade is rejected', () => {
   const cluster = startCluster('slips through', 3, 0, { version: 1 })
   for (const node of cluster.nodes) replace(cluster, node, 2)

@@ -38,6 +38,10 @@ export class LinkLog {
       .map(([node, reason]) => `node ${node} refuses this node: ${explainRefusal(reason)}`)
   }
 
+  isRefusedBy(node: NodeId): boolean {
+    return this.#refusedBy.get(node) !== undefined
+  }
+
   onLinkUp({ peer, role, address }: Link): void {
     this.#refused.delete(peer)
     if (address !== undefined) this.#dialFailures.delete(address)

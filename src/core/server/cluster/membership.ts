@@ -189,7 +189,10 @@ export class Membership {
     const isCompatible = hello.client ? isClientCompatible : isPeerCompatible
     if (!isCompatible(hello.version, this.version)) {
       const versions = `version ${hello.version}; the other side runs version ${this.version}`
-      return refuse(`protocol version: the refused peer runs ${versions}`, hello)
+      const advice = hello.client
+        ? 'Update the nodes before the clients'
+        : 'Update by one version at a time, or all nodes at once'
+      return refuse(`protocol version: the refused peer runs ${versions}. ${advice}`, hello)
     }
     if (hello.client !== (link.role === 'client'))
       return refuse('the role in the hello (client or node) differs from the role of the link')
