@@ -41,7 +41,7 @@ export interface Hello {
 
 export const HELLO_BYTES_MAX = 64 * 1024
 export const BOOTS_MAX = 256
-export const BOOTS_SINCE = 3
+const BOOTS_SINCE = 3
 const ADDRESSES_MAX = 32
 const TEXT_BYTES_MAX = 1_024
 const CLIENT = 1

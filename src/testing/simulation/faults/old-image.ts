@@ -1,6 +1,5 @@
 import type { Random } from '../../../base/platform/random.ts'
 import { BOOT_CHECKS_SINCE } from '../../../base/protocol/formats.ts'
-import { BOOTS_SINCE } from '../../../base/protocol/handshake.ts'
 import { UnusableData } from '../../../core/server/data/identity/identity.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { DiskImage } from '../disk.ts'
@@ -72,7 +71,6 @@ export class OldImage {
     const others = this.#cluster.intactNodes.filter((node) => node !== this.#node)
     return (
       this.#node.name === this.#name &&
-      this.#cluster.intactNodes.every(({ version = BOOTS_SINCE }) => version >= BOOTS_SINCE) &&
       others.some(({ name }) => this.#witnesses.has(name)) &&
       others.every((member) => member.server === undefined || this.#isProtected(member))
     )
