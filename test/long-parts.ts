@@ -1,7 +1,15 @@
 import { readdirSync } from 'node:fs'
 import { MUTANTS } from './mutants/all.ts'
 import type { Mutant } from './mutants/mutant.ts'
-import { REAL_SIZE, ROLLING_UPDATE, SHORT_SEEDS, type Step, seeds, vitest } from './steps.ts'
+import {
+  REAL_SIZE,
+  REGROUPING,
+  ROLLING_UPDATE,
+  SHORT_SEEDS,
+  type Step,
+  seeds,
+  vitest
+} from './steps.ts'
 
 /** A step of `npm run test:long`. Parts named `GROUP:NAME` can be selected together as `GROUP`. */
 export interface Part extends Step {
@@ -102,7 +110,12 @@ export function longParts(): Part[] {
     ...readdirSync(new URL('processes', import.meta.url), { withFileTypes: true })
       .filter((entry) => entry.isDirectory())
       .flatMap(({ name }) => processTests(name)),
-    ...[2, 3].map(rollingUpdate),
+    {
+      name: 'rolling-update',
+      command: ROLLING_UPDATE,
+      paths: [...FORMATS, ...src('base/transport'), 'test/torture/updates.ts']
+    },
+    { name: 'regrouping', command: REGROUPING, paths: [...CLUSTER, ...FORMATS, 'test/torture/'] },
     { name: 'real-size', command: REAL_SIZE, paths: [...STORAGE, 'test/real-size/'] },
     ...mutantGroups().map(mutantPart)
   ]
@@ -149,14 +162,6 @@ function processTests(folder: string): Part[] {
     const step = vitest(name, ['processes'], path, `--shard=${i + 1}/${shards}`, ...args)
     return { ...step, paths: [...paths, path], packages }
   })
-}
-
-function rollingUpdate(version: number): Part {
-  return {
-    name: `rolling-update:${version}`,
-    command: [...ROLLING_UPDATE, '--from', `${version}`],
-    paths: [...FORMATS, ...src('base/transport'), 'test/torture/updates.ts']
-  }
 }
 
 /** Keeps the mutants of neighbouring files together, so that a change concerns few parts. */

@@ -27,6 +27,7 @@ const IN_PROCESS = ['tidy', 'ci', 'unit', 'scenario', 'model', 'contract', 'fuzz
 const project = (name: string): string[] => ['vitest', 'run', '--project', name]
 const program = (path: string): string[] => ['node', '--no-warnings', `test/${path}`]
 export const ROLLING_UPDATE = program('torture/updates.ts')
+export const REGROUPING = program('torture/regrouping/run.ts')
 export const REAL_SIZE = program('real-size/run.ts')
 
 export const SUITES: Readonly<Record<string, Suite>> = {
@@ -34,6 +35,7 @@ export const SUITES: Readonly<Record<string, Suite>> = {
   simulation: { command: project('simulation') },
   processes: { command: project('processes'), needsBuild: true },
   'rolling-update': { command: ROLLING_UPDATE, needsBuild: true },
+  regrouping: { command: REGROUPING, needsBuild: true },
   'real-size': { command: REAL_SIZE, needsBuild: true },
   redis: { command: program('compatibility/redis/suite/run.ts'), needsBuild: true },
   'redis:replies': { command: program('compatibility/redis/comparison/run.ts') },

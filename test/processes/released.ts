@@ -13,6 +13,7 @@ const ROOT = join(import.meta.dirname, '..', '..')
 
 export type Release = keyof typeof RELEASES
 
+export const ALL_RELEASES = Object.keys(RELEASES).map(Number) as readonly Release[]
 export const LATEST_RELEASE: Release = 3
 
 export interface Build {
@@ -30,6 +31,10 @@ export function releasedBuild(version: Release): Build | undefined {
   const hash = findRelease(version)
   return hash === undefined ? undefined : buildIn(buildCommit(hash))
 }
+
+/** Oldest first. */
+export const releasedBuilds = (): Build[] =>
+  ALL_RELEASES.flatMap((version) => releasedBuild(version) ?? [])
 
 /**
  * Lets `load` import files from the `src` of a release. From version 3 on, a build is bundled and

@@ -3,6 +3,7 @@ import { freePorts } from '../../cluster/ports.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import type { ClusterStatus } from '../../src/base/protocol/inspection/api.ts'
 import { type Topology, TortureCluster } from '../torture/cluster.ts'
+import { isSettled } from '../torture/layout.ts'
 import type { Endpoints } from '../torture/network.ts'
 import { Anomaly, anomaly } from './model.ts'
 import { waitUntil } from './wait-until.ts'
@@ -61,12 +62,7 @@ export class Cluster {
 
   /** Stops the nodes as a service manager does. */
   async stop(...nodes: readonly number[]): Promise<void> {
-    const processes = nodes.map((node) => this.nodes.at(node))
-    for (const process of processes) {
-      this.nodes.allowExit(process, 0)
-      process.kill('SIGTERM')
-    }
-    await Promise.all(processes.map((process) => process.exited()))
+    await this.nodes.stop(...nodes)
     this.checkProcesses()
   }
 
@@ -184,16 +180,6 @@ export class Cluster {
     const text = await response.text()
     if (!response.ok) throw new Anomaly(`${method} ${path}: ${response.status} ${text}`)
   }
-}
-
-function isSettled({ moves, nodes, partitions, settings }: ClusterStatus): boolean {
-  const count = settings.replicas
-  const isInPlace = partitions.every(
-    ({ leader, moving, replicas, liveReplicas }) =>
-      leader !== null && !moving && replicas.length === count && liveReplicas === count
-  )
-  const hasItsShare = nodes.every(({ state, replicas }) => (state === 'up') === replicas > 0)
-  return moves.running + moves.waiting === 0 && isInPlace && hasItsShare
 }
 
 async function loopback(nodes: number): Promise<Endpoints> {

@@ -1,11 +1,11 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import { type KeyMesh, KeyMeshError } from 'keymesh'
+import type { KeyMesh } from 'keymesh'
 import { HttpConnection, type HttpResponse } from '../../cluster/http-connection.ts'
 import type { ReadGuarantee } from '../simulation/checkers/register/follower-reads.ts'
 import type { Outcome } from '../simulation/checkers/register/linearizable.ts'
 import type { Answer, Call } from '../simulation/checkers/register/register.ts'
 import { errorOf } from './http-error.ts'
-import { ClientTransactor, HttpTransactor, type Transactor } from './transactors.ts'
+import { type Client, ClientTransactor, HttpTransactor, type Transactor } from './transactors.ts'
 
 export interface KeyRequest {
   readonly key: string
@@ -182,12 +182,14 @@ export class ClientCaller implements Caller {
   readonly session: string
   readonly transactor: Transactor
   readonly #kv: KeyMesh<string>
+  readonly #KeyMeshError: Client['KeyMeshError']
 
-  constructor(name: string, session: string, kv: KeyMesh<string>) {
+  constructor(name: string, session: string, client: Client) {
     this.name = name
     this.session = session
-    this.transactor = new ClientTransactor(kv)
-    this.#kv = kv
+    this.transactor = new ClientTransactor(client)
+    this.#kv = client.kv
+    this.#KeyMeshError = client.KeyMeshError
   }
 
   async send({ key, call, consistency }: KeyRequest): Promise<KeyResult> {
@@ -198,7 +200,7 @@ export class ClientCaller implements Caller {
         ? { ...result, stalenessMs: Number.POSITIVE_INFINITY }
         : result
     } catch (error) {
-      if (!(error instanceof KeyMeshError)) throw error
+      if (!(error instanceof this.#KeyMeshError)) throw error
       const { code, outcome } = error
       if (code === 'not_found') return ok({ type: 'absent' })
       if (code === 'not_a_number') return ok({ type: 'not-a-number' })

@@ -19,6 +19,10 @@ export interface TortureClusterOptions<N extends Endpoints = Network> extends To
   readonly network: N
   /** Added to the environment of every node. */
   readonly environment?: Readonly<Record<string, string>>
+  /**
+   * The file URL of another build's `bin/keymesh.js`, which the initial nodes run until `update`.
+   */
+  readonly initialProgram?: string | undefined
 }
 
 const READY_MS_MAX = 120_000
@@ -59,10 +63,13 @@ export class TortureCluster<N extends Endpoints = Network> {
   readonly #incarnations: Incarnation[] = []
   readonly #current: Incarnation[] = []
   readonly #paused = new Set<Incarnation>()
+  /** The nodes that still run `initialProgram`. */
+  readonly #outdated: Set<number>
   readonly #tokenFile: string
 
   constructor(options: TortureClusterOptions<N>) {
     this.options = options
+    this.#outdated = new Set(this.all)
     this.#tokenFile = join(options.directory, 'token')
   }
 
@@ -138,7 +145,12 @@ export class TortureCluster<N extends Endpoints = Network> {
     }
     if (incarnation.node === 0) args.push(...this.#bootstrapArgs())
     const log = join(directory, `${incarnation.name}.log`)
-    const environment = { ...this.options.environment, KEYMESH_CLUSTER_KEY: CLUSTER_KEY }
+    const program = this.#outdated.has(incarnation.node) && this.options.initialProgram
+    const environment = {
+      ...this.options.environment,
+      ...(program && { MEMBER_PROGRAM: program }),
+      KEYMESH_CLUSTER_KEY: CLUSTER_KEY
+    }
     const process = new NodeProcess(args, log, { environment, launcher })
     // A paused node would not handle SIGTERM.
     sandbox.add({ kill: () => process.kill('SIGKILL'), exited: () => process.exited() })
@@ -156,12 +168,19 @@ export class TortureCluster<N extends Endpoints = Network> {
 
   /** Resolves when the nodes have exited. */
   async kill(...nodes: readonly number[]): Promise<void> {
-    const processes = nodes.map((node) => this.at(node))
-    for (const process of processes) {
-      this.allowExit(process, 'SIGKILL')
-      process.kill('SIGKILL')
-    }
-    await Promise.all(processes.map((process) => process.exited()))
+    await this.#signal(nodes, 'SIGKILL', 'SIGKILL')
+  }
+
+  /** Stops the nodes as a service manager does. Any exit status but 0 is unexpected. */
+  stop(...nodes: readonly number[]): Promise<ExitStatus[]> {
+    return this.#signal(nodes, 'SIGTERM', 0)
+  }
+
+  /** Stops `node`, and starts the current build on its data. */
+  async update(node: number): Promise<void> {
+    await this.stop(node)
+    this.#outdated.delete(node)
+    this.start(node)
   }
 
   pause(...nodes: readonly number[]): void {
@@ -299,6 +318,19 @@ export class TortureCluster<N extends Endpoints = Network> {
     }
     await Promise.all(processes.map((process) => process.exited()))
     this.options.network.close()
+  }
+
+  #signal(
+    nodes: readonly number[],
+    signal: NodeJS.Signals,
+    expected: ExitStatus
+  ): Promise<ExitStatus[]> {
+    const processes = nodes.map((node) => this.at(node))
+    for (const process of processes) {
+      this.allowExit(process, expected)
+      process.kill(signal)
+    }
+    return Promise.all(processes.map((process) => process.exited()))
   }
 
   async #checkNode(node: number, ids: ReadonlySet<string>): Promise<string[]> {

@@ -1,9 +1,10 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { connect, type KeyMesh, text } from 'keymesh'
+import type * as ClientModule from 'keymesh'
 import { UserError } from '../../cluster/arguments.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import type { Random } from '../../src/base/platform/random.ts'
+import { type Build, CURRENT_BUILD } from '../processes/released.ts'
 import { type Caller, ClientCaller, HttpCaller, sendUntilOk } from './callers.ts'
 import { HTTP_HEADERS, type Topology, TortureCluster } from './cluster.ts'
 import type { Fault } from './faults/fault.ts'
@@ -12,13 +13,20 @@ import { Proxies } from './proxies.ts'
 import { type RoundReport, runRound } from './round.ts'
 
 const HTTP_CALLERS = 6
-const CLIENTS = 2
 const CALLERS_PER_CLIENT = 3
 
 export interface RoundRunnerOptions {
   /** Name of the cluster's directory in the sandbox. */
   readonly name: string
   readonly topology: Topology
+  /** How many nodes may run at once. Default: one more than initially. */
+  readonly nodesMax?: number
+  /** See TortureClusterOptions. */
+  readonly initialProgram?: string
+  /** One client of each connects. Default: two of the current build. */
+  readonly clientBuilds?: readonly Build[]
+  /** See Round. Default: false. */
+  readonly keepsLogsSetting?: boolean
   /** If false, the nodes run behind proxies. */
   readonly usesNamespaces: boolean
   /** Upper bound for the random durations of a fault. */
@@ -29,7 +37,7 @@ export interface RoundRunnerOptions {
 /** One cluster with its callers. */
 export class RoundRunner {
   readonly cluster: TortureCluster
-  readonly #clients: KeyMesh<string>[] = []
+  readonly #clients: ClientModule.KeyMesh<string>[] = []
   readonly #callers: Caller[] = []
 
   readonly #options: RoundRunnerOptions
@@ -43,15 +51,15 @@ export class RoundRunner {
    * Starts the cluster and its callers. Throws a UserError if the cluster does not become healthy.
    */
   static async open(sandbox: Sandbox, options: RoundRunnerOptions): Promise<RoundRunner> {
-    const { name, topology, usesNamespaces } = options
+    const { name, topology, usesNamespaces, initialProgram } = options
     const directory = join(sandbox.directory, name)
     mkdirSync(directory)
-    const endpoints = topology.nodes + 1
+    const endpoints = options.nodesMax ?? topology.nodes + 1
     let cluster: TortureCluster | undefined
     const network = usesNamespaces
       ? new Namespaces(endpoints)
       : await Proxies.open(endpoints, () => cluster?.pids ?? [])
-    cluster = new TortureCluster({ sandbox, directory, network, ...topology })
+    cluster = new TortureCluster({ sandbox, directory, network, initialProgram, ...topology })
     const runner = new RoundRunner(cluster, options)
     await cluster.bootstrap()
     const problem = await cluster.waitUntilHealthy()
@@ -65,12 +73,18 @@ export class RoundRunner {
     for (let i = 0; i < HTTP_CALLERS; i++) {
       this.#callers.push(new HttpCaller(`http-${i}`, urls, HTTP_HEADERS, i))
     }
-    for (let i = 0; i < CLIENTS; i++) {
+    const { clientBuilds = [CURRENT_BUILD, CURRENT_BUILD] } = this.#options
+    for (const [i, build] of clientBuilds.entries()) {
+      const { connect, text, KeyMeshError }: typeof ClientModule = await import(
+        build.module('client/index.js')
+      )
       const { clusterKey } = TortureCluster
       const kv = await connect({ seeds: this.cluster.seeds, codec: text, clusterKey })
       this.#clients.push(kv)
       for (let j = 0; j < CALLERS_PER_CLIENT; j++) {
-        this.#callers.push(new ClientCaller(`client-${i}-${j}`, `client-${i}`, kv))
+        this.#callers.push(
+          new ClientCaller(`client-${i}-${j}`, `client-${i}`, { kv, KeyMeshError })
+        )
       }
     }
   }
@@ -79,8 +93,8 @@ export class RoundRunner {
   async run(name: string, fault: Fault, random: Random): Promise<RoundReport> {
     const { cluster } = this
     const callers = this.#callers
-    const { log, msMax = Number.POSITIVE_INFINITY } = this.#options
-    return await runRound({ name, cluster, callers, random, msMax, log }, fault)
+    const { log, msMax = Number.POSITIVE_INFINITY, keepsLogsSetting = false } = this.#options
+    return await runRound({ name, cluster, callers, random, msMax, keepsLogsSetting, log }, fault)
   }
 
   /** Reads the acknowledged writes of earlier rounds and describes the lost ones. */

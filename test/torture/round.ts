@@ -18,6 +18,8 @@ export interface Round {
   readonly random: Random
   /** Upper bound for the random durations of a fault. */
   readonly msMax: number
+  /** If false, the round may also change `logs` at random. */
+  readonly keepsLogsSetting: boolean
   readonly log: (message: string) => void
 }
 
@@ -28,6 +30,8 @@ export interface RoundReport {
   readonly counts: Readonly<Record<'ok' | 'failed' | 'unknown', number>>
   /** The transactions among `counts`. */
   readonly transactions: Readonly<Record<'ok' | 'failed' | 'unknown', number>>
+  /** Number of committed bank transfers by client. The HTTP callers count as one. */
+  readonly transfers: ReadonlyMap<string, number>
   /** Number of transaction status queries by result. */
   readonly queryResults: Readonly<Record<State, number>>
   /** Time from the end of the fault until the cluster was healthy; undefined if it never was. */
@@ -62,7 +66,8 @@ export async function runRound(round: Round, fault: Fault): Promise<RoundReport>
   }
   await expectProgress('before the fault', CALLS_BEFORE)
   const context = { cluster, workload, random, msMax, log }
-  anomalies.push(...(await withLogChanges(context, () => fault.inject(context))))
+  const inject = (): Promise<string[]> => fault.inject(context)
+  anomalies.push(...(await (round.keepsLogsSetting ? inject() : withLogChanges(context, inject))))
   cluster.heal()
   const startedAt = performance.now()
   const problem = await cluster.waitUntilHealthy()
@@ -79,7 +84,7 @@ export async function runRound(round: Round, fault: Fault): Promise<RoundReport>
   const acknowledged = history.elements.acknowledged
   const counts = countsOf(history)
   const { counts: transactions, queryResults } = history.transactions
-  const totals = { counts, transactions, queryResults }
+  const totals = { counts, transactions, queryResults, transfers: transfersOf(round, history) }
   const times = { healedMs, cleanupMs: rest?.cleanupMs }
   return { fault: fault.name, injections, ...totals, ...times, anomalies, acknowledged }
 }
@@ -126,6 +131,15 @@ function countsOf({ registers, counters, elements, transactions }: History): Rou
     counts.ok += more.ok
     counts.failed += more.failed
     counts.unknown += more.unknown
+  }
+  return counts
+}
+
+function transfersOf({ callers }: Round, { transactions }: History): RoundReport['transfers'] {
+  const counts = new Map<string, number>()
+  for (const { name, session, transactor } of callers) {
+    const client = transactor.type === 'http' ? 'http' : session
+    counts.set(client, (counts.get(client) ?? 0) + transactions.countTransfers(name))
   }
   return counts
 }

@@ -1,4 +1,4 @@
-import { type Check, type KeyMesh, KeyMeshError, type Tx, type TxnOp } from 'keymesh'
+import type { Check, KeyMesh, KeyMeshError, Tx, TxnOp } from 'keymesh'
 import type { HttpResponse } from '../../cluster/http-connection.ts'
 import { errorOf } from './http-error.ts'
 
@@ -24,6 +24,12 @@ export interface TransactionResult {
 /** `gone`: the cluster has no record of the transaction. `unanswered`: the query failed. */
 export type State = 'committed' | 'aborted' | 'pending' | 'gone' | 'unanswered'
 
+/** A connected client, and the error class of the build that it comes from. */
+export interface Client {
+  readonly kv: KeyMesh<string>
+  readonly KeyMeshError: typeof KeyMeshError
+}
+
 export type Transactor = ClientTransactor | HttpTransactor
 
 const TIMEOUT_MS = 5_000
@@ -32,13 +38,15 @@ const OPTIONS = { timeout: TIMEOUT_MS }
 export class ClientTransactor {
   readonly type = 'client'
   readonly #kv: KeyMesh<string>
+  readonly #KeyMeshError: Client['KeyMeshError']
 
-  constructor(kv: KeyMesh<string>) {
-    this.#kv = kv
+  constructor(client: Client) {
+    this.#kv = client.kv
+    this.#KeyMeshError = client.KeyMeshError
   }
 
   run({ if: checks, ops, else: otherwise }: Request): Promise<TransactionResult> {
-    return catchClientError(async () => {
+    return this.#catchError(async () => {
       const writes = ops.flatMap((op) => ('get' in op ? [] : [op]))
       if (checks.length === 0 && writes.length === ops.length) {
         const results = await this.#kv.batch(writes, OPTIONS)
@@ -52,7 +60,7 @@ export class ClientTransactor {
 
   /** Reads the keys atomically. */
   snapshot(keys: readonly string[]): Promise<TransactionResult> {
-    return catchClientError(async () => {
+    return this.#catchError(async () => {
       const values = await this.#kv.getMany(keys, { ...OPTIONS, consistency: 'strong' })
       return { outcome: 'committed', values, code: '' }
     })
@@ -60,21 +68,21 @@ export class ClientTransactor {
 
   /** `body` runs once for each attempt; only the last one can have been committed. */
   transaction(body: (tx: Tx<string>) => Promise<void>): Promise<TransactionResult> {
-    return catchClientError(async () => {
+    return this.#catchError(async () => {
       await this.#kv.transaction(body, OPTIONS)
       return { outcome: 'committed', values: [], code: '' }
     })
   }
-}
 
-/** Converts a client error to a result. */
-async function catchClientError(run: () => Promise<TransactionResult>): Promise<TransactionResult> {
-  try {
-    return await run()
-  } catch (error) {
-    if (!(error instanceof KeyMeshError)) throw error
-    const outcome = error.outcome === 'not_applied' ? 'failed' : 'unknown'
-    return { outcome, values: [], code: error.code }
+  /** Converts a client error to a result. */
+  async #catchError(run: () => Promise<TransactionResult>): Promise<TransactionResult> {
+    try {
+      return await run()
+    } catch (error) {
+      if (!(error instanceof this.#KeyMeshError)) throw error
+      const outcome = error.outcome === 'not_applied' ? 'failed' : 'unknown'
+      return { outcome, values: [], code: error.code }
+    }
   }
 }
 

@@ -6,26 +6,18 @@ import { PROTOCOL_VERSION } from '../../src/base/protocol/handshake.ts'
 import { ClientLoad } from '../processes/client-load.ts'
 import { BIN, type Run, runCommand } from '../processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../processes/harness.ts'
-import {
-  type Build,
-  CURRENT_BUILD,
-  LATEST_RELEASE,
-  type Release,
-  releasedBuild
-} from '../processes/released.ts'
+import { type Build, CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../processes/released.ts'
 
 // `npm test -- rolling-update` updates three released nodes one by one under load from a released
-// client, rolls them back, and finally upgrades an older cluster. No call may fail.
+// client, rolls them back, and finally upgrades the cluster. No call may fail.
 
 const HELP = `npm test -- rolling-update [options]
-  --from ${LATEST_RELEASE}       version of the release, 2 or 3
   --rounds 2     number of updates with a rollback before the final update
   --calls 500    number of calls between two restarts
   --help
 Exit code 1 means that a call failed or an acknowledged write was lost.`
 
 interface Options {
-  readonly from: Release
   readonly rounds: number
   readonly calls: number
 }
@@ -38,7 +30,6 @@ if (options !== undefined) await runInSandbox(() => withSandbox((sandbox) => run
 
 function parseOptions(args: readonly string[]): Options | undefined {
   const flags = {
-    from: { type: 'string', default: String(LATEST_RELEASE) },
     rounds: { type: 'string', default: '2' },
     calls: { type: 'string', default: '500' },
     help: { type: 'boolean', default: false }
@@ -50,9 +41,7 @@ function parseOptions(args: readonly string[]): Options | undefined {
     throw new UserError(`--rounds must be a non-negative integer; got ${values.rounds}`)
   if (!(Number.isInteger(calls) && calls > 0))
     throw new UserError(`--calls must be a positive integer; got ${values.calls}`)
-  const from = Number(values.from)
-  if (from !== 2 && from !== 3) throw new UserError(`--from must be 2 or 3; got ${values.from}`)
-  return { from, rounds, calls }
+  return { rounds, calls }
 }
 
 async function withSandbox(main: (sandbox: NodeSandbox) => Promise<number>): Promise<number> {
@@ -64,8 +53,8 @@ async function withSandbox(main: (sandbox: NodeSandbox) => Promise<number>): Pro
   }
 }
 
-async function run(sandbox: NodeSandbox, { from, rounds, calls }: Options): Promise<number> {
-  const released = releasedBuild(from)
+async function run(sandbox: NodeSandbox, { rounds, calls }: Options): Promise<number> {
+  const released = releasedBuild(LATEST_RELEASE)
   if (released === undefined) return 1
   const programs = { released: released.program, current: BIN }
   const cluster = await sandbox
@@ -91,13 +80,10 @@ async function run(sandbox: NodeSandbox, { from, rounds, calls }: Options): Prom
     await replaceAll('released')
   }
   await replaceAll('current')
-  const problems: string[] = []
-  if (from < PROTOCOL_VERSION) {
-    problems.push(...(await upgrade(cluster)))
-    log('the cluster is upgraded')
-    await load.waitForCalls(calls)
-    problems.push(...(await checkRejection(sandbox, cluster.seeds[0] ?? '', released)))
-  }
+  const problems = await upgrade(cluster)
+  log('the cluster is upgraded')
+  await load.waitForCalls(calls)
+  problems.push(...(await checkRejection(sandbox, cluster.seeds[0] ?? '', released)))
   await load.waitForCalls(calls)
   await load.stop()
   const { seeds } = cluster
@@ -114,7 +100,8 @@ async function run(sandbox: NodeSandbox, { from, rounds, calls }: Options): Prom
 async function upgrade(cluster: ProcessCluster): Promise<string[]> {
   const seed = cluster.seeds.flatMap((address) => ['--seed', address])
   const problems: string[] = []
-  for (const expected of ['the cluster is at version 3', 'the cluster is already at version 3']) {
+  for (const state of ['is', 'is already']) {
+    const expected = `the cluster ${state} at version ${PROTOCOL_VERSION}`
     const { code, stdout, stderr }: Run = await runCommand([
       'cluster',
       'upgrade',
@@ -137,7 +124,7 @@ async function checkRejection(
 ): Promise<string[]> {
   const late = sandbox.start('late', ['--seed', seed], { MEMBER_PROGRAM: released.program })
   const end = performance.now() + READY_MS_MAX
-  const reason = 'the refused node runs version 2, and the cluster runs version 3'
+  const reason = `runs version ${LATEST_RELEASE}, and the cluster runs version ${PROTOCOL_VERSION}`
   while (!late.log.includes(reason) && performance.now() < end) await pause(50)
   const isRejected = late.log.includes(reason)
   late.kill('SIGKILL')

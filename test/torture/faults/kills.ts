@@ -81,13 +81,8 @@ export const stop: Fault = {
     const { cluster, random, log } = context
     const victims = random.below(3) === 0 ? cluster.all : [await findBusiestNode(cluster)]
     log(`SIGTERM to ${victims.join(', ')}`)
-    const processes = victims.map((victim) => cluster.at(victim))
     const startedAt = performance.now()
-    for (const process of processes) {
-      cluster.allowExit(process, 0)
-      process.kill('SIGTERM')
-    }
-    const statuses = await Promise.all(processes.map((process) => process.exited()))
+    const statuses = await cluster.stop(...victims)
     const tookMs = Math.round(performance.now() - startedAt)
     await wait(randomDuration(context, 20, 3_000))
     return statuses.flatMap((exitStatus, i) =>

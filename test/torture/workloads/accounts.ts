@@ -41,6 +41,12 @@ export class Accounts {
     return this.#runInteractive(transactor, move)
   }
 
+  countTransfers(client: string): number {
+    return this.#transfers.filter(
+      ({ invocation, status }) => invocation.client === client && status.outcome === 'ok'
+    ).length
+  }
+
   /** Reads the final balances and returns any problems. */
   async finish(caller: Caller): Promise<string[]> {
     const code = await this.#readBalances(caller, snapshotUntilOk)

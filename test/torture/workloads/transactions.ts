@@ -35,6 +35,11 @@ export class TransactionWorkload {
     return this.#lists.history
   }
 
+  /** Number of committed bank transfers of the caller `name`. */
+  countTransfers(name: string): number {
+    return this.#accounts.countTransfers(name)
+  }
+
   /** Runs one transaction or status query and returns its error code, or '' on success. */
   async step(caller: Caller): Promise<string> {
     const choice = this.#random.below(12)

@@ -1,0 +1,114 @@
+import { setTimeout as wait } from 'node:timers/promises'
+import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
+import { BIN, runCommand } from '../../processes/command.ts'
+import { releasedBuilds } from '../../processes/released.ts'
+import { TortureCluster } from '../cluster.ts'
+import type { FaultContext } from '../faults/fault.ts'
+import { killOne } from '../faults/kills.ts'
+import { describeLayout, isSettled } from '../layout.ts'
+
+const POLL_MS = 200
+/** Each step normally takes seconds; the limit allows for a busy machine. */
+const STEP_MS_MAX = 120_000
+const KILLS_DURING_MOVES_MAX = 3
+const CALLS_AFTER_CHANGE = 1_000
+
+type Condition = (status: ClusterStatus) => boolean
+
+const isMoving: Condition = ({ moves }) => moves.running > 0
+
+export class PhaseFailure extends Error {}
+
+/** Changes a cluster under load and waits for the effects. Methods throw PhaseFailure. */
+export class Operator {
+  readonly #context: FaultContext
+  readonly #cluster: TortureCluster
+
+  constructor(context: FaultContext) {
+    this.#context = context
+    this.#cluster = context.cluster
+  }
+
+  /** Runs a command of the current build, which must succeed. */
+  async run(...args: readonly string[]): Promise<void> {
+    this.#context.log(`keymesh ${args.join(' ')}`)
+    await this.#runProgram(BIN, args)
+  }
+
+  /** Runs a command with the program of each release. */
+  async runReleased(...args: readonly string[]): Promise<void> {
+    for (const { program } of releasedBuilds()) await this.#runProgram(program, args)
+  }
+
+  async update(node: number): Promise<void> {
+    await this.#awaitStatus('a healthy cluster', ({ health }) => health === 'healthy')
+    this.#context.log(`restart ${node} with the current build`)
+    await this.#cluster.update(node)
+    await this.#recover()
+  }
+
+  growTo(count: number): void {
+    for (let node = this.#cluster.all.length; node < count; node++) {
+      this.#context.log(`add node ${node}`)
+      this.#cluster.start(node)
+    }
+  }
+
+  /** Kills a node, and waits until it is back. */
+  async killOne(): Promise<void> {
+    await killOne.inject(this.#context)
+    await this.#recover()
+  }
+
+  /** Kills at least one node during the moves that `change` must cause. */
+  async killDuringMoves(change: () => void | Promise<void>): Promise<void> {
+    await Promise.all([change(), this.#awaitStatus('moves', isMoving)])
+    for (let kills = 0; kills < KILLS_DURING_MOVES_MAX; kills++) {
+      await this.killOne()
+      const status = await this.#awaitStatus(
+        'moves or their end',
+        (one) => isMoving(one) || isSettled(one)
+      )
+      if (!isMoving(status)) return
+    }
+  }
+
+  async awaitSettled(goal: string, holds: Condition): Promise<void> {
+    await this.#awaitStatus(goal, (status) => isSettled(status) && holds(status))
+  }
+
+  async awaitCalls(): Promise<void> {
+    if (await this.#context.workload.waitForCalls(CALLS_AFTER_CHANGE, STEP_MS_MAX)) return
+    throw new PhaseFailure(`fewer than ${CALLS_AFTER_CHANGE} calls succeeded in ${STEP_MS_MAX} ms`)
+  }
+
+  async #awaitStatus(goal: string, holds: Condition): Promise<ClusterStatus> {
+    const end = performance.now() + STEP_MS_MAX
+    for (;;) {
+      const status = await this.#cluster.status(0)
+      if (status !== undefined && holds(status)) return status
+      if (performance.now() > end) {
+        const found = describeLayout(status)
+        throw new PhaseFailure(`expected ${goal} within ${STEP_MS_MAX} ms, but found ${found}`)
+      }
+      await wait(POLL_MS)
+    }
+  }
+
+  async #recover(): Promise<void> {
+    this.#cluster.heal()
+    const problem = await this.#cluster.waitUntilHealthy()
+    if (problem !== undefined) throw new PhaseFailure(`the cluster did not recover: ${problem}`)
+  }
+
+  async #runProgram(program: string, args: readonly string[]): Promise<void> {
+    const seeds = this.#cluster.seeds.flatMap((seed) => ['--seed', seed])
+    const environment = { KEYMESH_CLUSTER_KEY: TortureCluster.clusterKey }
+    const line = [...args, ...seeds, '--timeout', `${STEP_MS_MAX}ms`]
+    const { code, stdout, stderr } = await runCommand(line, { program, environment })
+    if (code !== 0)
+      throw new PhaseFailure(
+        `${program} ${args.join(' ')} exited with ${code}:\n${stdout}${stderr}`
+      )
+  }
+}
