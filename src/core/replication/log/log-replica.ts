@@ -213,6 +213,7 @@ export class LogReplica implements ReplicaLog {
   tick(sendsHeartbeats = false): void {
     if (this.#isDormant) return
     this.#campaignEagerly()
+    this.proposeDeferred()
     this.raft.step({ type: 'tick', sendsHeartbeats, isPassive: this.#damage !== undefined })
     this.#afterStep()
   }
@@ -280,6 +281,23 @@ export class LogReplica implements ReplicaLog {
   }
 
   add(proposer: Proposer, responder: Responder, write?: Write): Proposal {
+    const proposal = this.#collect(proposer, responder, write)
+    proposal.isDue = true
+    return proposal
+  }
+
+  defer(proposer: Proposer, write: Write): void {
+    probe('replication: a RESOLVE waits for the next entry')
+    this.#collect(proposer, write.responder, write)
+  }
+
+  proposeDeferred(): void {
+    if (this.#nextProposal === undefined) return
+    this.#nextProposal.isDue = true
+    this.#deps.markDirty(this)
+  }
+
+  #collect(proposer: Proposer, responder: Responder, write?: Write): Proposal {
     this.#nextProposal ??= new Proposal()
     const proposal = this.#nextProposal
     proposal.add(proposer, responder, write)
@@ -313,6 +331,7 @@ export class LogReplica implements ReplicaLog {
   }
 
   get #collectsCommands(): boolean {
+    if (this.#nextProposal?.isDue === false && this.mayServe) return true
     const isShared = this.states.size > 1
     return isShared && this.#proposals.length > 0 && this.commitMs < BATCHING_COMMIT_MS_MAX
   }

@@ -30,6 +30,8 @@ export class Proposal {
   proposedAt = 0
   /** Whether the entry is applied, or its callers have been told that it may never be. */
   isDone = false
+  /** False as long as all its commands are deferred. */
+  isDue = false
   #items: Item[] = []
   /** The callers without a command, which only need the entry's time. They come last. */
   readonly #timeItems: Item[] = []

@@ -13,9 +13,8 @@ const RETRY_LATER = { waitMs: 100 } as const
 
 /**
  * What a request can wait for here. LockSets keeps its own waiters, in the order of their priority.
- * `entry` is the next command, with which a RESOLVE can share a log entry.
  */
-type Cause = Exclude<Obstacle, { readonly type: 'lock-set' }> | { readonly type: 'entry' }
+type Cause = Exclude<Obstacle, { readonly type: 'lock-set' }>
 type Reason = Cause['type']
 
 /** A write is submitted again when its wait ends. Any other request has its own way to go on. */
@@ -46,10 +45,9 @@ export class HeldRequests {
     'logged-lock': new Map(),
     backup: new Map(),
     chunks: new Map(),
-    expiry: new Map(),
-    entry: new Map()
+    expiry: new Map()
   }
-  readonly #counts = { intent: 0, 'logged-lock': 0, backup: 0, chunks: 0, expiry: 0, entry: 0 }
+  readonly #counts = { intent: 0, 'logged-lock': 0, backup: 0, chunks: 0, expiry: 0 }
   readonly #reasons = Object.keys(this.#queues) as readonly Reason[]
 
   constructor(group: GroupId, now: () => number) {
@@ -92,7 +90,6 @@ export class HeldRequests {
         this.#add(cause, '', request)
         return responder.park?.()
       case 'backup':
-      case 'entry':
         return this.#add(cause, '', request)
       default:
         unreachable(cause)
@@ -127,7 +124,7 @@ export class HeldRequests {
   /** Drops the requests that have ended, and parks the others. Call it at each tick. */
   dropExpired(): void {
     for (const reason of this.#reasons) {
-      if (reason === 'entry' || this.#counts[reason] === 0) continue
+      if (this.#counts[reason] === 0) continue
       const now = this.#now()
       for (const [name, queue] of this.#queues[reason]) {
         const before = queue.waiting.length

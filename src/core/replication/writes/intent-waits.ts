@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Operation } from '../../../base/protocol/command.ts'
+import type { Command, Operation } from '../../../base/protocol/command.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
 import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
@@ -44,13 +44,15 @@ const BUSY_COMMANDS_MIN = 3
  */
 const STARVED_AFTER_WAITS = 8
 
-type IntentReplica = Pick<ReplicaView, 'group' | 'isLeader' | 'state' | 'held'>
+interface IntentReplica extends Pick<ReplicaView, 'group' | 'isLeader' | 'state' | 'held'> {
+  readonly log: { proposeDeferred(): void }
+}
 
 /**
  * Requests of one group that are blocked by an intent, a prepared transaction's pending write. A
  * write waits for the RESOLVE command that commits or discards the intent. A read first queries the
  * transaction's status, which usually determines the value. While no request is blocked, a busy
- * group defers RESOLVE until the next command or tick, to save a log entry.
+ * group defers RESOLVE until its log's next command or tick, to save an entry.
  */
 export class IntentWaits {
   readonly #replica: IntentReplica
@@ -81,32 +83,23 @@ export class IntentWaits {
     return this.#held.blockage('intent', transactionName(ref))
   }
 
-  /**
-   * Call before proposing each command. Returns true if it is a RESOLVE that waits for the next
-   * log entry, which it does only once. Any other command, except a two-phase `transact`, first
-   * submits the deferred RESOLVEs.
-   */
-  defers(write: Write): boolean {
-    const { command } = write
+  /** Call before proposing each command. */
+  onCommand(command: Command): void {
     const { operation } = command
-    if (operation.type !== 'resolve') {
-      if (!isTwoPhase(command)) this.onWrite()
-      return false
-    }
-    const { transactions, locks } = this.#replica.state
-    const part = transactions.part(command)
-    if (part === undefined || this.#decisions.has(part)) return false
-    this.#decisions.set(part, operation.committed ? 'committed' : 'aborted')
-    if (!this.#isBusy || this.count > 0 || locks.hasLoggedLocks) return false
-    probe('replication: a RESOLVE waits for the next entry')
-    this.#held.hold({ type: 'entry' }, write)
-    return true
+    if (operation.type === 'resolve') {
+      const part = this.#replica.state.transactions.part(command)
+      if (part !== undefined && !this.#decisions.has(part))
+        this.#decisions.set(part, operation.committed ? 'committed' : 'aborted')
+    } else if (!isTwoPhase(command)) this.onWrite()
   }
 
-  /** Submits the deferred RESOLVEs, because the command that comes next may rely on them. */
   onWrite(): void {
     this.#commandsInTick++
-    this.#held.release('entry')
+  }
+
+  /** Whether a RESOLVE should wait for another command, with which it can share a log entry. */
+  get defersResolves(): boolean {
+    return this.#isBusy && this.count === 0 && !this.#replica.state.locks.hasLoggedLocks
   }
 
   /**
@@ -132,7 +125,7 @@ export class IntentWaits {
 
   #hold(ref: AnchoredTransaction, request: HeldRequest): void {
     this.#held.hold({ type: 'intent', ref }, request)
-    this.#held.release('entry')
+    this.#replica.log.proposeDeferred()
   }
 
   /**
@@ -265,7 +258,6 @@ export class IntentWaits {
   tick(): void {
     this.#isBusy = this.#commandsInTick >= BUSY_COMMANDS_MIN
     this.#commandsInTick = 0
-    this.#held.release('entry')
     for (const { cause, since } of this.#blocking.values()) {
       if (this.#now() - since < this.#resolver.pushAfterMs) continue
       probe('replication: a blocking transaction is pushed')

@@ -32,6 +32,9 @@ export interface WrittenLog extends LogView {
   get(group: GroupId): WrittenReplica | undefined
   /** Adds a write to the next entry, or without one only asks for the entry's time. */
   add(proposer: Proposer, responder: Responder, write?: Write): Proposal
+  /** Like `add`, but the write waits for another one, for the next tick or for `proposeDeferred`. */
+  defer(proposer: Proposer, write: Write): void
+  proposeDeferred(): void
 }
 
 interface WrittenReplica extends ReplicaView, ObstacleSources {
@@ -79,7 +82,7 @@ export class LeaderWrites implements Proposer {
       write.responder.respond(replica.notLeader())
       return false
     }
-    if (replica.clusterVersion >= DECIDE_SINCE && replica.intentWaits.defers(write)) return false
+    if (replica.clusterVersion >= DECIDE_SINCE) replica.intentWaits.onCommand(write.command)
     const reply = this.#replyWithoutEntry(write.command)
     if (reply === undefined) return this.#passes(write)
     write.responder.respond(reply)
@@ -214,10 +217,11 @@ export class LeaderWrites implements Proposer {
   }
 
   #propose(write: Write): void {
-    const { log, writePause, lockWaits, lockSets } = this.#replica
+    const { log, writePause, intentWaits, lockWaits, lockSets } = this.#replica
     const { command } = write
-    const proposal = log.add(this, write.responder, write)
-    if (command.operation.type !== 'resolve') this.#last = proposal
+    if (command.operation.type !== 'resolve') this.#last = log.add(this, write.responder, write)
+    else if (intentWaits.defersResolves) log.defer(this, write)
+    else log.add(this, write.responder, write)
     writePause.onProposed(command.operation)
     for (const unblocked of lockWaits.takeUnblocked(command)) this.#proposeUnblocked(unblocked)
     lockSets.onProposed(command)
