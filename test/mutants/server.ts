@@ -139,7 +139,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/requests/admission-control.ts',
-        from: 'this.#fits?.(request, weight) ?? true',
+        from: 'this.#fits?.(request, this.#runningBytes) ?? true',
         to: 'true'
       }
     ]

@@ -156,11 +156,16 @@ export function isMutation({ rule }: Call): boolean {
 }
 
 /** A node that rejects large writes still accepts small ones. */
-export const writeLoadOf = (bytes: number): LoadClass =>
-  bytes >= LARGE_WRITE_BYTES ? 'large' : 'mutate'
-
 export function loadOf(call: Call): LoadClass {
-  return isMutation(call) ? writeLoadOf(commandBytes(call)) : call.rule.load
+  return isMutation(call) && commandBytes(call) >= LARGE_WRITE_BYTES ? 'large' : call.rule.load
+}
+
+/**
+ * Whether the call is repeated after `overloaded`. A large write always is, because failing it
+ * would only make an HTTP caller upload it again. Transactions repeat their own calls.
+ */
+export function retriesOverload(call: Call): boolean {
+  return call.queues || (call.operation.kind === 'mutate' && loadOf(call) === 'large')
 }
 
 function commandBytes({ body, operation, plan }: Call): number {

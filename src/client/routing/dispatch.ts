@@ -16,6 +16,7 @@ import {
   minAppliedOf,
   NO_NODES,
   rejectionFailure,
+  retriesOverload,
   type SentRequest,
   throttledReply,
   unknownOutcome
@@ -51,6 +52,11 @@ export class Dispatcher {
   readonly #selector: ReplicaSelector
   readonly #unrouted = new Set<Call>()
   #session: Session
+  /**
+   * For calls with `keepsWaiting`. A group keeps all results of a session since its oldest
+   * unfinished call, and rejects further writes once they are too many.
+   */
+  #waitingSession: Session | undefined
   /** The earliest time at which another session may be abandoned; see `#releaseTicket`. */
   #retireFrom = Number.NEGATIVE_INFINITY
   /** A session that stays in use after a transaction with an unknown outcome. */
@@ -161,7 +167,7 @@ export class Dispatcher {
 
   #encode(call: Call, route: GroupRoute): Uint8Array {
     const { operation, plan } = call
-    const ticket = this.#session.begin(plan?.map(({ group }) => group) ?? [route.group])
+    const ticket = this.#sessionFor(call).begin(plan?.map(({ group }) => group) ?? [route.group])
     call.ticket = ticket
     this.#hasWritten = true
     const knownAppliedOf = ({ group, knownApplied = 0 }: GroupRoute): number =>
@@ -191,6 +197,12 @@ export class Dispatcher {
     const idempotency = idempotent === undefined ? {} : { idempotent }
     const transact = { type: 'transact', inOrder, parts, ...idempotency } as const
     return encodeCommand({ session, seq, ackedUpTo, knownApplied, operation: transact })
+  }
+
+  #sessionFor({ keepsWaiting }: Call): Session {
+    if (keepsWaiting === undefined) return this.#session
+    this.#waitingSession ??= new Session(this.#deps.random)
+    return this.#waitingSession
   }
 
   #onDequeued(call: Call): void {
@@ -225,16 +237,21 @@ export class Dispatcher {
       if (call.needsLeader) route.isSuspect = true
       else
         for (const copy of call.copies) latencies.recordSilence(copy.node, now - copy.sentAt, now)
-      const node = this.#selector.selectHedge(call, route, now)
-      if (node !== undefined) {
-        probe('routing: a request is hedged to another node')
-        this.#sendCopy(call, node, now)
-      }
+      this.#sendHedge(call, route, now)
     } else if (route.leader !== undefined && !connections.isLinked(route.leader)) {
       leaders.invalidate(route, route.leader)
     }
     if (route.probe?.owner === call) route.probe = undefined
     this.sendWaiting(route, now)
+  }
+
+  /** A large write is often just slow, and costly to copy. It waits to learn of a new leader. */
+  #sendHedge(call: Call, route: GroupRoute, now: number): void {
+    if (loadOf(call) === 'large') return this.send(call, route, now)
+    const node = this.#selector.selectHedge(call, route, now)
+    if (node === undefined) return
+    probe('routing: a request is hedged to another node')
+    this.#sendCopy(call, node, now)
   }
 
   retryLater(call: Call, now: number, waitMs = 0): void {
@@ -303,7 +320,7 @@ export class Dispatcher {
       return
     }
     call.rejection = throttledReply(waitMs)
-    if (call.queues) this.retryLater(call, now, waitMs)
+    if (retriesOverload(call)) this.retryLater(call, now, waitMs)
     else this.fail(call, rejectionFailure(call, call.rejection), now)
   }
 
@@ -349,6 +366,7 @@ export class Dispatcher {
     const { ticket } = call
     ticket?.session.end(ticket)
     if (ticket?.session === this.#session) this.#session = new Session(this.#deps.random)
+    if (ticket?.session === this.#waitingSession) this.#waitingSession = undefined
     call.ticket = undefined
     call.body = undefined
     this.retryLater(call, now)

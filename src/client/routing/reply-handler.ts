@@ -16,6 +16,7 @@ import {
   mayApply,
   NO_NODES,
   rejectionFailure,
+  retriesOverload,
   type SentRequest,
   unknownOutcome
 } from './call.ts'
@@ -293,7 +294,7 @@ export class ReplyHandler {
   }
 
   /**
-   * Retries the call if its `queues` option is set, if it may already have been applied, or if
+   * Retries the call if `retriesOverload` says so, if it may already have been applied, or if
    * another replica can serve it. Otherwise fails the call, because a retry would add load.
    */
   #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
@@ -312,7 +313,7 @@ export class ReplyHandler {
     }
     // If the leader is still unknown, ask another member next. This reply does not say who leads.
     if (route.leader === undefined) this.#deps.leaders.invalidate(route, node)
-    if (call.queues) {
+    if (retriesOverload(call)) {
       call.rejectedBy = NO_NODES
       probe('routing: a call is retried after overloaded')
       this.#dispatcher.retryLater(call, now, reply.waitMs)

@@ -33,6 +33,11 @@ export interface NodeLimits extends ValueLimits {
   readonly unflushedBytesMax: number
   /** The highest admission limit on the bytes of small writes, and on those of large ones. */
   readonly admittedBytesMax: number
+  /**
+   * This many bytes of large writes may wait beyond that limit. A rejected one is sent again, often
+   * over a link that also carries the log.
+   */
+  readonly queuedWriteBytesMax: number
   /** The size of the InputBudget. A request takes several times its size while it runs. */
   readonly inputBytesMax: number
   /** The size of the OutputBudget. */
@@ -106,6 +111,7 @@ export const NODE_LIMITS: NodeLimits = {
   flushBytes: 2 * MIB,
   unflushedBytesMax: 96 * MIB,
   admittedBytesMax: 64 * MIB,
+  queuedWriteBytesMax: 32 * MIB,
   inputBytesMax: 128 * MIB,
   outputBytesMax: 256 * MIB,
   keyFilterMisses: 4_096,
@@ -196,6 +202,7 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
     ...NODE_LIMITS,
     unflushedBytesMax: scale(unflushedBytesMax),
     admittedBytesMax: scale(NODE_LIMITS.admittedBytesMax),
+    queuedWriteBytesMax: Math.min(NODE_LIMITS.queuedWriteBytesMax, 2 * scale(inputBytesMax)),
     inputBytesMax: scale(inputBytesMax),
     outputBytesMax: scale(outputBytesMax),
     redisReplyBytesMax: scale(redisReplyBytesMax),

@@ -1,6 +1,6 @@
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
 import { CODES, failure } from '../../base/protocol/errors.ts'
-import { writeLoadOf } from '../../client/routing/call.ts'
+import { LARGE_WRITE_BYTES } from '../../base/protocol/limits.ts'
 import type { Backend } from '../backend/backend.ts'
 import type { HttpAccess } from './access/http-access.ts'
 import type { EndpointName } from './api/table.ts'
@@ -41,13 +41,11 @@ export class LoadShedder {
     if (!backend.isShedding()) return false
     const target = leaderRequestOf(request)
     const { headers, url = '' } = request
-    if (target === undefined || !isPlain(headers)) return false
+    if (target === undefined || !isPlain(headers) || mayBeLarge(headers)) return false
     if (this.#deps.access.known(request.socket, headers, url) === undefined) return false
     const { endpoint, kind, key } = target
-    const load = kind === 'get' ? kind : writeLoadOf(Number(headers['content-length'] ?? 0))
-    if (backend.shedMs(load, key) === 0) {
-      // A chunked body may turn out to be large, so the router checks it again.
-      if (headers['transfer-encoding'] === undefined) (request as AdmittedRequest)[ADMITTED] = true
+    if (backend.shedMs(kind, key) === 0) {
+      ;(request as AdmittedRequest)[ADMITTED] = true
       return false
     }
     const trace = parseTraceId(headers)
@@ -77,6 +75,12 @@ function isPlain(headers: IncomingHttpHeaders): boolean {
     headers['idempotency-key'] === undefined &&
     headers['keymesh-session'] === undefined
   )
+}
+
+/** A large write is not shed: it waits, first for the input budget and then for its leader. */
+function mayBeLarge(headers: IncomingHttpHeaders): boolean {
+  const { 'content-length': length = 0, 'transfer-encoding': coding } = headers
+  return coding !== undefined || Number(length) >= LARGE_WRITE_BYTES
 }
 
 function buildRejection() {

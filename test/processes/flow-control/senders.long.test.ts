@@ -31,12 +31,8 @@ const { connect, bytes } = (await import(
 const TIMEOUT = `timeout=${PATIENT_MS}`
 const REJECTED = 'keymesh_input_rejected_requests_total'
 
-/** Repeats a request that has arrived, if admission control then rejects it. */
 async function http(url: string, parts: Part[], options?: SendOptions): Promise<void> {
-  let reply = await replyOf(send(url, parts, options), 1)
-  while (reply.startsWith('HTTP/1.1 429') && !reply.includes(ABORT_MESSAGES.overloaded))
-    reply = await replyOf(send(url, parts, { ...options, bytesPerSecond: 1_000_000 }), 1)
-  expect(reply).toMatch(/^HTTP\/1.1 200 /)
+  expect(await replyOf(send(url, parts, options), 1)).toMatch(/^HTTP\/1.1 200 /)
 }
 
 const put = (url: string, i: number, isChunked = false): Part[] =>

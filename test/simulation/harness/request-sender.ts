@@ -3,6 +3,7 @@ import { encodeCommand, type Operation } from '../../../src/base/protocol/comman
 import type { Request } from '../../../src/base/protocol/request.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
+import type { NodeLimits } from '../../../src/core/server/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -19,8 +20,11 @@ export interface SinglePartition {
   readonly isolateLeader: () => void
 }
 
-export function startSinglePartition(seed: string): SinglePartition {
-  const shape = { nodes: 3, replicas: 3, partitions: 1, clients: 1, limits: {} }
+export function startSinglePartition(
+  seed: string,
+  limits: Partial<NodeLimits> = {}
+): SinglePartition {
+  const shape = { nodes: 3, replicas: 3, partitions: 1, clients: 1, limits }
   const cluster = new SimulatedCluster(new Simulator(seed), shape)
   cluster.boot()
   if (!cluster.runTo(20_000, () => cluster.isHealthy)) throw new Error('the cluster is not formed')
@@ -53,8 +57,8 @@ export class Sender {
   }
 
   /** Sends a PREPARE as the node `from`. */
-  prepare(from: SimulatedNode): number {
-    const work = { checks: [], writes: [put(0, 0)] }
+  prepare(from: SimulatedNode, valueBytes = 0): number {
+    const work = { checks: [], writes: [put(0, valueBytes)] }
     const operation = { type: 'prepare', anchor: GROUP + 1, anchorKnownApplied: 0, work } as const
     const body = command(this.#lastId + 1, operation)
     return this.#request(from.name, { kind: 'mutate', timeoutMs: 4_000, body })

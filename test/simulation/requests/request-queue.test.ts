@@ -108,7 +108,7 @@ test('a request that would time out in the queue is rejected at once', () => {
 })
 
 test('large writes that fill their queue and their limit do not hold up a small one', () => {
-  const { cluster, leader } = startSinglePartition('large')
+  const { cluster, leader } = startSinglePartition('large', { queuedWriteBytesMax: 1024 * 1024 })
   const sender = new Sender(leader)
   sender.reportLag()
   while (sender.codes.overloaded === undefined) sender.send('mutate', 4_000, 512 * 1024)

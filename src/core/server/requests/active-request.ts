@@ -8,7 +8,7 @@ import {
 } from '../../replication/replies.ts'
 
 /** Handling this many body bytes costs about as much as one small request. */
-export const BYTES_PER_WEIGHT = 16 * 1024
+const BYTES_PER_WEIGHT = 16 * 1024
 /** A request that has been queued for this share of its timeout is unlikely to finish in time. */
 const QUEUE_TIME_SHARE_MAX = 0.7
 

@@ -110,10 +110,11 @@ interface AdmissionBounds {
 /** `weight` is the relative cost of a request. It is at least 1 and must not change. */
 interface Weighted {
   readonly weight: number
+  readonly bytes: number
 }
 
 /** A further condition for starting a queued request. */
-type Fits<T> = (request: T, runningWeight: number) => boolean
+type Fits<T> = (request: T, runningBytes: number) => boolean
 
 /**
  * Limits the requests or bytes in flight. By Little's law, latency equals the amount in flight
@@ -149,13 +150,17 @@ export class AdmissionLimiter {
     return this.#limit
   }
 
+  /** A large request fits as soon as half of the limit is free, so that it cannot starve. */
+  fits(cost: number, used: number): boolean {
+    return used + Math.min(cost, this.#limit / 2) <= this.#limit
+  }
+
   /**
    * Returns whether a request of size `cost` is admitted; if so, the caller must call `release`
-   * once. A large request is admitted as soon as half of the limit is free, so that it cannot
-   * starve. `extra` raises the limit for this request only.
+   * once. `extra` raises the limit for this request only.
    */
   admit(cost: number, extra = 0): boolean {
-    if (this.#inFlight + Math.min(cost, this.#limit / 2) > this.#limit + extra) {
+    if (!this.fits(cost, this.#inFlight - extra)) {
       this.#rejected++
       return false
     }
@@ -190,23 +195,26 @@ export class AdmissionLimiter {
   }
 }
 
-/** Limits the bytes of small and of large requests separately, so that small ones always pass. */
+/**
+ * Limits the bytes of small and of large requests separately, so that small ones always pass. For
+ * the same reason, large ones do not count against the limit on requests.
+ */
 export class ByteLimiters {
   readonly large: AdmissionLimiter
-  readonly #small: AdmissionLimiter
+  readonly small: AdmissionLimiter
 
   constructor(now: number, bytesMax: number) {
     this.large = new AdmissionLimiter(now, byteBounds(bytesMax))
-    this.#small = new AdmissionLimiter(now, byteBounds(bytesMax))
+    this.small = new AdmissionLimiter(now, byteBounds(bytesMax))
   }
 
   of(body: Uint8Array): AdmissionLimiter {
-    return isLargeWrite(body) ? this.large : this.#small
+    return isLargeWrite(body) ? this.large : this.small
   }
 
   tick(now: number): void {
     this.large.tick(now)
-    this.#small.tick(now)
+    this.small.tick(now)
   }
 }
 
@@ -220,6 +228,9 @@ export class RequestQueue<T extends Weighted> {
   readonly #waiting = new Set<T>()
   readonly #running = new TransientMap<T, true>()
   #runningWeight = 0
+  #runningBytes = 0
+  /** The size of the running and the waiting requests. */
+  #bytes = 0
   #concurrency = Number.POSITIVE_INFINITY
   /** The smoothed event-loop lag, measured as the delay of a timer. */
   #lagMs = 0
@@ -234,20 +245,28 @@ export class RequestQueue<T extends Weighted> {
     return this.#waiting.size
   }
 
+  get waitingBytes(): number {
+    return this.#bytes - this.#runningBytes
+  }
+
   /** Requests start as long as the total weight of the running ones is below this value. */
   get concurrency(): number {
     return this.#concurrency
   }
 
   submit(request: T): void {
+    this.#bytes += request.bytes
     if (this.#waiting.size > 0 || !this.#mayStart(request)) this.#waiting.add(request)
     else this.#start(request)
   }
 
   /** Removes a running or queued request. Call `startQueued` to start the next requests. */
   release(request: T): void {
-    if (this.#running.delete(request)) this.#runningWeight -= request.weight
-    else this.#waiting.delete(request)
+    if (this.#running.delete(request)) {
+      this.#runningWeight -= request.weight
+      this.#runningBytes -= request.bytes
+    } else if (!this.#waiting.delete(request)) return
+    this.#bytes -= request.bytes
   }
 
   /** Returns whether any request was started. */
@@ -282,13 +301,14 @@ export class RequestQueue<T extends Weighted> {
   }
 
   #mayStart(request: T): boolean {
-    const weight = this.#runningWeight
-    return weight < this.#concurrency && (this.#fits?.(request, weight) ?? true)
+    if (this.#runningWeight >= this.#concurrency) return false
+    return this.#fits?.(request, this.#runningBytes) ?? true
   }
 
   #start(request: T): void {
     this.#running.set(request, true)
     this.#runningWeight += request.weight
+    this.#runningBytes += request.bytes
     this.#serve(request)
   }
 }

@@ -2,8 +2,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
-import { operationBytes } from '../../../base/protocol/command.ts'
-import { type LoadClass, writeLoadOf } from '../../../client/routing/call.ts'
+import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import type { Backend } from '../../backend/backend.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
@@ -69,8 +68,8 @@ export class DirectRoutes {
     if (backend === undefined) return undefined
     const trace = parseTraceId(headers) || (this.#verbose ? newTraceId() : '')
     // `run` rejects early if the key's leader is overloaded. With a query string, leave that to the
-    // router, because the query may allow a read from a follower.
-    const admitted = backend.isShedding() && !url.includes('?')
+    // router, because the query may allow a read from a follower. A large write waits there.
+    const admitted = backend.isShedding() && !url.includes('?') && body.length < LARGE_WRITE_BYTES
     const { path, operation, timeoutMs } = request
     return { backend, socket, headers, operation, timeoutMs, trace, admitted, method, path }
   }
@@ -79,7 +78,7 @@ export class DirectRoutes {
   run(call: DirectCall, respond: Respond): Cancel | undefined {
     const { backend, operation } = call
     const { key } = operation.kind === 'get' ? operation : operation.operation
-    if (call.admitted && backend.shedMs(loadOf(call), key) > 0) {
+    if (call.admitted && backend.shedMs(operation.kind, key) > 0) {
       respond(failedResponse(call, LEADER_OVERLOADED))
       return undefined
     }
@@ -126,6 +125,3 @@ function hasOnlyConditions(headers: object): boolean {
   for (const name in headers) if (name !== 'if-match' && name !== 'if-none-match') return false
   return true
 }
-
-const loadOf = ({ operation }: DirectCall): LoadClass =>
-  operation.kind === 'get' ? 'get' : writeLoadOf(operationBytes(operation.operation))

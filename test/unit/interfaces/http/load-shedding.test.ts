@@ -95,15 +95,24 @@ test('access checks take precedence over shedding', async () => {
 })
 
 test('the body of a shed request is discarded and the connection stays usable', async () => {
-  backend.shedding.add('large')
   shed()
   const connection = new RawHttp(server.url)
-  connection.write(rawRequest('PUT /v1/kv/a', '', 'x'.repeat(1024 * 1024)))
+  connection.write(rawRequest('PUT /v1/kv/a', '', 'x'.repeat(16_000)))
   connection.write(rawRequest('HEAD /v1/kv/a'))
   connection.write(rawRequest('GET /livez', CLOSE))
   const text = await connection.end()
   expect(connection.statuses).toEqual([429, 429, 200])
   expect(text.match(/"code":"overloaded"/g)).toHaveLength(1)
+})
+
+test.each([20_000, 1_000_000])('a put of %i bytes is left to wait in the router', async (bytes) => {
+  shed()
+  backend.shedding.add('large')
+  const connection = new RawHttp(server.url)
+  connection.write(rawRequest('PUT /v1/kv/a', '', 'x'.repeat(bytes)))
+  connection.write(rawRequest('GET /livez', CLOSE))
+  await connection.end()
+  expect([connection.statuses, backend.admitted]).toEqual([[200, 200], [false]])
 })
 
 test('shedding preserves the order of pipelined responses', async () => {

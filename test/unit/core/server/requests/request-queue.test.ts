@@ -8,6 +8,7 @@ import {
 interface TestRequest {
   readonly name: number
   readonly weight: number
+  readonly bytes: number
 }
 
 /** A queue whose requests run until the test finishes them. */
@@ -17,7 +18,7 @@ class Fixture {
   #names = 0
 
   submit(count: number, weight = 1): void {
-    for (let i = 0; i < count; i++) this.queue.submit({ name: this.#names++, weight })
+    for (let i = 0; i < count; i++) this.queue.submit({ name: this.#names++, weight, bytes: 1 })
   }
 
   finishOldest(): void {
@@ -116,7 +117,7 @@ test('requests that finish synchronously use no capacity', () => {
     queue.release(request)
   })
   for (let i = 0; i < 30; i++) queue.tick(50, 10_000)
-  for (let name = 0; name < 1_000; name++) queue.submit({ name, weight: 1 })
+  for (let name = 0; name < 1_000; name++) queue.submit({ name, weight: 1, bytes: 1 })
   expect(served).toHaveLength(1_000)
   expect(queue.waiting).toBe(0)
 })
