@@ -6,7 +6,7 @@ import { LatencyTracker } from './latency.ts'
 import type { RouterDeps } from './map-refresh.ts'
 
 /** These latencies include the load of the leader, which changes quickly. */
-const LATENCY_STALE_MS = 1_000
+const LATENCIES = { staleMs: 1_000, nearFactor: 3 }
 /** After a follower has rejected a strong get, it gets no more of that group for this long. */
 const AVOID_MS = 250
 
@@ -19,7 +19,7 @@ export class FollowerSelector {
   readonly #deps: RouterDeps
   readonly #self: NodeId | undefined
   readonly #connectAll: (route: GroupRoute, now: number) => void
-  readonly #latencies = new LatencyTracker(LATENCY_STALE_MS)
+  readonly #latencies = new LatencyTracker(LATENCIES)
   readonly #busyUntil = new Map<NodeId, number>()
 
   constructor(

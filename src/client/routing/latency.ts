@@ -40,9 +40,12 @@ interface PickOptions {
 export class LatencyTracker {
   readonly #latencies = new Map<NodeId, Latency>()
   readonly #staleMs: number
+  readonly #nearFactor: number
   #last: NodeId | undefined
 
-  constructor(staleMs = STALE_MS) {
+  /** A node counts as near up to `nearFactor` times the best latency. */
+  constructor({ staleMs, nearFactor } = { staleMs: STALE_MS, nearFactor: 1 }) {
+    this.#nearFactor = nearFactor
     this.#staleMs = staleMs
   }
 
@@ -86,7 +89,8 @@ export class LatencyTracker {
     // Keep the nodes whose unloaded latency (`base`) is at most slightly above the best recent
     // average. Comparing with the best `base` would exclude near nodes that were only measured
     // under load.
-    const nearest = nodes.filter((node) => this.#baseOf(node) <= bestRecent + TOLERANCE_MS)
+    const nearMs = this.#nearFactor * bestRecent + TOLERANCE_MS
+    const nearest = nodes.filter((node) => this.#baseOf(node) <= nearMs)
     const { preferred, randomOffset, inFlightTo } = options
     if (preferred !== undefined && nearest.includes(preferred)) return preferred
     let best: NodeId | undefined

@@ -157,6 +157,14 @@ test('a client uses the followers only while the leader is busy', () => {
   expect(sharesOfBursts(fixture)).toEqual([0, 0])
 })
 
+test('a burst of reads makes the next one use the followers', () => {
+  const fixture = new ReadFixture(3)
+  fixture.cluster.network.delay = () => 0.5
+  for (let i = 0; i < 200; i++) fixture.client.call(GET, { timeoutMs: 400 }, () => {})
+  fixture.cluster.run(10)
+  for (const share of sharesOfBursts(fixture)) expect(share).toBeGreaterThan(0.2)
+})
+
 test('a silent follower fails no read, and is not taken for the leader', () => {
   const fixture = new ReadFixture(3, { limits: { busyPercent: 0 } })
   const [silent, other] = fixture.followersOf('k')

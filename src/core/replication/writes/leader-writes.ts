@@ -32,7 +32,9 @@ export interface WrittenLog extends LogView {
   get(group: GroupId): WrittenReplica | undefined
   /** Adds a write to the next entry, or without one only asks for the entry's time. */
   add(proposer: Proposer, responder: Responder, write?: Write): Proposal
-  /** Like `add`, but the write waits for another one, for the next tick or for `proposeDeferred`. */
+  /**
+   * Like `add`, but the write waits for another one, for the next tick or for `proposeDeferred`.
+   */
   defer(proposer: Proposer, write: Write): void
   proposeDeferred(): void
 }

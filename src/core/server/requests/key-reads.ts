@@ -11,7 +11,7 @@ import { decodeOrReject, ok, type ReplyContent, rejected } from '../../replicati
 import { runUnlessDamaged } from '../../state/damage.ts'
 import type { NodeLimits } from '../limits.ts'
 import type { ActiveRequest } from './active-request.ts'
-import { overloaded } from './admission-control.ts'
+import { type AdmissionLimiter, CONCURRENCY_MIN, overloaded } from './admission-control.ts'
 import { ReadPacer } from './read-pacer.ts'
 
 const DEFERRED_READS_MAX = 20_000
@@ -31,16 +31,21 @@ export interface KeyReadsDeps {
 export const costOfGetMany = (body: Uint8Array): number =>
   Math.ceil(Math.max(keyCountOf(body) / PER_REQUEST.keys, body.length / PER_REQUEST.bytes))
 
+interface Admission {
+  readonly limiter: AdmissionLimiter
+  release(active: ActiveRequest): void
+}
+
 /** Serves admitted `get` and `get-many` requests. */
 export class KeyReads {
   readonly #deps: KeyReadsDeps
   readonly #pacer: ReadPacer
-  readonly #releaseAdmission: (active: ActiveRequest) => void
+  readonly #admission: Admission
 
-  constructor(deps: KeyReadsDeps, releaseAdmission: (active: ActiveRequest) => void) {
+  constructor(deps: KeyReadsDeps, admission: Admission) {
     this.#deps = deps
     this.#pacer = new ReadPacer(deps.host.clock, deps.timers)
-    this.#releaseAdmission = releaseAdmission
+    this.#admission = admission
   }
 
   get(replica: Replica, active: ActiveRequest): void {
@@ -58,11 +63,17 @@ export class KeyReads {
       const serve = (): void => followerReads.serveStrong(replica, key, active)
       followerReads.confirm(replica, active, () => this.#pace(active, serve))
     } else {
-      if (100 * this.#deps.utilization.latest >= this.#deps.limits.busyPercent)
-        active.spreadMs = SPREAD_MS
+      if (this.#isBusy) active.spreadMs = SPREAD_MS
       const serve = (): void => replica.leaderReads.serve(key, active)
       replica.read('strong', active, () => this.#pace(active, serve))
     }
+  }
+
+  /** The number of reads shows a burst at once, and the utilization only after a tick. */
+  get #isBusy(): boolean {
+    const { utilization, limits } = this.#deps
+    if (this.#admission.limiter.inFlight > CONCURRENCY_MIN) return true
+    return 100 * utilization.latest >= limits.busyPercent
   }
 
   getMany(replica: Replica, active: ActiveRequest): void {
@@ -97,7 +108,7 @@ export class KeyReads {
     else {
       const { host } = this.#deps
       const { kind, body } = active.request
-      if (kind === 'get') this.#releaseAdmission(active)
+      if (kind === 'get') this.#admission.release(active)
       const run = (): void => {
         if (!host.isStopped && !active.isExpired(host.clock.monotonic())) runUnlessDamaged(read)
       }

@@ -32,7 +32,13 @@ class Fixture {
   readonly pushed: number[] = []
   readonly log: string[] = []
   readonly held = new HeldRequests(1, () => this.now)
-  readonly replica = { group: 1, isLeader: true, state: this.state, held: this.held, log: { proposeDeferred() {} } }
+  readonly replica = {
+    group: 1,
+    isLeader: true,
+    state: this.state,
+    held: this.held,
+    log: { proposeDeferred() {} }
+  }
   readonly intentWaits = new IntentWaits(
     this.replica,
     {
