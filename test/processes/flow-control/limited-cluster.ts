@@ -9,7 +9,7 @@ import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 export const MIB = 1024 * 1024
 /** The timeout of large requests, which wait for each other. */
 export const PATIENT_MS = 150_000
-export const SMALL_CALL_MS_MAX = 1_000
+const SMALL_CALL_MS_MAX = 1_000
 
 /** Nodes that the kernel limits to 512 MiB each by default. Readers use the first one. */
 export class LimitedCluster implements AsyncDisposable {
@@ -78,8 +78,7 @@ export class LimitedCluster implements AsyncDisposable {
   /** Checks that small calls stay fast during `load`, and that the nodes hold nothing after it. */
   async withSmallCaller(load: () => Promise<void>, callMsMax = SMALL_CALL_MS_MAX): Promise<void> {
     const program = new URL('./small-caller.ts', import.meta.url)
-    const lockTtlMs = 3 * callMsMax
-    const caller = fork(program, [this.seed, this.http, this.redis, `${lockTtlMs}`], {
+    const caller = fork(program, [this.seed, this.http, this.redis], {
       execArgv: ['--no-warnings']
     })
     const exited = this.nodes.map(async (node) => {

@@ -19,10 +19,13 @@ describe('Redis', { timeout: PATIENT_MS }, () => {
     2 * PATIENT_MS
   )
 
+  // A small call waits behind frames of 7 MB, which all nodes handle on the same cores.
   test(
     'values through every node',
-    onThreeNodes(({ nodes }) =>
-      Promise.all(nodes.map(async (node) => await sets(await node.listening('redis'), 7)))
+    onThreeNodes(
+      ({ nodes }) =>
+        Promise.all(nodes.map(async (node) => await sets(await node.listening('redis'), 7))),
+      3_000
     )
   )
 

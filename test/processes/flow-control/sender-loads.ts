@@ -1,5 +1,5 @@
 import { expect, onTestFinished } from 'vitest'
-import { LimitedCluster, SMALL_CALL_MS_MAX } from './limited-cluster.ts'
+import { LimitedCluster } from './limited-cluster.ts'
 import { command, type Part, replyOf, type SendOptions, send, times } from './senders.ts'
 
 export const LARGE = Buffer.alloc(7_000_000, 'v')
@@ -9,15 +9,16 @@ export const CLOSED = 'keymesh_input_closed_connections_total'
 
 type Load = (cluster: LimitedCluster) => Promise<unknown>
 
-/** A small write waits for the log entry before it, which all nodes handle on the same cores. */
-const onNodes = (count: number, load: Load, memoryBytes?: number) => async (): Promise<void> => {
-  const cluster = new LimitedCluster(memoryBytes)
+type Limits = Partial<Record<'memoryBytes' | 'callMsMax', number | undefined>>
+
+const onNodes = (count: number, load: Load, limits: Limits) => async (): Promise<void> => {
+  const cluster = new LimitedCluster(limits.memoryBytes)
   onTestFinished(() => cluster[Symbol.asyncDispose]())
   await cluster.start(count)
-  await cluster.withSmallCaller(async () => void (await load(cluster)), count * SMALL_CALL_MS_MAX)
+  await cluster.withSmallCaller(async () => void (await load(cluster)), limits.callMsMax)
 }
-export const onOneNode = (load: Load, memoryBytes?: number) => onNodes(1, load, memoryBytes)
-export const onThreeNodes = (load: Load) => onNodes(3, load)
+export const onOneNode = (load: Load, memoryBytes?: number) => onNodes(1, load, { memoryBytes })
+export const onThreeNodes = (load: Load, callMsMax?: number) => onNodes(3, load, { callMsMax })
 
 /** The connection stays open, because an idle one must not keep the memory of its last request. */
 export async function redis(

@@ -13,7 +13,7 @@ const { connect } = (await import(
   new URL('../../../dist/client/index.js', import.meta.url).href
 )) as typeof Client
 
-const [seed = '', http = '', redisUrl = '', lockTtlMs] = process.argv.slice(2)
+const [seed = '', http = '', redisUrl = ''] = process.argv.slice(2)
 const kv = await connect({ seeds: seed })
 const redis = new Redis(redisUrl)
 const report = { slowestMs: {} as Record<string, number>, errors: [] as string[] }
@@ -38,7 +38,7 @@ const calls: Record<string, () => Promise<unknown>> = {
 }
 
 for (const call of Object.values(calls)) await call()
-const lock = await kv.lock(`small ${process.pid}`, { ttl: Number(lockTtlMs) })
+const lock = await kv.lock(`small ${process.pid}`, { ttl: 3_000 })
 lock.signal.addEventListener('abort', () => report.errors.push('the lock was lost'))
 process.once('message', () => process.send?.(report, () => process.exit()))
 process.once('disconnect', () => process.exit())
