@@ -3,6 +3,120 @@ import type { Mutant } from './mutant.ts'
 /** Faults in membership changes and in the transfer of replicas. */
 export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   {
+    id: 'M2480',
+    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    description: 'a removal regroups however much that copies',
+    edits: [
+      {
+        file: 'src/core/placement/set-planner.ts',
+        from: 'COPY_FACTOR_MAX = 2',
+        to: 'COPY_FACTOR_MAX = 9'
+      }
+    ]
+  },
+  {
+    id: 'M2481',
+    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    description: 'a new leader forgets the recorded target',
+    edits: [
+      {
+        file: 'src/core/placement/target.ts',
+        from: 'undefined : layoutOf(map, recordedTarget(map))',
+        to: 'undefined : layoutOf(map, now)'
+      }
+    ]
+  },
+  {
+    id: 'M2482',
+    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    description: 'a regrouping competes with repairs',
+    edits: [
+      {
+        file: 'src/core/placement/repairs.ts',
+        from: 'map.placements.some(isRepairing)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2483',
+    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    description: 'a repair also makes the copies of a regrouping',
+    edits: [{ file: 'src/core/placement/repairs.ts', from: '.map(repairOf)', to: '' }]
+  },
+  {
+    id: 'M2484',
+    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    description: 'one set gets the low partitions, which coordinate most transactions',
+    edits: [
+      {
+        file: 'src/core/placement/set-matching.ts',
+        from: '= interleaved(current)',
+        to: '= [...current.keys()]'
+      }
+    ]
+  },
+  {
+    id: 'M2485',
+    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    description: 'the loss of a node turns others into spares',
+    edits: [
+      {
+        file: 'src/core/placement/spares.ts',
+        from: 'sets * replicas, kept)',
+        to: 'sets * replicas)'
+      }
+    ]
+  },
+  {
+    id: 'M2486',
+    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    description: 'the halves of a large log get different leaders',
+    edits: [
+      {
+        file: 'src/core/placement/log-leaders.ts',
+        from: 'logs, logsWanted(map))',
+        to: 'logs, logs.length)'
+      }
+    ]
+  },
+  {
+    id: 'M2487',
+    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    description: 'a log that must split moves as a whole after any change of the map',
+    edits: [
+      {
+        file: 'src/core/placement/placement-driver.ts',
+        from: 'health.isMoving(log)',
+        to: '!isSettled(log)'
+      }
+    ]
+  },
+  {
+    id: 'M2488',
+    detectedBy: 'test/simulation/cluster/sets.test.ts',
+    description: 'the halves of a large log stay apart after a failover',
+    edits: [
+      {
+        file: 'src/core/server/cluster/leadership-transfer.ts',
+        from: 'this.#leaderOfSibling(group)',
+        to: 'undefined'
+      }
+    ]
+  },
+  {
+    id: 'M2489',
+    detectedBy: 'test/simulation/cluster/sets.test.ts',
+    description: 'an older client gets a forwarded map that it cannot read',
+    edits: [
+      {
+        file: 'src/base/protocol/formats.ts',
+        from: 'view.map.clusterVersion < SETS_SINCE',
+        to: 'true'
+      }
+    ]
+  },
+  {
     id: 'M1862',
     detectedBy: 'test/simulation/cluster/preferences.test.ts',
     description: 'a leader outside the leader zones waits for the first preferred replica',

@@ -1,7 +1,7 @@
 import { assert } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
 import type { ClusterId, GroupId, LogId, NodeId, ReplicaId, StoreId } from './ids.ts'
-import type { SETTING_BOUNDS } from './limits.ts'
+import type { PLACEMENT_MODES, SETTING_BOUNDS } from './limits.ts'
 import { asHexId } from './msgpack.ts'
 import { readWeight, readZones, writeWeight, writeZones } from './preferences.ts'
 
@@ -36,8 +36,6 @@ export interface Member {
   readonly voter: boolean
 }
 
-/** What the ring places: a few sets of nodes that share their partitions, or each partition. */
-export const PLACEMENT_MODES = ['sets', 'partitions'] as const
 export type PlacementMode = (typeof PLACEMENT_MODES)[number]
 
 /** Partitions and hash are fixed when the cluster is formed. */

@@ -5,7 +5,6 @@ import {
   GROUPS_MAX,
   ID_BYTES_MAX,
   MEMBERS_MAX,
-  PLACEMENT_MODES,
   type PlacementMode,
   readDestinations,
   type SettingName,
@@ -13,6 +12,7 @@ import {
 } from './cluster-map.ts'
 import { type ClusterView, decodeClusterView, encodeClusterView } from './cluster-view.ts'
 import type { GroupId, LogId, NodeId } from './ids.ts'
+import { PLACEMENT_MODES } from './limits.ts'
 import { readGroups, writeGroups } from './log-change.ts'
 import type { Codec } from './operation-codec.ts'
 import { readWeight, readZones, writeWeight, writeZones } from './preferences.ts'

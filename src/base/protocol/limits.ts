@@ -95,3 +95,6 @@ export const SETTING_BOUNDS = {
 /** The inclusive [min, max] of a node's weight, which is stored in hundredths. */
 export const WEIGHT_BOUNDS = [0.01, 100] as const
 export const LEADER_ZONES_MAX = 32
+
+/** What the ring places: a few sets of nodes that share their partitions, or each partition. */
+export const PLACEMENT_MODES = ['sets', 'partitions'] as const

@@ -7,7 +7,7 @@ import {
 } from '../../client/operations/cluster/cluster-admin.ts'
 import { toPromise } from '../../client/promises.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
-import { type ClusterPlan, computePlan } from '../../core/placement/preview.ts'
+import { type ClusterPlan, computePlan, copiesOf } from '../../core/placement/preview.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
@@ -75,12 +75,10 @@ function parseChanges(
 export function planResult(planned: ClusterPlan, map: ClusterMap): CommandResult {
   const { settings } = map
   const logsChanging = hasLogChanges(map)
-  const { moves, nodes, leaders } = planned
+  const { moves, nodes, leaders, logs } = planned
   const name = shortNames(nodes.map(({ id }) => id))
   const partitionMoves = moves.filter(({ partition }) => partition !== null)
-  const copies = partitionMoves.flatMap(({ from, to }) =>
-    to.filter((id) => !from.includes(id))
-  ).length
+  const copies = moves.reduce((sum, move) => sum + copiesOf(move), 0)
   const summary =
     partitionMoves.length === 0
       ? 'no partitions would move'
@@ -101,7 +99,12 @@ export function planResult(planned: ClusterPlan, map: ClusterMap): CommandResult
   return {
     json: () => ({ ...planned, ...(logsChanging && { logsChanging }) }),
     plain: () =>
-      [summary, ...(logsChanging ? [LOGS_CHANGING] : []), formatTable(columns, nodes)].join('\n'),
+      [
+        summary,
+        ...(logsChanging ? [LOGS_CHANGING] : []),
+        `logs: ${logs.now} now, ${logs.later} later`,
+        formatTable(columns, nodes)
+      ].join('\n'),
     exitCode: EXIT.done
   }
 }

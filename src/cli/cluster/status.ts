@@ -32,6 +32,8 @@ export interface Summary {
     readonly stalled?: readonly string[]
     /** The number of nodes that are drained or being removed; absent if there are none. */
     readonly leaving?: number
+    /** The running nodes that the setting `spares` keeps empty; absent if there are none. */
+    readonly spares?: readonly string[]
   }
   /** The pairs of running nodes that have no link; absent if there are none. */
   readonly brokenLinks?: readonly (readonly [string, string])[]
@@ -107,13 +109,16 @@ export function statusResult(summary: Summary, needsHealthy = false): CommandRes
   }
 }
 
+const isSpare = ({ spare, state }: ClusterStatus['nodes'][number]): boolean =>
+  spare === true && state === 'up'
+
 function formatSummary(summary: Summary): readonly string[] {
   const { state, clusterId, epoch, replicas, nodes, partitions, moves } = summary
   const { clusterVersion, upgradeTo, brokenLinks = [], lagging = [], load } = summary
-  const { down, withoutRoom, stalled = [] } = nodes
+  const { down, withoutRoom, stalled = [], spares = [] } = nodes
   const problems = { down, 'low on disk space': withoutRoom, 'disk stalled': stalled, lagging }
   const name = shortNames(
-    [...Object.values(problems), ...brokenLinks, Object.keys(load?.nodes ?? {})].flat()
+    [...Object.values(problems), ...brokenLinks, spares, Object.keys(load?.nodes ?? {})].flat()
   )
   const nodeProblems = Object.entries(problems)
     .map(([label, ids]) => (ids.length === 0 ? '' : `; ${label}: ${ids.map(name).join(', ')}`))
@@ -129,6 +134,7 @@ function formatSummary(summary: Summary): readonly string[] {
     `${state}: ${describeProblems(summary).join('; ')}`,
     `cluster     ${clusterId}, epoch ${epoch}`,
     `nodes       ${nodes.up} of ${nodes.total} up${leaving}${nodeProblems}`,
+    ...(spares.length === 0 ? [] : [`spares      ${spares.map(name).join(', ')}`]),
     ...(links.length === 0 ? [] : [`no link     ${links.join('; ')}`]),
     `partitions  ${partitions.withLeader} of ${partitions.total} have a leader`,
     partitions.logs === partitions.total
@@ -201,7 +207,7 @@ export function nodesResult(status: ClusterStatus): CommandResult {
       formatTable(
         [
           { header: 'NODE', cell: ({ id }) => name(id) },
-          { header: 'STATE', cell: ({ state }) => state },
+          { header: 'STATE', cell: (node) => (isSpare(node) ? 'spare' : node.state) },
           { header: 'DISK', cell: ({ disk, stalled }) => (stalled ? 'stalled' : disk) },
           { header: 'ZONE', cell: ({ zone }) => zone },
           ...(hasWeights ? [{ header: 'WEIGHT', cell: ({ weight = 1 }: Node) => weight }] : []),
@@ -284,6 +290,7 @@ export function summarize(status: ClusterStatus): Summary {
       down,
       withoutRoom,
       ...(stalled.length > 0 && { stalled }),
+      ...(nodes.some(isSpare) && { spares: nodes.filter(isSpare).map(({ id }) => id) }),
       ...(leaving > 0 && { leaving })
     },
     ...(brokenLinks.length > 0 && { brokenLinks }),

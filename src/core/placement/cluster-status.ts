@@ -6,6 +6,7 @@ import { logOf, logsWanted, placementModeOf } from '../../base/protocol/log-plac
 import { candidateNodes } from '../state/cluster.ts'
 import { Majorities } from './majorities.ts'
 import { systemReplicas } from './planner.ts'
+import { spareNodes } from './target.ts'
 
 const NO_SYSTEM_GROUP = {
   leader: null,
@@ -130,6 +131,7 @@ function nodesOf(
       ...(unlinked.length > 0 && { unlinked })
     }
   }
+  const spares = spareNodes(map)
   return map.nodes.map(({ id, addresses, http, zone, machine, weight, state }) => ({
     id,
     addresses: addresses.map((address) => `${address}/p2p/${id}`),
@@ -137,6 +139,7 @@ function nodesOf(
     zone,
     ...(machine === undefined ? {} : { machine }),
     ...(weight === undefined ? {} : { weight }),
+    ...(spares.has(id) && { spare: true }),
     state: state === 'up' && !majorities.isReachable(id) ? 'down' : state,
     reachable: majorities.isReachable(id),
     ...problemsOf(id),

@@ -1,6 +1,6 @@
 import type { ClusterMap, Member, Placement } from '../../base/protocol/cluster-map.ts'
 import type { Merge, PlacementTarget, Split } from '../../base/protocol/cluster-operation.ts'
-import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
 import { changingLogs, LOG_SIZE_MAX, logsWanted } from '../../base/protocol/log-placement.ts'
 import { withMembersOfHosts } from '../state/cluster-logs.ts'
 import { keyOf } from './layout.ts'
@@ -55,22 +55,6 @@ export function planLogs(map: ClusterMap, target: Target): LogPlan {
   const kept = placed.filter(({ group }) => !splits.some(({ log }) => log === group))
   const merges = missing < 0 ? mergesFor(kept, kept.length + missing) : []
   return { splits, moves: moves.sort((a, b) => a.group - b.group), merges }
-}
-
-/** The preferred leader of each partition after the splits and moves, but before any merges. */
-export function leadersAt(map: ClusterMap, target: Target): readonly NodeId[] {
-  let logs = logsOf(map).flatMap((log) => {
-    const parts = Map.groupBy(log.partitions, (group) => keyOf(target.get(group) ?? log.nodes))
-    return [...parts.values()].map((partitions): Log => {
-      return { ...log, group: partitions[0] as GroupId, partitions }
-    })
-  })
-  for (let isSettled = false; !isSettled; ) {
-    const desired = choosesLeaders(map, logs) ? withSpreadLeaders(map, logs, logs, target) : target
-    isSettled = logs.every(({ group, nodes }) => (desired.get(group) ?? nodes)[0] === nodes[0])
-    logs = logs.map((log) => ({ ...log, nodes: desired.get(log.group) ?? log.nodes }))
-  }
-  return logs.flatMap(({ nodes, partitions }) => partitions.map(() => nodes[0] as NodeId))
 }
 
 /**

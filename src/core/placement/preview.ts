@@ -1,17 +1,18 @@
+import { assert } from '../../base/platform/assert.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import type { OperatorChange, PlacementStatus } from '../../base/protocol/cluster-operation.ts'
+import type {
+  ClusterChange,
+  OperatorChange,
+  PlacementStatus
+} from '../../base/protocol/cluster-operation.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
-import {
-  type GroupId,
-  type NodeId,
-  partitionOfGroup,
-  SYSTEM_GROUP
-} from '../../base/protocol/ids.ts'
+import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
 import { applyClusterChange } from '../state/cluster.ts'
 import { relayRefusal } from './last-relays.ts'
-import { leadersAt } from './log-planner.ts'
-import { targetOf } from './target.ts'
+import { planLogs } from './log-planner.ts'
+import { logsOf } from './logs.ts'
+import { currentTarget, layoutOf, type Target, targetOf } from './target.ts'
 
 interface PlannedMove {
   /** Null for the system group. */
@@ -20,16 +21,22 @@ interface PlannedMove {
   readonly to: readonly NodeId[]
 }
 
+/** The number of replicas that a move creates. The system group does not count. */
+export const copiesOf = ({ partition, from, to }: PlannedMove): number =>
+  partition === null ? 0 : to.filter((node) => !from.includes(node)).length
+
 export interface ClusterPlan {
   /** The partitions whose replica set changes. Leadership transfers are not listed. */
   readonly moves: readonly PlannedMove[]
   /** The number of partition replicas on each node, before and after the moves. */
   readonly nodes: readonly { readonly id: NodeId; readonly now: number; readonly later: number }[]
+  readonly logs: { readonly now: number; readonly later: number }
   /** For changes of leader zones or weights: the partitions that each node should lead. */
   readonly leaders?: ClusterPlan['nodes']
 }
 
-type NodesByGroup = ReadonlyMap<GroupId, readonly NodeId[]>
+/** Splits, moves, merges and leader changes each take only a few rounds. */
+const ROUNDS_MAX = 100
 
 /**
  * Computes the replica moves that `changes` would cause. If `changes` is empty, returns the moves
@@ -45,7 +52,7 @@ export function computePlan(
   const now = new Map([...placed, ...moving])
   if (changes.length === 0) {
     const planned = waiting.map(({ group, nodes }) => [group, nodes] as const)
-    return diffPlacements(view.map, now, new Map([...placed, ...planned]))
+    return diffPlacements(view.map, now, mapAt(view.map, new Map([...placed, ...planned])))
   }
   let { map } = view
   for (const change of changes) {
@@ -55,11 +62,11 @@ export function computePlan(
     if (refusal !== undefined) return failure('too_few_nodes', refusal)
     map = changed
   }
-  const target = targetOf(map)
-  const plan = diffPlacements(map, now, target)
+  const outcome = mapAt(map, targetOf(map))
+  const plan = diffPlacements(map, now, outcome)
   if (!changes.some(isPreference)) return plan
-  const before = placed.flatMap(([group, [first]]) => (group === SYSTEM_GROUP ? [] : [first]))
-  const after = leadersAt(map, target)
+  const leadersOf = (at: ClusterMap) => layoutOf(at, currentTarget(at)).map(([first]) => first)
+  const [before, after] = [leadersOf(map), leadersOf(outcome)]
   const leaders = plan.nodes.map(({ id }) => {
     const count = (all: readonly unknown[]): number => all.filter((node) => node === id).length
     return { id, now: count(before), later: count(after) }
@@ -70,7 +77,29 @@ export function computePlan(
 const isPreference = (change: OperatorChange): boolean =>
   change.type === 'weight' || (change.type === 'set' && change.settings.leaderZones !== undefined)
 
-function diffPlacements(map: ClusterMap, now: NodesByGroup, target: NodesByGroup): ClusterPlan {
+/** The map after all splits, moves and merges that lead to `target`. */
+function mapAt(start: ClusterMap, target: Target): ClusterMap {
+  let map = start
+  const apply = (change: ClusterChange): void => {
+    const changed = applyClusterChange(map, change)
+    assert(typeof changed !== 'string', `the planner's step is refused: ${changed}`)
+    map = changed
+  }
+  for (let round = 0; round < ROUNDS_MAX; round++) {
+    for (const [epoch, own] of Map.groupBy(map.placements, ({ change }) => change?.epoch)) {
+      const logs = own.map(({ group }) => group)
+      if (epoch !== undefined) apply({ type: 'end-log-changes', epoch, logs, isMerged: true })
+    }
+    const { splits, moves, merges } = planLogs(map, target)
+    if (splits.length + moves.length + merges.length === 0) break
+    apply({ type: 'place', epoch: map.epoch, targets: moves })
+    apply({ type: 'begin-log-changes', epoch: map.epoch, splits, merges })
+  }
+  return map
+}
+
+function diffPlacements(map: ClusterMap, now: Target, outcome: ClusterMap): ClusterPlan {
+  const target = currentTarget(outcome)
   const moves: PlannedMove[] = []
   for (const [group, from] of now) {
     const to = target.get(group) ?? from
@@ -80,10 +109,10 @@ function diffPlacements(map: ClusterMap, now: NodesByGroup, target: NodesByGroup
   const nodes = map.nodes
     .filter(({ state }) => state !== 'removed')
     .map(({ id }) => ({ id, now: countReplicas(now, id), later: countReplicas(target, id) }))
-  return { moves, nodes }
+  return { moves, nodes, logs: { now: logsOf(map).length, later: logsOf(outcome).length } }
 }
 
-function countReplicas(nodesByGroup: NodesByGroup, id: NodeId): number {
+function countReplicas(nodesByGroup: Target, id: NodeId): number {
   let count = 0
   for (const [group, nodes] of nodesByGroup)
     if (group !== SYSTEM_GROUP && nodes.includes(id)) count++

@@ -90,6 +90,7 @@ const TOPICS: Partial<LiveTopics> = {
       { partition: 5, from: ['n4'], to: ['n1'], bytes: 2 ** 30, sentBytes: 2 ** 29, running: true }
     ],
     nodes: [],
+    logs: { now: 1, later: 1 },
     copies: 1,
     bytes: 2 ** 29,
     estimatedMs: 16_000

@@ -291,7 +291,7 @@ test('open transactions are listed with the requests that they block', async () 
 })
 
 test('a chosen leader stays, and a drain does what its plan has shown', async () => {
-  const { cluster, server, inspect } = await start('moves', 4)
+  const { cluster, server, inspect } = await start('moves', 4, { placement: 'partitions' })
   fill(cluster, 40)
   const node = server.view()?.map.placements[1]?.members[2]?.node ?? ''
   await inspect((survey) => transferLeader(survey, 0, node))

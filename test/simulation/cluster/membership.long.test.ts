@@ -63,7 +63,7 @@ test('a node that was removed while down exits when it returns', () => {
 })
 
 test('the cluster and the system group grow from one node to five', () => {
-  const cluster = startCluster('grows', 5, 4)
+  const cluster = startCluster('grows', 5, 4, { placement: 'partitions' })
   fill(cluster, 20)
   for (const node of cluster.nodes.slice(1, 3)) node.boot()
   cluster.run(40_000)

@@ -201,6 +201,7 @@ export const PLAN = object({
   ),
   /** Added nodes are named `new-1`, `new-2`, ... */
   nodes: described(list(object({ id: node, now: count, later: count })), 'Replicas per node.'),
+  logs: described(object({ now: count, later: count }), 'The number of Raft logs.'),
   copies: described(count, 'The number of replicas to create.'),
   bytes: described(count, 'An estimate of the bytes that remain to be sent.'),
   estimatedMs: count

@@ -1,5 +1,5 @@
-import { PLACEMENT_MODES, type PlacementMode } from '../cluster-map.ts'
-import { DISK_LEVELS, SETTING_BOUNDS } from '../limits.ts'
+import type { PlacementMode } from '../cluster-map.ts'
+import { DISK_LEVELS, PLACEMENT_MODES, SETTING_BOUNDS } from '../limits.ts'
 import {
   choice,
   count,
@@ -116,6 +116,7 @@ export const NODE = object(
   {
     machine: described(text, 'With `--processes`, the id of the first node on the same machine.'),
     weight: described(number, 'The capacity relative to other nodes; absent if it is 1.'),
+    spare: described(flag, 'Present only while the setting `spares` keeps the node empty.'),
     stalled: described(flag, 'Present only while the disk of the node does not finish its writes.'),
     unlinked: described(
       list(node),

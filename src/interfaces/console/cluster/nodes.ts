@@ -57,6 +57,6 @@ export function stateOf(node: NodeStatus): { tone: 'ok' | 'warn' | 'bad' | 'busy
   if (node.state === 'draining' && node.replicas === 0) return { tone: 'ok', label: 'drained' }
   if (node.state !== 'up') return { tone: 'busy', label: node.state }
   return node.disk === 'ok'
-    ? { tone: 'ok', label: 'up' }
+    ? { tone: 'ok', label: node.spare ? 'spare' : 'up' }
     : { tone: 'warn', label: `disk ${node.disk}` }
 }

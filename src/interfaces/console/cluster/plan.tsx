@@ -41,6 +41,7 @@ export function Plan({
         facts={{
           Copies: plural(plan.copies, 'replica'),
           Data: size(plan.bytes),
+          Logs: `${count(plan.logs.now)} now, ${count(plan.logs.later)} after`,
           'Takes about': estimate(plan)
         }}
       />

@@ -1,6 +1,8 @@
 import { useState } from 'preact/hooks'
 import { formatDuration, formatSize, parseSize } from '../../../base/platform/units.ts'
+import type { SettingName } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterStatus } from '../../../base/protocol/inspection/api.ts'
+import { PLACEMENT_MODES } from '../../../base/protocol/limits.ts'
 import { Button, Field } from '../components/controls.tsx'
 import { type Closable, Dialog } from '../components/dialog.tsx'
 import { Notice, Problem, Section } from '../components/layout.tsx'
@@ -9,6 +11,17 @@ import { useSession } from '../connection/session.ts'
 import { parseTime } from '../keys/records.ts'
 import { membersOf } from './nodes.ts'
 import { isPlanned, Plan, usePlan } from './plan.tsx'
+
+type Value = number | string | boolean
+
+interface Setting {
+  readonly name: SettingName | 'placement' | 'spares'
+  readonly label: string
+  readonly note: string
+  readonly expected: string
+  format(value: Value): string
+  parse(text: string): Value | undefined
+}
 
 const COUNT = {
   format: String,
@@ -22,7 +35,18 @@ const SIZE = {
   expected: 'a size such as 32MiB'
 }
 
-const SETTINGS = [
+const MODE = {
+  format: String,
+  parse: (text: string) => PLACEMENT_MODES.find((mode) => mode === text.trim()),
+  expected: PLACEMENT_MODES.join(' or ')
+}
+const SWITCH = {
+  format: (isOn: boolean) => (isOn ? 'on' : 'off'),
+  parse: (text: string) => (/^\s*(on|off)\s*$/.test(text) ? text.trim() === 'on' : undefined),
+  expected: 'on or off'
+}
+
+const SETTINGS: readonly Setting[] = [
   { name: 'replicas', label: 'Replicas', note: '3 survive one failure, 5 survive two', ...COUNT },
   {
     name: 'replaceAfterMs',
@@ -37,10 +61,15 @@ const SETTINGS = [
     ...COUNT
   },
   { name: 'movesMax', label: 'Concurrent moves', note: 'Logs that move at once', ...COUNT },
-  { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per second, for each node', ...SIZE }
-] as const
-
-type Setting = (typeof SETTINGS)[number]
+  { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per second, for each node', ...SIZE },
+  {
+    name: 'placement',
+    label: 'Placement',
+    note: 'Sets need fewer logs, partitions move less data',
+    ...MODE
+  },
+  { name: 'spares', label: 'Spares', note: 'Nodes beyond whole sets stay empty', ...SWITCH }
+]
 
 export function Settings({ cluster }: { cluster: ClusterStatus }) {
   const { admin } = useSession().identity
@@ -107,8 +136,9 @@ function SettingDialog({
   const { name, label, note, format, parse, expected } = setting
   const [text, setText] = useState(format(cluster.settings[name]))
   const value = parse(text)
-  const replicas = name === 'replicas' ? value : undefined
-  const plan = usePlan(replicas === undefined ? undefined : { replicas })
+  const replicas = name === 'replicas' && typeof value === 'number' ? value : undefined
+  const movesData = value !== undefined && ['replicas', 'placement', 'spares'].includes(name)
+  const plan = usePlan(movesData ? { [name]: String(value) } : undefined)
   const save = () =>
     api.call('/v1/cluster', { method: 'PATCH', body: JSON.stringify({ [name]: value }) })
   return (
@@ -131,9 +161,9 @@ function SettingDialog({
           {replicas > membersOf(cluster).length && (
             <Notice tone="warn">Until you add nodes, there is only one replica per node.</Notice>
           )}
-          <Plan plan={plan} />
         </>
       )}
+      {movesData && <Plan plan={plan} />}
     </Dialog>
   )
 }

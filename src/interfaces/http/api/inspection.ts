@@ -12,6 +12,7 @@ import {
   STATS,
   TRANSACTIONS
 } from '../../../base/protocol/inspection/bodies.ts'
+import { PLACEMENT_SETTINGS } from '../../../base/protocol/inspection/status.ts'
 import { EVENTS_MAX } from '../../../core/server/recording/events.ts'
 import { SLOW_REQUESTS_MAX } from '../../../core/server/recording/requests.ts'
 import { SETTINGS_BODY } from './cluster.ts'
@@ -172,6 +173,8 @@ export const INSPECTION_API = {
       undrain: nodeList('The nodes to stop draining or removing.'),
       remove: nodeList('The nodes to remove.'),
       replicas: SETTINGS_BODY.schema.properties.replicas,
+      ...PLACEMENT_SETTINGS,
+      regroup: { type: 'boolean', title: 'true or false', description: 'Previews a regrouping.' },
       add: wholeNumber(
         0,
         32,

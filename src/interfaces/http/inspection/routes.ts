@@ -147,10 +147,16 @@ export class InspectionRoutes {
 
   #plan(request: FastifyRequest): Promise<MovePlan> {
     const { query } = requestReader(API.plan)(request)
-    const { replicas, add = 0, zone = '' } = query
+    const { replicas, placement, spares, regroup, add = 0, zone = '' } = query
+    const settings = {
+      ...(replicas !== undefined && { replicas }),
+      ...(placement !== undefined && { placement }),
+      ...(spares !== undefined && { spares })
+    }
     // Settings come first, because removing a node may require fewer replicas.
     const changes = [
-      ...(replicas === undefined ? [] : [{ type: 'set', settings: { replicas } } as const]),
+      ...(Object.keys(settings).length > 0 ? [{ type: 'set', settings } as const] : []),
+      ...(regroup ? [{ type: 'regroup' } as const] : []),
       ...(['undrain', 'drain', 'remove'] as const).flatMap((type) =>
         itemsOf(query[type] ?? '').map((node) => ({ type, node }))
       )

@@ -14,7 +14,7 @@ import {
   type PlacementStatusOutcome
 } from '../../../client/operations/cluster/cluster-admin.ts'
 import { toPromise } from '../../../client/promises.ts'
-import { computePlan } from '../../../core/placement/preview.ts'
+import { computePlan, copiesOf } from '../../../core/placement/preview.ts'
 import { readSizes } from './figures.ts'
 import type { Survey } from './survey.ts'
 
@@ -51,8 +51,6 @@ export async function readPlan(survey: Survey, { changes, added }: PlanRequest):
     survey,
     groups.filter((group) => group !== SYSTEM_GROUP)
   )
-  const copiesOf = ({ partition, from, to }: (typeof planned.moves)[number]): number =>
-    partition === null ? 0 : to.filter((node) => !from.includes(node)).length
   const sized = planned.moves.map((move) => {
     return { ...move, bytes: copiesOf(move) * (sizes.bytes[move.partition ?? 0] ?? 0) }
   })
@@ -60,6 +58,7 @@ export async function readPlan(survey: Survey, { changes, added }: PlanRequest):
   return {
     moves,
     nodes: planned.nodes,
+    logs: planned.logs,
     copies: moves.reduce((sum, move) => sum + copiesOf(move), 0),
     bytes: remainingBytes(moves),
     estimatedMs: estimateMs(moves, placement.view)

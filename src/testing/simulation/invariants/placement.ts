@@ -93,7 +93,7 @@ function misplaced(
 }
 
 function unplanned(map: ClusterMap): string | undefined {
-  if (map.wantsRegrouping || map.destinations) return 'the map still records a target'
+  if (map.wantsRegrouping || map.destinations) return 'the planner still has a target in the map'
   const { splits, moves, merges } = planLogs(map, targetOf(map))
   const [step] = [...splits, ...moves, ...merges, ...map.placements.filter(({ change }) => change)]
   return step && `the planner still has this step: ${JSON.stringify(step)}`

@@ -8,6 +8,7 @@ import { MUTABLE_SETTINGS } from '../../../../src/base/protocol/inspection/statu
 import { planResult } from '../../../../src/cli/cluster/plan.ts'
 import { parseSetting } from '../../../../src/cli/cluster/set.ts'
 import { computePlan } from '../../../../src/core/placement/preview.ts'
+import { DrivenMap, nodesOf } from '../../core/placement/driven-map.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../core/state/cluster-maps.ts'
 
 const NODES = ['a', 'b', 'c', 'd']
@@ -72,12 +73,23 @@ test('the table counts the copies that have to be made', () => {
   if ('code' in plan) throw new Error(plan.message)
   expect(`\n${planResult(plan, at.view.map).plain()}\n`).toBe(`
 2 of 2 partitions would move, in up to 8 logs at a time; replicas to copy: 2
+logs: 2 now, 2 later
 NODE  REPLICAS  LATER
 a            2      0
 b            2      2
 c            2      2
 d            0      2
 `)
+})
+
+test('the preview of a regrouping has the copies and the logs that it then leads to', () => {
+  const cluster = new DrivenMap(nodesOf(6), { placement: 'partitions' })
+  const { map, sets } = cluster
+  const change = { type: 'set', settings: parseSetting('placement', 'sets') } as const
+  const plan = computePlan(placement({ map }), [change])
+  if ('code' in plan) throw new Error(plan.message)
+  const copies = cluster.apply(change).settle()
+  expect(planResult(plan, map).plain()).toContain(`copy: ${copies}\nlogs: ${sets} now, 2 later\n`)
 })
 
 test('the plan shows a pending merge', () => {

@@ -86,6 +86,16 @@ test('a weight is set and shown, and an invalid weight or leader zone is rejecte
   expect(await resultOf('GET /v1/cluster')).not.toMatchObject({ settings: { movesMax: 3 } })
 })
 
+test('spares and a regrouping need the placement sets', async () => {
+  const invalid = [400, 'invalid_argument']
+  expect(await resultOf('POST /v1/cluster/regroup')).toEqual(invalid)
+  for (const body of [{ spares: true }, { placement: 'ring' }, { spares: 'on' }])
+    expect(await resultOf('PATCH /v1/cluster', body)).toEqual(invalid)
+  const settings = { placement: 'sets', spares: true }
+  expect(await resultOf('PATCH /v1/cluster', settings)).toMatchObject({ settings })
+  expect(await resultOf('POST /v1/cluster/regroup')).toMatchObject({ settings })
+})
+
 test('drain, undrain and remove are idempotent', async () => {
   for (const [line, state] of [
     ['POST /v1/cluster/nodes/d/drain', 'draining'],
