@@ -120,6 +120,8 @@ export const MERGED_SCANS_SINCE = REQUESTS['merged-scan'].since
 /** The first version in which leaders keep pessimistic locks in memory. */
 export const LOCK_SETS_SINCE = REQUESTS['lock-set'].since
 
+export const SIZES_SINCE = REQUESTS.sizes.since
+
 export const INSPECTION_SINCE = REQUESTS.inspect.since
 
 export const CLOCK_QUERIES_SINCE = FRAMES.clock

@@ -1,11 +1,17 @@
+import { formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster-map.ts'
 import type { OperatorChange } from '../../base/protocol/cluster-operation.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
+import { SIZES_SINCE } from '../../base/protocol/formats.ts'
+import { groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
 import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
 } from '../../client/operations/cluster/cluster-admin.ts'
 import { toPromise } from '../../client/promises.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
+import type { CallOutcome } from '../../client/routing/types.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
 import { type ClusterPlan, computePlan, copiesOf } from '../../core/placement/preview.ts'
 import { InvalidOptions } from '../../node/options.ts'
@@ -28,15 +34,44 @@ const SETTING_FLAGS = {
 
 export async function plan({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const { timeoutMs } = connection
-  const { placement } = await withRouter(connection, signal, (router) =>
-    toPromise<PlacementStatusOutcome>(signal, (done) =>
+  return await withRouter(connection, signal, async (router) => {
+    const { placement } = await toPromise<PlacementStatusOutcome>(signal, (done) =>
       fetchPlacementStatus(router, { timeoutMs }, done)
     )
+    const { view } = placement
+    const planned = computePlan(placement, parseChanges(values, view.map.nodes))
+    if ('code' in planned) throw errorOf(planned)
+    return planResult(planned, view.map, await bytesToCopy(router, planned, view, timeoutMs))
+  })
+}
+
+/** Null if a partition's leader does not answer, and undefined if the cluster is too old to ask. */
+async function bytesToCopy(
+  router: RequestRouter,
+  { moves }: ClusterPlan,
+  { map, leaders }: ClusterView,
+  timeoutMs: number
+): Promise<number | null | undefined> {
+  if (map.clusterVersion < SIZES_SINCE) return undefined
+  const copied = moves.flatMap((move) =>
+    Array.from({ length: copiesOf(move) }, () => groupOfPartition(move.partition ?? 0))
   )
-  const { map } = placement.view
-  const planned = computePlan(placement, parseChanges(values, map.nodes))
-  if ('code' in planned) throw errorOf(planned)
-  return planResult(planned, map)
+  const nodes = new Set(copied.flatMap((group) => leaders[group] || []))
+  const query = (node: NodeId) =>
+    new Promise<CallOutcome<'sizes'>>((done) =>
+      router.call({ kind: 'sizes', node }, { timeoutMs }, done)
+    )
+  const outcomes = await Promise.all(Array.from(nodes, query))
+  const sizes = new Map(outcomes.flatMap((outcome) => (outcome.ok ? [...outcome.sizes] : [])))
+  if (!copied.every((group) => sizes.has(group))) return null
+  return copied.reduce((sum, group) => sum + (sizes.get(group) ?? 0), 0)
+}
+
+function describeBytes(bytes: number | null | undefined): string {
+  if (bytes === undefined) return ''
+  return bytes === null
+    ? ' (size unknown: a leader did not answer)'
+    : ` (about ${formatRoundedSize(bytes)})`
 }
 
 function parseChanges(
@@ -72,7 +107,11 @@ function parseChanges(
   ]
 }
 
-export function planResult(planned: ClusterPlan, map: ClusterMap): CommandResult {
+export function planResult(
+  planned: ClusterPlan,
+  map: ClusterMap,
+  bytes?: number | null
+): CommandResult {
   const { settings } = map
   const logsChanging = hasLogChanges(map)
   const { moves, nodes, leaders, logs } = planned
@@ -83,7 +122,8 @@ export function planResult(planned: ClusterPlan, map: ClusterMap): CommandResult
     partitionMoves.length === 0
       ? 'no partitions would move'
       : `${partitionMoves.length} of ${settings.partitions} partitions would move, ` +
-        `in up to ${settings.movesMax} logs at a time; replicas to copy: ${copies}`
+        `in up to ${settings.movesMax} logs at a time; replicas to copy: ${copies}` +
+        describeBytes(bytes)
   const columns: Column<(typeof nodes)[number]>[] = [
     { header: 'NODE', cell: ({ id }) => name(id) },
     { header: 'REPLICAS', cell: ({ now }) => now },
@@ -97,7 +137,7 @@ export function planResult(planned: ClusterPlan, map: ClusterMap): CommandResult
     )
   }
   return {
-    json: () => ({ ...planned, ...(logsChanging && { logsChanging }) }),
+    json: () => ({ ...planned, bytes, ...(logsChanging && { logsChanging }) }),
     plain: () =>
       [
         summary,

@@ -9,6 +9,7 @@ import { decodeLockView, writeLockEntryId, writeLockName } from '../../base/prot
 import { decodeLockSetStatus, encodeLockSetRequest } from '../../base/protocol/lock-set.ts'
 import { encodeMergedScan } from '../../base/protocol/merged-scan.ts'
 import { keyOf } from '../../base/protocol/operations.ts'
+import { decodePartitionBytes } from '../../base/protocol/partition-sizes.ts'
 import { decodeJobIds, encodeJobRequest } from '../../base/protocol/queue.ts'
 import type { Reply, RequestKind } from '../../base/protocol/request.ts'
 import { encodeScan } from '../../base/protocol/scan.ts'
@@ -159,6 +160,10 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   },
   policy: { ...read('policy'), decode: raw('policy') },
   clients: { ...read('clients', NEVER), decode: raw('clients') },
+  sizes: {
+    ...read('sizes', NEVER),
+    decode: decoded('sizes', (body) => ({ sizes: decodePartitionBytes(body) }))
+  },
   view: { ...read('map', NEVER), decode: raw('view') },
   inspect: { ...read('inspect', NEVER), encode: ownBody, decode: raw('inspect') }
 }

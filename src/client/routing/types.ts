@@ -18,6 +18,7 @@ import type {
 } from '../../base/protocol/lock.ts'
 import type { LockSetRequest, LockSetStatus, Priority } from '../../base/protocol/lock-set.ts'
 import type { RefusedIncrement } from '../../base/protocol/out-of-bounds.ts'
+import type { PartitionBytes } from '../../base/protocol/partition-sizes.ts'
 import type { JobRequest } from '../../base/protocol/queue.ts'
 import type { ObservedExpiry, ReadRecord } from '../../base/protocol/read.ts'
 import type { Consistency, Reply, Request } from '../../base/protocol/request.ts'
@@ -125,7 +126,7 @@ export type CallOperation =
   | { readonly kind: 'prospect' }
   | { readonly kind: 'policy' }
   /** Sent only to `node`. */
-  | { readonly kind: 'clients' | 'view'; readonly node: NodeId }
+  | { readonly kind: 'clients' | 'view' | 'sizes'; readonly node: NodeId }
   | { readonly kind: 'inspect'; readonly node: NodeId; readonly body: Uint8Array }
 
 export type CallKind = CallOperation['kind']
@@ -199,6 +200,7 @@ export interface CallResults {
   'await-keys': Undecoded<'evaluate'>
   policy: Undecoded<'policy'>
   clients: Undecoded<'clients'>
+  sizes: Served<'sizes'> & { readonly sizes: PartitionBytes }
   view: Undecoded<'view'>
   inspect: Undecoded<'inspect'>
 }

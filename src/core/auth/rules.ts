@@ -128,6 +128,7 @@ const KEYLESS_ACTIONS = {
   // Needs no permission: transaction ids are private, so users can ask only about their own.
   outcome: { call: 'outcome', category: 'other', needs: [] },
   prospect: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
+  sizes: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   policy: { call: 'read users', category: 'read', needs: ADMIN },
   clients: { call: 'auth status', category: 'other', needs: ADMIN }
 } as const satisfies Record<string, Action>

@@ -1,4 +1,4 @@
-import { ok, type Responder } from '../../core/replication/replies.ts'
+import { ok } from '../../core/replication/replies.ts'
 import type { Feature } from '../../core/server/feature.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import { EventLog } from '../../core/server/recording/events.ts'
@@ -84,15 +84,19 @@ export class InspectionFeature implements Feature {
   }
 
   serve(active: ActiveRequest): boolean {
-    if (active.request.kind !== 'inspect') return false
-    this.#report(active.request.body, active)
+    const { kind } = active.request
+    if (kind !== 'inspect' && kind !== 'sizes') return false
+    this.#report(active)
     return true
   }
 
-  #report(body: Uint8Array, responder: Responder): void {
+  #report(active: ActiveRequest): void {
     if (this.deps.host.isStopped) return
-    if (body.length === 0) responder.respond(ok(0, body))
-    else if (this.#reporter !== undefined) this.#reporter.serve(body, responder)
-    else void this.load().then(() => this.deps.timers.soon(() => this.#report(body, responder)))
+    const { kind, body } = active.request
+    if (kind === 'inspect' && body.length === 0) active.respond(ok(0, body))
+    else if (this.#reporter === undefined)
+      void this.load().then(() => this.deps.timers.soon(() => this.#report(active)))
+    else if (kind === 'sizes') this.#reporter.serveSizes(active)
+    else this.#reporter.serve(body, active)
   }
 }

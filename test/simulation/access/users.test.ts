@@ -114,6 +114,7 @@ test.each(['direct', 'forwarded'])('a user reaches only their own prefix: %s', (
     expect(codesOf(callsBelow(prefix, node))).toEqual(['forbidden'])
   const privileged: CallOperation[] = [
     { kind: 'prospect' },
+    { kind: 'sizes', node: 'node1' },
     { kind: 'policy' },
     { kind: 'clients', node },
     policyCall({ type: 'user set', name: 'ada', roles: ['root'] }),

@@ -1,5 +1,7 @@
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { RELEASE } from '../../../base/protocol/inspection/release.ts'
+import { encodePartitionBytes } from '../../../base/protocol/partition-sizes.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { LogView } from '../../../core/replication/replica-view.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/replies.ts'
@@ -74,6 +76,22 @@ export class Reporter {
         done: (report) => respondWith(responder, encodeJson(report))
       })
     } else responder.respond(rejected('invalid_argument', 'this node does not support the query'))
+  }
+
+  /** Answers a client, which may not send queries. */
+  serveSizes(responder: Responder): void {
+    const replicas = [...this.#deps.host.replicas()].filter(
+      ({ group, isLeader, hasState }) => group !== SYSTEM_GROUP && isLeader && hasState
+    )
+    const query = { groups: replicas.map(({ group }) => group) }
+    this.#handle('sizes', query, {
+      replicas,
+      reader: new StoreReader(this.#deps, responder),
+      done: (report) => {
+        const sizes = new Map(report.map(([group, , bytes]) => [group, bytes]))
+        respondWith(responder, encodePartitionBytes(sizes))
+      }
+    })
   }
 
   #handle<T extends QueryType>(type: T, query: Queries[T], context: Context<T>): void {
