@@ -63,9 +63,7 @@ async function startProcesses(
     program: build.program,
     ...(emulator && { preload: emulator.preloadFor('machine') })
   })
-  for (const setting of settings) {
-    await cluster.run('cluster', 'set', ...setting.split('='), '--wait', '--timeout', '120s')
-  }
+  for (const setting of settings) await apply(cluster, setting)
   await waitUntilBalanced(cluster)
   const { seeds, urls, pids } = cluster
   const endpoints = { seeds, urls }
@@ -78,6 +76,13 @@ async function startProcesses(
     ...(emulator && { preload: emulator.preloadFor(slowed) })
   }
   return { cluster, endpoints, pids, generator: await startGenerator(sandbox, target, options) }
+}
+
+async function apply(cluster: ProcessCluster, setting: string): Promise<void> {
+  const [name = '', value = ''] = setting.split('=')
+  const [first] = (await cluster.status(0)).nodes
+  const command = name === 'weight' ? [name, first?.id ?? ''] : ['set', name]
+  await cluster.run('cluster', ...command, value, '--wait', '--timeout', '120s')
 }
 
 async function waitUntilBalanced(cluster: ProcessCluster): Promise<void> {

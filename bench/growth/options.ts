@@ -57,7 +57,8 @@ On emulated machines:
   --nodes 3,4,5,6,9        cluster sizes; rates are compared with the first
   --slowdown 10            how many times slower than this machine they run
   --partitions 64          partitions of each cluster
-  --set NAME=VALUE         a setting of \`keymesh cluster set\`; may be repeated
+  --set NAME=VALUE         a setting of \`keymesh cluster set\`, or the weight of one node;
+                           may be repeated
   --also SIZES:NAME=VALUE  further clusters with their own settings and commit, such as
                            3,6:logs=6:commit=HEAD~1; may be repeated
   --check                  compare one size (default: 1) with real nodes that have a core each
