@@ -23,7 +23,7 @@ import {
 } from './call.ts'
 import { followerHedgeMs } from './follower-selection.ts'
 import type { Fetcher, RouterDeps } from './map-refresh.ts'
-import type { ReplicaSelector } from './replica-selection.ts'
+import { holdsCopy, type ReplicaSelector } from './replica-selection.ts'
 import { transactionOf } from './reply.ts'
 import { backOff } from './retry.ts'
 import { Session } from './session.ts'
@@ -233,7 +233,8 @@ export class Dispatcher {
     this.schedule(call)
     this.#fetcher.refreshMap(now)
     call.rejectedBy = NO_NODES
-    if (call.state === 'sent') {
+    // A large write is `waiting` after its first hedge, although the leader still has its request.
+    if (call.state === 'sent' || (loadOf(call) === 'large' && holdsCopy(call, route.leader))) {
       if (call.needsLeader) route.isSuspect = true
       else
         for (const copy of call.copies) latencies.recordSilence(copy.node, now - copy.sentAt, now)

@@ -190,6 +190,6 @@ export class ReplicaSelector {
   }
 }
 
-function holdsCopy(call: Call, node: NodeId): boolean {
+export function holdsCopy(call: Call, node: NodeId | undefined): boolean {
   return call.copies.some((copy) => copy.node === node)
 }

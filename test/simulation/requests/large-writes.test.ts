@@ -14,11 +14,16 @@ import { serverOf } from '../logs/fixture.ts'
 const MB = 1_000_000
 
 /** Starts puts without the `queues` option, as HTTP does. The returned list gets their results. */
-function startPuts(router: RequestRouter | undefined, count: number, bytes: number): string[] {
+function startPuts(
+  router: RequestRouter | undefined,
+  count: number,
+  bytes: number,
+  timeoutMs = 5_000
+): string[] {
   const results: string[] = []
   for (let i = 0; i < count; i++) {
     const operation = { type: 'put', key: utf8(`k${i}`), value: new Uint8Array(bytes) } as const
-    router?.call({ kind: 'mutate', operation }, { timeoutMs: 5_000 }, (outcome) => {
+    router?.call({ kind: 'mutate', operation }, { timeoutMs }, (outcome) => {
       results.push(outcome.ok ? 'ok' : outcome.failure.code)
     })
   }
@@ -88,4 +93,22 @@ test('a write to a silent leader reaches the next one', () => {
   const results = routers.map((router) => startPuts(router, 1, 20_000))
   cluster.run(5_000)
   expect(results).toEqual([['ok'], ['ok']])
+})
+
+test('a queued write fails over, although its leader has answered others since', () => {
+  const limits = { unflushedBytesMax: 300_000, flushBytes: 50_000 }
+  const { cluster, leader, isolateLeader } = startSinglePartition('late silence', limits)
+  const [client] = cluster.clients
+  leader.store.delayMs = 20_000
+  startPuts(client?.router, 1, 200_000)
+  cluster.run(500)
+  const large = startPuts(client?.router, 1, 200_000, 8_000)
+  cluster.run(1_100)
+  const small = startPuts(client?.router, 1, 1)
+  cluster.run(100)
+  expect([small, large]).toEqual([['ok'], []])
+  isolateLeader()
+  cluster.network.partition([leader.name], [client?.name ?? ''], 'both')
+  cluster.run(7_000)
+  expect(large).toEqual(['ok'])
 })
