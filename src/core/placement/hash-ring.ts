@@ -4,6 +4,8 @@ import { utf8 } from '../../base/protocol/bytes.ts'
 import { hash64 } from '../../base/protocol/partitioning.ts'
 
 const POINTS_PER_WEIGHT = 128
+/** Bounds the time to build a ring. The planner gives a heavier node its share regardless. */
+const NODE_POINTS_MAX = 1_024
 /** The node limit. Each ring point is one sortable number: position * OWNERS_MAX + node index. */
 const OWNERS_MAX = 2 ** 14
 
@@ -13,6 +15,7 @@ const OWNERS_MAX = 2 ** 14
  */
 export class HashRing {
   readonly #points: Float64Array
+  readonly #nodeCount: number
 
   /** Weights must be positive. */
   constructor(nodes: readonly { readonly id: string; readonly weight?: number | undefined }[]) {
@@ -23,10 +26,11 @@ export class HashRing {
     const points: number[] = []
     for (const [owner, { id, weight = 1 }] of nodes.entries()) {
       const [high, low] = hashHalves(id)
-      const count = Math.max(1, Math.round(weight * POINTS_PER_WEIGHT))
+      const count = Math.min(NODE_POINTS_MAX, Math.max(1, Math.round(weight * POINTS_PER_WEIGHT)))
       for (let i = 0; i < count; i++) points.push(position(high, low, i) * OWNERS_MAX + owner)
     }
     this.#points = Float64Array.from(points).sort()
+    this.#nodeCount = nodes.length
   }
 
   /** Returns the indexes of up to `limit` distinct nodes, clockwise from the hash of `name`. */
@@ -35,7 +39,8 @@ export class HashRing {
     const found: number[] = []
     const [high, low] = hashHalves(name)
     let at = this.#lowerBound(position(high, low, 0) * OWNERS_MAX)
-    for (let steps = 0; steps < points.length && found.length < limit; steps++) {
+    // Every node has a point, so this takes at most one turn.
+    while (found.length < Math.min(limit, this.#nodeCount)) {
       if (at === points.length) at = 0
       const owner = (points[at++] as number) % OWNERS_MAX
       if (!found.includes(owner)) found.push(owner)

@@ -53,16 +53,15 @@ interface LeaderPath {
  * 5. Leaders are spread as evenly as replicas.
  * The hash ring breaks ties. The result does not depend on the order of `nodes`.
  */
-export function plan({ nodes, settings, current }: PlanInput): Plan {
-  assert(nodes.length > 0, 'cannot plan a placement without nodes')
+export function plan(input: PlanInput): Plan {
+  const { nodes, settings, current } = input
   const { partitions } = settings
   const replicas = Math.min(settings.replicas, nodes.length)
-  const sorted = [...nodes].sort((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0))
+  const sorted = sortedById(nodes)
   const indexes = new Map(sorted.map((node, index) => [node.id, index]))
   assert(indexes.size === nodes.length, 'the plan contains a node twice')
-  const held = Array.from({ length: partitions }, (_, p) => current[p] ?? [])
-  const before = held.map((ids) => indexesOf(indexes, ids)[0])
-  const lists = spreadOverMachines(sorted, held, replicas).map((ids) => indexesOf(indexes, ids))
+  const lists = planReplicas(input).map((ids) => indexesOf(indexes, ids))
+  const before = lists.map((_, p) => indexesOf(indexes, current[p] ?? [])[0])
   const assignment = new Assignment(sharesOf(sorted, partitions, replicas), lists)
   const leaders = chooseLeaders(assignment, before, replicas)
   const desired = lists.map((list, partition) => {
@@ -72,6 +71,16 @@ export function plan({ nodes, settings, current }: PlanInput): Plan {
   })
   return { desired, moves: movesBetween(current, desired) }
 }
+
+/** The replicas of `plan`, without the cost of choosing leaders. */
+export function planReplicas({ nodes, settings, current }: PlanInput): Layout {
+  assert(nodes.length > 0, 'cannot plan a placement without nodes')
+  const held = Array.from({ length: settings.partitions }, (_, p) => current[p] ?? [])
+  return spreadOverMachines(sortedById(nodes), held, Math.min(settings.replicas, nodes.length))
+}
+
+const sortedById = (nodes: readonly PlannedNode[]): readonly PlannedNode[] =>
+  nodes.toSorted((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0))
 
 export const machineOf = ({ id, machine }: PlannedNode): NodeId => machine ?? id
 
@@ -236,10 +245,15 @@ class LeaderAssignment {
   augment(partition: number, bound: (node: number) => number): void {
     const seen = new Set<number>()
     const steps = this.#replicasOf(partition, undefined, seen)
+    const hasRoom = ({ node }: LeaderPath): boolean => this.partitionsLedBy(node).size < bound(node)
+    const direct = steps.find(hasRoom)
+    if (direct !== undefined) return this.#applyPath(direct)
     for (const step of steps) {
-      if (this.partitionsLedBy(step.node).size < bound(step.node)) return this.#applyPath(step)
       for (const other of this.partitionsLedBy(step.node)) {
-        steps.push(...this.#replicasOf(other, step, seen))
+        const next = this.#replicasOf(other, step, seen)
+        const last = next.find(hasRoom)
+        if (last !== undefined) return this.#applyPath(last)
+        steps.push(...next)
       }
     }
   }

@@ -1,5 +1,5 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
-import type { Layout, NodeSet } from './layout.ts'
+import { keyOf, type Layout, type NodeSet } from './layout.ts'
 
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2
 
@@ -31,12 +31,12 @@ export function matchPartitions(current: Layout, sets: readonly NodeSet[]): Layo
     return true
   }
   for (let copies = 0, waiting = interleaved(current); waiting.length > 0; copies++) {
-    waiting = waiting.filter((partition) => {
-      const isNew = (node: NodeId): boolean => !current[partition]?.includes(node)
+    for (const alike of Map.groupBy(waiting, (p) => keyOf(current[p] ?? [])).values()) {
+      const isNew = (node: NodeId): boolean => !current[alike[0] as number]?.includes(node)
       const matching = open.filter(({ nodes }) => nodes.filter(isNew).length === copies)
-      choices.set(partition, matching)
-      return !place(partition)
-    })
+      for (const partition of alike) choices.set(partition, matching)
+    }
+    waiting = waiting.filter((partition) => !place(partition))
   }
   return layoutFrom(open, current)
 }

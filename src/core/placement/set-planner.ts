@@ -3,7 +3,7 @@ import { loadMax, loadMin, roundDown, roundUp } from './balancing.ts'
 import { DomainTree } from './domain-tree.ts'
 import { inRingOrder } from './hash-ring.ts'
 import { countCopies, countSets, keyOf, type Layout } from './layout.ts'
-import { type PlanInput, plan } from './planner.ts'
+import { type PlanInput, plan, planReplicas } from './planner.ts'
 import { decompose, type Tolerance } from './set-decomposition.ts'
 import { dissolveSets } from './set-dissolution.ts'
 import { matchPartitions } from './set-matching.ts'
@@ -93,10 +93,11 @@ function approach(
     .flat()
     .filter(({ from, to }) => keyOf(from) !== keyOf(to))
     .sort((a, b) => a.dropped - b.dropped)
-  const after = (count: number): Layout => {
+  const after = (count: number): PlanInput => {
     const current = [...remains]
     for (const { partition, to } of ordered.slice(0, count)) current[partition] = to
-    return plan({ ...input, current }).desired
+    return { ...input, current }
   }
-  return after(firstIndex(ordered.length, (i) => !isAffordable(after(i + 1))))
+  const count = firstIndex(ordered.length, (i) => !isAffordable(planReplicas(after(i + 1))))
+  return plan(after(count)).desired
 }

@@ -39,3 +39,11 @@ test('a node comes first in proportion to its weight', () => {
     expect(count, weighed[i]?.id).toBeLessThan(ideal * 1.35)
   }
 })
+
+test('a weight above 8 adds no points', () => {
+  const walksAt = (weight: number) => {
+    const ring = new HashRing(nodes.map((node) => ({ ...node, weight })))
+    return names.map((name) => ring.walk(name, 5))
+  }
+  expect(walksAt(100)).toEqual(walksAt(8))
+})
