@@ -3,8 +3,9 @@ import type { PlacementTarget } from '../../base/protocol/cluster-operation.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import { changingLogs, logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import { candidateNodes } from '../state/cluster.ts'
+import type { PlannedNode } from './balancing.ts'
 import type { ClusterHealth } from './cluster-health.ts'
-import { plan } from './planner.ts'
+import { machineOf, plan } from './planner.ts'
 import type { Target } from './target.ts'
 
 /**
@@ -42,9 +43,16 @@ export function repairsFirst(
     const nodes = candidates.filter(({ id }) => wanted.includes(id) || held.includes(id))
     if (nodes.length === wanted.length) return { group, nodes: wanted }
     const settings = { partitions: 1, replicas: wanted.length }
-    return { group, nodes: plan({ nodes, settings, current: [held] }).desired[0] ?? wanted }
+    const usable = nodes.filter(({ id }) => held.includes(id) || canReceive(id))
+    // Waiting is better than putting a second replica into a zone.
+    const among = countZones(usable) >= wanted.length ? usable : nodes
+    return { group, nodes: plan({ nodes: among, settings, current: [held] }).desired[0] ?? wanted }
   }
   const repairs = moves.filter(({ group }) => needsRepair(group)).map(repairOf)
   if (map.placements.some(isRepairing)) return repairs
   return [...repairs, ...moves.filter(({ group }) => !needsRepair(group))]
 }
+
+/** A machine without a zone counts as its own zone. */
+const countZones = (nodes: readonly PlannedNode[]): number =>
+  new Set(nodes.map((node) => node.zone || machineOf(node))).size

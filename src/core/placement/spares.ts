@@ -2,7 +2,7 @@ import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
 import type { PlannedNode } from './balancing.ts'
 import { inRingOrder } from './hash-ring.ts'
 import type { Layout } from './layout.ts'
-import { machineOf } from './planner.ts'
+import { machineOf, machinesOf } from './planner.ts'
 
 /**
  * Leaves out the nodes beyond a whole number of sets. Except in a regrouping, there are no more
@@ -25,7 +25,10 @@ export function withoutSpares(
       const domains = Map.groupBy(active, domainOf)
       return (node) => Math.max(0, (domains.get(domainOf(node))?.length ?? 0) - sets)
     }
+    const machines = machinesOf(active)
     const criteria: readonly Criterion[] = [
+      // Keep a machine for each replica.
+      (node) => Number(machines.size > replicas || machines.get(machineOf(node))?.length !== 1),
       surplusIn((node) => node.zone || machineOf(node)),
       surplusIn(machineOf),
       ({ id }) => Number(!isRegrouping && !used.has(id)),

@@ -152,3 +152,29 @@ test('spares are refused without sets', () => {
   cluster.apply({ type: 'set', settings: { ...settings, spares: false } })
   expect(() => cluster.apply({ type: 'set', settings: { spares: true } })).toThrow('spares need')
 })
+
+test('a spare never leaves two replicas on one machine', () => {
+  const nodes = nodesOf(5, (i) => ({ zone: i === 0 ? 'a' : 'b' }))
+  const second = nodeRecord('second', { zone: 'a', machine: 'n0' })
+  const cluster = new DrivenMap([...nodes, second], { replicas: 5, spares: true })
+  expect(cluster.loadOf('n0') + cluster.loadOf('second')).toBe(64)
+})
+
+test.each(['isWorking', 'hasDiskSpace'])('a repair avoids a destination that fails %s', (check) => {
+  const cluster = new DrivenMap(nodesOf(7), { partitions: 1 })
+  const [held = []] = cluster.layout
+  const [lost = ''] = held
+  const others = cluster.map.nodes.map(({ id }) => id).filter((id) => !held.includes(id))
+  const nodes = others.slice(0, 3)
+  const { epoch } = cluster.lose(lost).map
+  const { map } = cluster.apply({
+    type: 'set-destinations',
+    epoch,
+    destinations: [{ nodes, groups: [1] }]
+  })
+  for (const failing of nodes) {
+    cluster.map = map
+    cluster.settle({ [check]: (node: string) => node !== failing && node !== lost })
+    expect([cluster.loadOf(lost), cluster.loadOf(failing)]).toEqual([0, 0])
+  }
+})
