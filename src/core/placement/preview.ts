@@ -48,7 +48,10 @@ export function computePlan(
 ): ClusterPlan | Failure {
   const { placements } = view.map
   const placed = placements.map(({ group, members }) => [group, members.map(nodeOf)] as const)
-  const moving = view.moving.map(({ group, members }) => [group, members.map(nodeOf)] as const)
+  // A learner does not have the data yet.
+  const moving = view.moving.map(
+    ({ group, members }) => [group, members.filter(({ voter }) => voter).map(nodeOf)] as const
+  )
   const now = new Map([...placed, ...moving])
   if (changes.length === 0) {
     const planned = waiting.map(({ group, nodes }) => [group, nodes] as const)

@@ -15,6 +15,7 @@ import { LogSizes } from '../../placement/log-sizes.ts'
 import { MembershipChanger } from '../../placement/membership-change.ts'
 import { PlacementDriver } from '../../placement/placement-driver.ts'
 import type { Configuration, Term } from '../../raft/types.ts'
+import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import { leaderCommand } from '../../replication/replies.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
@@ -108,11 +109,13 @@ export class PlacementLoop {
       if (isCurrent && states.release === undefined) led.push([replica.group, replica.term])
     }
     const moving = this.#membershipChanger.moving.flatMap((log) => [...log.replicas()])
+    // Hosts come first, because their details also describe guests that exceed the limit.
+    const detailed = moving.toSorted((a, b) => Number(isGuest(a)) - Number(isGuest(b)))
     return {
       epoch: this.#deps.map()?.epoch ?? 0,
       led,
       moving: moving.map(({ group }) => group),
-      moves: moving.slice(0, STATUS_MOVES_MAX).map(({ group, raft }) => {
+      moves: detailed.slice(0, STATUS_MOVES_MAX).map(({ group, raft }) => {
         return {
           group,
           members: reportedMembers(raft.configuration),
@@ -224,6 +227,8 @@ export class PlacementLoop {
   }
 }
 
+const isGuest = ({ group, log }: Replica): boolean => group !== log.group
+
 /**
  * The members for status output. During joint consensus, only the outgoing voters count as voters,
  * because the group needs their majority; the placement in the map names the others.
@@ -267,12 +272,11 @@ export class MoveTracker {
   }
 
   movesIn({ placements }: ClusterMap): readonly GroupMove[] {
-    return placements.flatMap(({ group, members }) => {
+    return placements.flatMap(({ group, members, log = group }) => {
       const entry = this.#groups.get(group)
       if (entry?.isMoving !== true) return []
-      return (
-        entry.report.moves.find((move) => move.group === group) ?? { group, members, sentBytes: 0 }
-      )
+      const moveOf = (id: GroupId) => entry.report.moves.find((move) => move.group === id)
+      return moveOf(group) ?? { group, members: moveOf(log)?.members ?? members, sentBytes: 0 }
     })
   }
 

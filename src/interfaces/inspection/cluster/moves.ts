@@ -42,7 +42,7 @@ export async function readPlan(survey: Survey, { changes, added }: PlanRequest):
     fetchPlacementStatus(survey.deps, { timeoutMs: survey.remainingMs }, done)
   )
   const planned = computePlan(
-    prepare(placement, added),
+    withAddedNodes(placement, added),
     added.length > 0 ? [NO_CHANGE, ...changes] : changes
   )
   if ('code' in planned) throw errorOf(planned)
@@ -65,21 +65,14 @@ export async function readPlan(survey: Survey, { changes, added }: PlanRequest):
   }
 }
 
-/**
- * Returns `placement` with one hypothetical node per element of `zones`. Removes the learners from
- * moving groups, because they do not have the data yet.
- */
-function prepare(placement: PlacementStatus, zones: readonly string[]): PlacementStatus {
+/** Returns `placement` with one hypothetical node per element of `zones`. */
+function withAddedNodes(placement: PlacementStatus, zones: readonly string[]): PlacementStatus {
   const { view } = placement
   const added = zones.map((zone, i) => {
     return { id: `new-${i + 1}`, storeId: '', addresses: [], http: '', zone, state: 'up' } as const
   })
   const map = { ...view.map, nodes: [...view.map.nodes, ...added] }
-  const moving = view.moving.map((move) => ({
-    ...move,
-    members: move.members.filter(({ voter }) => voter)
-  }))
-  return { ...placement, view: { ...view, map, moving } }
+  return { ...placement, view: { ...view, map } }
 }
 
 const logOfMove = ({ placements }: ClusterMap, { partition }: SizedMove): LogId =>

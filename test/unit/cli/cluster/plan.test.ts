@@ -109,3 +109,11 @@ test.each([0, 5_000])('the refusal of %i logs names the true maximum', (logs) =>
     message: expect.stringContaining('from 1 to 2, the number of partitions')
   })
 })
+
+test('a replica that is still being copied counts as a copy', () => {
+  const members = NODES.map((node, i) => ({ replica: 20 + i, node, voter: node !== 'a' }))
+  const at = placement({ moving: [{ group: 1, members, sentBytes: 0 }] })
+  const plan = computePlan(at, [])
+  if ('code' in plan) throw new Error(plan.message)
+  expect(planResult(plan, at.view.map).plain()).toContain('replicas to copy: 1\n')
+})
