@@ -38,6 +38,7 @@ export class LargeCluster {
       nodes,
       partitions,
       replicas: 3,
+      placement: 'partitions',
       clients: 1,
       zones: Math.min(nodes, ZONES),
       limits: { logEntriesKept: 1_000 }
