@@ -107,8 +107,9 @@ export class LimitedCluster implements AsyncDisposable {
       caller.kill()
     }
     await expect.poll(() => this.metric('keymesh_output_bytes')).toBe(0)
+    // No bytes are reserved between one waiter's end and the next one's grant either.
+    await expect.poll(() => this.metric('keymesh_input_waiting_connections')).toBe(0)
     await expect.poll(() => this.metric('keymesh_input_bytes')).toBe(0)
-    expect(await this.metric('keymesh_input_waiting_connections')).toBe(0)
     expect(await this.metric('keymesh_peer_dropped_frames_total')).toBe(0)
   }
 
