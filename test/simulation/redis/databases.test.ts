@@ -167,7 +167,13 @@ longTest('the keys that version 2 has written are counted after the upgrade', ()
 })
 
 longTest('counts, a pending flush and expiring fields survive a split and a move', () => {
-  const cluster = startCluster('move', 2, 0, { partitions: 4, replicas: 1, logs: 1 })
+  // With sets, the move starts a second later, and would arrive after the flush is complete.
+  const cluster = startCluster('move', 2, 0, {
+    partitions: 4,
+    replicas: 1,
+    logs: 1,
+    placement: 'partitions'
+  })
   const old = new Connection(cluster)
   old.database = 1
   fill(old, 500)
