@@ -24,7 +24,7 @@ export const TRANSLATIONS: Readonly<Record<string, string>> = {
   'src/client/operations/cluster/cluster-admin.ts#parseRejection': 'unit/core/state/cluster',
   'src/core/auth/permissions.ts#needIn': 'unit/core/auth/permissions',
   'src/core/auth/permissions.ts#isRefusalOf': 'unit/core/auth/permissions',
-  'src/testing/simulation/network-link.ts#isMalformedInput': 'simulation/cluster/versions'
+  'src/testing/simulation/network-endpoint.ts#isMalformedInput': 'simulation/cluster/versions'
 }
 
 /** The places that shorten, redact or punctuate any message, whatever its words. */

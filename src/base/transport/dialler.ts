@@ -12,20 +12,20 @@ export interface DialBounds {
 /** Limits double after each timeout, up to this factor. */
 const FACTOR_MAX = 4
 
-/** Opens connections within time limits, which for a client grow while an address times out. */
+/** Opens connections within time limits, which grow while an address times out. */
 export class Dialler {
   readonly #host: Pick<Host, 'connect'>
   readonly #timers: Timers
   readonly #bounds: DialBounds
-  readonly #factorMax: number
+  readonly #isClient: boolean
   readonly #factors = new Map<string, number>()
 
-  /** A node's limits are fixed: it must redial quickly, and Raft needs a fast link anyway. */
+  /** A node's limit for the TCP connection is fixed, so that it soon finds a peer that returns. */
   constructor(host: Pick<Host, 'connect'>, timers: Timers, bounds: DialBounds, isClient: boolean) {
     this.#host = host
     this.#timers = timers
     this.#bounds = bounds
-    this.#factorMax = isClient ? FACTOR_MAX : 1
+    this.#isClient = isClient
   }
 
   /** Rejects with a libp2p error, which `dialFailureOf` classifies. */
@@ -33,7 +33,8 @@ export class Dialler {
     const factor = this.#factors.get(address) ?? 1
     const controller = new AbortController()
     const abort = (): void => controller.abort(new DOMException('timed out', 'TimeoutError'))
-    let stopTimer = this.#timers.after(factor * this.#bounds.dialTimeoutMs, abort)
+    const dialMs = (this.#isClient ? factor : 1) * this.#bounds.dialTimeoutMs
+    let stopTimer = this.#timers.after(dialMs, abort)
     const onConnected = (): void => {
       stopTimer()
       stopTimer = this.#timers.after(factor * this.#bounds.upgradeTimeoutMs, abort)
@@ -43,7 +44,7 @@ export class Dialler {
     } finally {
       stopTimer()
       if (!controller.signal.aborted) this.#factors.delete(address)
-      else this.#factors.set(address, Math.min(this.#factorMax, 2 * factor))
+      else this.#factors.set(address, Math.min(FACTOR_MAX, 2 * factor))
     }
   }
 }

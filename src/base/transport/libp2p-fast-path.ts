@@ -1,7 +1,14 @@
 import { type Connection, type Stream, StreamMessageEvent } from '@libp2p/interface'
 import { putU32, u32At } from '../protocol/bytes.ts'
 import { transientSlab } from '../protocol/slab.ts'
-import { ESTABLISHED, patchCounts, warnOfSkippedPatch } from './libp2p-patches.ts'
+import {
+  DATA_BYTES_MAX,
+  ESTABLISHED,
+  HEADER_BYTES,
+  patchCounts,
+  TAG_BYTES,
+  warnOfSkippedPatch
+} from './libp2p-patches.ts'
 
 // This relies on internals of libp2p, so keep it only while it saves CPU time. To measure that,
 // remove the call of `useFastPath` and run `npm run bench -- compare HEAD`.
@@ -59,14 +66,10 @@ const INTERNALS = {
   'muxer.maConn.stream': `${LAYER_FIELDS} socket.write`
 }
 
-/** A Noise record is a u16 length, the ciphertext and an authentication tag. */
+/** The length prefix of a Noise record. */
 const LENGTH_BYTES = 2
-const TAG_BYTES = 16
-/** A yamux header is version u8, type u8, flags u16, stream id u32 and length u32. */
-const HEADER_BYTES = 12
 /** The first four bytes of the header of a data frame without flags. */
 const PLAIN_DATA = 0
-const DATA_BYTES_MAX = 0xffff - TAG_BYTES - HEADER_BYTES
 
 const fastPaths = new WeakMap<Connection, FastPath>()
 

@@ -1,4 +1,5 @@
 import { noise } from '@chainsafe/libp2p-noise'
+import type { Connection, Stream } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
 import type { TcpFactory } from './libp2p-tcp.ts'
 
@@ -153,6 +154,13 @@ function* splitRecords(list: ByteList, bytes: unknown, bytesMax: number): Genera
   }
 }
 
+/** A Noise record is a u16 length, the ciphertext and an authentication tag. */
+export const TAG_BYTES = 16
+/** A yamux header is version u8, type u8, flags u16, stream id u32 and length u32. */
+export const HEADER_BYTES = 12
+/** The most data of a stream that fits into one Noise record. */
+export const DATA_BYTES_MAX = 0xffff - TAG_BYTES - HEADER_BYTES
+
 /** yamux's StreamState of a stream that both sides have opened. */
 export const ESTABLISHED = 3
 
@@ -193,6 +201,25 @@ export function limitWindowGrowth(stream: unknown): void {
     return Math.max(1, shortestMs / GROWTH_ROUND_TRIPS)
   }
   patchCounts.windowLimits++
+}
+
+/**
+ * Limits the yamux frames of a stream to one Noise record. yamux would let a frame fill the
+ * whole window. The receiver reopens its window only after a complete frame, so the sender would
+ * pause for a round trip after each.
+ */
+export function limitFrameSize(stream: Stream): void {
+  if (!('maxMessageSize' in stream)) return warnOfSkippedPatch('maxMessageSize')
+  Object.defineProperty(stream, 'maxMessageSize', { get: () => DATA_BYTES_MAX, set: () => {} })
+}
+
+/** Reports the size of each piece that the socket reads, before any layer has buffered it. */
+export function observeInput(connection: Connection, onInput: (bytes: number) => void): void {
+  const { maConn } = connection as { readonly maConn?: { readonly socket?: unknown } }
+  const on = boundMethod(maConn?.socket, 'on') as
+    | ((event: 'data', listener: (chunk: Uint8Array) => void) => void)
+    | undefined
+  on?.('data', ({ length }) => onInput(length))
 }
 
 /** Skips events that have no listeners. libp2p would dispatch three of them per message. */

@@ -4,7 +4,12 @@ import { HELLO_BYTES_MAX } from '../protocol/handshake.ts'
 import { hex } from '../protocol/ids.ts'
 import { FrameStream, type FrameStreamHandlers } from './frame-stream.ts'
 import { useFastPath } from './libp2p-fast-path.ts'
-import { batchWindowUpdates, limitWindowGrowth, skipUnobservedEvents } from './libp2p-patches.ts'
+import {
+  batchWindowUpdates,
+  limitFrameSize,
+  limitWindowGrowth,
+  skipUnobservedEvents
+} from './libp2p-patches.ts'
 import { type NonceCounter, nonceCounterOf } from './nonce-counter.ts'
 import type { Channel, Link, PeerId } from './transport.ts'
 
@@ -31,8 +36,8 @@ export type Greeting =
 
 interface StreamOptions {
   readonly queuedBytesMax: number
-  /** Whether large replies arrive on the stream. */
-  readonly carriesReplies: boolean
+  /** Whether the peer is a node, whose large frames must not delay its urgent ones. */
+  readonly isFromNode: boolean
 }
 
 /**
@@ -118,10 +123,11 @@ export class PeerConnection {
     stream: Stream,
     channel: Channel,
     handlers: FrameStreamHandlers,
-    { queuedBytesMax, carriesReplies }: StreamOptions
+    { queuedBytesMax, isFromNode }: StreamOptions
   ): FrameStream {
     batchWindowUpdates(stream)
-    if (carriesReplies) limitWindowGrowth(stream)
+    limitFrameSize(stream)
+    if (isFromNode) limitWindowGrowth(stream)
     skipUnobservedEvents(stream)
     const frames = new FrameStream(stream, handlers, {
       bytesMax: GREETING_BYTES_MAX,

@@ -10,6 +10,7 @@ import type { ListenFailure } from './errors.ts'
 import { runOrCrash } from './frame-stream.ts'
 import { dialFailureOf } from './libp2p-errors.ts'
 import type { Host } from './libp2p-host.ts'
+import { observeInput } from './libp2p-patches.ts'
 import {
   decodeGreeting,
   encodeHello,
@@ -26,6 +27,7 @@ import {
   type Link,
   type PeerId,
   QUEUE_FULL,
+  RECEIVING_BYTES_MIN,
   type Transport,
   type TransportHandlers
 } from './transport.ts'
@@ -325,8 +327,7 @@ export class Links implements Transport {
       }
     }
     const { queuedBytesMax } = this.#bounds
-    const carriesReplies = channel === 'bulk' || this.#role === 'client'
-    conn.attach(stream, channel, handlers, { queuedBytesMax, carriesReplies })
+    conn.attach(stream, channel, handlers, { queuedBytesMax, isFromNode: conn.role === 'node' })
   }
 
   #onFrame(conn: PeerConnection, frame: Uint8Array, channel: Channel): void {
@@ -428,6 +429,10 @@ export class Links implements Transport {
       conn.main.gate = this.#handlers?.gate?.(conn.peer)
     conn.link = link
     this.#links.set(conn.peer, conn)
+    observeInput(conn.connection, (bytes) => {
+      if (bytes >= RECEIVING_BYTES_MIN && !conn.isClosed)
+        this.#notify((handlers) => handlers.receiving?.(conn.peer))
+    })
   }
 
   #fail(conn: PeerConnection, reason: string, failure: DialFailure): void {

@@ -6,13 +6,15 @@ export type PeerId = string
 
 /**
  * `main` carries requests and Raft messages. `bulk` is a separate stream for snapshot chunks and
- * large replies, so that they do not delay heartbeats.
+ * large replies, so that they do not delay heartbeats. See also `quickerChannel`.
  */
 export type Channel = 'main' | 'bulk'
 
 /** A sender of large frames pauses while this much is queued, and continues on `drained`. */
 export const DRAINED_BYTES = 256 * 1024
 export const QUEUE_FULL = 'the send queue is full'
+/** Data that arrives in pieces of this size fills its TCP segments, so more probably follows. */
+export const RECEIVING_BYTES_MIN = 1_024
 
 /** Why a dial failed. DIAL_FAILURES has the message for each reason. */
 export type DialFailure =
@@ -69,6 +71,11 @@ export interface TransportHandlers {
    * The handler may keep the frame. It is a view into a buffer that is at most four times its size.
    */
   frame(peer: PeerId, frame: Uint8Array, channel: Channel): void
+  /**
+   * At least RECEIVING_BYTES_MIN have arrived at once. On a thin link this is the only sign of life
+   * until a large frame is complete.
+   */
+  receiving?(peer: PeerId): void
   /** Called for each connection of a client. Frames from nodes pass no gate. */
   gate?(peer: PeerId): FrameGate | undefined
   /** A send queue of the link has fallen below DRAINED_BYTES. */
@@ -119,6 +126,19 @@ export interface Transport {
   close(peer: PeerId, reason: string): void
   /** Closes all links and listeners within two seconds. No handler is called afterwards. */
   stop(done: () => void): void
+}
+
+/** Less than this in a send queue is just the output of one busy turn. */
+const BACKLOG_BYTES_MIN = 64 * 1024
+
+/**
+ * The channel for a small frame to a node that may overtake earlier ones. Appends and forwarded
+ * writes can occupy `main` for seconds. Nodes of all versions accept any frame on either channel.
+ */
+export function quickerChannel(transport: Pick<Transport, 'queuedBytes'>, node: PeerId): Channel {
+  const mainBytes = transport.queuedBytes(node, 'main')
+  if (mainBytes < BACKLOG_BYTES_MIN) return 'main'
+  return transport.queuedBytes(node, 'bulk') < mainBytes ? 'bulk' : 'main'
 }
 
 const HOST_PORT = /^(?:\[([0-9A-Fa-f:.]+(?:%[^\]]+)?)\]|([^/:\s]+)):(\d{1,5})$/

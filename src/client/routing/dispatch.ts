@@ -228,6 +228,8 @@ export class Dispatcher {
   /** Sends the call to another node too, without cancelling the requests in flight. */
   #hedge(call: Call, route: GroupRoute, now: number): void {
     const { leaders, connections, latencies } = this.#deps
+    // A leader without a majority would have answered, and the link of a dead one would close.
+    if (holdsCopy(call, route.leader)) restartTimeout(call, now)
     call.hedgeMs = Math.min(HEDGE_MS_MAX, call.hedgeMs * 2)
     call.hedgeAt = now + call.hedgeMs
     this.schedule(call)
@@ -257,8 +259,7 @@ export class Dispatcher {
 
   retryLater(call: Call, now: number, waitMs = 0): void {
     call.state = 'backoff'
-    if (call.rejection?.code === 'overloaded' && call.keepsWaiting?.())
-      call.deadline = now + call.timeoutMs
+    if (call.rejection?.code === 'overloaded') restartTimeout(call, now)
     call.route?.waiting.delete(call)
     call.resumeAt = now + Math.max(waitMs, backOff(call.attempt++, this.#deps.random))
     this.schedule(call)
@@ -423,6 +424,10 @@ export class Dispatcher {
     }
     session.end(ticket)
   }
+}
+
+function restartTimeout(call: Call, now: number): void {
+  if (call.keepsWaiting?.()) call.deadline = now + call.timeoutMs
 }
 
 const awaitsOnlyFollower = ({ state, copies, followerCopy }: Call): boolean =>

@@ -295,7 +295,10 @@ export interface RequestOptions {
    * requests of a transaction or lock: the calls that hold all slots may be waiting for them.
    */
   readonly queues?: boolean
-  /** While this returns true, the timeout starts again with each retry after `overloaded`. */
+  /**
+   * While this returns true, the timeout starts again as long as the leader has the request or
+   * answers `overloaded`.
+   */
   readonly keepsWaiting?: () => boolean
   /** Reads of several keys consult this as values arrive, and fail if it returns false. */
   readonly mayHold?: MayHold

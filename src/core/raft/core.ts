@@ -3,12 +3,14 @@ import type { ReplicaId } from '../../base/protocol/ids.ts'
 import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
 import { RaftLog } from './log.ts'
 import type { Progress } from './progress.ts'
+import { isQuorum } from './quorum.ts'
 import type {
   HardState,
   Index,
   Message,
   RaftOptions,
   RaftStart,
+  ReplicaLinks,
   Role,
   SnapshotMetadata,
   Term
@@ -58,8 +60,9 @@ export interface Core {
   readonly log: RaftLog
   readonly outbox: Outbox
   preferred: boolean
-  /** The flag of the latest tick; see `Input`. */
+  /** These two are from the latest tick; see `Input`. */
   isPassive: boolean
+  links: ReplicaLinks | undefined
   role: Role
   term: Term
   /** The candidate voted for in `term`, or 0. */
@@ -69,6 +72,10 @@ export interface Core {
   /** Ticks since the last leader message or granted vote. A leader resets it at quorum checks. */
   electionElapsed: number
   electionTimeout: number
+  /**
+   * The last `electionElapsed` at which other data may have held up the leader's messages, or 0.
+   */
+  delayedAt: number
   /** The number of remaining campaigns that use a short timeout; see `handleLeaderGone`. */
   fastCampaignsLeft: number
   readonly votes: Map<ReplicaId, boolean>
@@ -92,6 +99,7 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
     log,
     preferred: options.preferred,
     isPassive: false,
+    links: undefined,
     outbox: { reset: undefined, messages: [], messagesAfterPersist: [], snapshotsNeeded: [] },
     role: 'follower',
     term: isBehind ? log.lastTerm : term,
@@ -99,6 +107,7 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
     leader: 0,
     electionElapsed: 0,
     electionTimeout: 0,
+    delayedAt: 0,
     fastCampaignsLeft: 0,
     votes: new Map(),
     leaderState: undefined,
@@ -166,6 +175,28 @@ function randomizeTimeout(core: Core): void {
   const range = core.preferred ? Math.ceil(electionTicks / 2) : electionTicks
   core.electionTimeout = electionTicks + 1 + random.below(range)
 }
+
+/**
+ * The factor by which election timeouts are extended: that of the nearest reachable quorum. A
+ * distant minority therefore does not delay a failover.
+ */
+export function quorumSlowdown({ links, log, self }: Core): number {
+  const { voters, voterSets } = log.configurations
+  const slowdownOf = (voter: ReplicaId): number =>
+    voter === self ? 1 : (links?.slowdownOf(voter) ?? Number.POSITIVE_INFINITY)
+  const ascending = voters
+    .map(slowdownOf)
+    .filter(Number.isFinite)
+    .sort((a, b) => a - b)
+  return ascending.find((most) => isQuorum(voterSets, (voter) => slowdownOf(voter) <= most)) ?? 1
+}
+
+/**
+ * Whether other data may have held up the messages of `replica` since the election timer began.
+ * That may have been just before its first tick.
+ */
+export const mayBeDelayed = ({ links, electionElapsed }: Core, replica: ReplicaId): boolean =>
+  links?.mayBeDelayed(replica, electionElapsed - 1) === true
 
 /** Whether a leader was seen recently. If so, vote requests are ignored (Ongaro's thesis 4.2.3). */
 export function hasActiveLeader(core: Core): boolean {

@@ -1,6 +1,14 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import type { ReplicaId } from '../../base/protocol/ids.ts'
-import { becomeFollower, type Core, changeRole, mayCampaign, send } from './core.ts'
+import {
+  becomeFollower,
+  type Core,
+  changeRole,
+  mayBeDelayed,
+  mayCampaign,
+  quorumSlowdown,
+  send
+} from './core.ts'
 import { becomeLeader } from './leader.ts'
 import { voteOutcome } from './quorum.ts'
 import type { HardState, Message } from './types.ts'
@@ -9,8 +17,32 @@ type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>
 type VoteReply = Extract<Message, { type: 'vote-reply' | 'pre-vote-reply' }>
 
 export function tickElection(core: Core): void {
-  core.electionElapsed++
-  if (!core.isPassive && core.electionElapsed >= core.electionTimeout) campaign(core)
+  const elapsed = ++core.electionElapsed
+  if (elapsed === 1) core.delayedAt = 0
+  const lacksHeartbeat = core.leader !== 0 && elapsed >= 2 * core.options.heartbeatTicks
+  if (lacksHeartbeat && mayBeDelayed(core, core.leader)) {
+    core.delayedAt = elapsed
+    answerDelayedHeartbeat(core)
+  } else if (!core.isPassive && hasTimedOut(core)) campaign(core)
+}
+
+/** After a long delay, the random part of the timeout is still left, or the vote would split. */
+function hasTimedOut(core: Core): boolean {
+  const { electionElapsed, electionTimeout, delayedAt, options } = core
+  if (electionElapsed < electionTimeout) return false
+  const slowdown = quorumSlowdown(core)
+  const excusedTicks = Math.max(0, delayedAt - options.electionTicks * slowdown)
+  return electionElapsed - excusedTicks >= electionTimeout * slowdown
+}
+
+/**
+ * The leader cannot see that its heartbeats wait behind its other data, and would fail its quorum
+ * check. A heartbeat reply confirms neither entries nor reads, so it is safe to send one unasked.
+ */
+function answerDelayedHeartbeat(core: Core): void {
+  if (core.electionElapsed % core.options.heartbeatTicks !== 0) return
+  probe('raft: a follower waits for heartbeats behind other data')
+  send(core, { type: 'heartbeat-reply', from: core.self, to: core.leader, term: core.term })
 }
 
 /**

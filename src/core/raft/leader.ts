@@ -8,7 +8,9 @@ import {
   type Core,
   changeRole,
   type LeaderState,
+  mayBeDelayed,
   mayChangeConfiguration,
+  quorumSlowdown,
   send
 } from './core.ts'
 import { entryBytes } from './log.ts'
@@ -88,13 +90,10 @@ export function tickLeader(core: Core, sendsHeartbeats: boolean): void {
   // Move the quorum check to a tick with heartbeats. It marks all followers as inactive, and
   // nothing is transferred to them until they have replied again.
   if (sendsHeartbeats) core.electionElapsed -= core.electionElapsed % core.options.heartbeatTicks
-  if (core.electionElapsed >= core.options.electionTicks) {
-    core.electionElapsed = 0
-    if (!checkQuorum(core, leaderState)) {
-      probe('raft: a leader fails the quorum check')
-      becomeFollower(core, core.term, 0)
-      return
-    }
+  if (core.electionElapsed >= core.options.electionTicks && !checkQuorum(core, leaderState)) {
+    probe('raft: a leader fails the quorum check')
+    becomeFollower(core, core.term, 0)
+    return
   }
   leaderState.heartbeatElapsed++
   const due = sendsHeartbeats || leaderState.heartbeatElapsed >= core.options.heartbeatTicks
@@ -108,14 +107,21 @@ export function tickLeader(core: Core, sendsHeartbeats: boolean): void {
   }
 }
 
-/** Whether a quorum has replied since the last check (Ongaro's thesis 6.2). */
+/**
+ * Whether a quorum has replied since the last check (Ongaro's thesis 6.2), or its replies may still
+ * be on their way. In that case the check is repeated at the next tick.
+ */
 function checkQuorum(core: Core, leaderState: LeaderState): boolean {
-  const alive = isQuorum(
-    core.log.configurations.voterSets,
-    (replica) => replica === core.self || leaderState.progress.get(replica)?.recentActive === true
-  )
+  const { voterSets } = core.log.configurations
+  const hasReplied = (replica: ReplicaId): boolean =>
+    replica === core.self || leaderState.progress.get(replica)?.recentActive === true
+  if (!isQuorum(voterSets, hasReplied)) {
+    if (core.electionElapsed < core.options.electionTicks * quorumSlowdown(core)) return true
+    return isQuorum(voterSets, (replica) => hasReplied(replica) || mayBeDelayed(core, replica))
+  }
+  core.electionElapsed = 0
   for (const progress of leaderState.progress.values()) progress.recentActive = false
-  return alive
+  return true
 }
 
 export function handleAppendReply(core: Core, reply: AppendReply): void {
@@ -136,7 +142,9 @@ export function handleAppendReply(core: Core, reply: AppendReply): void {
   const advanced = advanceMatch(progress, reply.index)
   if (progress.state === 'replicate') progress.inflight.freeTo(reply.index)
   else if (progress.state === 'probe') {
-    if (advanced || progress.match === reply.index) becomeReplicate(progress)
+    // The empty probe has arrived without the large one, so the next probe has entries again.
+    if (!advanced && progress.hasLargeProbe) progress.hasLargeProbe = false
+    else if (advanced || progress.match === reply.index) becomeReplicate(progress)
   } else if (progress.match + 1 >= core.log.firstIndex) becomeReplicate(progress)
   if (!advanced) return
   maybeSendTimeoutNow(core, leaderState, reply.from)
@@ -229,7 +237,8 @@ function tickTransfer(core: Core, leaderState: LeaderState): void {
   if (leaderState.transferTo === 0) return
   leaderState.transferElapsed++
   // Abort the transfer after an election timeout, so that proposals are accepted again.
-  if (leaderState.transferElapsed < core.options.electionTicks) return
+  const slowdown = core.links?.slowdownOf(leaderState.transferTo) ?? 1
+  if (leaderState.transferElapsed < core.options.electionTicks * slowdown) return
   probe('raft: a leadership transfer times out')
   leaderState.transferTo = 0
 }

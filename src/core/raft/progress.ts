@@ -20,6 +20,11 @@ export interface Progress {
   paused: boolean
   /** Send one append even if there are no new entries. */
   forceAppend: boolean
+  /**
+   * The unanswered probe is large. It may outlast many heartbeats, each of which repeats the probe,
+   * so the repetitions have no entries.
+   */
+  hasLargeProbe: boolean
   sentCommit: Index
   readonly inflight: Inflight
 }
@@ -39,6 +44,7 @@ export function newProgress(next: Index, recentActive: boolean): Progress {
     recentActive,
     paused: false,
     forceAppend: true,
+    hasLargeProbe: false,
     sentCommit: 0,
     inflight: new Inflight()
   }
@@ -46,6 +52,7 @@ export function newProgress(next: Index, recentActive: boolean): Progress {
 
 export function becomeProbe(progress: Progress): void {
   progress.state = 'probe'
+  progress.hasLargeProbe = false
   progress.next = progress.match + 1
   progress.paused = false
   progress.forceAppend = true
@@ -93,6 +100,7 @@ export function decreaseNext(progress: Progress, rejected: Index, hint: Index): 
     return false
   }
   progress.next = Math.max(Math.min(rejected, hint + 1), progress.match + 1)
+  progress.hasLargeProbe = false
   progress.paused = false
   progress.forceAppend = true
   return true

@@ -90,6 +90,7 @@ export class Raft {
     switch (input.type) {
       case 'tick':
         core.isPassive = input.isPassive === true
+        core.links = input.links
         if (core.role === 'leader') tickLeader(core, input.sendsHeartbeats === true)
         else tickElection(core)
         return

@@ -1,6 +1,7 @@
 import { panic } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { ReplicaId } from '../../base/protocol/ids.ts'
+import { LARGE_WRITE_BYTES } from '../../base/protocol/limits.ts'
 import { type Core, hasCommittedInTerm, send } from './core.ts'
 import { entryBytes } from './log.ts'
 import { becomeSnapshot, type Progress } from './progress.ts'
@@ -49,9 +50,9 @@ function mayAppend(core: Core, to: ReplicaId, progress: Progress): boolean {
   return progress.forceAppend || (progress.next <= core.log.last && !isFull(core, progress))
 }
 
-function isFull(core: Core, { state, inflight }: Progress): boolean {
+function isFull(core: Core, { state, inflight, hasLargeProbe }: Progress): boolean {
   const { inflightAppendsMax, inflightBytesMax } = core.options
-  if (state !== 'replicate') return false
+  if (state !== 'replicate') return hasLargeProbe
   return inflight.count >= inflightAppendsMax || inflight.bytes >= inflightBytesMax
 }
 
@@ -86,8 +87,10 @@ function sendAppend(core: Core, to: ReplicaId, progress: Progress): void {
     commit: log.commit,
     entries
   })
-  if (progress.state === 'probe') progress.paused = true
-  else if (entries.length > 0) {
+  if (progress.state === 'probe') {
+    progress.paused = true
+    progress.hasLargeProbe ||= totalBytes(entries) >= LARGE_WRITE_BYTES
+  } else if (entries.length > 0) {
     progress.next += entries.length
     progress.inflight.add(progress.next - 1, totalBytes(entries))
   }

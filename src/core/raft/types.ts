@@ -127,13 +127,26 @@ export type Message = Envelope &
     | { readonly type: 'timeout-now' }
   )
 
+/** What the driver has measured on the links to the other replicas. It affects only timeouts. */
+export interface ReplicaLinks {
+  /** By what factor, at least 1, to extend a wait for `replica`. Undefined if it is unreachable. */
+  slowdownOf(replica: ReplicaId): number | undefined
+  /** Whether `replica` may have been silent for `ticks` only because other data is ahead. */
+  mayBeDelayed(replica: ReplicaId, ticks: number): boolean
+}
+
 export type Input =
   /**
    * With `sendsHeartbeats`, a leader sends its heartbeats now and restarts their interval. With
    * `isPassive`, a follower starts no election, but stops waiting for a silent leader and votes,
    * and a leader does not leave a joint configuration.
    */
-  | { readonly type: 'tick'; readonly sendsHeartbeats?: boolean; readonly isPassive?: boolean }
+  | {
+      readonly type: 'tick'
+      readonly sendsHeartbeats?: boolean
+      readonly isPassive?: boolean
+      readonly links?: ReplicaLinks
+    }
   | { readonly type: 'receive'; readonly message: Message }
   /** Starts a pre-vote now, without waiting for the election timeout. */
   | { readonly type: 'campaign' }

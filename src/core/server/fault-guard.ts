@@ -74,6 +74,7 @@ export class FaultGuard {
       hello: (peerHello) => handlers.hello(peerHello),
       up: (link) => this.run(() => handlers.up(link)),
       frame: (peer, frame, channel) => this.run(() => handlers.frame(peer, frame, channel)),
+      receiving: (peer) => this.run(() => handlers.receiving?.(peer)),
       gate: (peer) => handlers.gate?.(peer),
       drained: (peer) => this.run(() => handlers.drained?.(peer)),
       down: (peer, reason) => this.run(() => handlers.down(peer, reason)),

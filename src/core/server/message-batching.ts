@@ -6,10 +6,11 @@ import {
   encodeIndexQuery,
   type IndexQuery
 } from '../../base/protocol/node-messages.ts'
-import type { Transport } from '../../base/transport/transport.ts'
+import type { Channel } from '../../base/transport/transport.ts'
 import { encodeGroupMessages, type GroupMessage, headBytesMax } from '../raft/codec.ts'
 import type { Message } from '../raft/types.ts'
 import type { Outbox } from '../replication/replica-host.ts'
+import type { Relays } from './cluster/relays.ts'
 
 interface Batch {
   readonly messages: readonly GroupMessage[]
@@ -28,6 +29,9 @@ interface PeerBuffer {
 /** A frame is sent once it reaches this size. Its last message may take it beyond this size. */
 const BODY_FILL_BYTES = 2 * 1024 * 1024
 const HEAD_FILL_BYTES = 96 * 1024
+/** Up to these limits, appends delay other messages so little that they share a frame. */
+const SHARED_BYTES_MAX = 64 * 1024
+const SHARED_FILL_MAX = 1 / 256
 /** Appends are deferred while the link's queue is fuller than this. */
 const APPENDS_FILL_MAX = 1 / 8
 /** Further appends to a peer are dropped when this many bytes are already deferred. */
@@ -35,15 +39,15 @@ const DEFERRED_BYTES_MAX = 32 * 1024 * 1024
 
 /**
  * Combines the Raft messages of all groups into one frame per peer and event-loop turn. On a
- * congested link, appends are deferred so that heartbeats and votes get through in time. Messages
+ * congested link, heartbeats, votes and replies overtake the appends, which stay in order. Messages
  * that cannot be sent are dropped; Raft retransmits them.
  */
 export class MessageBatcher implements Outbox {
-  readonly #transport: Pick<Transport, 'send' | 'fill'>
+  readonly #transport: Pick<Relays, 'send' | 'fill'>
   readonly #nonce: number
   readonly #buffers = new Map<NodeId, PeerBuffer>()
 
-  constructor(transport: Pick<Transport, 'send' | 'fill'>, nonce: number) {
+  constructor(transport: Pick<Relays, 'send' | 'fill'>, nonce: number) {
     this.#transport = transport
     this.#nonce = nonce
   }
@@ -83,8 +87,9 @@ export class MessageBatcher implements Outbox {
     buffer.messages = []
     buffer.bodyBytes = 0
     buffer.headBytes = 0
-    if (buffer.deferred.length === 0 && this.#hasCapacity(node)) {
-      this.#sendFrame(node, messages)
+    const isIdle = buffer.deferred.length === 0 && this.#transport.fill(node) <= SHARED_FILL_MAX
+    if (isIdle && bodyBytes <= SHARED_BYTES_MAX) {
+      this.#sendFrame(node, messages, 'main')
       return
     }
     const urgent = messages.filter(({ message }) => message.type !== 'append')
@@ -94,6 +99,7 @@ export class MessageBatcher implements Outbox {
     if (appends.length === 0) return
     buffer.deferred.push({ messages: appends, bodyBytes })
     buffer.deferredBytes += bodyBytes
+    this.#sendDeferred(node, buffer)
   }
 
   #sendDeferred(node: NodeId, buffer: PeerBuffer): void {
@@ -101,7 +107,7 @@ export class MessageBatcher implements Outbox {
     let sent = 0
     for (const { messages, bodyBytes } of deferred) {
       if (!this.#hasCapacity(node)) break
-      this.#sendFrame(node, messages)
+      this.#sendFrame(node, messages, 'main')
       buffer.deferredBytes -= bodyBytes
       sent++
     }
@@ -112,8 +118,8 @@ export class MessageBatcher implements Outbox {
     return this.#transport.fill(node) <= APPENDS_FILL_MAX
   }
 
-  #sendFrame(node: NodeId, messages: readonly GroupMessage[]): void {
+  #sendFrame(node: NodeId, messages: readonly GroupMessage[], channel?: Channel): void {
     const { head, bodies } = encodeGroupMessages(messages)
-    this.#transport.send(node, encodeFrame([FRAME.raft, head], bodies))
+    this.#transport.send(node, encodeFrame([FRAME.raft, head], bodies), channel)
   }
 }

@@ -65,6 +65,7 @@ import type { ReplicaServices } from './data/replica-services.ts'
 import type { LocalReplicas } from './data/replicas/local-replicas.ts'
 import type { Feature } from './feature.ts'
 import type { FailureDetector } from './health/failure-detector.ts'
+import type { LinkMonitor } from './health/link-monitor.ts'
 import type { NodeHealth } from './health/node-health.ts'
 import type { LocalTransport } from './local-client.ts'
 import type { NodeDeps } from './ports.ts'
@@ -108,6 +109,7 @@ export interface NodeComponents {
   readonly leaders: LeaderTable
   readonly linkLog: LinkLog
   readonly linkOutput: LinkOutput
+  readonly links: LinkMonitor
   readonly localClient: RequestRouter
   readonly localReplicas: LocalReplicas
   readonly localTransport: LocalTransport
@@ -237,6 +239,7 @@ export class MessageHandler {
     // formation.
     formation.onLinkChange(peer)
     this.#node.detector.onLinkDown(peer)
+    this.#node.links.forget(peer)
     this.#stalePeers.delete(peer)
     this.#clockQueries.onLinkDown(peer)
     leaders.forget(peer)
@@ -252,6 +255,13 @@ export class MessageHandler {
 
   onDialAnswered(address: string, peer: PeerId): void {
     this.#node.peerLinks.onDialAnswered(address, peer, this.#node.host.clock.monotonic())
+  }
+
+  onReceiving(peer: PeerId): void {
+    const { detector, links, peerLinks } = this.#node
+    if (peerLinks.link(peer) === undefined) return
+    detector.onFrame(peer)
+    links.onReceiving(peer)
   }
 
   /** Malformed input closes the link; it must never crash the process. */
@@ -340,6 +350,7 @@ export class MessageHandler {
       detector.onResumed()
     }
     this.#statusSentAt = now
+    this.#node.links.update()
     this.#node.moveTracker.onReport(this.#transport.self, this.#node.placementLoop.report)
     for (const [peer, { at }] of this.#refusedPeers) {
       if (now - at > REFUSAL_LINGER_MS) this.#transport.close(peer, 'refused')
@@ -477,6 +488,7 @@ export class MessageHandler {
     const status = decodeStatus(head)
     this.#node.formation.onStatus(peer, status)
     this.#node.detector.onStatus(peer)
+    this.#node.links.onStatus(peer)
     peerLinks.markAccepted(peer)
     this.#useStatus(peer, status, membership.hello(peer))
     if (!membership.isMember) for (const known of status.peers) peerLinks.addTarget(known)

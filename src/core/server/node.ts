@@ -47,6 +47,7 @@ import { FaultGuard, isPermanentFault } from './fault-guard.ts'
 import type { Feature } from './feature.ts'
 import { FailureDetector } from './health/failure-detector.ts'
 import { leaderlessReason } from './health/first-elections.ts'
+import { LinkMonitor } from './health/link-monitor.ts'
 import { NodeHealth } from './health/node-health.ts'
 import { callsUntilClosed, LocalTransport, openLocalClient } from './local-client.ts'
 import { MessageHandler, type NodeComponents } from './messages.ts'
@@ -81,6 +82,7 @@ export class NodeServer implements NodeComponents {
   readonly membership: Membership
   readonly peerLinks: PeerLinks
   readonly detector: FailureDetector
+  readonly links: LinkMonitor
   readonly health: NodeHealth
   readonly formation: Formation
   readonly versions: Versions
@@ -147,6 +149,7 @@ export class NodeServer implements NodeComponents {
     this.membership = membership
     this.versions = new Versions({ self: transport.self, own: version, map: () => membership.map })
     this.detector = new FailureDetector(transport.self, clock)
+    this.links = new LinkMonitor(clock, this.detector)
     const peerLinks = this.#createPeerLinks()
     this.peerLinks = peerLinks
     this.formation = new Formation({ ...options, options: formation, membership, peerLinks })
@@ -201,6 +204,7 @@ export class NodeServer implements NodeComponents {
       clockRecord: this.#clockRecord,
       diskMonitor: this.diskMonitor,
       relays: this.relays,
+      links: this.links,
       broadcastDigests: (claims) => this.#messages.broadcastDigests(claims),
       isDamaged: (peer, group) => this.peerLinks.isDamaged(peer, group),
       marks: () => this.membership.identity,
@@ -436,6 +440,7 @@ export class NodeServer implements NodeComponents {
       hello: (peerHello?: Uint8Array) => this.#messages.hello(this.#location(), peerHello),
       up: (link: Link) => this.#onLinkUp(link),
       frame: this.#messages.onFrame.bind(this.#messages),
+      receiving: this.#messages.onReceiving.bind(this.#messages),
       gate: (peer: PeerId) => this.#messages.requests.gateFor(peer, this.input),
       drained: (peer: PeerId) => this.linkOutput.onDrained(peer),
       down: this.#messages.onLinkDown.bind(this.#messages),

@@ -1,47 +1,46 @@
-import { assert, panic } from '../../base/platform/assert.ts'
-import type { Cancel } from '../../base/platform/clock.ts'
 import type { Random } from '../../base/platform/random.ts'
-import { concatBytes } from '../../base/protocol/bytes.ts'
-import { FRAME_BYTES_MAX } from '../../base/protocol/limits.ts'
 import {
   type Channel,
-  type DialFailure,
   DRAINED_BYTES,
   type Link,
-  type PeerId,
-  QUEUE_FULL,
-  type Transport,
-  type TransportHandlers
+  type PeerId
 } from '../../base/transport/transport.ts'
+import { Bottleneck, type LinkShape } from './network-bottleneck.ts'
 import type { NetworkKnobs } from './network-knobs.ts'
 import type { Process, Simulator } from './simulator.ts'
 
-interface Network {
+export interface LinkNetwork {
   readonly sim: Simulator
   readonly random: Random
   readonly knobs: NetworkKnobs
-  readonly sent: { frames: number; bytes: number }
-  readonly malformed: string[]
-  find(address: string): SimulatedEndpoint | undefined
   isBlocked(from: PeerId, to: PeerId): boolean
-  isPartitioned(a: PeerId, b: PeerId): boolean
   delay(from: PeerId, to: PeerId): number
+  shapeOf(from: PeerId, to: PeerId): LinkShape | undefined
   between(range: readonly [number, number]): number
   chance(probability: number): boolean
   startTimeout(link: SimulatedLink): void
-  replayLater(from: PeerId, to: SimulatedEndpoint, frame: Uint8Array, channel: Channel): void
-  onKilled(process: Process): void
+  replayLater(from: PeerId, to: Endpoint, frame: Uint8Array, channel: Channel): void
+}
+
+/** What a link needs from the transport at each of its ends. */
+export interface Endpoint {
+  readonly self: PeerId
+  readonly role: Link['role']
+  readonly process: Process
+  onInput(peer: PeerId, bytes: number): void
+  deliver(peer: PeerId, frame: Uint8Array, channel: Channel): void
+  onDrained(link: SimulatedLink): void
+  onLinkClosed(link: SimulatedLink, end: End, reason: string | undefined): void
 }
 
 /** The shortest retransmission timeout of TCP on Linux. */
 const RETRANSMIT_MS = 200
-const NO_BYTES = new Uint8Array(0)
 
 /** The state of one end of a link: waiting for the hello reply, open, or closed. */
 type EndState = 'pending' | 'up' | 'over'
 
-interface End {
-  readonly endpoint: SimulatedEndpoint
+export interface End {
+  readonly endpoint: Endpoint
   state: EndState
 }
 
@@ -64,20 +63,6 @@ interface Pipe {
   readonly blocked: Uint8Array[]
 }
 
-interface PendingDial {
-  readonly address: string
-  /** Set when the other side has answered. */
-  peer: PeerId | undefined
-  helloSent: boolean
-  over: boolean
-  readonly timer: Cancel
-}
-
-interface OpenLink {
-  readonly link: SimulatedLink
-  readonly end: End
-}
-
 /** A connection between two processes. A broken link delivers nothing. */
 export class SimulatedLink {
   readonly ends: readonly [End, End]
@@ -85,11 +70,13 @@ export class SimulatedLink {
   hasTimeout = false
   /** If set, the link breaks at its timeout even if the network partition has healed. */
   mustTimeOut = false
-  readonly #network: Network
+  readonly #network: LinkNetwork
   /** Indexed by the receiving end. */
   readonly #pipes: readonly [Record<Channel, Pipe>, Record<Channel, Pipe>]
+  /** By the receiving end. */
+  readonly #bottlenecks = new Map<End, Bottleneck>()
 
-  constructor(network: Network, dialler: SimulatedEndpoint, acceptor: SimulatedEndpoint) {
+  constructor(network: LinkNetwork, dialler: Endpoint, acceptor: Endpoint) {
     this.#network = network
     this.ends = [
       { endpoint: dialler, state: 'pending' },
@@ -111,7 +98,7 @@ export class SimulatedLink {
     const network = this.#network
     const to = this.other(from)
     const pipe = this.#pipeTo(to, channel)
-    if (pipe.queuedBytes + pipe.stuckBytes + frame.length > network.knobs.queuedBytesMax) {
+    if (this.queuedBytes(from, channel) + frame.length > network.knobs.queuedBytesMax) {
       return false
     }
     if (network.isBlocked(from.endpoint.self, to.endpoint.self)) {
@@ -136,8 +123,11 @@ export class SimulatedLink {
   }
 
   queuedBytes(from: End, channel: Channel): number {
-    const { queuedBytes, stuckBytes } = this.#pipeTo(this.other(from), channel)
-    return queuedBytes + stuckBytes
+    const to = this.other(from)
+    const { queuedBytes, stuckBytes, blocked } = this.#pipeTo(to, channel)
+    const unsentBytes = this.#bottleneckTo(to)?.unsentBytes(channel)
+    if (unsentBytes === undefined) return queuedBytes + stuckBytes
+    return unsentBytes + stuckBytes + (blocked.length > 0 ? queuedBytes : 0)
   }
 
   /**
@@ -234,7 +224,40 @@ export class SimulatedLink {
     end.endpoint.onLinkClosed(this, end, wasUp ? reason : undefined)
   }
 
+  /** Undefined if the bandwidth is not limited, and no frame from such a time is left. */
+  #bottleneckTo(to: End): Bottleneck | undefined {
+    const from = this.other(to).endpoint
+    const known = this.#bottlenecks.get(to)
+    if (this.#network.shapeOf(from.self, to.endpoint.self) === undefined)
+      return known?.isBusy ? known : undefined
+    return known ?? this.#openBottleneck(from, to)
+  }
+
+  #openBottleneck(from: Endpoint, to: End): Bottleneck {
+    const network = this.#network
+    const { self, process } = to.endpoint
+    const bottleneck = new Bottleneck({
+      shape: () => network.shapeOf(from.self, self),
+      after: (ms, run) => network.sim.schedule(process, ms, this.#label(to), run),
+      onDrained: () => from.onDrained(this),
+      onFrame: (frame, channel) => this.#propagate(to, this.#pipeTo(to, channel), frame),
+      onSegment: (bytes) =>
+        network.sim.schedule(process, network.delay(from.self, self), this.#label(to), () => {
+          if (!this.broken && to.state === 'up' && !this.#isBlockedTo(to))
+            to.endpoint.onInput(from.self, bytes)
+        })
+    })
+    this.#bottlenecks.set(to, bottleneck)
+    return bottleneck
+  }
+
   #queue(to: End, pipe: Pipe, frame: Uint8Array): void {
+    const bottleneck = this.#bottleneckTo(to)
+    if (bottleneck === undefined) this.#propagate(to, pipe, frame)
+    else bottleneck.send(frame, pipe.channel)
+  }
+
+  #propagate(to: End, pipe: Pipe, frame: Uint8Array): void {
     const network = this.#network
     pipe.queuedBytes += frame.length
     if (network.chance(network.knobs.reorder)) {
@@ -325,264 +348,3 @@ export class SimulatedLink {
 function emptyPipe(channel: Channel): Pipe {
   return { channel, items: [], queuedBytes: 0, stuckBytes: 0, blocked: [] }
 }
-
-/** The transport of a simulated process. Follows the dialling rules of base/transport/links.ts. */
-export class SimulatedEndpoint implements Transport {
-  readonly self: PeerId
-  readonly process: Process
-  readonly #network: Network
-  readonly #role: Link['role']
-  /** Multiaddrs without /p2p. A client has none. */
-  readonly listenAddresses: string[]
-  onDeliver: ((frame: Uint8Array) => void) | undefined
-  #handlers: TransportHandlers | undefined
-  #stopped = false
-  readonly #links = new Map<PeerId, OpenLink>()
-  readonly #attempts = new Map<string, PendingDial>()
-
-  constructor(
-    network: Network,
-    process: Process,
-    identity: { readonly peer: PeerId; readonly role: Link['role']; readonly address: string }
-  ) {
-    this.#network = network
-    this.process = process
-    this.self = identity.peer
-    this.#role = identity.role
-    this.listenAddresses = identity.address === '' ? [] : [identity.address]
-  }
-
-  addresses(): readonly string[] {
-    return this.listenAddresses.map((address) => `${address}/p2p/${this.self}`)
-  }
-
-  start(handlers: TransportHandlers): void {
-    assert(this.#handlers === undefined, 'the transport is already started')
-    this.#handlers = handlers
-  }
-
-  dial(address: string): void {
-    const [bare = address, expected] = address.split('/p2p/')
-    if (this.#stopped || this.#attempts.has(address)) return
-    if (expected !== undefined && this.#links.has(expected)) return
-    const attempt: PendingDial = {
-      address,
-      peer: undefined,
-      helloSent: false,
-      over: false,
-      timer: this.process.timers.after(this.#network.knobs.dialTimeoutMs, () => {
-        this.#fail(attempt, 'timed-out')
-      })
-    }
-    this.#attempts.set(address, attempt)
-    const target = this.#network.find(bare)
-    if (expected === this.self || target === this) {
-      this.process.timers.soon(() => this.#fail(attempt, 'self'))
-    } else if (target === undefined) {
-      const delay = this.#network.between(this.#network.knobs.latencyMs)
-      this.#later(delay, () => this.#fail(attempt, 'refused'))
-    } else this.#connect(attempt, target, expected)
-  }
-
-  send(peer: PeerId, parts: readonly Uint8Array[], channel: Channel = 'main'): boolean {
-    const open = this.#links.get(peer)
-    if (open === undefined) return false
-    const other = open.link.other(open.end).endpoint
-    if (channel === 'bulk' && (this.#role === 'client' || other.#role === 'client')) return false
-    if (!other.process.alive) this.#network.onKilled(other.process)
-    // Copy like a socket does, because the sender may reuse its buffers.
-    const frame = concatBytes([...parts, NO_BYTES])
-    if (frame.length > FRAME_BYTES_MAX) panic(`a frame of ${frame.length} bytes is too large`)
-    this.#network.sent.frames++
-    this.#network.sent.bytes += frame.length
-    const isQueued = open.link.send(open.end, frame, channel)
-    if (!isQueued && this.#role === 'node') this.close(peer, QUEUE_FULL)
-    return isQueued
-  }
-
-  fill(peer: PeerId): number {
-    return Math.min(1, this.queuedBytes(peer, 'main') / this.#network.knobs.queuedBytesMax)
-  }
-
-  queuedBytes(peer: PeerId, channel: Channel): number {
-    const open = this.#links.get(peer)
-    return open === undefined ? 0 : open.link.queuedBytes(open.end, channel)
-  }
-
-  onDrained(link: SimulatedLink): void {
-    this.#network.sim.schedule(this.process, 0, 'drained', () => {
-      for (const [peer, open] of this.#links)
-        if (open.link === link) this.#handlers?.drained?.(peer)
-    })
-  }
-
-  close(peer: PeerId, reason: string): void {
-    const open = this.#links.get(peer)
-    if (open === undefined) return
-    if (isMalformedInput(reason)) {
-      this.#network.malformed.push(`${this.self} from ${peer}: ${reason}`)
-    }
-    this.#links.delete(peer)
-    open.link.close(open.end)
-    this.process.timers.soon(() => this.#handlers?.down(peer, reason))
-  }
-
-  stop(done: () => void): void {
-    this.#stopped = true
-    for (const { link, end } of this.#links.values()) link.close(end)
-    this.#links.clear()
-    for (const attempt of [...this.#attempts.values()]) this.#forget(attempt)
-    this.#handlers = undefined
-    this.process.timers.soon(done)
-  }
-
-  die(): void {
-    this.#stopped = true
-    for (const { link, end } of this.#links.values()) link.die(end)
-    this.#links.clear()
-  }
-
-  openLinks(): SimulatedLink[] {
-    return [...this.#links.values()].map(({ link }) => link)
-  }
-
-  deliver(peer: PeerId, frame: Uint8Array, channel: Channel): void {
-    this.onDeliver?.(frame)
-    this.#handlers?.frame(peer, frame, channel)
-  }
-
-  redeliver(peer: PeerId, frame: Uint8Array, channel: Channel): void {
-    if (this.#links.has(peer)) this.deliver(peer, frame, channel)
-  }
-
-  /** Forgets the link and reports it as down. `reason` is undefined if it was never up. */
-  onLinkClosed(link: SimulatedLink, end: End, reason: string | undefined): void {
-    const peer = link.other(end).endpoint.self
-    if (this.#links.get(peer)?.link === link) this.#links.delete(peer)
-    if (reason !== undefined) this.#handlers?.down(peer, reason)
-  }
-
-  /** Simulates the connection handshake, which a paused process does not answer. */
-  #connect(attempt: PendingDial, target: SimulatedEndpoint, expected: PeerId | undefined): void {
-    const network = this.#network
-    const there = network.delay(this.self, target.self)
-    const back = network.delay(target.self, this.self)
-    if (network.isPartitioned(this.self, target.self)) return
-    if (!target.#listens()) {
-      this.#later(there + back, () => this.#fail(attempt, 'refused'))
-      return
-    }
-    network.sim.schedule(target.process, there, `dial by ${this.process.name}`, () => {
-      if (!this.process.alive) return
-      this.#later(back, () => {
-        if (attempt.over || network.isPartitioned(this.self, target.self)) return
-        if (!target.#listens()) this.#fail(attempt, 'refused')
-        else if (expected !== undefined && expected !== target.self) {
-          this.#fail(attempt, 'wrong-peer')
-        } else this.#sendHello(attempt, target)
-      })
-    })
-  }
-
-  #sendHello(attempt: PendingDial, target: SimulatedEndpoint): void {
-    const otherDial = this.#outgoing(target.self)
-    attempt.peer = target.self
-    if (this.#links.has(target.self)) this.#answered(attempt, target.self)
-    // If another dial to this peer has sent its hello, wait for that dial.
-    if (attempt.over || otherDial !== undefined || this.#handlers === undefined) return
-    attempt.helloSent = true
-    const hello = this.#handlers.hello().slice()
-    const { sim } = this.#network
-    const delay = this.#network.delay(this.self, target.self)
-    sim.schedule(target.process, delay, `hello of ${this.process.name}`, () => {
-      if (!this.#network.isBlocked(this.self, target.self)) target.#accept(this, attempt, hello)
-    })
-  }
-
-  #accept(dialler: SimulatedEndpoint, attempt: PendingDial, hello: Uint8Array): void {
-    const handlers = this.#handlers
-    if (handlers === undefined || !dialler.process.alive) return
-    const existing = this.#links.get(dialler.self)
-    const far = existing?.link.other(existing.end)
-    const crossed = far?.endpoint === dialler && far.state !== 'over'
-    const outgoing = this.#outgoing(dialler.self)
-    if (crossed || (outgoing !== undefined && this.self < dialler.self)) {
-      const delay = this.#network.delay(this.self, dialler.self)
-      dialler.#later(delay, () => dialler.#refused(attempt))
-      return
-    }
-    if (existing !== undefined) {
-      existing.end.state = 'over'
-      this.onLinkClosed(existing.link, existing.end, 'replaced by a newer link')
-    }
-    const link = new SimulatedLink(this.#network, dialler, this)
-    const [theirs, ours] = link.ends
-    const answer = handlers.hello(hello).slice()
-    link.call(theirs, `hello of ${this.process.name}`, () => {
-      dialler.#onHelloReply(attempt, { link, end: theirs }, answer)
-    })
-    this.#establish({ link, end: ours }, { role: dialler.#role, hello, address: undefined })
-  }
-
-  #refused(attempt: PendingDial): void {
-    attempt.helloSent = false
-    const { peer } = attempt
-    if (peer !== undefined && this.#links.has(peer)) this.#answered(attempt, peer)
-  }
-
-  #onHelloReply(attempt: PendingDial, open: OpenLink, hello: Uint8Array): void {
-    if (attempt.over || !attempt.helloSent || this.#stopped) {
-      open.link.close(open.end)
-      return
-    }
-    open.end.state = 'up'
-    this.#establish(open, { role: 'node', hello, address: attempt.address })
-  }
-
-  #establish(open: OpenLink, facts: Omit<Link, 'peer'>): void {
-    const peer = open.link.other(open.end).endpoint.self
-    for (const attempt of [...this.#attempts.values()]) {
-      if (attempt.peer !== peer) continue
-      if (attempt.address === facts.address) this.#forget(attempt)
-      else this.#answered(attempt, peer)
-    }
-    this.#links.set(peer, open)
-    this.#handlers?.up({ peer, ...facts })
-  }
-
-  #outgoing(peer: PeerId): PendingDial | undefined {
-    for (const attempt of this.#attempts.values()) {
-      if (attempt.peer === peer && attempt.helloSent) return attempt
-    }
-    return undefined
-  }
-
-  #listens(): boolean {
-    return this.process.alive && !this.#stopped && this.#handlers !== undefined
-  }
-
-  #later(delayMs: number, run: () => void): void {
-    this.#network.sim.schedule(this.process, delayMs, 'dial', run)
-  }
-
-  #fail(attempt: PendingDial, failure: DialFailure): void {
-    if (attempt.over) return
-    this.#forget(attempt)
-    this.#handlers?.dialFailed(attempt.address, failure)
-  }
-
-  #answered(attempt: PendingDial, peer: PeerId): void {
-    if (attempt.over) return
-    this.#forget(attempt)
-    this.process.timers.soon(() => this.#handlers?.answered?.(attempt.address, peer))
-  }
-
-  #forget(attempt: PendingDial): void {
-    attempt.over = true
-    attempt.timer()
-    if (this.#attempts.get(attempt.address) === attempt) this.#attempts.delete(attempt.address)
-  }
-}
-
-/** Released code also runs on this network, and gives only a text when it closes a link. */
-const isMalformedInput = (reason: string): boolean => reason.startsWith('malformed')

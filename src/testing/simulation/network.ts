@@ -5,8 +5,10 @@ import { operationTypeOf } from '../../base/protocol/command.ts'
 import { decodeFrame, FRAME } from '../../base/protocol/frame.ts'
 import { decodeRequest, encodeRequest } from '../../base/protocol/request.ts'
 import type { Channel, PeerId } from '../../base/transport/transport.ts'
+import type { LinkShape } from './network-bottleneck.ts'
+import { SimulatedEndpoint } from './network-endpoint.ts'
 import { DEFAULT_KNOBS, drawDelay, type NetworkKnobs } from './network-knobs.ts'
-import { SimulatedEndpoint, type SimulatedLink } from './network-link.ts'
+import type { Endpoint, SimulatedLink } from './network-link.ts'
 import type { Process, Simulator } from './simulator.ts'
 
 /** The delay before a frame is replayed. It is long enough for a process to restart meanwhile. */
@@ -70,6 +72,7 @@ export class SimulatedNetwork {
   readonly #clogs = new Map<string, number>()
   /** Latency factor for each `from>to` pair. */
   readonly #slow = new Map<string, number>()
+  readonly #shapes = new Map<string, LinkShape>()
   /** The peers between which a request was replayed. Undefined after `endReplays`. */
   #replayedPairs: (readonly [PeerId, PeerId])[] | undefined = []
 
@@ -173,6 +176,19 @@ export class SimulatedNetwork {
     }
   }
 
+  /** Makes the links between two sets long or thin, until the returned function is called. */
+  shape(here: readonly PeerId[], there: readonly PeerId[], shape: LinkShape): () => void {
+    const pairs = here.flatMap((a) => there.flatMap((b) => [`${a}>${b}`, `${b}>${a}`]))
+    for (const pair of pairs) this.#shapes.set(pair, shape)
+    return () => {
+      for (const pair of pairs) if (this.#shapes.get(pair) === shape) this.#shapes.delete(pair)
+    }
+  }
+
+  shapeOf(from: PeerId, to: PeerId): LinkShape | undefined {
+    return this.#shapes.size === 0 ? undefined : this.#shapes.get(`${from}>${to}`)
+  }
+
   /** Breaks the link between two peers. With `midway`, some frames in flight still arrive. */
   reset(a: PeerId, b: PeerId, midway = false): void {
     for (const endpoint of this.#endpoints) {
@@ -186,7 +202,7 @@ export class SimulatedNetwork {
   }
 
   /** Delivers the frame again much later, if the peers are connected then. */
-  replayLater(from: PeerId, to: SimulatedEndpoint, frame: Uint8Array, channel: Channel): void {
+  replayLater(from: PeerId, to: Endpoint, frame: Uint8Array, channel: Channel): void {
     const late = lateCopy(frame)
     if (late === undefined) return
     this.sim.schedule(this.#process, this.between(REPLAY_DELAY_MS), 'replay', () => {
@@ -247,9 +263,10 @@ export class SimulatedNetwork {
   delay(from: PeerId, to: PeerId): number {
     const { latencyMs, distribution } = this.knobs
     const delay = drawDelay(latencyMs, distribution, this.random)
-    if (this.#clogs.size === 0 && this.#slow.size === 0) return delay
+    const addedMs = this.shapeOf(from, to)?.delayMs ?? 0
+    if (this.#clogs.size === 0 && this.#slow.size === 0) return delay + addedMs
     const pair = `${from}>${to}`
-    const late = delay * (this.#slow.get(pair) ?? 1)
+    const late = delay * (this.#slow.get(pair) ?? 1) + addedMs
     return Math.max(late, (this.#clogs.get(pair) ?? 0) - this.sim.now)
   }
 

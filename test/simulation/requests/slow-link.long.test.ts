@@ -1,21 +1,14 @@
 import { expect, test } from 'vitest'
-import type { KeyMesh, Runtime } from '../../../src/client/api.ts'
-import { runtimeOf } from '../../../src/client/runtime.ts'
-import { ClusterControl } from '../../../src/testing/cluster.ts'
-import { Scheduler } from '../../../src/testing/scheduler.ts'
+import type { KeyMesh } from '../../../src/client/api.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { IS_LONG } from '../../scale.ts'
 import { toArray } from '../files/workload.ts'
 import { startCluster } from '../harness/cluster.ts'
+import { type Environment, runProgram } from '../links/fixture.ts'
 
 // Goal: only the caller's timeout limits how slow the link of a client may be.
 
 const KEYS = ['a', 'b', 'c', 'd']
-
-interface Environment extends Runtime {
-  /** Opens a client whose links are fast. */
-  connect(): Promise<KeyMesh>
-}
 
 function setRoundTrip({ network, nodes }: SimulatedCluster, ms: number, slowed = nodes): void {
   for (const { name } of slowed) {
@@ -32,14 +25,7 @@ async function run(
   const options = { clients: 0, partitions: 4, knobs, checksInvariants: false }
   const cluster = startCluster('slow link', 3, 0, options)
   setRoundTrip(cluster, roundTripMs)
-  const scheduler = new Scheduler(cluster.sim, setImmediate)
-  const main = cluster.sim.spawn('program')
-  const { clock, random } = main
-  const runtime = runtimeOf({ clock, random, timers: scheduler.timersOf(main) })
-  const hooks = { record: () => {}, onHeal: () => {} }
-  const control = new ClusterControl({ cluster, scheduler, runtime, timeoutMs: 60_000, ...hooks })
-  const environment = { ...runtime, connect: () => control.connect() }
-  await scheduler.run(async () => program(await control.connect(), cluster, environment))
+  await runProgram(cluster, (kv, environment) => program(kv, cluster, environment))
 }
 
 test.for([1_100, 6_000])('every kind of call works over a round trip of %i ms', async (ms) => {

@@ -11,11 +11,12 @@ import {
 } from '../../../base/protocol/ids.ts'
 import type { LogChange } from '../../../base/protocol/log-change.ts'
 import type { Raft } from '../../raft/raft.ts'
-import type { Entry, Index, Input, Message, Ready, Term } from '../../raft/types.ts'
+import type { Entry, Index, Input, Message, Ready, ReplicaLinks, Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { AppliedEntry, LogState } from '../../state/log-state.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
+import { type LinkTimes, replicaLinks } from '../link-times.ts'
 import type { ReplicaObserver } from '../ports.ts'
 import { ApplyWaits } from '../reads/apply-waits.ts'
 import { Replica, type ReplicaDeps, type ReplicaLog, TRANSFER_WAIT_MS_MAX } from '../replica.ts'
@@ -43,6 +44,8 @@ export type SnapshotReceived = Extract<Input, { readonly type: 'snapshot-receive
 export interface LogDeps extends ReplicaDeps {
   readonly trusted: TrustedClock
   readonly log: NodeLog
+  readonly links: LinkTimes
+  readonly tickMs: number
   readonly observer: ReplicaObserver | undefined
   /** Queues a message for the end of this turn. */
   send(node: NodeId, group: LogId, message: Message): void
@@ -101,6 +104,7 @@ export class LogReplica implements ReplicaLog {
   #isDormant = false
   #eagerTicks = 0
   readonly #deps: LogDeps
+  readonly #links: ReplicaLinks
   readonly #replicas = new Map<GroupId, Replica>()
   #nextProposal: Proposal | undefined
   /** Appended by this leader but not applied yet, in log order. */
@@ -123,6 +127,7 @@ export class LogReplica implements ReplicaLog {
     this.locations = new ReplicaLocations(raft, placement)
     this.states = states
     this.#deps = deps
+    this.#links = replicaLinks(deps, this)
     this.clock = new GroupClock(deps.clock, deps.trusted, states.time)
     this.largeWrites = new LargeWrites(this, deps.clock)
     if (parent === undefined) this.#matchReplicas()
@@ -214,7 +219,8 @@ export class LogReplica implements ReplicaLog {
     if (this.#isDormant) return
     this.#campaignEagerly()
     this.proposeDeferred()
-    this.raft.step({ type: 'tick', sendsHeartbeats, isPassive: this.#damage !== undefined })
+    const isPassive = this.#damage !== undefined
+    this.raft.step({ type: 'tick', sendsHeartbeats, isPassive, links: this.#links })
     this.#afterStep()
   }
 

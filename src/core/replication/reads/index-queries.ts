@@ -4,19 +4,27 @@ import { RecentSpans } from '../../../base/platform/metrics.ts'
 import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { IndexQuery } from '../../../base/protocol/node-messages.ts'
 import type { Index, Term } from '../../raft/types.ts'
+import type { LinkTimes } from '../link-times.ts'
 import type { ReplicaObserver } from '../ports.ts'
 import type { LogView, ReplicaView } from '../replica-view.ts'
 import { type PendingRead, runRead } from './apply-waits.ts'
 import { FollowerLag } from './follower-lag.ts'
 import { failAll, IndexedRead, isAddressedInTerm, type ReadIndex } from './read-index.ts'
 
-/** After this time the query counts as lost. Callers then try another node anyway. */
+/**
+ * After this time, or longer on long links, the query counts as lost. Callers then try another node
+ * anyway.
+ */
 const REPLY_MS_MAX = 1_000
-/** Reads go to the leader at the first tick after they have waited this long for the index. */
+/**
+ * Reads go to the leader at the first tick after they have waited this long for the index, plus the
+ * round trip that asking the leader would take.
+ */
 const APPLY_MS_MAX = 50
 
 interface IndexQueriesDeps {
   readonly clock: Clock
+  readonly links: LinkTimes
   readonly readIndex: ReadIndex
   readonly observer: ReplicaObserver | undefined
   /** The local replica of the partition that hosts the log. */
@@ -93,7 +101,8 @@ export class IndexQueries {
       if (node === undefined) failAll(batch)
       else {
         const sentAt = this.#deps.clock.monotonic()
-        this.#sent.set(++this.#lastId, { ...batch, sentAt, deadline: sentAt + REPLY_MS_MAX })
+        const deadline = sentAt + REPLY_MS_MAX * this.#deps.links.slowdown
+        this.#sent.set(++this.#lastId, { ...batch, sentAt, deadline })
         this.#deps.send(node, { id: this.#lastId, group: log.group, from: log.id, to, term })
       }
     }
@@ -135,7 +144,7 @@ export class IndexQueries {
     if (index === 0) return fail()
     if (log.states.applied.index >= index) return run()
     probe('replication: a strong read waits for a follower to catch up')
-    batch.deadline = repliedAt + APPLY_MS_MAX
+    batch.deadline = repliedAt + APPLY_MS_MAX + (repliedAt - sentAt)
     log.waits.untilApplied(index, { run, fail, isExpired: () => batch.reads.length === 0 })
     log.raft.step({ type: 'committed', index, term })
     log.raft.deliverInBatches(false)

@@ -6,15 +6,23 @@ import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../../base/protocol/node-messages.ts'
 import type { Confirmation } from '../../../base/protocol/read.ts'
 import type { Index, Term } from '../../raft/types.ts'
+import type { LinkTimes } from '../link-times.ts'
 import type { LogView, ReplicaView } from '../replica-view.ts'
 import type { PendingRead } from './apply-waits.ts'
 import { runRead } from './apply-waits.ts'
 
 /**
- * A round that takes longer than this is repeated, since its frames may have been lost. After as
- * long again, its reads fail, so that their callers have time to try another node.
+ * A round is repeated after this time, or twice its usual time, since its frames may have been
+ * lost. The wait doubles with each repetition.
  */
-const ROUND_AGE_MS_MAX = 300
+const REPEAT_MS_MIN = 300
+/** Bounds the first of those waits, because one pause of this process inflates the usual time. */
+const REPEAT_MS_MAX = 2_000
+/**
+ * Reads fail once a majority has sent nothing for this long, so that their callers have time to try
+ * another node. Heartbeat replies arrive more often, however long their round trip is.
+ */
+const SILENCE_MS_MAX = 600
 /** The other voters are asked once a round has taken this many times as long as usual. */
 const LATE_FACTOR = 3
 const LATE_MS_MIN = 5
@@ -23,6 +31,7 @@ const LATE_MS_MAX = 50
 interface ReadIndexDeps {
   readonly clock: Clock
   readonly timers: Timers
+  readonly links: Pick<LinkTimes, 'isSilent'>
   wrapRead(replica: ReplicaView, read: PendingRead): PendingRead
   /** Makes sure that `endTurn` is called at the end of this turn. */
   scheduleTurn(): void
@@ -66,7 +75,8 @@ interface Batch {
   readonly term: Term
   readonly acks: ReplicaId[]
   reads: IndexedRead[]
-  repeatedAt: number | undefined
+  /** How long the reads had waited when their round was last repeated, or 0. */
+  repeatedAtAgeMs: number
 }
 
 interface Round {
@@ -132,7 +142,7 @@ export class ReadIndex {
     const term = log.raft.currentTerm
     const queued = this.#nextRound.get(log)
     if (queued?.term === term) return queued
-    const batch = { log, term, acks: [], reads: [], repeatedAt: undefined }
+    const batch = { log, term, acks: [], reads: [], repeatedAtAgeMs: 0 }
     this.#nextRound.set(log, batch)
     if (queued !== undefined) failAll(queued)
     return batch
@@ -238,7 +248,7 @@ export class ReadIndex {
     for (const [number, { asked, startedAt }] of this.#inFlight) {
       for (const batch of asked.keys()) if (!dropExpired(batch, now)) asked.delete(batch)
       if (asked.size === 0) this.#inFlight.delete(number)
-      else if (now - startedAt >= ROUND_AGE_MS_MAX) this.#onOverdue(asked.keys(), startedAt, now)
+      else if (now - startedAt >= REPEAT_MS_MIN) this.#onOverdue(asked.keys(), startedAt, now)
     }
   }
 
@@ -255,14 +265,16 @@ export class ReadIndex {
   /** The overdue round stays valid, because its frames may only be waiting behind large ones. */
   #onOverdue(batches: Iterable<Batch>, startedAt: number, now: number): void {
     const asked = new Map<Batch, readonly Member[]>()
+    const ageMs = now - startedAt
+    const repeatMs = Math.min(REPEAT_MS_MAX, Math.max(REPEAT_MS_MIN, 2 * this.#usualMs))
     for (const batch of batches) {
       if (this.#finishIfDone(batch)) continue
-      if (batch.repeatedAt === undefined) {
-        batch.repeatedAt = now
-        asked.set(batch, otherVoters(batch.log))
-      } else if (now - batch.repeatedAt >= ROUND_AGE_MS_MAX) {
+      if (ageMs >= SILENCE_MS_MAX && !this.#hearsQuorum(batch.log)) {
         probe('replication: a read fails because no majority confirms it')
         failAll(batch)
+      } else if (ageMs >= batch.repeatedAtAgeMs * 2 && ageMs >= repeatMs) {
+        batch.repeatedAtAgeMs = ageMs
+        asked.set(batch, otherVoters(batch.log))
       }
     }
     if (asked.size === 0) return
@@ -270,6 +282,12 @@ export class ReadIndex {
     this.retried++
     probe('replication: a ReadIndex round is repeated')
     this.#send({ startedAt, asked, isComplete: true })
+  }
+
+  #hearsQuorum(log: LogView): boolean {
+    const { links } = this.#deps
+    const heard = otherVoters(log).filter(({ node }) => !links.isSilent(node, SILENCE_MS_MAX))
+    return log.raft.isQuorum((id) => heard.some(({ replica }) => replica === id))
   }
 
   #finishIfDone(batch: Batch): boolean {

@@ -9,6 +9,7 @@ import {
   type Status
 } from '../../../base/protocol/node-messages.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
+import type { LinkMonitor } from '../health/link-monitor.ts'
 import type { ClusterClock } from './cluster-clock.ts'
 import type { Membership } from './membership.ts'
 import type { Relays } from './relays.ts'
@@ -19,6 +20,7 @@ const RETRY_MS = 100
 
 interface ClockQueriesDeps {
   readonly host: { readonly clock: Clock }
+  readonly links: Pick<LinkMonitor, 'onReply'>
   readonly membership: Pick<Membership, 'map'>
   readonly relays: Pick<Relays, 'send'>
   readonly time: ClusterClock
@@ -64,9 +66,12 @@ export class ClockQueries {
   }
 
   onFrame(peer: PeerId, kind: number, head: Frame['head']): void {
-    const { relays, time } = this.#node
-    if (kind === FRAME.clockReply) time.onReply(peer, decodeClockReply(head))
-    else {
+    const { links, relays, time } = this.#node
+    if (kind === FRAME.clockReply) {
+      const reply = decodeClockReply(head)
+      links.onReply(peer, reply.queriedAt)
+      time.onReply(peer, reply)
+    } else {
       const reply = { queriedAt: decodeClockQuery(head), time: time.now(), isKnown: time.isKnown }
       relays.send(peer, encodeClockReply(reply))
     }

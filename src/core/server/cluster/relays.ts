@@ -2,7 +2,7 @@ import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { Frame } from '../../../base/protocol/frame.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../../base/protocol/health/frames.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import type { Channel } from '../../../base/transport/transport.ts'
+import { type Channel, quickerChannel } from '../../../base/transport/transport.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import { mayForward } from '../local-client.ts'
 import type { NodeDeps } from '../ports.ts'
@@ -41,10 +41,10 @@ export class Relays {
     return this.#node.peerLinks.link(node) !== undefined || this.#node.detector.isReachable(node)
   }
 
-  /** Like `Transport.send`. */
+  /** Like `Transport.send`. Without a `channel`, the frame may overtake earlier ones. */
   send(to: NodeId, frame: Parts, channel?: Channel): boolean {
     const { transport } = this.#node.deps
-    if (transport.send(to, frame, channel)) return true
+    if (transport.send(to, frame, channel ?? quickerChannel(transport, to))) return true
     return this.#relay(to, frame, (relay, envelope) => transport.send(relay, envelope, channel))
   }
 

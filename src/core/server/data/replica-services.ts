@@ -7,6 +7,7 @@ import {
   encodeStalenessReply
 } from '../../../base/protocol/node-messages.ts'
 import { BackupReads } from '../../replication/backup/reads.ts'
+import type { LinkTimes } from '../../replication/link-times.ts'
 import { ConsistencyCheck } from '../../replication/log/consistency-check.ts'
 import { Flusher } from '../../replication/log/flusher.ts'
 import { Scans } from '../../replication/reads/scans.ts'
@@ -77,6 +78,7 @@ interface ReplicaServicesDeps extends DamageDeps {
   readonly versions: Versions
   readonly checkChange: (change: ClusterChange) => string | undefined
   readonly relays: Relays
+  readonly links: LinkTimes
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
   readonly startQueued: () => boolean
   readonly map: () => ClusterMap | undefined
@@ -192,6 +194,7 @@ function createHost(
     trusted: deps.time,
     timers,
     diskSpace: deps.diskMonitor,
+    links: deps.links,
     outbox: new MessageBatcher(deps.relays, deps.bootNonce),
     fatal: deps.fatal,
     logListener: deps.localReplicas,

@@ -45,6 +45,7 @@ export class FailureDetector {
     this.#linked.delete(peer)
   }
 
+  /** Call it for each frame, and for each part of a large one. */
   onFrame(peer: NodeId): void {
     const linked = this.#linked.get(peer)
     if (linked !== undefined) linked.receivedAt = this.#clock.monotonic()
@@ -79,7 +80,7 @@ export class FailureDetector {
     return expired
   }
 
-  /** The time since the last frame on the link to `peer`; Infinity without a link. */
+  /** The time since the last data on the link to `peer`; Infinity without a link. */
   silenceMs(peer: NodeId): number {
     return (
       this.#clock.monotonic() - (this.#linked.get(peer)?.receivedAt ?? Number.NEGATIVE_INFINITY)

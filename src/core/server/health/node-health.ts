@@ -25,6 +25,7 @@ import type { DiskMonitor } from '../data/disk-monitor.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
 import type { NodeDeps } from '../ports.ts'
 import type { FailureDetector } from './failure-detector.ts'
+import type { LinkMonitor } from './link-monitor.ts'
 import { type LoadSources, RecentLoad } from './recent-load.ts'
 import { nodesWithSingleLink } from './single-links.ts'
 
@@ -45,6 +46,7 @@ interface Node extends LoadSources {
   readonly detector: FailureDetector
   readonly diskMonitor: DiskMonitor
   readonly leaders: LeaderTable
+  readonly links: LinkMonitor
   readonly maps: MapManager
   readonly membership: Membership
   readonly moveTracker: MoveTracker
@@ -175,6 +177,7 @@ export class NodeHealth {
     }
     for (const node of detector.expireRelayed()) {
       leaders.forget(node)
+      this.#node.links.forget(node)
       moveTracker.forget(node)
       this.#node.versions.onLinkDown(node)
     }
@@ -261,7 +264,7 @@ export class NodeHealth {
       const replica = this.#node.services.host.get(group)
       if (replica === undefined) {
         if (members.some(({ node }) => node === transport.self)) lagging.push(group)
-      } else if (!isCurrent(replica, now)) {
+      } else if (!isCurrent(replica, now - STALENESS_MS_MAX * this.#node.links.slowdown)) {
         replica.staleness.needsRefresh = true
         lagging.push(group)
       }
@@ -270,11 +273,11 @@ export class NodeHealth {
   }
 }
 
-function isCurrent(replica: Replica, now: number): boolean {
+function isCurrent(replica: Replica, since: number): boolean {
   const { hasState, isLeader, raft, staleness, state } = replica
   if (!hasState) return false
   if (isLeader && raft.committedInTerm) return true
-  return now - staleness.currentAt(state.applied.index) <= STALENESS_MS_MAX
+  return staleness.currentAt(state.applied.index) >= since
 }
 
 function votingNodesOf(configuration: Configuration): VotingNodes {

@@ -12,6 +12,7 @@ import {
   type Link,
   type PeerId,
   QUEUE_FULL,
+  quickerChannel,
   type Transport
 } from '../../../base/transport/transport.ts'
 import { type ReplyContent, rejected, unknown } from '../../replication/replies.ts'
@@ -141,7 +142,9 @@ export class LinkOutput {
     const bytes = answer.body.length
     const wasPostponed = link !== undefined && this.#endPostponed(link, exchange.request.id)
     if (link === undefined || bytes <= IMMEDIATE_BYTES_MAX || this.#mayOvertake(link, bytes)) {
-      this.#write(link, exchange.peer, this.#deps.encode(exchange, answer), 'main')
+      const isUrgent = link?.role === 'node' && bytes <= IMMEDIATE_BYTES_MAX
+      const channel = isUrgent ? quickerChannel(this.#deps.transport, link.peer) : 'main'
+      this.#write(link, exchange.peer, this.#deps.encode(exchange, answer), channel)
       return
     }
     const { budget } = this.#deps

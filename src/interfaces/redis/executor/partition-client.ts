@@ -46,7 +46,7 @@ const OWN_TURN_BYTES_MIN = 1024 * 1024
  */
 const UNANSWERED_MAX = 128
 const GATHER_MS_MAX = 100
-/** How long a large write waits for an overloaded leader, before its timeout begins. */
+/** How long a large write waits for a busy leader or a thin link, before its timeout begins. */
 const OVERLOAD_WAIT_MS_MAX = 120_000
 const TEMPORARY_CODES = new Set(['unavailable', 'timeout', 'overloaded', 'contention', 'closed'])
 

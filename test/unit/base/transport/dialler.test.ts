@@ -31,6 +31,7 @@ test('the limits of a client double while an address times out', async () => {
   expect(await timeouts(true, true)).toEqual([25, 50, 100, 100])
 })
 
-test('the limits of a node stay the same', async () => {
+test('a node raises only its limit for the handshake', async () => {
   expect(await timeouts(false, false)).toEqual([3, 3, 3, 3])
+  expect(await timeouts(false, true)).toEqual([25, 50, 100, 100])
 })

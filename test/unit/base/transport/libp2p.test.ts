@@ -242,7 +242,7 @@ test('all patches still apply to the installed libp2p', async () => {
   // Main and bulk, at both ends.
   expect(patchCounts.windows - before.windows).toBe(4)
   expect(patchCounts.fastPaths - before.fastPaths).toBe(4)
-  expect(patchCounts.windowLimits - before.windowLimits).toBe(2)
+  expect(patchCounts.windowLimits - before.windowLimits).toBe(4)
   // The four streams, plus the TCP and Noise layers at both ends.
   expect(patchCounts.events - before.events).toBe(8)
   expect(warnings).toEqual([])

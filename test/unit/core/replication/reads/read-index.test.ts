@@ -51,11 +51,13 @@ class Log {
 class Leader {
   readonly #sim = new Simulator('rounds')
   readonly #process = this.#sim.spawn('leader')
+  isCutOff = false
   readonly #requests: string[] = []
   readonly #lastRounds = new Map<string, number>()
   readonly #rounds = new ReadIndex({
     clock: this.#process.clock,
     timers: this.#process.timers,
+    links: { isSilent: () => this.isCutOff },
     wrapRead: (_, read) => read,
     scheduleTurn: () => {},
     sendConfirm: (node, round, groups) => {
@@ -210,8 +212,21 @@ test('a voter that was removed during the round does not count', () => {
   expect(log.served).toBe(1)
 })
 
-test('an unconfirmed read is retried once and then fails', () => {
+test('a read waits for voters that are only slow, and asks them ever less often', () => {
   const [leader, log] = [new Leader(), new Log(voters(1, 2, 3))]
+  leader.read(log)
+  let repeats = 0
+  for (let i = 0; i < 80; i++) {
+    leader.wait(100)
+    if (leader.tick().length > 0) repeats++
+  }
+  leader.reply(2, { round: 1 })
+  expect([repeats, log.served, log.failed]).toEqual([5, 1, 0])
+})
+
+test('if the voters are silent, a read is retried once and then fails', () => {
+  const [leader, log] = [new Leader(), new Log(voters(1, 2, 3))]
+  leader.isCutOff = true
   const both = ['node2: 5', 'node3: 5']
   expect([...leader.read(log), ...leader.wait(301)]).toEqual(both)
   expect([...leader.tick(), ...leader.wait(301), log.failed]).toEqual([...both, 0])

@@ -1,0 +1,104 @@
+import type { Clock } from '../../../base/platform/clock.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { LinkTimes } from '../../replication/link-times.ts'
+import type { FailureDetector } from './failure-detector.ts'
+
+/** The time limits of a node suit round trips up to this. Beyond it they grow in proportion. */
+const ROUND_TRIP_MS_USUAL = 300
+/** Bounds the effect of one overloaded node on the time limits of all others. */
+const SLOWDOWN_MAX = 10
+/** The shortest of this many round trips counts, so that a pause of either process does not. */
+const SAMPLES = 3
+/**
+ * A transfer counts as running for this long after its last data. That is less than an election
+ * timeout, so a leader that fails during a transfer is replaced as quickly as an idle one.
+ */
+const TRANSFER_GAP_MS = 1_000
+const NEVER = Number.NEGATIVE_INFINITY
+
+interface Measurements {
+  roundTripsMs: readonly number[]
+  receivingAt: number
+  /** When the last two statuses arrived, the earlier one first. */
+  statusesAt: readonly [number, number]
+}
+
+/** Measures how long and how busy the links to other nodes are. It sends nothing itself. */
+export class LinkMonitor implements LinkTimes {
+  readonly #clock: Clock
+  readonly #detector: FailureDetector
+  readonly #nodes = new Map<NodeId, Measurements>()
+  #slowdown = 1
+
+  constructor(clock: Clock, detector: FailureDetector) {
+    this.#clock = clock
+    this.#detector = detector
+  }
+
+  /** Call it with the reply to each clock query, of which a node gets one a second. */
+  onReply(node: NodeId, queriedAt: number): void {
+    const ms = this.#clock.monotonic() - queriedAt
+    if (ms < 0) return
+    const measured = this.#of(node)
+    measured.roundTripsMs = [...measured.roundTripsMs, ms].slice(-SAMPLES)
+  }
+
+  onReceiving(node: NodeId): void {
+    this.#of(node).receivingAt = this.#clock.monotonic()
+  }
+
+  onStatus(node: NodeId): void {
+    const measured = this.#of(node)
+    measured.statusesAt = [measured.statusesAt[1], this.#clock.monotonic()]
+  }
+
+  forget(node: NodeId): void {
+    this.#nodes.delete(node)
+  }
+
+  /** Renews `slowdown`. Call it about once a second. */
+  update(): void {
+    const slowdowns = Array.from(this.#nodes.keys(), (node) => this.slowdownOf(node) ?? 1)
+    this.#slowdown = Math.min(SLOWDOWN_MAX, Math.max(1, ...slowdowns))
+  }
+
+  get slowdown(): number {
+    return this.#slowdown
+  }
+
+  slowdownOf(node: NodeId): number | undefined {
+    const ms = this.roundTripMs(node)
+    return ms === undefined ? undefined : Math.max(1, ms / ROUND_TRIP_MS_USUAL)
+  }
+
+  roundTripMs(node: NodeId): number | undefined {
+    const samples = this.#nodes.get(node)?.roundTripsMs ?? []
+    return samples.length > 0 && this.#detector.isReachable(node) ? Math.min(...samples) : undefined
+  }
+
+  /**
+   * Statuses are sent a second apart, and wait behind the same data as heartbeats. Once two have
+   * arrived with no heartbeat between them, none was sent, however busy the link is.
+   */
+  mayDelay(node: NodeId, ms: number): boolean {
+    const measured = this.#nodes.get(node)
+    if (measured === undefined) return false
+    const now = this.#clock.monotonic()
+    const isReceiving = now - measured.receivingAt < TRANSFER_GAP_MS * (this.slowdownOf(node) ?? 1)
+    return isReceiving && measured.statusesAt[0] < now - ms
+  }
+
+  isSilent(node: NodeId, ms: number): boolean {
+    const silenceMs = this.#detector.silenceMs(node)
+    return Number.isFinite(silenceMs) ? silenceMs >= ms : !this.#detector.isReachable(node)
+  }
+
+  #of(node: NodeId): Measurements {
+    let measured = this.#nodes.get(node)
+    if (measured === undefined) {
+      measured = { roundTripsMs: [], receivingAt: NEVER, statusesAt: [NEVER, NEVER] }
+      this.#nodes.set(node, measured)
+    }
+    return measured
+  }
+}

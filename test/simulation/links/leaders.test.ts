@@ -1,0 +1,114 @@
+import { expect, test } from 'vitest'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { serverOf } from '../logs/fixture.ts'
+import { Connection, homeLeader } from '../redis/connection.ts'
+import { countLeaderChanges, link, shapeNodes, startSettled } from './fixture.ts'
+
+// Goal: long and thin links depose no leader and fail no read, and a real failure is still noticed.
+
+/** Takes 8 s at 1 Mbit/s, which is longer than any limit on silence. */
+const LARGE = 'x'.repeat(1_000_000)
+const DEEP_BUFFER = 4 * 1024 * 1024
+
+function start(nodes = 3) {
+  const cluster = startSettled(nodes, { replicas: nodes })
+  const { leader, others } = homeLeader(cluster)
+  const follower = others[0] as SimulatedNode
+  const atLeader = new Connection(cluster, leader)
+  const atFollower = new Connection(cluster, follower)
+  const ok = atLeader.run('set small 1')
+  atFollower.run('set small 1')
+  const hasNewLeader = () => others.some((node) => serverOf(node).host.get(1)?.raft.committedInTerm)
+  return { cluster, leader, follower, others, atLeader, atFollower, ok, hasNewLeader }
+}
+
+test('large writes through both followers succeed, although nothing can overtake them', () => {
+  const { cluster, others, ok } = start()
+  const connections = others.map((node) => new Connection(cluster, node))
+  const leaderChanges = countLeaderChanges(cluster)
+  shapeNodes(cluster, link(2, 1, DEEP_BUFFER))
+  const writes = connections.map((redis) => redis.send(['set', 'large', LARGE]))
+  expect(writes.map((write) => write.wait())).toEqual([ok, ok])
+  expect(leaderChanges()).toBe(0)
+})
+
+test('a strong read overtakes a large append', () => {
+  const { cluster, leader, atLeader } = start()
+  const reader = new Connection(cluster, leader)
+  shapeNodes(cluster, link(2, 1, 32 * 1024))
+  const write = atLeader.send(['set', 'large', LARGE])
+  cluster.run(100)
+  const read = reader.send('get small')
+  cluster.run(500)
+  expect([read.reply, write.reply]).toEqual(['1', undefined])
+})
+
+test.each([450, 1_500, 4_000])('a strong read takes one round trip of %i ms', (ms) => {
+  const { cluster, leader, follower } = start()
+  shapeNodes(cluster, link(ms, 10))
+  cluster.run(15 * ms)
+  const leaderChanges = countLeaderChanges(cluster)
+  const results: boolean[] = []
+  const get = { kind: 'get', key: Uint8Array.of(1), consistency: 'strong' } as const
+  for (const node of [leader, follower])
+    serverOf(node).call(get, { timeoutMs: 1.1 * ms }, ({ ok }) => results.push(ok))
+  cluster.run(2 * ms)
+  expect([results, leaderChanges()]).toEqual([[true, true], 0])
+})
+
+test('a follower that returns is sent a large entry only once', () => {
+  const { cluster, leader, follower, atLeader } = start()
+  follower.kill()
+  atLeader.run(['set', 'large', LARGE])
+  shapeNodes(cluster, link(2, 2, 32 * 1024))
+  const before = cluster.network.sent.bytes
+  follower.boot()
+  const appliedOn = ({ server }: SimulatedNode) => server?.host.get(1)?.log.states.applied.index
+  expect(cluster.runTo(10_000, () => appliedOn(follower) === appliedOn(leader))).toBe(true)
+  expect(cluster.network.sent.bytes - before).toBeLessThan(1.5 * LARGE.length)
+})
+
+test('a leader that is cut off during a transfer is replaced within an election timeout', () => {
+  const { cluster, leader, others, atLeader, hasNewLeader } = start()
+  shapeNodes(cluster, link(2, 1, DEEP_BUFFER))
+  atLeader.send(['set', 'large', LARGE])
+  cluster.run(3_000)
+  cluster.network.partition(
+    [leader.name],
+    others.map(({ name }) => name)
+  )
+  expect(cluster.runTo(2_200, hasNewLeader)).toBe(true)
+})
+
+test('a leader that has stepped down is replaced, although its node keeps sending data', () => {
+  const { cluster, leader, others, atLeader, hasNewLeader } = start()
+  leader.disk.syncDelayMs = 60_000
+  atLeader.send('set small 2')
+  for (let ms = 0; ms < 4_500; ms += 100) {
+    for (const node of others) serverOf(node).links.onReceiving(leader.name)
+    cluster.run(100)
+  }
+  expect(hasNewLeader()).toBe(true)
+})
+
+test('a distant minority does not delay a failover', () => {
+  const { cluster, leader, follower, hasNewLeader } = start(5)
+  cluster.network.shape(
+    [follower.name],
+    cluster.nodes.map(({ name }) => name),
+    link(1_500, 10)
+  )
+  cluster.run(6_000)
+  leader.process?.pause(10_000)
+  expect(cluster.runTo(2_200, hasNewLeader)).toBe(true)
+})
+
+test('a leader is elected over round trips that exceed the election timeout', () => {
+  const { cluster, leader, hasNewLeader } = start()
+  shapeNodes(cluster, link(1_200, 10))
+  cluster.run(5_000)
+  shapeNodes(cluster, link(2_400, 10))
+  cluster.run(6_000)
+  leader.kill()
+  expect(cluster.runTo(30_000, hasNewLeader)).toBe(true)
+})
