@@ -68,9 +68,10 @@ test('an aligned measurement lasts from one batch of calls to another', async ()
   const window = new Window()
   const job = { load: 'put', inFlight: 3, pids: [], firstNode: 0, rampMs: 0, seconds: 0 } as const
   const outcome = window.measure({ ...job, isAligned: true })
-  while (!window.isOver) {
-    await new Promise<void>((resolve) => realTimers.after(0, () => realTimers.soon(resolve)))
-    for (let i = 0; i < job.inFlight; i++) window.succeeded(1)
+  // This timer starts a turn after that of the window, so it fires later.
+  for (const calls of [2, 3]) {
+    for (let i = 0; i < calls; i++) window.succeeded(1)
+    await new Promise<void>((resolve) => realTimers.soon(() => realTimers.after(0, resolve)))
   }
   expect((await outcome).operations).toBe(3)
 })
