@@ -148,7 +148,9 @@ export class ReplyHandler {
     }
     const isServed = !(outcome.ok && outcome.kind === 'merged-scan' && !outcome.pages[0])
     if (context.isForLeader && isServed) this.#deps.leaders.confirmLeader(route, node)
-    this.#dispatcher.complete(call, outcome, now)
+    const waitMs = expiryWaitMs(outcome, call.deadline - now)
+    if (waitMs === undefined) this.#dispatcher.complete(call, outcome, now)
+    else this.#dispatcher.retryLater(call, now, waitMs)
   }
 
   #observe(groups: readonly ObservedGroup[], node: NodeId): void {
@@ -319,6 +321,15 @@ export class ReplyHandler {
       this.#dispatcher.retryLater(call, now, reply.waitMs)
     } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
   }
+}
+
+/**
+ * A session may have seen a key expire on a replica whose clock is ahead. If time allows, its get
+ * waits until that expiry is final, so that a strong read cannot show the key afterwards.
+ */
+function expiryWaitMs(outcome: CallOutcome, remainingMs: number): number | undefined {
+  const waitMs = outcome.ok && outcome.kind === 'get' ? outcome.hiddenForMs : undefined
+  return waitMs !== undefined && waitMs < remainingMs / 2 ? waitMs : undefined
 }
 
 function unavailableOutcome(call: Call, reply: Reply): CallOutcome {

@@ -73,12 +73,12 @@ export function readGet(
   const observed = observedExpiryOf(call, route)
   const isExpired =
     record !== undefined && observed !== undefined && isKnownExpired(record, observed)
-  const visible = isExpired ? undefined : record
   const absence = absentSince === undefined ? {} : { absentSince }
   return {
     ok: true,
     kind: 'get',
-    record: visible,
+    record: isExpired ? undefined : record,
+    hiddenForMs: isExpired ? record.expiresInMs : undefined,
     group,
     applied,
     observedExpiry,

@@ -166,7 +166,12 @@ export interface Stored extends Served<'stored'> {
 /** What each kind of call returns if it succeeds. */
 export interface CallResults {
   /** `record` is undefined if the key does not exist. */
-  get: Read<'get'> & { readonly record: ReadRecord | undefined; readonly absentSince?: number }
+  get: Read<'get'> & {
+    readonly record: ReadRecord | undefined
+    readonly absentSince?: number
+    /** The remaining TTL of a record that is omitted because the session has seen it expire. */
+    readonly hiddenForMs?: number | undefined
+  }
   /** One read for each key, all of one moment; or none if the leader could not do that. */
   'get-many': Served<'get-many'> & {
     readonly reads: readonly (ObservedGroup & { readonly record: ReadRecord | undefined })[]

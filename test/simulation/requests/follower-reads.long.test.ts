@@ -294,17 +294,32 @@ test('eventual reads see an expiry at once, session reads once it is logged', ()
   expect([after.answer.outcome, after.value]).toEqual(['ok', undefined])
 })
 
+/** The nodes would correct wrong wall clocks, so this skews the time that the replica uses. */
+function skew(node: SimulatedNode | undefined, byMs: number): void {
+  const clock = node?.server?.host.get(GROUP)?.clock as GroupClock
+  const peek = clock.peek.bind(clock)
+  clock.peek = () => peek() + byMs
+}
+
+test('a strong read does not show a key that a session read has found expired', () => {
+  const cluster = startCluster('seen early')
+  const follower = followerOf(cluster)
+  skew(follower, 600)
+  const applied = put(cluster, 'brief', { ttlMs: 1_000 })
+  cluster.run(500)
+  const { observedExpiry } = decodeRead(readAt(cluster, follower, 'eventual').answer.body)
+  expect(observedExpiry).toBeDefined()
+  const minApplied = new Map([[GROUP, { applied, observedExpiry }]])
+  for (const level of [{ consistency: 'session', minApplied }, { consistency: 'strong' }] as const)
+    expect(call(cluster, { kind: 'get', key: KEY, ...level })).toMatchObject({ record: undefined })
+})
+
 test('an expired key never reappears to a session, despite clock skew', () => {
   let early = 0
   for (let seed = 0; seed < 6 && (IS_LONG || early <= 50); seed++) {
     const cluster = startCluster(`skewed ${seed}`)
     const followers = cluster.nodes.filter((node) => !leads(node))
-    // The nodes would correct wrong wall clocks, so skew the times that the replicas use.
-    for (const [i, { server }] of followers.entries()) {
-      const clock = server?.host.get(1)?.clock as GroupClock
-      const peek = clock.peek.bind(clock)
-      clock.peek = () => peek() + (i === 0 ? 3_200 : -1_600)
-    }
+    for (const [i, node] of followers.entries()) skew(node, i === 0 ? 3_200 : -1_600)
     const client = clientCaller(cluster.clients[0] as SimulatedClient)
     for (const caller of [client, new HttpCaller(cluster, cluster.sim.spawn('http'))]) {
       put(cluster, caller.name, { ttlMs: 6_000 })
