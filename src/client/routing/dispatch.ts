@@ -61,8 +61,6 @@ export class Dispatcher {
   #retireFrom = Number.NEGATIVE_INFINITY
   /** A session that stays in use after a transaction with an unknown outcome. */
   #sessionInDoubt: Session | undefined
-  /** Many clients write only once, so the first write prefetches no applied indexes. */
-  #hasWritten = false
 
   constructor(deps: RouterDeps, fetcher: Fetcher, selector: ReplicaSelector) {
     this.#deps = deps
@@ -169,7 +167,6 @@ export class Dispatcher {
     const { operation, plan } = call
     const ticket = this.#sessionFor(call).begin(plan?.map(({ group }) => group) ?? [route.group])
     call.ticket = ticket
-    this.#hasWritten = true
     const knownAppliedOf = ({ group, knownApplied = 0 }: GroupRoute): number =>
       ticket.session.knownApplied(ticket, group, knownApplied)
     const { seq, ackedUpTo } = ticket
@@ -289,7 +286,7 @@ export class Dispatcher {
    */
   #ensureKnownApplied(call: Call, route: GroupRoute, now: number): boolean {
     if (call.plan === undefined) {
-      if (route.knownApplied === undefined) this.#fetcher.fetchApplied(route, now, this.#hasWritten)
+      if (route.knownApplied === undefined) this.#fetcher.fetchApplied(route, now)
       return route.knownApplied !== undefined
     }
     let missing = 0
@@ -298,7 +295,7 @@ export class Dispatcher {
       if (part.knownApplied !== undefined) continue
       missing++
       part.unencoded.add(call)
-      this.#fetcher.fetchApplied(part, now, this.#hasWritten)
+      this.#fetcher.fetchApplied(part, now)
     }
     return missing === 0
   }

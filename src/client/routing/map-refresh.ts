@@ -88,12 +88,12 @@ export class Fetcher {
   }
 
   /**
-   * Each group has its own applied index. With `prefetchesLog`, those of the other groups in its
+   * Each group has its own applied index. Those of the other groups in its
    * log are fetched in the same round trip.
    */
-  fetchApplied(route: GroupRoute, now: number, prefetchesLog: boolean): void {
+  fetchApplied(route: GroupRoute, now: number): void {
     if (route.appliedFetch !== undefined) route.appliedFetch.isPrefetch = false
-    else this.run(this.#begin(route, { prefetchesLog }), now)
+    else this.run(this.#begin(route, { prefetchesLog: true }), now)
   }
 
   #begin(route: GroupRoute, options: Partial<Fetch>): Fetch {

@@ -48,17 +48,15 @@ function start(logs: number, isLost = (_fetch: number) => false) {
   return { cluster, fetchTimes, put }
 }
 
-test.each([1, 3])('after the first write, each of %i logs costs one extra round trip', (logs) => {
+test.each([1, 3])('each of %i logs costs one extra round trip', (logs) => {
   const { fetchTimes, put } = start(logs)
-  put(0)
-  expect(fetchTimes.length, 'a single write fetches a single index').toBe(1)
-  for (let partition = 1; partition < PARTITIONS; partition++) put(partition)
-  expect([new Set(fetchTimes).size, fetchTimes.length]).toEqual([1 + logs, PARTITIONS])
+  for (let partition = 0; partition < PARTITIONS; partition++) put(partition)
+  expect([new Set(fetchTimes).size, fetchTimes.length]).toEqual([logs, PARTITIONS])
 })
 
 test('a lost prefetch is repeated only if a write needs it', () => {
-  const { cluster, fetchTimes, put } = start(1, (fetch) => fetch > 2 && fetch <= PARTITIONS)
-  for (const partition of [0, 1, 2]) put(partition)
+  const { cluster, fetchTimes, put } = start(1, (fetch) => fetch > 1 && fetch <= PARTITIONS)
+  for (const partition of [0, 1]) put(partition)
   cluster.run(3_000)
   expect(fetchTimes.length).toBe(PARTITIONS + 1)
   put(3)
