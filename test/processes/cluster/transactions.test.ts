@@ -102,6 +102,8 @@ test('a transaction with a failed condition or operation writes nothing', async 
 })
 
 interface Tally {
+  /** The workers go on at least until this many transfers have committed. */
+  wanted: number
   committed: number
   unknown: number
   readonly unknownIds: string[]
@@ -109,7 +111,7 @@ interface Tally {
 
 /** Runs transfers through the nodes in turn and counts the outcomes. */
 async function runTransfers(worker: number, tally: Tally): Promise<void> {
-  for (let i = 0; i < TRANSFERS; i++) {
+  for (let i = 0; i < TRANSFERS || tally.committed < tally.wanted; i++) {
     const from = ACCOUNTS[(worker + i * 5) % ACCOUNTS.length] as string
     const to = ACCOUNTS[(worker + i * 7 + 1) % ACCOUNTS.length] as string
     if (from === to) continue
@@ -133,13 +135,17 @@ test(
   'transfers preserve the total while a node is killed',
   async () => {
     await txn(0, { ops: ACCOUNTS.map((put) => ({ put, value: String(START) })) }, 60_000)
-    const tally: Tally = { committed: 0, unknown: 0, unknownIds: [] }
+    const tally: Tally = {
+      wanted: Number.POSITIVE_INFINITY,
+      committed: 0,
+      unknown: 0,
+      unknownIds: []
+    }
     const workers = Array.from({ length: WORKERS }, (_, i) => runTransfers(i, tally))
     await expect.poll(() => tally.committed, { timeout: 60_000 }).toBeGreaterThan(WORKERS)
     await cluster.kill(1)
-    const before = tally.committed
+    tally.wanted = tally.committed + 2 * WORKERS
     await Promise.all(workers)
-    expect(tally.committed).toBeGreaterThan(before)
     expect(sum(await balances(0))).toBe(ACCOUNTS.length * START)
     await cluster.restart(1)
     for (const node of [0, 1, 2]) {
