@@ -49,6 +49,17 @@ test('reports each kind of placement problem until it is resolved', () => {
   expect([...problems].sort()).toEqual(['members', 'missing', 'planner', 'removing'])
 })
 
+test.each([5, 6])('the spares among %i nodes leave whole sets in use', (nodes) => {
+  const options = { nodes, replicas: 3, partitions: 4, clients: 0, limits: {} }
+  const cluster = new SimulatedCluster(new Simulator('spares'), {
+    ...options,
+    moves: { spares: true }
+  })
+  cluster.boot()
+  cluster.runTo(20_000, () => placementProblem(cluster) === undefined)
+  expect(placementProblem(cluster)).toBeUndefined()
+})
+
 longTest('placement converges after every kind of membership fault', () => {
   const seen = new Set<string>()
   for (let seed = 0; seed < 12 && seen.size < 8; seed++) {

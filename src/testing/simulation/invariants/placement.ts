@@ -1,11 +1,15 @@
-import type { ClusterMap, NodeRecord, Placement } from '../../../base/protocol/cluster-map.ts'
+import type {
+  ClusterMap,
+  ClusterSettings,
+  NodeRecord,
+  Placement
+} from '../../../base/protocol/cluster-map.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { logOf } from '../../../base/protocol/log-placement.ts'
 import { type PlannedNode, sharesOf } from '../../../core/placement/balancing.ts'
-import { unitsOf } from '../../../core/placement/domain-tree.ts'
 import { planLogs } from '../../../core/placement/log-planner.ts'
 import { machinesOf, weightOf } from '../../../core/placement/planner.ts'
-import { spareNodes, targetOf } from '../../../core/placement/target.ts'
+import { targetOf } from '../../../core/placement/target.ts'
 import { candidateNodes } from '../../../core/state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { SimulatedNode } from '../node.ts'
@@ -38,7 +42,7 @@ export function placementProblem(cluster: SimulatedCluster): string | undefined 
     const problem = misplaced(running, placement, runningIds)
     if (problem !== undefined) return `group ${placement.group}: ${problem}`
   }
-  return missing === undefined ? (unplanned(map) ?? overloaded(running, map)) : undefined
+  return missing === undefined ? (unplanned(map) ?? unbalanced(running, map)) : undefined
 }
 
 function isSetAside({ name, server }: SimulatedNode, map: ClusterMap): boolean {
@@ -99,18 +103,62 @@ function unplanned(map: ClusterMap): string | undefined {
   return step && `the planner still has this step: ${JSON.stringify(step)}`
 }
 
-/** Describes a node or a machine with too many partitions. The system group does not count. */
-function overloaded(running: readonly SimulatedNode[], map: ClusterMap): string | undefined {
-  const { partitions } = map.settings
-  const spares = spareNodes(map)
-  const nodes = candidateNodes(map.nodes).filter(({ id }) => !spares.has(id))
-  const replicas = Math.min(map.settings.replicas, nodes.length)
-  const loadOf = (own: readonly PlannedNode[]): number =>
+/** The partitions that `nodes` hold. The system group does not count. */
+type LoadOf = (nodes: readonly PlannedNode[]) => number
+
+/** Judges the replicas that the nodes hold, without asking the planner for its spares. */
+function unbalanced(running: readonly SimulatedNode[], map: ClusterMap): string | undefined {
+  const loadOf: LoadOf = (own) =>
     running
       .filter(({ name }) => own.some(({ id }) => id === name))
       .flatMap(({ server }) => [...(server?.host.replicas() ?? [])])
       .filter(({ group }) => group !== SYSTEM_GROUP).length
-  const units = unitsOf(nodes, replicas)
+  const { settings } = map
+  const nodes = candidateNodes(map.nodes)
+  const problems = legalSpares(nodes, settings, loadOf).map((spares) =>
+    overloaded(without(nodes, spares), settings, loadOf)
+  )
+  return problems.includes(undefined) ? undefined : problems[0]
+}
+
+/**
+ * Every selection of empty nodes that may be the spares: it costs no whole set, and no zone or
+ * machine that could have a replica of its own.
+ */
+function legalSpares(
+  nodes: readonly PlannedNode[],
+  { spares, replicas }: ClusterSettings,
+  loadOf: LoadOf
+): PlannedNode[][] {
+  const countMax = spares && nodes.length > replicas ? nodes.length % replicas : 0
+  const machineOf = ({ id, machine }: PlannedNode): string => machine ?? id
+  const spreadOf = (own: readonly PlannedNode[]): string =>
+    [own.map(machineOf), own.map((node) => node.zone || machineOf(node))]
+      .map((domains) => Math.min(replicas, new Set(domains).size))
+      .join()
+  const selections: PlannedNode[][] = [[]]
+  for (const empty of nodes.filter((node) => loadOf([node]) === 0))
+    selections.push(...selections.filter((it) => it.length < countMax).map((it) => [...it, empty]))
+  return selections.filter((it) => spreadOf(without(nodes, it)) === spreadOf(nodes))
+}
+
+const without = (nodes: readonly PlannedNode[], others: readonly PlannedNode[]): PlannedNode[] =>
+  nodes.filter((node) => !others.includes(node))
+
+/** Describes a node or a machine with too many partitions. */
+function overloaded(
+  nodes: readonly PlannedNode[],
+  settings: ClusterSettings,
+  loadOf: LoadOf
+): string | undefined {
+  const { partitions } = settings
+  const replicas = Math.min(settings.replicas, nodes.length)
+  const machines = [...machinesOf(nodes)]
+  // Too few machines act as zones. Otherwise each has a share, which its nodes divide by weight.
+  const units =
+    machines.length < replicas
+      ? nodes.map((node) => ({ ...node, zone: node.machine ?? node.id, own: [node] }))
+      : machines.map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: weightOf(own), own }))
   const shares = sharesOf(units, partitions, replicas)
   const exceeds = (load: number, share: number) => load > Math.ceil(share * IMBALANCE_MAX - 1e-9)
   for (const [i, { id, own }] of units.entries()) {
