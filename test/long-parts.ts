@@ -58,7 +58,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
   },
   'flow-control': {
     paths: src('base/platform', 'base/transport', 'interfaces/http', 'interfaces/redis/server'),
-    shards: 2,
+    shards: 6,
     // Each file loads two cores fully, and limits the latency of other calls.
     args: ['--maxWorkers=1']
   },
