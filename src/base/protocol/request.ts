@@ -73,7 +73,7 @@ export const REQUESTS = {
   /** Query → its report (interfaces/inspection/queries.ts). */
   inspect: { ...NODE, tag: 17, since: 2, sender: 'node' },
   /** Nothing → PartitionBytes, for the partitions that the node leads. */
-  sizes: { ...NODE, tag: 30, since: 4 },
+  sizes: { ...NODE, tag: 30, since: 4, limit: 'scans' },
   /** Step[] → StepReply[], for the partitions of one log. Each step is admitted by itself. */
   steps: { ...REPLICA, tag: 29, since: 3, sender: 'node' },
   /** JobRequest → the ids of jobs, from the leader. */
