@@ -441,6 +441,7 @@ const set: ClientCommand = {
   moves N              logs that move at the same time
   move-rate SIZE       bytes per second that each node sends for moves
   logs N               least number of Raft logs that the partitions share
+  split-size SIZE      amount of data at which a log is split
   leader-zones ZONES   zones whose replicas lead, such as a,b; '' for all
   placement MODE       sets (few logs) or partitions (less data moves)
   spares on|off        nodes beyond a whole number of sets stay empty`,

@@ -1,6 +1,6 @@
 import { invalid } from '../base/protocol/errors.ts'
 import { REPLICAS_MAX, TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
-import { LOGS_DEFAULT } from '../base/protocol/log-placement.ts'
+import { LOGS_DEFAULT } from '../base/protocol/log-settings.ts'
 import { checkInteger, checkNames, checkTimeout, describeArgument } from '../client/arguments.ts'
 import { checkPartitions } from '../client/placement.ts'
 import type { Fault, SimulateOptions } from './api.ts'

@@ -69,6 +69,20 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M2490',
+    detectedBy: 'test/simulation/invariants/placement.test.ts',
+    description: 'a whole set of nodes stays spare',
+    edits: [{ file: 'src/core/placement/spares.ts', from: 'sets * replicas, kept)', to: 'kept)' }]
+  },
+  {
+    id: 'M2491',
+    detectedBy: 'test/unit/core/placement/sets.test.ts',
+    description: 'an older program assumes its own default number of logs',
+    edits: [
+      { file: 'src/base/protocol/map-downgrade.ts', from: '{ logs, ...settings }', to: 'settings' }
+    ]
+  },
+  {
     id: 'M2486',
     detectedBy: 'test/unit/core/placement/sets.test.ts',
     description: 'the halves of a large log get different leaders',

@@ -52,6 +52,8 @@ export interface ClusterSettings {
   readonly moveBytesPerSecond: number
   /** The least number of Raft logs that the partitions share. Read it with `logsWanted`. */
   readonly logs?: number | undefined
+  /** The data at which a log is split. Read it with `splitBytesOf`. */
+  readonly splitBytes?: number | undefined
   /** The zones whose replicas lead if they can. Never empty. */
   readonly leaderZones?: readonly string[] | undefined
   /** Read it with `placementModeOf`. */
@@ -78,7 +80,7 @@ export interface Placement {
   readonly log?: LogId | undefined
   /** Set while the partition's own log is being split from `log`, or merged into `log`. */
   readonly change?: PendingLogChange | undefined
-  /** The data of the partition's own log, in units of which LOG_SIZE_MAX cause a split. */
+  /** The data of the partition's own log, in the unit of `splitSizeOf`. */
   readonly size?: number | undefined
 }
 
@@ -137,7 +139,7 @@ const LOGS_MAP_VERSION = 4
 const PREFERENCES_MAP_VERSION = 5
 /** The format of a map with sets of nodes or destinations. It needs cluster version 4. */
 const SETS_MAP_VERSION = 6
-const SET_FLAGS = { sets: 1, spares: 2, wantsRegrouping: 4, all: 7 } as const
+const SET_FLAGS = { sets: 1, spares: 2, wantsRegrouping: 4, splitBytes: 8, all: 15 } as const
 const CHANGE_TYPES = [undefined, 'split', 'merge'] as const
 /** A flag in the byte of the change type. */
 const HAS_INITIAL_MEMBERS = 4
@@ -278,25 +280,6 @@ function formatOf(map: ClusterMap): number {
 const hasLogFields = ({ log, change, size, initialMembers }: Placement): boolean =>
   (log ?? change ?? size ?? initialMembers) !== undefined
 
-/** Omits what a receiver of protocol `version` cannot read. */
-export function mapFor(version: number, map: ClusterMap): ClusterMap {
-  if (version >= 4) return map
-  return version === 3 ? withoutSets(map) : withoutLogs(withoutSets(map))
-}
-
-function withoutSets({ destinations: _, wantsRegrouping: _wants, ...map }: ClusterMap): ClusterMap {
-  const { placement: _placement, spares: _spares, ...settings } = map.settings
-  return { ...map, settings }
-}
-
-/** The receiver sees one log per partition. */
-function withoutLogs(map: ClusterMap): ClusterMap {
-  const { logs: _, leaderZones: _zones, ...settings } = map.settings
-  const nodes = map.nodes.map(({ weight: _weight, ...node }) => node)
-  const placements = map.placements.map(({ group, members }) => ({ group, members }))
-  return { ...map, settings, nodes, placements }
-}
-
 /**
  * Layout: `logs` or 0 · for each placement: log or 0, size or 0, change type u8 (log, epoch),
  * (count, initial members).
@@ -357,11 +340,13 @@ function readPreferences(reader: ByteReader, map: ClusterMap): ClusterMap {
 const setFlagsOf = ({ settings, wantsRegrouping }: ClusterMap): number =>
   (settings.placement === 'sets' ? SET_FLAGS.sets : 0) |
   (settings.spares ? SET_FLAGS.spares : 0) |
+  (settings.splitBytes ? SET_FLAGS.splitBytes : 0) |
   (wantsRegrouping ? SET_FLAGS.wantsRegrouping : 0)
 
-/** Layout: flags u8 · destinations. */
+/** Layout: flags u8 · destinations · (splitBytes). */
 function writeSets(writer: ByteWriter, map: ClusterMap): void {
   writeDestinations(writer.u8(setFlagsOf(map)), map.destinations ?? [])
+  if (map.settings.splitBytes) writer.varint(map.settings.splitBytes)
 }
 
 function readSets(reader: ByteReader, map: ClusterMap): ClusterMap {
@@ -373,7 +358,8 @@ function readSets(reader: ByteReader, map: ClusterMap): ClusterMap {
     settings: {
       ...map.settings,
       ...(has('sets') && { placement: 'sets' }),
-      ...(has('spares') && { spares: true })
+      ...(has('spares') && { spares: true }),
+      ...(has('splitBytes') && { splitBytes: reader.varint() })
     },
     ...(destinations.length > 0 && { destinations }),
     ...(has('wantsRegrouping') && { wantsRegrouping: true })

@@ -112,7 +112,7 @@ const CHANGE = {
 const SET_WITH_LOGS = 14
 /** The tag of a `set` that has the leader zones after `logs`. */
 const SET_WITH_ZONES = 15
-/** The tag of a `set` that has `placement`, `spares` and optional leader zones after `logs`. */
+/** The tag of a `set` that goes on with `splitBytes`, `placement`, `spares` and optional zones. */
 const SET_WITH_PLACEMENT = 17
 const PLACEMENTS = [undefined, ...PLACEMENT_MODES] as const
 const SPARES = [undefined, false, true] as const
@@ -123,7 +123,6 @@ const SETTINGS: readonly SettingName[] = [
   'movesMax',
   'moveBytesPerSecond'
 ]
-const ALL_SETTINGS: readonly SettingName[] = [...SETTINGS, 'logs']
 type ChangeType = ClusterChange['type']
 const TYPES = new Map<number, ChangeType>(
   (Object.keys(CHANGE) as ChangeType[]).map((type) => [CHANGE[type], type])
@@ -197,8 +196,18 @@ function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation)
   }
 }
 
-function tagOfSet({ logs, leaderZones, placement, spares }: NewSettings): number {
-  if ((placement ?? spares) !== undefined) return SET_WITH_PLACEMENT
+/** Whether `settings` has any that came with cluster version 4. */
+export const hasPlacementSettings = ({ placement, spares, splitBytes }: NewSettings): boolean =>
+  (placement ?? spares ?? splitBytes) !== undefined
+
+function numbersOfSet(tag: number): readonly SettingName[] {
+  if (tag === SET_WITH_PLACEMENT) return [...SETTINGS, 'logs', 'splitBytes']
+  return tag === CHANGE.set ? SETTINGS : [...SETTINGS, 'logs']
+}
+
+function tagOfSet(settings: NewSettings): number {
+  const { logs, leaderZones } = settings
+  if (hasPlacementSettings(settings)) return SET_WITH_PLACEMENT
   if (leaderZones !== undefined) return SET_WITH_ZONES
   return logs === undefined ? CHANGE.set : SET_WITH_LOGS
 }
@@ -266,8 +275,7 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
 
 function writeSettings(writer: ByteWriter, tag: number, settings: NewSettings): void {
   const { placement, spares, leaderZones } = settings
-  for (const name of tag === CHANGE.set ? SETTINGS : ALL_SETTINGS)
-    writer.varint((settings[name] ?? -1) + 1)
+  for (const name of numbersOfSet(tag)) writer.varint((settings[name] ?? -1) + 1)
   if (tag === SET_WITH_PLACEMENT)
     writer
       .u8(PLACEMENTS.indexOf(placement))
@@ -277,20 +285,20 @@ function writeSettings(writer: ByteWriter, tag: number, settings: NewSettings): 
 }
 
 function readSettings(reader: ByteReader, tag: number): NewSettings {
-  const names = tag === CHANGE.set ? SETTINGS : ALL_SETTINGS
-  const values = names.map((name) => [name, reader.varint() - 1] as const)
+  const values = numbersOfSet(tag).map((name) => [name, reader.varint() - 1] as const)
   const numbers = Object.fromEntries(values.filter(([, value]) => value >= 0))
   if (tag === SET_WITH_ZONES) return { ...numbers, leaderZones: readZones(reader) }
   if (tag !== SET_WITH_PLACEMENT) return numbers
   const [placement, spares] = [readChoice(reader, PLACEMENTS), readChoice(reader, SPARES)]
-  // An older node cannot read this tag, and only these two settings make it wait for the upgrade.
-  if ((placement ?? spares) === undefined) throw new Malformed('a change of the placement is empty')
-  return {
+  const settings = {
     ...numbers,
     ...(placement !== undefined && { placement }),
     ...(spares !== undefined && { spares }),
     ...(reader.flags(1) === 1 && { leaderZones: readZones(reader) })
   }
+  // An older node cannot read this tag, and only those settings make it wait for the upgrade.
+  if (!hasPlacementSettings(settings)) throw new Malformed('a change of the placement is empty')
+  return settings
 }
 
 function readChoice<T>(reader: ByteReader, choices: readonly T[]): T {

@@ -4,7 +4,6 @@ import {
   type ClusterMap,
   GROUPS_MAX,
   type Member,
-  mapFor,
   NODES_MAX,
   nameAt,
   readMap,
@@ -17,6 +16,7 @@ import { LOADS_SINCE, readLoad, writeLoad } from './health/load.ts'
 import { decodeHealthReport, encodeHealthReport, type HealthReport } from './health/report.ts'
 import type { GroupId, NodeId } from './ids.ts'
 import type { NodeLoad } from './inspection/api.ts'
+import { mapFor } from './map-downgrade.ts'
 
 /** A group whose members are being changed to match the map. */
 export interface GroupMove {

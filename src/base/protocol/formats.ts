@@ -1,7 +1,8 @@
 import {
   type ClusterChange,
   decodePlacementStatus,
-  encodePlacementStatus
+  encodePlacementStatus,
+  hasPlacementSettings
 } from './cluster-operation.ts'
 import { decodeClusterView, encodeClusterView } from './cluster-view.ts'
 import { decodeCommand, type Operation, operationTypeOf } from './command.ts'
@@ -207,8 +208,8 @@ export function commandSince(operation: Operation): number {
 
 function changeSince(change: ClusterChange): number {
   if (change.type !== 'set') return CLUSTER_CHANGES[change.type]
-  const { placement, spares, leaderZones, logs } = change.settings
-  if ((placement ?? spares) !== undefined) return SETS_SINCE
+  const { leaderZones, logs } = change.settings
+  if (hasPlacementSettings(change.settings)) return SETS_SINCE
   if (leaderZones !== undefined) return LEADER_ZONES_SINCE
   return logs === undefined ? CLUSTER_CHANGES.set : SHARED_LOGS_SINCE
 }

@@ -89,7 +89,8 @@ export const SETTING_BOUNDS = {
   replaceAfterMs: [10_000, 30 * 24 * 3_600_000],
   movesMax: [1, 1_000],
   moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3],
-  logs: [1, 4_096]
+  logs: [1, 4_096],
+  splitBytes: [256 * 1024 ** 2, 1024 ** 4]
 } as const
 
 /** The inclusive [min, max] of a node's weight, which is stored in hundredths. */

@@ -1,23 +1,10 @@
 import type { ClusterMap, Placement, PlacementMode } from './cluster-map.ts'
 import { SHARED_LOGS_SINCE } from './formats.ts'
 import type { GroupId, LogId, NodeId } from './ids.ts'
-
-/** A log whose `size` in the cluster map reaches this value is split. */
-export const LOG_SIZE_MAX = 1_000
-export const LOGS_DEFAULT = 1
+import { logsDefault } from './log-settings.ts'
 
 export const placementModeOf = ({ settings }: ClusterMap): PlacementMode =>
   settings.placement ?? 'partitions'
-
-/**
- * A machine runs several processes to get more work done, so each should lead a log. Sets alone
- * would give a log to only one in three.
- */
-function logsDefault({ settings, nodes }: ClusterMap): number {
-  if (settings.placement !== 'sets') return LOGS_DEFAULT
-  const members = nodes.filter(({ state }) => state !== 'removed')
-  return members.some(({ machine }) => machine !== undefined) ? members.length : LOGS_DEFAULT
-}
 
 /** The least number of logs that the cluster should have. */
 export function logsWanted(map: ClusterMap): number {

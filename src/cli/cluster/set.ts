@@ -30,7 +30,7 @@ const TIME: ValueFormat = {
   parse: parseDuration,
   format: formatDuration
 }
-const RATE: ValueFormat = {
+const SIZE: ValueFormat = {
   description: 'a size such as 64KiB, 32MiB or 32MB',
   parse: parseSize,
   format: formatSize
@@ -52,13 +52,18 @@ const SETTINGS: Readonly<
   moves: { setting: 'movesMax', type: COUNT, help: 'logs that move at the same time' },
   'move-rate': {
     setting: 'moveBytesPerSecond',
-    type: RATE,
+    type: SIZE,
     help: 'bytes per second that each node sends for moves'
   },
   logs: {
     setting: 'logs',
     type: COUNT,
     help: 'least number of Raft logs that the partitions share'
+  },
+  'split-size': {
+    setting: 'splitBytes',
+    type: SIZE,
+    help: 'amount of data at which a log is split'
   }
 }
 

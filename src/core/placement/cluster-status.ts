@@ -3,6 +3,7 @@ import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ClusterStatus, GroupStatus, NodeStatus } from '../../base/protocol/inspection/api.ts'
 import { logOf, logsWanted, placementModeOf } from '../../base/protocol/log-placement.ts'
+import { splitBytesOf } from '../../base/protocol/log-settings.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import { Majorities } from './majorities.ts'
 import { systemReplicas } from './planner.ts'
@@ -70,6 +71,7 @@ export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] 
   return {
     ...settings,
     logs: logsWanted(map),
+    splitBytes: splitBytesOf(map),
     placement: placementModeOf(map),
     spares,
     ...(leaderZones && { leaderZones }),

@@ -1,7 +1,8 @@
 import type { ClusterMap, Member, Placement } from '../../base/protocol/cluster-map.ts'
 import type { Merge, PlacementTarget, Split } from '../../base/protocol/cluster-operation.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import { changingLogs, LOG_SIZE_MAX, logsWanted } from '../../base/protocol/log-placement.ts'
+import { changingLogs, logsWanted } from '../../base/protocol/log-placement.ts'
+import { splitSizeOf } from '../../base/protocol/log-settings.ts'
 import { withMembersOfHosts } from '../state/cluster-logs.ts'
 import { keyOf } from './layout.ts'
 import { choosesLeaders, withSpreadLeaders } from './log-leaders.ts'
@@ -46,23 +47,23 @@ export function planLogs(map: ClusterMap, target: Target): LogPlan {
     ({ group, nodes }) => keyOf(target.get(group) ?? nodes) === keyOf(nodes)
   )
   // Another leader would delay a merge, and each merge changes which leaders are best.
-  const isMerging = missing < 0 && mergesFor(staying, staying.length + missing).length > 0
+  const isMerging = missing < 0 && mergesFor(map, staying, staying.length + missing).length > 0
   const deferred = new Set(isMerging ? staying.map(({ group }) => group) : [])
   const moves = changes.filter(({ group }) => !deferred.has(group))
   const placed = whole.filter((log) => !moves.some(({ group }) => group === log.group))
   if (splits.length === 0 && placed.length === logs.length)
-    splits.push(...splitsFor(placed, missing))
+    splits.push(...splitsFor(map, placed, missing))
   const kept = placed.filter(({ group }) => !splits.some(({ log }) => log === group))
-  const merges = missing < 0 ? mergesFor(kept, kept.length + missing) : []
+  const merges = missing < 0 ? mergesFor(map, kept, kept.length + missing) : []
   return { splits, moves: moves.sort((a, b) => a.group - b.group), merges }
 }
 
 /**
  * Halves the logs that are too large, and creates `missing` more from those with most partitions.
  */
-function splitsFor(logs: readonly Log[], missing: number): readonly Split[] {
+function splitsFor(map: ClusterMap, logs: readonly Log[], missing: number): readonly Split[] {
   const isTooLarge = ({ size, partitions }: Log): boolean =>
-    size >= LOG_SIZE_MAX && partitions.length > 1
+    size >= splitSizeOf(map) && partitions.length > 1
   const counts = logs.map((log) => (isTooLarge(log) ? 2 : 1))
   const lengths = logs.map(({ partitions }) => partitions.length)
   distribute(counts, lengths, lengths, logs.length + missing)
@@ -77,13 +78,13 @@ function splitsFor(logs: readonly Log[], missing: number): readonly Split[] {
 /**
  * Merges logs on the same nodes until about `wanted` are left, with similar numbers of partitions.
  */
-function mergesFor(logs: readonly Log[], wanted: number): readonly Merge[] {
+function mergesFor(map: ClusterMap, logs: readonly Log[], wanted: number): readonly Merge[] {
   return apportion(logs, wanted).flatMap(({ own, count }) => {
     const kept: { readonly group: GroupId; length: number; size: number }[] = []
     return own.flatMap(({ group, partitions: { length }, size }) => {
       // The margin keeps a merged log from being split again soon.
       const fitting =
-        kept.length < count ? [] : kept.filter((one) => one.size + size <= LOG_SIZE_MAX / 2)
+        kept.length < count ? [] : kept.filter((one) => one.size + size <= splitSizeOf(map) / 2)
       if (fitting.length === 0) {
         kept.push({ group, length, size })
         return []

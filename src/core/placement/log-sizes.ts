@@ -1,6 +1,11 @@
 import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import { LOG_SIZE_MAX, logsWanted } from '../../base/protocol/log-placement.ts'
+import { logsWanted } from '../../base/protocol/log-placement.ts'
+import {
+  SPLIT_BYTES_DEFAULT,
+  SPLIT_SIZE_DEFAULT,
+  splitSizeOf
+} from '../../base/protocol/log-settings.ts'
 import type { Index } from '../raft/types.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
 import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
@@ -13,7 +18,6 @@ const CHANGE_MIN = 4
 const ALL_ROWS = { gte: new Uint8Array(0), lt: Uint8Array.of(0xff) } as const
 
 export interface SharingLimits {
-  readonly sharedBytesMax: number
   readonly sharedKeysMax: number
 }
 
@@ -50,12 +54,12 @@ export class LogSizes {
       const { index } = log.states.applied
       const isRecent =
         last !== undefined && now - last.at < MEASURE_MS && last.index >= log.changedAt
-      if (isRecent || (last?.index === index && !isOff(placement, last.size))) continue
+      if (isRecent || (last?.index === index && !isOff(map, placement, last.size))) continue
       const measured = { at: now, index, size: 0 }
       this.#measured.set(log, measured)
       this.#measure(log, (size) => {
         measured.size = size
-        if (!isOff(placement, size) || this.#deps.host.isStopped) return
+        if (!isOff(map, placement, size) || this.#deps.host.isStopped) return
         const change = { type: 'log-size', log: log.group, size } as const
         // A report that is lost is repeated after the next measurement.
         this.#deps.send(SYSTEM_GROUP, { type: 'change-cluster', change }, () => {})
@@ -73,7 +77,7 @@ export class LogSizes {
         if (--remaining > 0) return
         done(
           Math.floor(
-            LOG_SIZE_MAX * Math.max(bytes / limits.sharedBytesMax, keys / limits.sharedKeysMax)
+            SPLIT_SIZE_DEFAULT * Math.max(bytes / SPLIT_BYTES_DEFAULT, keys / limits.sharedKeysMax)
           )
         )
       })
@@ -81,7 +85,7 @@ export class LogSizes {
   }
 }
 
-function isOff({ size: known = 0 }: Placement, size = known): boolean {
-  const isCrossing = size >= LOG_SIZE_MAX !== known >= LOG_SIZE_MAX
+function isOff(map: ClusterMap, { size: known = 0 }: Placement, size = known): boolean {
+  const isCrossing = size >= splitSizeOf(map) !== known >= splitSizeOf(map)
   return isCrossing || Math.abs(size - known) >= Math.max(CHANGE_MIN, CHANGE_RATIO_MIN * known)
 }

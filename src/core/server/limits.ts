@@ -60,8 +60,7 @@ export interface NodeLimits extends ValueLimits {
   /** Older flushed entries are kept only while the log is small compared with the state. */
   readonly logAgeMsMax: number
   readonly segmentBytes: number
-  /** A shared log is split at either of these sizes, so that it can be copied as a whole. */
-  readonly sharedBytesMax: number
+  /** A log with this many keys counts as one of SPLIT_BYTES_DEFAULT. */
   readonly sharedKeysMax: number
   /** The next five fields are documented in RaftOptions. */
   readonly appendBytesMax: number
@@ -125,7 +124,6 @@ export const NODE_LIMITS: NodeLimits = {
   logBytesMax: 1024 * MIB,
   logAgeMsMax: 45_000,
   segmentBytes: 64 * MIB,
-  sharedBytesMax: 4096 * MIB,
   sharedKeysMax: 4_000_000,
   appendBytesMax: 256 * 1024,
   inflightAppendsMax: 64,

@@ -3,11 +3,11 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import {
   type ClusterMap,
   decodeClusterMap,
-  encodeClusterMap,
-  mapFor
+  encodeClusterMap
 } from '../../../src/base/protocol/cluster-map.ts'
 import type { OperatorChange } from '../../../src/base/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { mapFor } from '../../../src/base/protocol/map-downgrade.ts'
 import { computePlan } from '../../../src/core/placement/preview.ts'
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'

@@ -44,7 +44,8 @@ test('an older cluster gets sets only after the upgrade, and on request', () => 
     node.boot()
   }
   const spares = { type: 'set', settings: { spares: false } } as const
-  for (const change of [USE_SETS, spares, { type: 'regroup' } as const])
+  const splitSize = { type: 'set', settings: { splitBytes: 2 ** 30 } } as const
+  for (const change of [USE_SETS, spares, splitSize, { type: 'regroup' } as const])
     expect(requestChange(cluster, change)).toMatch('needs cluster version 4')
   expect(requestChange(cluster, { type: 'upgrade', version: PROTOCOL_VERSION })).toBe('')
   cluster.run(500)

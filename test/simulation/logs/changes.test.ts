@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { fill, missingKeys } from '../harness/cluster.ts'
+import { fill, missingKeys, requestChange } from '../harness/cluster.ts'
 import { DAMAGE, hasFlushedRelease, LogsFixture, logsOn, releasedOn, serverOf } from './fixture.ts'
 
 // Goal: a split or a merge loses no key and no voter, wherever it is interrupted.
@@ -110,4 +110,19 @@ test('a log is split at its size limit, and the halves are not merged again', ()
   expect(fixture.logs.map(({ length }) => length)).toEqual([2, 2])
   expect(fixture.probes).not.toContain('server: a log is merged into another')
   expect(missingKeys(cluster, 44)).toEqual([])
+})
+
+test('the split size decides at what size logs are split and merged', () => {
+  const fixture = new LogsFixture('split size', 1, { sharedKeysMax: 100 })
+  const { cluster } = fixture
+  fill(cluster, 60)
+  for (const [gibibytes, logs] of [
+    [2, 2],
+    [8, 1]
+  ] as const) {
+    const settings = { splitBytes: gibibytes * 1024 ** 3 }
+    expect(requestChange(cluster, { type: 'set', settings })).toBe('')
+    fixture.expectLogs(logs)
+  }
+  expect(missingKeys(cluster, 60)).toEqual([])
 })

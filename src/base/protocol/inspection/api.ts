@@ -55,6 +55,7 @@ export type EventDetails =
   | { readonly type: 'node-state'; readonly node: string; readonly state: NodeStatus['state'] }
   | { readonly type: 'node-disk'; readonly node: string; readonly disk: NodeStatus['disk'] }
   | { readonly type: 'setting'; readonly name: string; readonly from: number; readonly to: number }
+  | { readonly type: 'placement'; readonly name: 'sets' | 'partitions' | 'sets with spares' }
   /** `count` partitions are affected, of which `partitions` lists the first eight. */
   | {
       readonly type: 'leaders-changed' | 'leaders-lost' | 'moves-started'

@@ -137,7 +137,7 @@ const eventTypes = [
   ...['started', 'joined', 'unreachable', 'reachable', 'state', 'disk'].map(
     (name) => `node-${name}`
   ),
-  ...['setting', 'leaders-changed', 'leaders-lost', 'moves-started']
+  ...['setting', 'placement', 'leaders-changed', 'leaders-lost', 'moves-started']
 ]
 
 export const EVENTS = object({

@@ -36,7 +36,12 @@ export const MUTABLE_SETTINGS = {
     'The maximum rate at which each node sends snapshots, in bytes per second.',
     'bytes per second'
   ),
-  logs: setting('logs', 'The least number of Raft logs that the partitions share.')
+  logs: setting('logs', 'The least number of Raft logs that the partitions share.'),
+  splitBytes: setting(
+    'splitBytes',
+    'The amount of data at which a log is split, in bytes.',
+    'bytes'
+  )
 } satisfies Record<SettingName, object>
 
 function setting(name: SettingName, description: string, unit?: string) {

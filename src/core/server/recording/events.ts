@@ -7,6 +7,8 @@ import {
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
 import type { EventDetails } from '../../../base/protocol/inspection/api.ts'
+import { logsWanted, placementModeOf } from '../../../base/protocol/log-placement.ts'
+import { splitBytesOf } from '../../../base/protocol/log-settings.ts'
 import { RecentItems } from './recent-items.ts'
 
 export const EVENTS_MAX = 500
@@ -96,16 +98,23 @@ function* nodeEvents(before: ClusterView, after: ClusterView): Iterable<EventDet
 const diskOf = ({ full, low }: ClusterView, node: NodeId) =>
   full.includes(node) ? 'full' : low.includes(node) ? 'low' : 'ok'
 
+const placementNameOf = (map: ClusterMap) =>
+  map.settings.spares ? 'sets with spares' : placementModeOf(map)
+
 function* mapEvents(before: ClusterMap, after: ClusterMap): Iterable<EventDetails> {
   const settingsOf = ({ settings, clusterVersion }: ClusterMap): Record<string, unknown> => ({
     ...settings,
     clusterVersion
   })
+  const defaults = { logs: logsWanted(before), splitBytes: splitBytesOf(before) }
+  const previous: Record<string, unknown> = { ...defaults, ...settingsOf(before) }
   for (const [name, to] of Object.entries(settingsOf(after))) {
-    const from = settingsOf(before)[name]
+    const from = previous[name]
     if (typeof to === 'number' && from !== to)
       yield { type: 'setting', name, from: Number(from), to }
   }
+  const name = placementNameOf(after)
+  if (name !== placementNameOf(before)) yield { type: 'placement', name }
   const moved = after.placements.filter(({ members }) =>
     members.some(({ replica }) => replica >= before.nextReplica)
   )

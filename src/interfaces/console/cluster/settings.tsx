@@ -60,6 +60,7 @@ const SETTINGS: readonly Setting[] = [
     note: 'Fewer make writes cheaper, more spread the leaders',
     ...COUNT
   },
+  { name: 'splitBytes', label: 'Split a log at', note: 'Larger logs take longer to copy', ...SIZE },
   { name: 'movesMax', label: 'Concurrent moves', note: 'Logs that move at once', ...COUNT },
   { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per second, for each node', ...SIZE },
   {

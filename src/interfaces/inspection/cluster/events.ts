@@ -56,6 +56,8 @@ function describe(event: EventDetails): string {
       return `Node ${event.node} ${DISKS[event.disk]}`
     case 'setting':
       return `The setting ${event.name} changed from ${event.from} to ${event.to}`
+    case 'placement':
+      return `The placement changed to ${event.name}`
     case 'leaders-changed':
       return `${subjectOf(event)} got a new leader`
     case 'leaders-lost':

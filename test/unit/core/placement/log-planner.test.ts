@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import type { ClusterMap } from '../../../../src/base/protocol/cluster-map.ts'
-import { groupsByLog, LOG_SIZE_MAX } from '../../../../src/base/protocol/log-placement.ts'
+import { groupsByLog } from '../../../../src/base/protocol/log-placement.ts'
+import { SPLIT_SIZE_DEFAULT } from '../../../../src/base/protocol/log-settings.ts'
 import { planLogs, withSharedLogs } from '../../../../src/core/placement/log-planner.ts'
 import type { Target } from '../../../../src/core/placement/target.ts'
 import { setLogSize } from '../../../../src/core/state/cluster-logs.ts'
@@ -86,13 +87,13 @@ test('a log is halved for the setting, and at its size limit', () => {
   const map = withSharedLogs(mapOf(FOUR, 1))
   const halved = { ...NOTHING, splits: [{ log: 1, parts: [[2, 4]] }] }
   expect(plan(withLogs(map, 2))).toEqual(halved)
-  expect(plan(withSize(map, 1, LOG_SIZE_MAX))).toEqual(halved)
-  expect(plan(withSize(map, 1, LOG_SIZE_MAX - 1))).toEqual(NOTHING)
-  expect(plan(withSize(mapOf(['abc'], 1), 1, 2 * LOG_SIZE_MAX))).toEqual(NOTHING)
+  expect(plan(withSize(map, 1, SPLIT_SIZE_DEFAULT))).toEqual(halved)
+  expect(plan(withSize(map, 1, SPLIT_SIZE_DEFAULT - 1))).toEqual(NOTHING)
+  expect(plan(withSize(mapOf(['abc'], 1), 1, 2 * SPLIT_SIZE_DEFAULT))).toEqual(NOTHING)
 })
 
 test('a merge may reach only half of the size limit', () => {
-  const map = withSize(mapOf(['abc', 'abc'], 1), 1, LOG_SIZE_MAX / 2 - 10)
+  const map = withSize(mapOf(['abc', 'abc'], 1), 1, SPLIT_SIZE_DEFAULT / 2 - 10)
   expect(plan(withSize(map, 2, 10)).merges).toEqual([{ log: 2, into: 1 }])
   expect(plan(withSize(map, 2, 11)).merges).toEqual([])
 })

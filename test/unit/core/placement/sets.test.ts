@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
+import { mapFor } from '../../../../src/base/protocol/map-downgrade.ts'
 import { countCopies, keyOf } from '../../../../src/core/placement/layout.ts'
+import { hasLogChanges } from '../../../../src/core/placement/log-planner.ts'
 import { logsOf } from '../../../../src/core/placement/logs.ts'
 import { spareNodes } from '../../../../src/core/placement/target.ts'
+import { EventLog } from '../../../../src/core/server/recording/events.ts'
 import { nodeRecord } from '../state/cluster-maps.ts'
 import { DrivenMap, nodesOf } from './driven-map.ts'
 
@@ -177,4 +180,33 @@ test.each(['isWorking', 'hasDiskSpace'])('a repair avoids a destination that fai
     cluster.settle({ [check]: (node: string) => node !== failing && node !== lost })
     expect([cluster.loadOf(lost), cluster.loadOf(failing)]).toEqual([0, 0])
   }
+})
+
+test('a program of version 3 expects no merges on machines with several processes', () => {
+  const { map } = new DrivenMap(nodesOf(6).map((node, i) => ({ ...node, machine: `m${i % 3}` })))
+  expect([map, mapFor(3, map)].map(hasLogChanges)).toEqual([false, false])
+})
+
+test.each([
+  [3_999, false],
+  [4_000, true]
+])('a program of version 3 agrees whether a log of size %i is split', (size, isSplit) => {
+  const { map } = new DrivenMap(nodesOf(3), { splitBytes: 16 * 1024 ** 3 })
+  const sized = { ...map, placements: map.placements.map((one) => ({ ...one, size })) }
+  expect([sized, mapFor(3, sized)].map(hasLogChanges)).toEqual([isSplit, isSplit])
+})
+
+test('the events name a new placement, and the defaults that settings had before', () => {
+  const cluster = new DrivenMap(nodesOf(3))
+  const log = new EventLog()
+  const view = { leaders: [], unreachable: [], moving: [], full: [], low: [], waiting: 0 }
+  const observe = (): void => log.observe({ ...view, map: cluster.map }, () => true, 0)
+  observe()
+  cluster.apply({ type: 'set', settings: { spares: true, logs: 2, splitBytes: 2 ** 30 } })
+  observe()
+  expect(log.events.latest(4)).toMatchObject([
+    { type: 'placement', name: 'sets with spares' },
+    { type: 'setting', name: 'splitBytes', from: 2 ** 32, to: 2 ** 30 },
+    { type: 'setting', name: 'logs', from: 1, to: 2 }
+  ])
 })

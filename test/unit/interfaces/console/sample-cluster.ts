@@ -3,6 +3,7 @@ import type { ClusterStatus, GroupStatus } from '../../../../src/base/protocol/i
 const FIXED = {
   placement: 'partitions',
   spares: false,
+  splitBytes: 4 * 1024 ** 3,
   hash: 'xxh64-0',
   clusterVersion: 2
 } as const
