@@ -165,8 +165,9 @@ export const DATA_BYTES_MAX = 0xffff - TAG_BYTES - HEADER_BYTES
 export const ESTABLISHED = 3
 
 /**
- * Makes a yamux stream send a window update only when half of the window is used, as the Go
- * implementation does. An update after every message doubles the records, writes and wake-ups.
+ * Makes a yamux stream send a window update only when a quarter of the window is used. An update
+ * after every message doubles the records, writes and wake-ups. With half, a full window would
+ * cause only one update per round trip, and never grow.
  */
 export function batchWindowUpdates(stream: unknown): void {
   const update = boundMethod(stream, 'sendWindowUpdate')
@@ -176,14 +177,16 @@ export function batchWindowUpdates(stream: unknown): void {
   if (!numbers.every((value) => typeof value === 'number')) return warnOfSkippedPatch('recvWindow')
   internals.sendWindowUpdate = () => {
     const { state, recvWindow, recvWindowCapacity } = internals
-    const isOverHalfFree = (recvWindowCapacity as number) * 2 > (recvWindow as number)
-    if (state !== ESTABLISHED || !isOverHalfFree) update()
+    const isMostlyFree = (recvWindowCapacity as number) > 0.75 * (recvWindow as number)
+    if (state !== ESTABLISHED || !isMostlyFree) update()
   }
   patchCounts.windows++
 }
 
-/** yamux doubles a window if half of it arrives within this many round trips. */
+/** yamux doubles a window if two updates are at most this many round trips apart. */
 const GROWTH_ROUND_TRIPS = 4
+/** With this instead, it ends at two to four times the data that fills the link. */
+const WANTED_ROUND_TRIPS = 0.5
 
 /**
  * Lets the window of a stream grow only as far as the link needs. Whatever is in flight delays the
@@ -198,7 +201,7 @@ export function limitWindowGrowth(stream: unknown): void {
     const ms = latestMs()
     if (ms < 0) return ms
     shortestMs = Math.min(shortestMs, ms)
-    return Math.max(1, shortestMs / GROWTH_ROUND_TRIPS)
+    return Math.max(1, (shortestMs * WANTED_ROUND_TRIPS) / GROWTH_ROUND_TRIPS)
   }
   patchCounts.windowLimits++
 }
@@ -216,10 +219,10 @@ export function limitFrameSize(stream: Stream): void {
 /** Reports the size of each piece that the socket reads, before any layer has buffered it. */
 export function observeInput(connection: Connection, onInput: (bytes: number) => void): void {
   const { maConn } = connection as { readonly maConn?: { readonly socket?: unknown } }
-  const on = boundMethod(maConn?.socket, 'on') as
+  const prepend = boundMethod(maConn?.socket, 'prependListener') as
     | ((event: 'data', listener: (chunk: Uint8Array) => void) => void)
     | undefined
-  on?.('data', ({ length }) => onInput(length))
+  prepend?.('data', ({ length }) => onInput(length))
 }
 
 /** Skips events that have no listeners. libp2p would dispatch three of them per message. */

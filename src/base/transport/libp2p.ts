@@ -32,6 +32,7 @@ const NODES_MAX = 1_024
 /** The same for a low limit on sockets. */
 const CLIENT_SHARE_MAX = 0.8
 const KEY_ID_TAG = utf8('keymesh/key-id/')
+/** No round trip is known before a link exists. These times allow for about 2 s; see Dialler. */
 const BOUNDS: LinkBounds = {
   helloTimeoutMs: 5_000,
   dialTimeoutMs: 3_000,

@@ -72,8 +72,8 @@ export interface TransportHandlers {
    */
   frame(peer: PeerId, frame: Uint8Array, channel: Channel): void
   /**
-   * At least RECEIVING_BYTES_MIN have arrived at once. On a thin link this is the only sign of life
-   * until a large frame is complete.
+   * At least RECEIVING_BYTES_MIN have arrived at once; any frames that they complete follow. On a
+   * thin link this is the only sign of life until a large frame is complete.
    */
   receiving?(peer: PeerId): void
   /** Called for each connection of a client. Frames from nodes pass no gate. */

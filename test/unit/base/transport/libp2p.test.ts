@@ -11,6 +11,8 @@ import {
 } from '../../../../src/base/transport/libp2p-host.ts'
 import {
   batchWindowUpdates,
+  DATA_BYTES_MAX,
+  ESTABLISHED,
   limitWindowGrowth,
   patchCounts
 } from '../../../../src/base/transport/libp2p-patches.ts'
@@ -246,6 +248,27 @@ test('all patches still apply to the installed libp2p', async () => {
   // The four streams, plus the TCP and Noise layers at both ends.
   expect(patchCounts.events - before.events).toBe(8)
   expect(warnings).toEqual([])
+})
+
+test('a full window of the largest frames causes two updates, without which it cannot grow', () => {
+  let updates = 0
+  const recvWindow = 256 * 1024
+  const sendWindowUpdate = (): void => {
+    updates++
+    stream.recvWindowCapacity = recvWindow
+  }
+  const stream = {
+    state: ESTABLISHED,
+    recvWindow,
+    recvWindowCapacity: recvWindow,
+    sendWindowUpdate
+  }
+  batchWindowUpdates(stream)
+  for (let left = recvWindow; left > 0; left -= DATA_BYTES_MAX) {
+    stream.recvWindowCapacity -= Math.min(left, DATA_BYTES_MAX)
+    stream.sendWindowUpdate()
+  }
+  expect(updates).toBe(2)
 })
 
 test('a skipped patch warns once', async () => {
