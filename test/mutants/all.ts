@@ -4,6 +4,7 @@ import { CLIENT_MUTANTS } from './client.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { INSPECTION_MUTANTS } from './inspection.ts'
 import { LEASE_MUTANTS } from './leases.ts'
+import { LINK_MUTANTS } from './links.ts'
 import { LOCK_MUTANTS } from './locks.ts'
 import { LOG_MUTANTS } from './logs.ts'
 import { MQTT_MUTANTS } from './mqtt.ts'
@@ -47,6 +48,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...LOCK_MUTANTS,
   ...LEASE_MUTANTS,
   ...LOG_MUTANTS,
+  ...LINK_MUTANTS,
   ...READ_MUTANTS,
   ...ROUND_MUTANTS,
   ...WATCH_MUTANTS

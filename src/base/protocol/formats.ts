@@ -89,7 +89,8 @@ const FRAMES: Since<keyof typeof FRAME> = {
   envelope: 3,
   hello: 3,
   bootQuery: 3,
-  bootReply: 3
+  bootReply: 3,
+  fragment: 4
 }
 
 /** The first version in which nodes forward client requests to other nodes. */
@@ -115,6 +116,8 @@ export const SCANS_SINCE = REQUESTS.scans.since
 
 /** The first version in which followers serve strong reads. */
 export const FOLLOWER_READS_SINCE = FRAMES.indexQuery
+/** An older node would drop a request that many others have overtaken, as a possible duplicate. */
+export const BULK_REQUESTS_SINCE = 4
 
 export const MERGED_SCANS_SINCE = REQUESTS['merged-scan'].since
 

@@ -40,7 +40,9 @@ export const FRAME = {
    */
   hello: 35,
   bootQuery: 36,
-  bootReply: 37
+  bootReply: 37,
+  /** From a node to a client; see fragments.ts. */
+  fragment: 38
 } as const
 
 const KIND_MAX = 255

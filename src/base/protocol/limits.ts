@@ -70,6 +70,12 @@ export const LOG_NUMBER_MAX = 2 ** 52
  */
 export const NUMBERS_PER_CLUSTER: number = 2 ** 40
 
+/** 1 Mbit/s, a small share of a thin link. */
+const BYTES_PER_MS_MIN = 125
+
+/** What a time limit allows for sending `bytes`, where it cannot see their progress. */
+export const transferMsMax = (bytes: number): number => Math.floor(bytes / BYTES_PER_MS_MIN)
+
 /**
  * How full a node's disk is; encoded as the index in DISK_LEVELS.
  * - `ok`: there is enough free space.

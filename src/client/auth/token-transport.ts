@@ -70,6 +70,7 @@ export class TokenTransport implements RouterTransport {
         else if (login.state === 'verifying') this.#onSignatures(login, frame)
         else if (login.state === 'sent') this.#onVerdict(login, frame)
       },
+      receiving: (peer) => handlers.receiving?.(peer),
       down: (peer, reason) => {
         const login = this.#logins.get(peer)
         this.#logins.delete(peer)

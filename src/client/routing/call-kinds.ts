@@ -31,7 +31,10 @@ import {
 } from './reply.ts'
 import type { CallKind, CallOperation, RequestOptions } from './types.ts'
 
-/** No call to a leader is hedged sooner. */
+/**
+ * No call to a leader is hedged sooner. It matches the election timeout, not the link: a hedge that
+ * comes too early costs only a small request, and the first one stays valid.
+ */
 const HEDGE_MS = 1_000
 const FOLLOWER_GET_HEDGE_MS = 200
 /** For long polls, and for calls that name their node. */

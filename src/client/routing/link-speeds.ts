@@ -1,7 +1,7 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
 
-/** A fast link with pending requests and no incoming frame for this time is presumed dead. */
-const SILENCE_MS = 3_000
+/** A fast link with pending requests and no incoming data for this time is presumed dead. */
+export const SILENCE_MS = 3_000
 /** How long a link's silence limit stays raised after it could last have been reached. */
 const RAISED_MS = 60_000
 

@@ -6,7 +6,8 @@ import {
   requestSince,
   SCANS_SINCE
 } from '../../base/protocol/formats.ts'
-import { decodeFrame, FRAME } from '../../base/protocol/frame.ts'
+import { FragmentJoiner } from '../../base/protocol/fragments.ts'
+import { decodeFrame, FRAME, type Frame } from '../../base/protocol/frame.ts'
 import {
   CLIENT_HELLO,
   decodeHello,
@@ -38,6 +39,8 @@ import type { LocalNode, RouterOptions, RouterTransport } from './types.ts'
  */
 const RECHECKS = 4
 const RECHECK_MS = 100
+/** The other node may need a quorum and a commit before it replies. */
+const NODE_ROUND_TRIPS = 3
 
 export interface LinkHandlers {
   /** Empty until the cluster map is known. */
@@ -68,6 +71,9 @@ export class NodeLinks {
    * entry.
    */
   readonly #silentSince = new Map<NodeId, number>()
+  /** For each node with an incomplete frame, when its last part arrived. */
+  readonly #receivingAt = new Map<NodeId, number>()
+  readonly #joiners = new Map<NodeId, FragmentJoiner>()
   readonly #speeds = new LinkSpeeds()
   readonly #clock: Clock
   readonly #timers: Timers
@@ -97,7 +103,10 @@ export class NodeLinks {
       hello: () => encodeHello({ ...hello, clusterId: this.#handlers.clusterId() }),
       up: (link) => this.#onUp(link),
       frame: (node, frame) => this.#onFrame(node, frame),
+      receiving: (node) => this.#onReceiving(node),
       down: (node) => {
+        this.#receivingAt.delete(node)
+        this.#joiners.delete(node)
         this.#silentSince.delete(node)
         this.#speeds.onLinkDown(node)
         this.#batches.onLinkDown(node)
@@ -117,7 +126,13 @@ export class NodeLinks {
   }
 
   get roundTripMs(): number {
+    if (this.#local !== undefined) return NODE_ROUND_TRIPS * this.#local.roundTripMs()
     return this.#speeds.roundTripMs
+  }
+
+  /** Whether a part of a large frame, which a reply may be or follow, has arrived after `since`. */
+  isReceiving({ link }: SentRequest, since: number): boolean {
+    return (this.#receivingAt.get(link) ?? since) > since
   }
 
   send(sent: SentRequest, request: Request): void {
@@ -233,15 +248,37 @@ export class NodeLinks {
     }
   }
 
+  #onReceiving(node: NodeId): void {
+    if (!this.#versions.has(node)) return
+    const now = this.#clock.monotonic()
+    this.#receivingAt.set(node, now)
+    if (this.#silentSince.has(node) || this.#joiners.has(node)) this.#silentSince.set(node, now)
+  }
+
+  /** Returns the frame that `fragment` completes, if any. Throws Malformed. */
+  #join(node: NodeId, fragment: Frame): Frame | undefined {
+    const joiner = this.#joiners.get(node) ?? new FragmentJoiner()
+    const bytes = joiner.add(fragment)
+    if (bytes !== undefined) {
+      this.#joiners.delete(node)
+      return decodeFrame(bytes)
+    }
+    this.#joiners.set(node, joiner)
+    this.#onReceiving(node)
+    return undefined
+  }
+
   #onFrame(node: NodeId, bytes: Uint8Array): void {
     if (!this.#versions.has(node)) return
     this.#silentSince.delete(node)
+    this.#receivingAt.delete(node)
     let reply: Reply
     try {
-      const { kind, head, body } = decodeFrame(bytes)
+      const received = decodeFrame(bytes)
+      const frame = received.kind === FRAME.fragment ? this.#join(node, received) : received
       // Later versions may push other kinds of frames to clients.
-      if (kind !== FRAME.reply) return
-      reply = decodeReply(head, body)
+      if (frame?.kind !== FRAME.reply) return
+      reply = decodeReply(frame.head, frame.body)
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
       this.#transport.close(node, `malformed frame: ${error.message}`)

@@ -5,6 +5,7 @@ import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { CLOSE_SESSION_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId, NodeId, SessionId } from '../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { TIMEOUT_MS_MAX } from '../../base/protocol/limits.ts'
 import type { LoadClass } from './call.ts'
 import { type Call, deadlineFailure, mayApply, unknownOutcome } from './call.ts'
 import { newCall } from './call-kinds.ts'
@@ -14,6 +15,7 @@ import { Dispatcher } from './dispatch.ts'
 import { InFlightRequests } from './in-flight.ts'
 import { LatencyTracker } from './latency.ts'
 import { LeaderCache } from './leader-cache.ts'
+import { SILENCE_MS } from './link-speeds.ts'
 import { Fetcher, type RouterDeps } from './map-refresh.ts'
 import { type GroupsQuery, mergeableGroups } from './merged-scans.ts'
 import { type LinkHandlers, NodeLinks } from './node-links.ts'
@@ -48,6 +50,8 @@ const CLOSE_SESSION_MS = 500
  * How long to let pending dials finish before reporting unreachable addresses to `onOutOfReach`.
  */
 const OUT_OF_REACH_MS = 3_500
+/** The timeouts of these polls are not the caller's. They only detect a node that has failed. */
+const POLLS: ReadonlySet<CallKind> = new Set(['watch', 'await-keys', 'await-jobs'])
 
 interface Startup {
   readonly onReady: () => void
@@ -218,7 +222,7 @@ export class RequestRouter {
     return mergeableGroups(this.#deps.leaders, query)
   }
 
-  /** An upper bound of the round trip to the nearest linked node. */
+  /** An upper bound of the round trip to the nearest linked node, or in a node to any other. */
   get roundTripMs(): number {
     return this.#deps.links.roundTripMs
   }
@@ -271,9 +275,8 @@ export class RequestRouter {
     return failure('unauthenticated', reason + advice)
   }
 
-  /** The timeout of a watch's poll is not the caller's, and assumes a fast link. */
   #withRoundTrip({ kind }: CallOperation, options: RequestOptions): RequestOptions {
-    if (kind !== 'watch') return options
+    if (!POLLS.has(kind)) return options
     return { ...options, timeoutMs: options.timeoutMs + this.roundTripMs }
   }
 
@@ -335,8 +338,18 @@ export class RequestRouter {
       if (due.type === 'fetch') this.#fetcher.run(due, now)
       else if (due.type === 'route') this.#dispatcher.sendWaiting(due, now)
       else if (now < due.deadline) this.#dispatcher.resume(due, now)
-      else this.#dispatcher.fail(due, deadlineFailure(due, this.connectionProblem), now)
+      else this.#onDeadline(due, now)
     }
+  }
+
+  #onDeadline(call: Call, now: number): void {
+    const isArriving = call.copies.some(
+      (it) => this.#deps.links.isReceiving(it, now - SILENCE_MS) && now - it.sentAt < TIMEOUT_MS_MAX
+    )
+    if (isArriving && POLLS.has(call.operation.kind)) {
+      call.deadline = now + SILENCE_MS
+      this.#dispatcher.schedule(call)
+    } else this.#dispatcher.fail(call, deadlineFailure(call, this.connectionProblem), now)
   }
 
   #handle(event: (now: number) => void): void {

@@ -250,6 +250,8 @@ export interface LocalNode {
   cancel(id: number): void
   /** A linked node that has a link to `node`, if there is one. */
   relayFor(node: NodeId): NodeId | undefined
+  /** The longest round trip to another node. */
+  roundTripMs(): number
 }
 
 export interface RouterOptions {

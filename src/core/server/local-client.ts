@@ -1,9 +1,18 @@
 import type { Clock, Timers } from '../../base/platform/clock.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { BULK_REQUESTS_SINCE } from '../../base/protocol/formats.ts'
+import { decodeFrame, FRAME } from '../../base/protocol/frame.ts'
 import { encodeHello, type Hello } from '../../base/protocol/handshake.ts'
 import type { Reply, Request } from '../../base/protocol/request.ts'
-import type { Link, PeerId, Transport, TransportHandlers } from '../../base/transport/transport.ts'
+import {
+  DRAINED_BYTES,
+  type Link,
+  type PeerId,
+  quickerChannel,
+  type Transport,
+  type TransportHandlers
+} from '../../base/transport/transport.ts'
 import { type CallContext, createCallContext } from '../../client/operations/call-context.ts'
 import { RequestRouter } from '../../client/routing/request-router.ts'
 import type { LocalNode, RouterTransport } from '../../client/routing/types.ts'
@@ -33,7 +42,9 @@ const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set([
   'merged-scan'
 ])
 
-type LocalHandler = Pick<LocalNode, 'request' | 'cancel' | 'relayFor'>
+type LocalHandler = Pick<LocalNode, 'request' | 'cancel' | 'relayFor' | 'roundTripMs'> & {
+  versionOf(node: PeerId): number | undefined
+}
 
 /** Whether a request can be queued for `peer` without delaying Raft messages. */
 export function mayForward(
@@ -41,9 +52,33 @@ export function mayForward(
   peer: PeerId,
   parts: readonly Uint8Array[]
 ): boolean {
+  return transport.fill(peer) <= (isSmall(parts) ? SMALL_FILL_MAX : FORWARD_FILL_MAX)
+}
+
+/**
+ * Sends a request to a node of `version`, unless its link is too busy. Small ones pass a backlog.
+ */
+export function forward(
+  transport: Pick<Transport, 'send' | 'fill' | 'queuedBytes'>,
+  peer: PeerId,
+  parts: readonly Uint8Array[],
+  version = 1
+): boolean {
+  const overtakes =
+    version >= BULK_REQUESTS_SINCE &&
+    quickerChannel(transport, peer) === 'bulk' &&
+    transport.queuedBytes(peer, 'bulk') < DRAINED_BYTES &&
+    isSmall(parts) &&
+    // A cancellation must stay behind its request.
+    decodeFrame(parts[0] as Uint8Array).kind !== FRAME.cancel
+  if (overtakes) return transport.send(peer, parts, 'bulk')
+  return mayForward(transport, peer, parts) && transport.send(peer, parts)
+}
+
+function isSmall(parts: readonly Uint8Array[]): boolean {
   let length = 0
   for (const part of parts) length += part.length
-  return transport.fill(peer) <= (length < LARGE_BYTES ? SMALL_FILL_MAX : FORWARD_FILL_MAX)
+  return length < LARGE_BYTES
 }
 
 /**
@@ -90,6 +125,10 @@ export class LocalTransport implements RouterTransport, LocalNode {
     return this.#node.relayFor(node)
   }
 
+  roundTripMs(): number {
+    return this.#node.roundTripMs()
+  }
+
   start(handlers: TransportHandlers): void {
     this.#handlers = handlers
   }
@@ -97,7 +136,7 @@ export class LocalTransport implements RouterTransport, LocalNode {
   dial(): void {}
 
   send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
-    return mayForward(this.#outer, peer, parts) && this.#outer.send(peer, parts)
+    return forward(this.#outer, peer, parts, this.#node.versionOf(peer))
   }
 
   close(): void {}
@@ -123,6 +162,10 @@ export class LocalTransport implements RouterTransport, LocalNode {
 
   down(peer: PeerId, reason: string): void {
     this.#handlers?.down(peer, reason)
+  }
+
+  receiving(peer: PeerId): void {
+    this.#handlers?.receiving?.(peer)
   }
 
   frame(peer: PeerId, frame: Uint8Array): void {

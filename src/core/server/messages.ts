@@ -258,8 +258,9 @@ export class MessageHandler {
   }
 
   onReceiving(peer: PeerId): void {
-    const { detector, links, peerLinks } = this.#node
-    if (peerLinks.link(peer) === undefined) return
+    const { detector, links, localTransport, peerLinks } = this.#node
+    if (peerLinks.link(peer) === undefined) return this.requests.onReceiving(peer)
+    localTransport.receiving(peer)
     detector.onFrame(peer)
     links.onReceiving(peer)
   }
@@ -272,15 +273,15 @@ export class MessageHandler {
       if (isOlderVersion(this.#node.versions.own))
         this.requests.requireVersion(frameSince(frame.kind))
       if (refusal !== undefined) this.#onRefusedPeerFrame(peer, refusal.clusterId, frame)
-      else if (frame.kind === FRAME.request) this.requests.onRequest(peer, frame)
+      else if (frame.kind === FRAME.request) this.requests.onRequest(peer, frame, channel)
       else if (frame.kind === FRAME.cancel) this.requests.onCancel(peer, frame)
-      else if (frame.kind === FRAME.relay) this.requests.onRelay(peer, frame)
+      else if (frame.kind === FRAME.relay) this.requests.onRelay(peer, frame, channel)
       else if (this.#node.peerLinks.link(peer) === undefined)
         throw new Malformed(`clients may not send frames of kind ${frame.kind}`)
       else {
         this.#node.detector.onFrame(peer)
         this.#clockQueries.onActivity(peer)
-        if (frame.kind === FRAME.nodeRelay) this.requests.onNodeRelay(peer, frame)
+        if (frame.kind === FRAME.nodeRelay) this.requests.onNodeRelay(peer, frame, channel)
         else if (frame.kind === FRAME.health)
           this.#node.detector.onMessage(peer, decodeHealth(frame))
         else if (frame.kind === FRAME.envelope) {

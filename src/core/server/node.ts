@@ -162,7 +162,7 @@ export class NodeServer implements NodeComponents {
     const isClosed = (): boolean => this.#isClosed
     const call = callsUntilClosed(isClosed, () => this.localClient)
     this.transactions = new TransactionService(
-      { clock, timers, call, map: () => membership.map },
+      { clock, timers, call, links: this.links, map: () => membership.map },
       options.limits
     )
     this.services = this.#createServices(identity)
@@ -288,7 +288,9 @@ export class NodeServer implements NodeComponents {
       request: (request, onReply) =>
         this.#isClosed || this.#messages.requests.onLocalRequest(request, onReply),
       cancel: (id) => this.#isClosed || this.requestHandler.cancel(transport.self, id),
-      relayFor: (node) => this.detector.relayFor(node)
+      relayFor: (node) => this.detector.relayFor(node),
+      versionOf: (node) => this.versions.of(node),
+      roundTripMs: () => this.links.longestRoundTripMs
     })
   }
 

@@ -1,8 +1,8 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import { type Command, encodeCommand } from '../../base/protocol/command.ts'
+import { type Command, encodeCommand, operationBytes } from '../../base/protocol/command.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import { FORGET_BATCH_MAX } from '../../base/protocol/limits.ts'
+import { FORGET_BATCH_MAX, transferMsMax } from '../../base/protocol/limits.ts'
 import type { RangeCheck } from '../../base/protocol/range-check.ts'
 import type { AbortReason, Result, Vote } from '../../base/protocol/result.ts'
 import {
@@ -16,9 +16,6 @@ import { TransactionMap } from '../state/transaction-map.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
 import { TransactionCounts } from './counts.ts'
 
-/** A transaction aborts if a participant does not vote within this time. */
-const PREPARE_MS = 4_000
-const RESOLVE_MS = 4_000
 /** While this many transactions are active, the coordinator takes over no orphaned ones. */
 const RUNNING_MAX = 4_096
 /**
@@ -44,6 +41,8 @@ interface ActiveTransaction {
   /** Copied from the client's command, or 0 if the transaction was taken over by `#adopt`. */
   readonly knownApplied: number
   readonly others: readonly Part[]
+  /** The additional time for each PREPARE, which may wait behind all the others. */
+  readonly transferMs: number
   /** Whether the anchor's part runs last, in DECIDE, instead of first, in CREATE. */
   readonly isAnchorLast: boolean
   readonly votes: (Vote | undefined)[]
@@ -92,7 +91,12 @@ export interface CommandSender {
   send(group: GroupId, command: Uint8Array, timeoutMs: number, onOutcome: OutcomeCallback): void
 }
 
-export interface CoordinatorDeps extends CommandSender {
+export interface StepSender extends CommandSender {
+  /** The timeout of one step. A transaction aborts if a participant does not vote within it. */
+  stepMs(): number
+}
+
+export interface CoordinatorDeps extends StepSender {
   /** For the holders of locks. The load that throttles others may be waiting for their commit. */
   readonly unthrottled?: CommandSender
   /** Scans the ranges. Calls `done` with a reason unless all of them satisfy their checks. */
@@ -151,6 +155,7 @@ export class Coordinator {
       term: anchor.term,
       knownApplied: command.knownApplied,
       others,
+      transferMs: transferMsMax(writtenBytes(others)),
       isAnchorLast:
         anchor.canDecide && !operation.inOrder && operation.idempotent === undefined && !hasRanges,
       votes: others.map(() => undefined),
@@ -225,7 +230,7 @@ export class Coordinator {
     } as const
     const bytes = encodeCommand({ ...command, knownApplied, operation })
     const sender = (part.priority && this.#sender.unthrottled) ?? this.#sender
-    sender.send(group, bytes, PREPARE_MS, (outcome) => {
+    sender.send(group, bytes, this.#sender.stepMs() + running.transferMs, (outcome) => {
       if (!this.#isCurrent(running, 'preparing')) return
       const vote =
         outcome.type === 'result' && outcome.result.type === 'prepared' && outcome.result.vote
@@ -369,7 +374,7 @@ export class Coordinator {
   #resolve(running: ActiveTransaction, group: GroupId, decision: 'committed' | 'aborted'): void {
     const committed = decision === 'committed'
     const bytes = decisionCommand(running.id, { type: 'resolve', committed })
-    this.#sender.send(group, bytes, RESOLVE_MS, (outcome) => {
+    this.#sender.send(group, bytes, this.#sender.stepMs(), (outcome) => {
       if (!this.#isCurrent(running, 'resolving')) return
       if (outcome.type !== 'result' && committed) {
         // Give up for now. The next tick finds the transaction's record and sends RESOLVE again.
@@ -415,6 +420,7 @@ export class Coordinator {
       term: record.term,
       knownApplied: 0,
       others,
+      transferMs: 0,
       isAnchorLast: false,
       votes: [],
       callbacks: [],
@@ -462,6 +468,12 @@ export class Coordinator {
   ): boolean {
     return this.#running.get(running.id) === running && phases.includes(running.phase)
   }
+}
+
+function writtenBytes(parts: readonly Part[]): number {
+  let bytes = 0
+  for (const { writes } of parts) for (const write of writes) bytes += operationBytes(write)
+  return bytes
 }
 
 function workOf({ checks, writes, priority }: Part): Work {

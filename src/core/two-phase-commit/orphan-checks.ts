@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { DECIDE_SINCE } from '../../base/protocol/formats.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { PreparedPart } from '../state/intents.ts'
 import { transactionName } from '../state/row-keys.ts'
@@ -28,10 +29,12 @@ interface Suspect {
 export class OrphanChecks {
   readonly #resolver: Resolver
   readonly #clock: Clock
-  readonly #partAgeMsMax: number
+  readonly #partAgeMsMax: () => number
+  /** When each anchor last answered that it still coordinates a transaction. */
+  readonly #pendingAt = new Map<GroupId, number>()
   #nextAt = 0
 
-  constructor(resolver: Resolver, clock: Clock, partAgeMsMax: number) {
+  constructor(resolver: Resolver, clock: Clock, partAgeMsMax: () => number) {
     this.#resolver = resolver
     this.#clock = clock
     this.#partAgeMsMax = partAgeMsMax
@@ -41,7 +44,7 @@ export class OrphanChecks {
   tick(leaders: readonly Replica[]): void {
     const now = this.#clock.monotonic()
     if (now < this.#nextAt) return
-    this.#nextAt = now + Math.min(CHECK_MS, this.#partAgeMsMax)
+    this.#nextAt = now + Math.min(CHECK_MS, this.#partAgeMsMax())
     const suspects = leaders.flatMap((replica) => this.#suspectsIn(replica))
     suspects.sort((a, b) => b.ageMs - a.ageMs)
     for (const own of Map.groupBy(suspects, ({ part }) => part.ref.anchor).values()) {
@@ -65,15 +68,25 @@ export class OrphanChecks {
       // The coordinator recovers the transactions of its own partition.
       if (part.ref.anchor === group) continue
       const ageMs = now - part.time
-      if (ageMs > this.#partAgeMsMax) this.#resolver.push(part.ref, group)
+      if (ageMs > this.#partAgeMsMax() && !this.#isCoordinated(replica, part))
+        this.#resolver.push(part.ref, group)
       else if (ageMs > CHECK_MS && awaitsDecision(replica, part))
         suspects.push({ replica, part, ageMs })
     }
     return clusterVersion < DECIDE_SINCE ? [] : suspects
   }
 
+  /** A large transaction is slow on thin links. Its coordinator has a time limit of its own. */
+  #isCoordinated(replica: Replica, part: PreparedPart): boolean {
+    if (!awaitsDecision(replica, part)) return false
+    const pendingAt = this.#pendingAt.get(part.ref.anchor) ?? Number.NEGATIVE_INFINITY
+    return this.#clock.monotonic() - pendingAt < this.#partAgeMsMax()
+  }
+
   #pushIfOrphaned({ replica, part }: Suspect, onOrphan?: () => void): void {
     this.#resolver.queryOutcome(part.ref, (outcome) => {
+      if (outcome.type === 'result' && outcome.result.type === 'pending')
+        this.#pendingAt.set(part.ref.anchor, this.#clock.monotonic())
       // The anchor also forgets a transaction whose RESOLVE has overtaken this answer.
       if (!mayLackCoordinator(outcome) || !awaitsDecision(replica, part)) return
       this.#resolver.push(part.ref, replica.group)

@@ -4,27 +4,25 @@ import type { GroupId } from '../../base/protocol/ids.ts'
 import type { AnchoredTransaction, TransactionRef } from '../../base/protocol/transaction.ts'
 import { transactionName } from '../state/row-keys.ts'
 import {
-  type CommandSender,
   decisionCommand,
   decisionOf,
-  type OutcomeCallback
+  type OutcomeCallback,
+  type StepSender
 } from './coordinator.ts'
 
 export interface OutcomeSource {
   outcome(ref: TransactionRef, onOutcome: OutcomeCallback): void
 }
 
-const PUSH_MS = 4_000
-
 /** Determines transaction outcomes for participants. */
 export class Resolver {
   pushed = 0
-  readonly #sender: CommandSender
+  readonly #sender: StepSender
   readonly #source: OutcomeSource
   readonly #pushing = new Set<string>()
   readonly #queries = new Rounds<string, OutcomeCallback>()
 
-  constructor(sender: CommandSender, source: OutcomeSource) {
+  constructor(sender: StepSender, source: OutcomeSource) {
     this.#sender = sender
     this.#source = source
   }
@@ -59,7 +57,7 @@ export class Resolver {
       why: 'ended',
       knownApplied: ref.knownApplied
     })
-    this.#sender.send(ref.anchor, abort, PUSH_MS, (outcome) => {
+    this.#sender.send(ref.anchor, abort, this.#sender.stepMs(), (outcome) => {
       const decision = outcome.type === 'result' ? decisionOf(outcome.result) : undefined
       if (decision === undefined || ref.anchor === group) {
         done()
@@ -68,7 +66,7 @@ export class Resolver {
       probe('two-phase-commit: a participant resolves its own part')
       const committed = decision === 'committed'
       const resolve = decisionCommand(ref, { type: 'resolve', committed })
-      this.#sender.send(group, resolve, PUSH_MS, done)
+      this.#sender.send(group, resolve, this.#sender.stepMs(), done)
     })
   }
 }

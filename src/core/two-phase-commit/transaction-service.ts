@@ -12,6 +12,7 @@ import type {
 import { verifyRanges } from '../../client/operations/transactions/range-verification.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
+import type { LinkTimes } from '../replication/link-times.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost, TransactionDeps } from '../replication/replica-host.ts'
 import {
@@ -45,45 +46,68 @@ const STATUS_TIMEOUT_MS = 2_000
  */
 const VERIFY_TIMEOUT_MS = 2_000
 
-/** These timeouts affect only liveness; any values are safe. */
+/**
+ * These timeouts affect only liveness; any values are safe. Those that wait for other nodes grow on
+ * long links.
+ */
 export interface TransactionTimeouts {
   /** A transaction that blocks a request for this long is forced to a decision. */
   readonly waitedForMsMax: number
-  /** A transaction that stays prepared for this long is assumed to have lost its coordinator. */
+  /**
+   * A transaction that stays prepared for this long, with no word from its anchor, is assumed to
+   * have lost its coordinator.
+   */
   readonly partAgeMsMax: number
   /** The interval at which the records of finished transactions are deleted. */
   readonly forgetMs: number
-  /** The longest timeout of a request to another group. */
+  /** The timeout of a small request to another group. */
   readonly stepMsMax: number
 }
 
 export class TransactionService implements TransactionDeps {
   readonly coordinator: Coordinator
   readonly resolver: Resolver
-  readonly pushAfterMs: number
+  readonly #waitedForMs: () => number
   readonly #orphanChecks: OrphanChecks
   readonly #anchors = new WeakMap<Replica, ReplicaAnchor>()
 
-  constructor(node: StepBatchDeps, timeouts: TransactionTimeouts) {
-    const { clock, call } = node
-    const sender = createCommandSender(call, timeouts.stepMsMax)
+  constructor(
+    node: StepBatchDeps & { readonly links: Pick<LinkTimes, 'slowdown'> },
+    timeouts: TransactionTimeouts
+  ) {
+    const { clock, call, links } = node
+    const stepMs = (): number => timeouts.stepMsMax * links.slowdown
+    const sender = createCommandSender(call)
     const batches = new StepBatches(sender, node)
-    this.pushAfterMs = timeouts.waitedForMsMax
+    this.#waitedForMs = () => timeouts.waitedForMsMax * links.slowdown
     const deps: CoordinatorDeps = {
-      send: (group, command, timeoutMs, done) =>
-        batches.send(group, command, Math.min(timeoutMs, timeouts.stepMsMax), done),
-      unthrottled: createCommandSender(call, timeouts.stepMsMax, true),
+      send: (group, command, timeoutMs, done) => batches.send(group, command, timeoutMs, done),
+      stepMs,
+      unthrottled: createCommandSender(call, true),
       verifyRanges: (checks, done) =>
-        verifyRanges({ call, clock, deadline: clock.monotonic() + VERIFY_TIMEOUT_MS }, checks, done)
+        verifyRanges(
+          { call, clock, deadline: clock.monotonic() + VERIFY_TIMEOUT_MS * links.slowdown },
+          checks,
+          done
+        )
     }
     this.coordinator = new Coordinator(deps, clock, timeouts.forgetMs)
-    this.resolver = new Resolver(sender, {
+    const stepSender = { ...sender, stepMs }
+    this.resolver = new Resolver(stepSender, {
       outcome: (of, done) => {
-        const timeoutMs = Math.min(STATUS_TIMEOUT_MS, timeouts.stepMsMax)
+        const timeoutMs = Math.min(STATUS_TIMEOUT_MS, timeouts.stepMsMax) * links.slowdown
         call({ kind: 'outcome', of }, { timeoutMs }, (outcome) => done(outcomeOfCall(outcome)))
       }
     })
-    this.#orphanChecks = new OrphanChecks(this.resolver, clock, timeouts.partAgeMsMax)
+    this.#orphanChecks = new OrphanChecks(
+      this.resolver,
+      clock,
+      () => timeouts.partAgeMsMax * links.slowdown
+    )
+  }
+
+  get pushAfterMs(): number {
+    return this.#waitedForMs()
   }
 
   /**
@@ -199,14 +223,9 @@ class ReplicaAnchor implements Anchor {
   }
 }
 
-function createCommandSender(
-  call: RequestRouter['call'],
-  stepMsMax: number,
-  isUnthrottled = false
-): CommandSender {
+function createCommandSender(call: RequestRouter['call'], isUnthrottled = false): CommandSender {
   return {
-    send: (group, command, requestedMs, done) => {
-      const timeoutMs = Math.min(requestedMs, stepMsMax)
+    send: (group, command, timeoutMs, done) => {
       // Commit, abort, resolve and forget commands bypass throttling, because they free resources.
       const admitted = isUnthrottled || isDecisionType(operationTypeOf(command))
       call({ kind: 'forward', group, command }, { timeoutMs, admitted }, (outcome) => {

@@ -1,6 +1,7 @@
 import { concatBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
 import { encodeJobIds, JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
 import { type ScanPage, type ScanRequest, spanOfPrefix } from '../../base/protocol/scan.ts'
+import type { LinkTimes } from '../../core/replication/link-times.ts'
 import { ok, type Responder } from '../../core/replication/replies.ts'
 import { changedKey, type KeyChange } from '../../core/state/keys.ts'
 import { keyText } from '../../core/state/row-keys.ts'
@@ -16,6 +17,7 @@ const OFFERS_MAX = 20_000
 
 export interface DispatcherDeps {
   readonly state: Pick<StateMachine, 'locks' | 'applied'>
+  readonly links: Pick<LinkTimes, 'slowdown'>
   exists(key: Uint8Array): boolean
   /** Reads a page with strong consistency; undefined if that fails. */
   scan(request: ScanRequest, done: (page: ScanPage | undefined) => void): void
@@ -124,7 +126,7 @@ export class Dispatcher {
       this.#ready.delete(id)
       this.#readyBytes -= id.length + 1
       if (this.#offers.has(id) || !this.#isDue(id)) continue
-      this.#offers.set(id, now + OFFER_MS)
+      this.#offers.set(id, now + OFFER_MS * this.#deps.links.slowdown)
       if (!this.#isLocked(id)) ids.push(id)
     }
     return ids

@@ -14,7 +14,7 @@ const QUEUES_MAX = 256
 const POLLS_PER_QUEUE_MAX = 10_000
 /** A queue is forgotten when no worker has asked for a job for this long. */
 const IDLE_MS = 30_000
-const SCAN_OPTIONS = { timeoutMs: 2_000 } as const
+const SCAN_TIMEOUT_MS = 2_000
 
 interface Queue {
   readonly dispatcher: Dispatcher
@@ -90,11 +90,12 @@ export class QueueFeature implements Feature {
     const { group, state } = replica
     const dispatcher = new Dispatcher(prefix, {
       state,
+      links: host.links,
       exists: (key) => replica.tryPeek()?.peek(key) !== undefined,
       scan: (scan, done) =>
         localClient.call(
           { kind: 'scan', group, scan, consistency: 'strong' },
-          SCAN_OPTIONS,
+          { timeoutMs: SCAN_TIMEOUT_MS * host.links.slowdown },
           (read) => done(read.ok ? read.page : undefined)
         ),
       wake: () => {

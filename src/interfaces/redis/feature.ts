@@ -134,6 +134,7 @@ export class RedisFeature implements Feature {
       estimateBytes: (group, range, done) => {
         if (!host.isStopped) this.#node.services.cache.estimateBytes(group, range, done)
       },
+      links: host.links,
       access: this.#node.access,
       send,
       sendToAll: (frame) => health.nodesInReach().filter((peer) => send(peer, frame))

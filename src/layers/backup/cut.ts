@@ -40,6 +40,8 @@ type OnOutcomes = (outcomes: readonly CallOutcome[]) => void
 const ATTEMPTS_MAX = 10
 /** How long the first attempt may pause writes. The limit doubles with each further attempt. */
 const FIRST_PAUSE_MS = 500
+/** The time that `release` has just taken is added, up to this, because `begin` takes as long. */
+const STEP_MS_MAX = 2_500
 const RETRY = { firstMs: 100, maxMs: 10_000, jitter: 'equal' } as const
 const RENEW_MS = BACKUP_LEASE_MS / 10
 /** A release may safely time out: the partition then ends the backup when the lease expires. */
@@ -93,17 +95,19 @@ export class ClusterCut {
    * order to find all leaders before any writes are paused.
    */
   #attempt(attempt: number): void {
-    const { random, timers } = this.#context
-    const begin = (): void => {
+    const { clock, random, timers } = this.#context
+    const startedAt = clock.monotonic()
+    const begin = (stepMs: number): void => {
       this.#ref = this.#newRef()
-      this.#run(this.#stepOf('begin', FIRST_PAUSE_MS * 2 ** attempt), (outcomes) => {
+      this.#run(this.#stepOf('begin', FIRST_PAUSE_MS * 2 ** attempt + stepMs), (outcomes) => {
         if (outcomes.every(isDone)) this.#confirm(attempt)
         else this.#end({ ok: false, failure: TOO_MANY })
       })
     }
     this.#run(this.#stepOf('release'), () => {
-      if (attempt === 0) begin()
-      else this.#cancel = timers.after(backOff(attempt - 1, random, RETRY), begin)
+      const stepMs = Math.min(STEP_MS_MAX, Math.round(clock.monotonic() - startedAt))
+      if (attempt === 0) begin(stepMs)
+      else this.#cancel = timers.after(backOff(attempt - 1, random, RETRY), () => begin(stepMs))
     })
   }
 

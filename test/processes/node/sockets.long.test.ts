@@ -5,6 +5,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { type ClientOptions, WebSocket } from 'ws'
 import type { PolicyChange } from '../../../src/base/protocol/access/policy-change.ts'
 import { concatBytes, utf8 } from '../../../src/base/protocol/bytes.ts'
+import { FragmentJoiner } from '../../../src/base/protocol/fragments.ts'
 import { decodeFrame } from '../../../src/base/protocol/frame.ts'
 import { CLIENT_HELLO, encodeHello } from '../../../src/base/protocol/handshake.ts'
 import { decodeReply, encodeRequest } from '../../../src/base/protocol/request.ts'
@@ -162,8 +163,12 @@ test('the replies to a client that does not read wait within the output budget',
   expect(output.usedBytes).toBeLessThan(10 * MIB)
   expect(await kv.get<string>('large')).toHaveLength(MIB - 2)
   const outcomes: string[] = []
+  let joiner = new FragmentJoiner()
   socket.on('message', (data: Buffer) => {
-    const { head, body } = decodeFrame(data)
+    const frame = joiner.add(decodeFrame(data))
+    if (frame === undefined) return
+    joiner = new FragmentJoiner()
+    const { head, body } = decodeFrame(frame)
     outcomes.push(decodeReply(head, body).outcome)
   })
   socket.resume()

@@ -15,6 +15,7 @@ import {
 } from '../checkers/register/follower-reads.ts'
 import { checkLinearizable, type Operation } from '../checkers/register/linearizable.ts'
 import type { Call } from '../checkers/register/register.ts'
+import { checkProgressOnPoorLinks } from '../links/progress.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
 import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
 import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
@@ -249,7 +250,8 @@ class SeedScenario {
     // No transaction could finish with a step timeout below the round-trip time.
     if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
     const links = this.#sim.random.fork('broken link')
-    if (links.below(2) === 0) breakLinks(cluster, links)
+    const hasBrokenLinks = links.below(2) === 0
+    if (hasBrokenLinks) breakLinks(cluster, links)
     this.#firewalls.replaceLostRelays()
     awaitRecovery(cluster, limits)
     this.#working = false
@@ -273,6 +275,8 @@ class SeedScenario {
     if (wide.below(4) === 0 && hasDefaultLimits(this.#shape)) checkNobodyStarves(cluster, wide)
     const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
     awaitQuiescence(cluster, logBytesMax + segmentBytes)
+    // A relay passes on only complete frames, so its receiver cannot see them progress.
+    if (!hasBrokenLinks && links.below(2) === 0) checkProgressOnPoorLinks(cluster, links)
   }
 
   get #unanswered(): string | undefined {

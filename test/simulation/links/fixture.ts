@@ -3,16 +3,7 @@ import { runtimeOf } from '../../../src/client/runtime.ts'
 import { ClusterControl } from '../../../src/testing/cluster.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import type { LinkShape } from '../../../src/testing/simulation/network-bottleneck.ts'
 import { startCluster } from '../harness/cluster.ts'
-
-export function link(
-  roundTripMs: number,
-  mbitPerSecond: number,
-  bufferBytes = 256 * 1024
-): LinkShape {
-  return { delayMs: roundTripMs / 2, bytesPerMs: mbitPerSecond * 125, bufferBytes }
-}
 
 /** Starts a cluster on a fast network, and waits until its leaders are where they belong. */
 export function startSettled(nodes: number, more: Partial<ClusterOptions> = {}): SimulatedCluster {
@@ -20,19 +11,6 @@ export function startSettled(nodes: number, more: Partial<ClusterOptions> = {}):
   const cluster = startCluster('links', nodes, 0, options)
   cluster.run(6_000)
   return cluster
-}
-
-export function shapeNodes({ network, nodes }: SimulatedCluster, shape: LinkShape): () => void {
-  const names = nodes.map(({ name }) => name)
-  return network.shape(names, names, shape)
-}
-
-/** Returns a function that counts the elections and the lost leaderships since this call. */
-export function countLeaderChanges({ nodes }: SimulatedCluster): () => number {
-  const counts = nodes.flatMap(({ server }) => server?.host.counts ?? [])
-  const total = () => counts.reduce((sum, it) => sum + it.elections + it.leadershipsLost, 0)
-  const before = total()
-  return () => total() - before
 }
 
 export interface Environment extends Runtime {

@@ -2,7 +2,8 @@ import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, homeLeader } from '../redis/connection.ts'
-import { countLeaderChanges, link, shapeNodes, startSettled } from './fixture.ts'
+import { startSettled } from './fixture.ts'
+import { countLeaderChanges, link, shapeNodes } from './shapes.ts'
 
 // Goal: long and thin links depose no leader and fail no read, and a real failure is still noticed.
 
@@ -20,6 +21,17 @@ function start(nodes = 3) {
   atFollower.run('set small 1')
   const hasNewLeader = () => others.some((node) => serverOf(node).host.get(1)?.raft.committedInTerm)
   return { cluster, leader, follower, others, atLeader, atFollower, ok, hasNewLeader }
+}
+
+function startPuts(node: SimulatedNode, count: number, bytes: number, timeoutMs = 60_000) {
+  const puts = { written: 0 }
+  const operation = { type: 'put', key: Uint8Array.of(1), value: new Uint8Array(bytes) } as const
+  for (let i = 0; i < count; i++) {
+    serverOf(node).call({ kind: 'mutate', operation }, { timeoutMs }, ({ ok }) => {
+      if (ok) puts.written++
+    })
+  }
+  return puts
 }
 
 test('large writes through both followers succeed, although nothing can overtake them', () => {
@@ -41,6 +53,35 @@ test('a strong read overtakes a large append', () => {
   const read = reader.send('get small')
   cluster.run(500)
   expect([read.reply, write.reply]).toEqual(['1', undefined])
+})
+
+test('any number of small writes overtake a large one that their node forwards', () => {
+  const { cluster, follower, atFollower, ok } = start()
+  shapeNodes(cluster, link(2, 1, 32 * 1024))
+  const large = atFollower.send(['set', 'large', LARGE])
+  cluster.run(100)
+  const batches = Array.from({ length: 11 }, () => {
+    const puts = startPuts(follower, 100, 1, 2_000)
+    cluster.run(300)
+    return puts
+  })
+  expect([large.wait(), batches]).toEqual([ok, Array(11).fill({ written: 100 })])
+})
+
+test('a small write on a long, thin link does not wait for all large ones', () => {
+  const { cluster, leader, hasNewLeader } = start()
+  shapeNodes(cluster, link(600, 10))
+  // The next leader has seen no quick commit.
+  leader.kill()
+  cluster.runTo(20_000, hasNewLeader)
+  const next = homeLeader(cluster).leader
+  startPuts(next, 1, 1)
+  cluster.run(2_000)
+  const large = startPuts(next, 40, 500_000)
+  cluster.runTo(30_000, () => large.written >= 22)
+  const small = startPuts(next, 1, 1)
+  cluster.run(2_200)
+  expect(small.written).toBe(1)
 })
 
 test.each([450, 1_500, 4_000])('a strong read takes one round trip of %i ms', (ms) => {

@@ -71,7 +71,7 @@ const LEASE_FULL = failure(
 )
 
 const NO_READS: ReadSet = new Map()
-
+/** Fixed, because the outcome is already known and must not wait for a slow partition. */
 const OBSERVE_TIMEOUT_MS = 1_000
 
 /** The retry delay when a partition cannot store more idempotency keys until old ones expire. */

@@ -25,6 +25,8 @@ export interface GroupFeed {
   buffered: number
   node: NodeId | undefined
   isInFlight: boolean
+  /** The polls that have timed out since the last reply. */
+  timeouts: number
   /** When a replica that is up to date last answered, on the monotonic clock. */
   confirmedAt: number
   /**
@@ -63,6 +65,7 @@ export function newFeed(group: GroupId, start: WatchPosition): GroupFeed {
     buffered: 0,
     node: undefined,
     isInFlight: false,
+    timeouts: 0,
     confirmedAt: 0,
     lastPage: 0,
     isConfirmed: false,

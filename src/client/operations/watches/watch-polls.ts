@@ -16,6 +16,16 @@ export const POLL_TIMES = { holdMs: SHORT_HOLD_MS, graceMs: 3_000 }
  * LONG_HOLD_MS.
  */
 const SHORT_POLLS_MAX = 8
+const GRACE_MS_MAX = 120_000
+
+/**
+ * The router cannot see a large reply progress behind a relay, or on the WebSocket of an older
+ * node. So from the second timeout in a row, each one doubles the grace.
+ */
+export function pollTimesAfter(timeouts: number): typeof POLL_TIMES {
+  const graceMs = POLL_TIMES.graceMs * 2 ** Math.max(0, timeouts - 1)
+  return { ...POLL_TIMES, graceMs: Math.min(GRACE_MS_MAX, graceMs) }
+}
 
 type Context = Pick<CallContext, 'call' | 'clock' | 'timers'>
 type Done = (outcome: CallOutcome<'watch'>) => void

@@ -29,7 +29,7 @@ import {
   newFeed,
   recordMiss
 } from './watch-feeds.ts'
-import { POLL_TIMES, type PollSender, sendOnce, WatchPolls } from './watch-polls.ts'
+import { POLL_TIMES, type PollSender, pollTimesAfter, sendOnce, WatchPolls } from './watch-polls.ts'
 import { PositionReader } from './watch-positions.ts'
 
 /** The fraction of its timeout that a starting watch waits for one node before trying another. */
@@ -374,14 +374,21 @@ export class Watcher {
     const { span } = this.#spec
     // No change is fetched until every group has confirmed that it can resume from the cursor.
     const bytesMax = this.#isStarted ? PAGE_BYTES : 0
-    const times = this.#isStarted ? POLL_TIMES : this.#startPollTimes
+    const timeouts = Math.max(...feeds.map((feed) => feed.timeouts))
+    const times = this.#isStarted ? pollTimesAfter(timeouts) : this.#startPollTimes
+    const { clock } = this.#context
+    const lateAt = clock.monotonic() + times.holdMs + times.graceMs
     const positions = feeds.map(({ group, after }) => ({ group, after }))
     const mayHoldLong = this.#isStarted && this.#clusterVersion >= LONG_HOLD_SINCE
     for (const feed of feeds) feed.isInFlight = true
     this.#inFlight += feeds.length
     const poll = { node, group: first.group, span, bytesMax, positions, mayHoldLong, ...times }
     this.#send({ ...poll, onHeld: () => this.#markConfirmed(feeds) }, (outcome) => {
-      for (const feed of feeds) feed.isInFlight = false
+      for (const feed of feeds) {
+        feed.isInFlight = false
+        if (outcome.ok) feed.timeouts = 0
+        else if (clock.monotonic() >= lateAt) feed.timeouts++
+      }
       this.#inFlight -= feeds.length
       if (outcome.ok) this.#onPages(node, feeds, outcome.pages)
       else this.#onPollFailed(node, feeds, outcome.failure)

@@ -454,7 +454,7 @@ export class LogReplica implements ReplicaLog {
     // `#proposals`.
     assert(proposal.index === index && proposal.term === term, 'a pending proposal was overwritten')
     this.commitMs = this.#deps.clock.monotonic() - proposal.proposedAt
-    this.largeWrites.onCommitted(this.commitMs)
+    this.largeWrites.onCommitted(this.commitMs, proposal.bytes)
     proposal.complete(results, this.states.release !== undefined)
   }
 

@@ -2,6 +2,7 @@ import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { ViewExpired } from '../../../base/platform/state-store.ts'
 import type { NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import { transferMsMax } from '../../../base/protocol/limits.ts'
 import {
   encodeSnapshotChunk,
   encodeStatePage,
@@ -11,11 +12,13 @@ import {
 import type { Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { GroupView } from '../../storage/cache/write-back-cache.ts'
+import type { LinkTimes } from '../link-times.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { Manifest } from './manifest.ts'
 import { encodeManifest, SnapshotCheck } from './manifest.ts'
 
 const NOTHING = new Uint8Array(0)
+/** This limit and the next begin once a reply can have arrived; see `#replyMs`. */
 const RESEND_MS = 1_000
 /** A transfer fails after this long without a reply. Raft requests another if necessary. */
 const SILENCE_MS_MAX = 10_000
@@ -24,6 +27,9 @@ const SILENCE_MS_MAX = 10_000
  * complete over an unstable link. While the log is too large, SILENCE_MS_MAX applies instead.
  */
 export const DISCONNECTED_MS_MAX = 60_000
+/** Over a longer round trip, the window grows in proportion, up to WINDOW_FACTOR_MAX. */
+const WINDOW_ROUND_TRIP_MS = 100
+const WINDOW_FACTOR_MAX = 4
 /** An idle rate limiter saves up at most this many milliseconds' worth of bytes. */
 const BURST_MS = 50
 /**
@@ -40,7 +46,7 @@ const ROWS_PER_SECOND_MIN = 16_384
 
 /** These limits apply only to the sender, so nodes may use different values. */
 export interface SnapshotLimits {
-  /** The maximum number of unacknowledged bytes per transfer. */
+  /** The maximum number of unacknowledged bytes per transfer, on a short link. */
   readonly snapshotWindowBytes: number
   /** A chunk is closed once it reaches this size. */
   readonly snapshotChunkBytes: number
@@ -52,6 +58,7 @@ interface SenderDeps {
   /** Returns false if the chunk was not sent; it is then resent after a timeout. */
   readonly send: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   readonly isLinked: (node: NodeId) => boolean
+  readonly links: Pick<LinkTimes, 'roundTripMs'>
   readonly isLogFull: () => boolean
   readonly limiter: RateLimiter
   readonly now: () => number
@@ -123,7 +130,16 @@ export class SnapshotSender {
   /** Whether the follower is connected but does not reply. */
   get isStuck(): boolean {
     if (this.#unacknowledged.length === 0 || this.#disconnectedAt !== undefined) return false
-    return this.#deps.now() - this.#lastReplyAt > RESEND_MS
+    return this.#deps.now() - this.#lastReplyAt > RESEND_MS + this.#replyMs
+  }
+
+  get #roundTripMs(): number {
+    return this.#deps.links.roundTripMs(this.options.node) ?? 0
+  }
+
+  /** How long the oldest chunk and its reply may be on their way. A chunk can exceed a megabyte. */
+  get #replyMs(): number {
+    return this.#roundTripMs + transferMsMax(this.#unacknowledged[0]?.page.length ?? 0)
   }
 
   onReply({ next, outcome }: SnapshotReply): void {
@@ -169,10 +185,10 @@ export class SnapshotSender {
   }
 
   #checkTimeout(now: number): void {
-    if (now - this.#lastReplyAt > SILENCE_MS_MAX) {
+    if (now - this.#lastReplyAt > SILENCE_MS_MAX + this.#replyMs) {
       probe('replication: a snapshot transfer times out')
       this.#end(false)
-    } else if (now - Math.max(this.#lastReplyAt, this.#sentAt) > RESEND_MS) {
+    } else if (now - Math.max(this.#lastReplyAt, this.#sentAt) > RESEND_MS + this.#replyMs) {
       probe('replication: snapshot chunks are resent')
       this.#resend(now)
     }
@@ -193,7 +209,8 @@ export class SnapshotSender {
   /** Reads a full chunk from the store and queues it at the rate limiter. */
   #fill(): void {
     const { snapshotWindowBytes, snapshotChunkBytes } = this.#deps.limits
-    const isFull = this.#unacknowledgedBytes >= snapshotWindowBytes
+    const factor = Math.min(WINDOW_FACTOR_MAX, this.#roundTripMs / WINDOW_ROUND_TRIP_MS)
+    const isFull = this.#unacknowledgedBytes >= snapshotWindowBytes * Math.max(1, factor)
     if (this.#isStopped || this.#lastSent || this.#isQueued || isFull) return
     if (this.#waitingBytes < snapshotChunkBytes && !this.#readAll) {
       this.#read()

@@ -186,6 +186,7 @@ export class Snapshots {
           return this.#options.send(to, parts)
         },
         isLinked: this.#options.isLinked,
+        links: this.#host.links,
         isLogFull: () => this.#flusher.truncator.isOverLimit,
         limiter: this.#limiter,
         now: () => this.#options.clock.monotonic(),

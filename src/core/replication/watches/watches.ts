@@ -16,6 +16,7 @@ import {
 import { changedKey, changedRecord, type KeyChange } from '../../state/keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import { IntervalTree } from '../../storage/cache/interval-tree.ts'
+import type { LinkTimes } from '../link-times.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
 import { HistoryBudget, type HistoryLimits } from './history-budget.ts'
@@ -48,6 +49,7 @@ const ALL_KEYS: KeySpan = { start: new Uint8Array(0), end: undefined }
 
 interface WatchesOptions {
   readonly clock: Clock
+  readonly links: Pick<LinkTimes, 'slowdown'>
   readonly timers: Timers
   readonly limits: HistoryLimits
   readonly get: (group: GroupId) => Replica | undefined
@@ -459,7 +461,7 @@ export class Watches {
   #isStale({ staleness, state, raft }: Replica): boolean {
     const currentAt = staleness.currentAt(state.applied.index)
     const now = this.#options.clock.monotonic()
-    if (now - currentAt <= STALE_MS) return false
+    if (now - currentAt <= STALE_MS * this.#options.links.slowdown) return false
     staleness.needsRefresh = true
     const { status } = raft
     // A group's only voter is never stale once it has committed an entry in its term.

@@ -6,6 +6,8 @@ import type { Responder } from '../replies.ts'
 const WINDOW_BYTES = 1024 * 1024
 /** The window grows in proportion if even the quickest commit takes longer, as between regions. */
 const WINDOW_COMMIT_MS = 25
+/** It shrinks again while commits take this many times as long, because the link is then full. */
+const QUEUEING_FACTOR = 2
 
 export const isLargeWrite = (command: Uint8Array): boolean => command.length >= LARGE_WRITE_BYTES
 
@@ -24,6 +26,8 @@ export class LargeWrites {
   readonly #clock: Clock
   readonly #waiting: { readonly responder: Responder; submit(): void }[] = []
   #quickestCommitMs: number | undefined
+  /** How much in flight keeps the links busy. More would only delay small writes. */
+  #usefulBytes = Number.POSITIVE_INFINITY
 
   constructor(log: PacedLog, clock: Clock) {
     this.#log = log
@@ -44,8 +48,11 @@ export class LargeWrites {
     }
   }
 
-  onCommitted(ms: number): void {
+  onCommitted(ms: number, bytes: number): void {
     this.#quickestCommitMs = Math.min(ms, this.#quickestCommitMs ?? ms)
+    const targetMs = QUEUEING_FACTOR * this.latencyFactor * WINDOW_COMMIT_MS
+    if (ms <= targetMs) this.#usefulBytes += bytes
+    else this.#usefulBytes = ((this.#log.bytesInFlight + bytes) * targetMs) / ms
   }
 
   /** How many times the usual amount of work may be in flight. It is at least 1. */
@@ -54,6 +61,7 @@ export class LargeWrites {
   }
 
   get #isFull(): boolean {
-    return this.#log.mayServe && this.#log.bytesInFlight >= this.latencyFactor * WINDOW_BYTES
+    const grownBytes = Math.min(this.#usefulBytes, this.latencyFactor * WINDOW_BYTES)
+    return this.#log.mayServe && this.#log.bytesInFlight >= Math.max(WINDOW_BYTES, grownBytes)
   }
 }

@@ -1,5 +1,8 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
+import { frameSince } from '../../../base/protocol/formats.ts'
+import { fragmentsOf } from '../../../base/protocol/fragments.ts'
+import { FRAME } from '../../../base/protocol/frame.ts'
 import {
   decodeSocketLogin,
   encodeVerdict,
@@ -14,6 +17,7 @@ import {
 import { LOGIN_TIMEOUT_MS } from '../../../client/auth/token-transport.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
+import { readHello } from '../cluster/membership.ts'
 import { LINGER_MS, publicHello, requestIdOf } from './token-listener.ts'
 
 const PEER_PREFIX = 'socket/'
@@ -42,6 +46,8 @@ export interface SocketEvents {
   message(bytes: Uint8Array): void
   /** Gets the start of a message for which the input budget had no room. */
   skipped(start: Uint8Array): void
+  /** See `TransportHandlers.receiving`. */
+  receiving(): void
   drained(): void
   closed(reason: string): void
 }
@@ -60,6 +66,7 @@ interface SocketClient {
   /** Undefined until the login has succeeded. */
   caller: Caller | undefined
   closeAt: number
+  readsFragments?: boolean
 }
 
 export const isSocketPeer = (peer: PeerId): boolean => peer.startsWith(PEER_PREFIX)
@@ -92,6 +99,9 @@ export class SocketClients {
         else this.close(peer, 'the client has not logged in')
       },
       skipped: (start) => this.#onSkipped(peer, start),
+      receiving: () => {
+        if (this.callerOf(peer) !== undefined) handlers.receiving?.(peer)
+      },
       drained: () => {
         if (this.callerOf(peer) !== undefined) handlers.drained?.(peer)
       },
@@ -106,7 +116,8 @@ export class SocketClients {
   send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
     if (this.queuedBytes(peer) > QUEUED_BYTES_MAX) this.close(peer, QUEUE_FULL)
     const client = this.#clients.get(peer)
-    client?.socket.send(parts)
+    for (const frame of client?.readsFragments ? fragmentsOf(parts) : [parts])
+      client?.socket.send(frame)
     return client !== undefined
   }
 
@@ -174,6 +185,7 @@ export class SocketClients {
     if (!this.#clients.has(peer)) return
     client.caller = caller
     client.closeAt = Number.POSITIVE_INFINITY
+    client.readsFragments = (readHello(hello)?.version ?? 0) >= frameSince(FRAME.fragment)
     socket.onLogin()
     socket.send([encodeVerdict('accepted'), publicHello(handlers.hello(hello))])
     handlers.up({ peer, role: 'client', hello, address: undefined })

@@ -163,6 +163,10 @@ export class TokenListener {
         if (client?.caller !== undefined) handlers.frame(client.id, frame, channel)
         else if (client?.hasSentToken === false) this.#login(transport, client, frame)
       },
+      receiving: (peer) => {
+        const client = this.#byPeer.get(peer)
+        if (client?.caller !== undefined) handlers.receiving?.(client.id)
+      },
       gate: (peer) => handlers.gate?.(PEER_PREFIX + peer),
       drained: (peer) => handlers.drained?.(PEER_PREFIX + peer),
       down: (peer, reason) => {

@@ -18,7 +18,10 @@ import type { Membership } from './membership.ts'
 import type { Relays } from './relays.ts'
 import type { Versions } from './versions.ts'
 
-/** A member's reply is awaited for this long after it was last reachable, or this node started. */
+/**
+ * A member's reply is awaited for this long after it was last reachable, or this node started. No
+ * round trip is known for an unreachable member, and a restart waits this long if one is dead.
+ */
 const UNREACHABLE_MS = 1_000
 const RESEND_MS = 200
 /** Further and larger frames of an unchecked node are dropped, and it sends them again. */

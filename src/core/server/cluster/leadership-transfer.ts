@@ -19,6 +19,7 @@ const RETURN_DELAY_MS = 4_000
 /** The limit on transfers started per tick, since each transfer briefly delays requests. */
 const TRANSFERS_MAX = 8
 
+/** Fixed, because the whole shutdown must fit into 10 s. An election replaces a slower transfer. */
 const HANDOVER_MS_MAX = 2_000
 const HANDOVER_POLL_MS = 50
 

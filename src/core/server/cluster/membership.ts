@@ -41,6 +41,7 @@ export const LOST_MEMBER_ADDRESS = 'lost_member_address'
 
 const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/|dns[46]?\/localhost\/)/
 
+/** Only limits the wait before a retry. A slower registration still reaches the map. */
 const REGISTER_TIMEOUT_MS = 5_000
 const REGISTER_RETRY_MS = 1_000
 

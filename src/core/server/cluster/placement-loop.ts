@@ -37,6 +37,7 @@ const STEP_MS = 25
  * change. A move that takes longer gains little from them.
  */
 const SMALL_MOVE_MS_MAX = 5_000
+/** A command that takes longer still takes effect, and the next step starts from the map. */
 const TIMEOUT_MS = 5_000
 
 interface PlacementLoopDeps {

@@ -3,7 +3,10 @@ import type { HealthMessage } from '../../../base/protocol/health/frames.ts'
 import { type HealthReport, NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 
-/** Nodes send a status every second. One that is silent for this long counts as unreachable. */
+/**
+ * Nodes send a status every second. One that is silent for this long counts as unreachable. A long
+ * link delays the statuses, but does not widen the gaps between them.
+ */
 const SILENCE_MS = 2_500
 
 interface LinkedPeer {

@@ -6,7 +6,7 @@ import type { FailureDetector } from './failure-detector.ts'
 /** The time limits of a node suit round trips up to this. Beyond it they grow in proportion. */
 const ROUND_TRIP_MS_USUAL = 300
 /** Bounds the effect of one overloaded node on the time limits of all others. */
-const SLOWDOWN_MAX = 10
+const ROUND_TRIP_MS_MAX = 3_000
 /** The shortest of this many round trips counts, so that a pause of either process does not. */
 const SAMPLES = 3
 /**
@@ -15,6 +15,8 @@ const SAMPLES = 3
  */
 const TRANSFER_GAP_MS = 1_000
 const NEVER = Number.NEGATIVE_INFINITY
+
+const slowdownAt = (roundTripMs: number): number => Math.max(1, roundTripMs / ROUND_TRIP_MS_USUAL)
 
 interface Measurements {
   roundTripsMs: readonly number[]
@@ -28,7 +30,7 @@ export class LinkMonitor implements LinkTimes {
   readonly #clock: Clock
   readonly #detector: FailureDetector
   readonly #nodes = new Map<NodeId, Measurements>()
-  #slowdown = 1
+  #longestMs = 0
 
   constructor(clock: Clock, detector: FailureDetector) {
     this.#clock = clock
@@ -56,19 +58,23 @@ export class LinkMonitor implements LinkTimes {
     this.#nodes.delete(node)
   }
 
-  /** Renews `slowdown`. Call it about once a second. */
+  /** Renews the next two values. Call it about once a second. */
   update(): void {
-    const slowdowns = Array.from(this.#nodes.keys(), (node) => this.slowdownOf(node) ?? 1)
-    this.#slowdown = Math.min(SLOWDOWN_MAX, Math.max(1, ...slowdowns))
+    const roundTripsMs = Array.from(this.#nodes.keys(), (node) => this.roundTripMs(node) ?? 0)
+    this.#longestMs = Math.min(ROUND_TRIP_MS_MAX, Math.max(0, ...roundTripsMs))
+  }
+
+  get longestRoundTripMs(): number {
+    return this.#longestMs
   }
 
   get slowdown(): number {
-    return this.#slowdown
+    return slowdownAt(this.#longestMs)
   }
 
   slowdownOf(node: NodeId): number | undefined {
     const ms = this.roundTripMs(node)
-    return ms === undefined ? undefined : Math.max(1, ms / ROUND_TRIP_MS_USUAL)
+    return ms === undefined ? undefined : slowdownAt(ms)
   }
 
   roundTripMs(node: NodeId): number | undefined {

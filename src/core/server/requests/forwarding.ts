@@ -18,12 +18,14 @@ import {
 import type { PeerId, Transport } from '../../../base/transport/transport.ts'
 import { type ReplyContent, rejected, unknown } from '../../replication/replies.ts'
 import { isLargeWrite } from '../../replication/writes/large-writes.ts'
-import { mayForward } from '../local-client.ts'
+import { forward } from '../local-client.ts'
 import { AdmissionLimiter, ByteLimiters, REQUEST_BOUNDS } from './admission-control.ts'
 
 /** The limit on forwarded requests in flight, including long polls such as watches. */
 const PENDING_MAX = 20_000
-/** A reply counts as lost this long after the request's deadline. */
+/**
+ * A reply counts as lost this long after the request's deadline, at which its sender has given up.
+ */
 const REPLY_GRACE_MS = 1_000
 const EXPIRY_CHECK_MS = 1_000
 const OVERLOAD_RETRY = { waitMs: 250 } as const
@@ -45,7 +47,7 @@ export const isForwarded = (sender: PeerId): boolean => sender.endsWith(clientsO
 
 interface ForwarderDeps {
   readonly admittedBytesMax: number
-  readonly transport: Pick<Transport, 'send' | 'fill'>
+  readonly transport: Pick<Transport, 'send' | 'fill' | 'queuedBytes'>
   now(): number
   versionOf(node: NodeId): number | undefined
   /** Ids must be unique among all requests that this node sends; see DuplicateFilter. */
@@ -139,8 +141,7 @@ export class Forwarder {
     const ids = this.#clients.get(forwarded.from)
     if (ids === undefined) this.#clients.set(forwarded.from, new Map([[request.id, id]]))
     else ids.set(request.id, id)
-    const { transport } = this.#deps
-    if (mayForward(transport, node, parts) && transport.send(node, parts)) {
+    if (forward(this.#deps.transport, node, parts, version)) {
       this.sent++
       return
     }

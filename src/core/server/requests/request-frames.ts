@@ -22,9 +22,9 @@ import {
   type Reply,
   type Request
 } from '../../../base/protocol/request.ts'
-import type { FrameGate, Link, PeerId } from '../../../base/transport/transport.ts'
+import type { Channel, FrameGate, Link, PeerId } from '../../../base/transport/transport.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
-import { type ReplyContent, rejected } from '../../replication/replies.ts'
+import { ok, type ReplyContent, rejected } from '../../replication/replies.ts'
 import type { ClientLinks } from '../access/client-links.ts'
 import type { Membership } from '../cluster/membership.ts'
 import type { PeerLinks } from '../cluster/peer-links.ts'
@@ -50,6 +50,10 @@ interface RequestFramesDeps {
 }
 
 const NO_MEMORY = rejected('overloaded', ABORT_MESSAGES.overloaded, { waitMs: 250 })
+/** A client closes a link that is silent for 3 s, even if its own request is still on the way. */
+const KEEP_ALIVE_MS = 1_000
+/** No request has the id 0, so clients of all versions ignore this reply. */
+const KEEP_ALIVE: Reply = { ...ok(0), id: 0, epoch: 0 }
 
 type Run = (request: Request, respond: (answer: Answer) => void) => void
 
@@ -57,8 +61,11 @@ type Run = (request: Request, respond: (answer: Answer) => void) => void
 export class RequestFrames {
   readonly output: LinkOutput
   readonly #node: RequestFramesDeps
-  readonly #duplicates = new DuplicateFilter()
+  /** Ids ascend only within a channel. */
+  readonly #duplicates = { main: new DuplicateFilter(), bulk: new DuplicateFilter() }
   readonly #redirects = new RedirectTracker()
+  /** For each client with an incomplete request, when its next KEEP_ALIVE is due. */
+  readonly #keepAliveAt = new Map<PeerId, number>()
 
   constructor(node: RequestFramesDeps) {
     this.#node = node
@@ -73,8 +80,8 @@ export class RequestFrames {
   onLinkUp(link: Link): void {
     const { peer, role } = link
     this.output.onLinkUp(link)
-    this.#duplicates.open(peer)
-    if (role !== 'client') return
+    this.#duplicates.main.open(peer)
+    if (role !== 'client') return this.#duplicates.bulk.open(peer)
     this.#node.clientLinks.onLinkUp(peer, (request, refusal) => {
       this.#cancel(peer, request.id)
       this.#refuse(peer, request, refusal)
@@ -83,13 +90,25 @@ export class RequestFrames {
 
   onLinkDown(peer: PeerId): void {
     const { clientLinks, requestHandler, forwarder } = this.#node
-    this.#duplicates.close(peer)
+    for (const filter of Object.values(this.#duplicates)) filter.close(peer)
     this.output.onLinkDown(peer)
     clientLinks.onLinkDown(peer)
     requestHandler.onLinkDown(peer)
     requestHandler.onLinkDown(clientsOf(peer))
     forwarder.onLinkDown(peer)
+    this.#keepAliveAt.delete(peer)
     this.#redirects.onLinkDown(peer)
+  }
+
+  onReceiving(client: PeerId): void {
+    const { clientLinks, host, versions } = this.#node
+    const now = host.clock.monotonic()
+    const dueAt = this.#keepAliveAt.get(client)
+    if (dueAt !== undefined && now < dueAt) return
+    this.#keepAliveAt.set(client, now + KEEP_ALIVE_MS)
+    const version = versions.of(client)
+    if (dueAt !== undefined && version !== undefined)
+      clientLinks.send(client, encodeReply(KEEP_ALIVE, version))
   }
 
   /**
@@ -112,6 +131,7 @@ export class RequestFrames {
         const { kind, head, body } = decodeFrame(start)
         if (kind !== FRAME.request && kind !== FRAME.relay)
           throw new Malformed(`clients may not send large frames of kind ${kind}`)
+        this.#keepAliveAt.delete(peer)
         const isRelay = kind === FRAME.relay
         const request = isRelay ? decodeRelay(head, body).request : decodeRequest(head, body)
         this.#refuse(peer, request, NO_MEMORY)
@@ -126,10 +146,10 @@ export class RequestFrames {
     })
   }
 
-  onRequest(peer: PeerId, { head, body }: Frame): void {
+  onRequest(peer: PeerId, { head, body }: Frame, channel: Channel): void {
     const received = decodeRequest(head, body)
     if (isOlderVersion(this.#node.versions.own)) this.requireVersion(requestSince(received))
-    const request = this.#admit(peer, received)
+    const request = this.#admit(peer, received, channel)
     if (request === undefined) return
     if (!this.#isAuthorized(peer, request)) {
       this.#refuse(peer, request, rejected('forbidden', NODES_ONLY))
@@ -158,8 +178,9 @@ export class RequestFrames {
   }
 
   /** Returns undefined for a duplicate, and for a client's request that has been refused. */
-  #admit(peer: PeerId, request: Request): Request | undefined {
-    if (!this.#duplicates.admit(peer, request.id)) {
+  #admit(peer: PeerId, request: Request, channel: Channel): Request | undefined {
+    this.#keepAliveAt.delete(peer)
+    if (!this.#duplicates[channel].admit(peer, request.id)) {
       probe('server: drops a duplicate request')
       return undefined
     }
@@ -179,9 +200,9 @@ export class RequestFrames {
    * Handles a request that a client wants forwarded, or one that another node has forwarded here.
    * Only the client's own node may use a relay in turn, so there are at most three hops.
    */
-  onRelay(peer: PeerId, { head, body }: Frame): void {
+  onRelay(peer: PeerId, { head, body }: Frame, channel: Channel): void {
     const { node, request: received } = decodeRelay(head, body)
-    const request = this.#admit(peer, received)
+    const request = this.#admit(peer, received, channel)
     if (request === undefined) return
     const isFromNode = this.#node.peerLinks.link(peer) !== undefined
     const from = isFromNode ? clientsOf(peer) : peer
@@ -199,9 +220,9 @@ export class RequestFrames {
   }
 
   /** Handles a request between two nodes that have no link. The node between them authorizes it. */
-  onNodeRelay(peer: NodeId, { head, body }: Frame): void {
+  onNodeRelay(peer: NodeId, { head, body }: Frame, channel: Channel): void {
     const { node, request: received } = decodeRelay(head, body)
-    const request = this.#admit(peer, received)
+    const request = this.#admit(peer, received, channel)
     if (request === undefined) return
     const { clientLinks, requestHandler, forwarder } = this.#node
     probe('server: relays a request between two nodes')

@@ -6,7 +6,7 @@ import { turnEnd } from '../../../base/platform/system.ts'
 import { concatBytes } from '../../../base/protocol/bytes.ts'
 import { FRAME_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { SOCKET_LOGIN_BYTES_MAX } from '../../../base/protocol/socket-login.ts'
-import { DRAINED_BYTES } from '../../../base/transport/transport.ts'
+import { DRAINED_BYTES, RECEIVING_BYTES_MIN } from '../../../base/transport/transport.ts'
 import type { ClientSocket, SocketEvents } from '../../../core/server/access/socket-clients.ts'
 import { MessageFilter } from './message-filter.ts'
 
@@ -48,6 +48,7 @@ export class NodeSocket implements ClientSocket {
     this.#socket.prependListener('data', ({ length }: Buffer) => {
       this.#isAlive = true
       receivedBytes += length
+      if (length >= RECEIVING_BYTES_MIN) events.receiving()
       if (!this.#isLoggedIn && receivedBytes > SOCKET_LOGIN_BYTES_MAX)
         this.#abort('the login is too large')
     })

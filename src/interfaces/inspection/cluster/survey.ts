@@ -12,7 +12,10 @@ import type { CallOutcome } from '../../../client/routing/types.ts'
 import type { ClusterDeps } from '../ports.ts'
 import { decodeJson, encodeJson, type Queries, type QueryType, type Reports } from '../queries.ts'
 
-/** How long a query waits for a node if the result may leave that node out. */
+/**
+ * How long a query waits for a node if the result may leave that node out. It is fixed, because a
+ * person waits for the result.
+ */
 export const PARTIAL_WAIT_MS = 2_000
 const RETRY_MS = 50
 

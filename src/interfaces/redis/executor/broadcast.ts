@@ -6,6 +6,7 @@ import type { Message } from '../../../client/redis/call.ts'
 import { Decoder, Encoder, readReply, replyBytes, writeReply } from '../../../client/redis/codec.ts'
 import { readMessage, writeMessage } from '../../../client/redis/messages.ts'
 import type { Argv, Reply } from '../../../client/redis/reply.ts'
+import type { LinkTimes } from '../../../core/replication/link-times.ts'
 import { CHANGE_BYTES_MAX } from '../evaluation/write-limits.ts'
 
 export type Announcement =
@@ -21,6 +22,7 @@ export type Announcement =
 export interface BroadcastDeps {
   readonly timers: Timers
   readonly random: Random
+  readonly links: Pick<LinkTimes, 'slowdown'>
   /** Sends a frame to all linked nodes, and returns those that it was sent to. */
   sendToAll(frame: readonly Uint8Array[]): readonly NodeId[]
   send(node: NodeId, frame: readonly Uint8Array[]): void
@@ -111,7 +113,8 @@ export class Broadcast {
     const peers = this.#deps.sendToAll(encodeFrame([FRAME.redis], [encoder.finish()]))
     if (done !== undefined) {
       const awaited = new Set([SELF, ...peers.filter((peer) => !this.#silent.has(peer))])
-      const stopTimer = this.#deps.timers.after(ANSWER_TIMEOUT_MS, () => {
+      const timeoutMs = ANSWER_TIMEOUT_MS * this.#deps.links.slowdown
+      const stopTimer = this.#deps.timers.after(timeoutMs, () => {
         for (const node of awaited) {
           this.#silent.add(node)
           this.#onAnswer(node, id, undefined)

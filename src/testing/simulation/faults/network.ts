@@ -4,6 +4,7 @@ import { HEALTH_REPORTS_SINCE } from '../../../base/protocol/formats.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import { between, pick, shuffled } from '../draws.ts'
 import { newestMap } from '../invariants/placement.ts'
+import type { LinkShape } from '../network-bottleneck.ts'
 import { DISTRIBUTIONS } from '../network-knobs.ts'
 import type { DurationRange, FaultContext } from './fault.ts'
 
@@ -16,6 +17,7 @@ export const NETWORK_FAULTS = [
   'clog',
   'swizzle',
   'slow-link',
+  'regions',
   'reset',
   'reset-midway'
 ] as const
@@ -30,6 +32,7 @@ const DURATIONS: Readonly<Record<NetworkFault, DurationRange>> = {
   clog: [50, 2_000],
   swizzle: [100, 3_000],
   'slow-link': [500, 5_000],
+  regions: [1_000, 10_000],
   reset: [0, 0],
   'reset-midway': [0, 0]
 }
@@ -47,6 +50,15 @@ export function drawKnobs({ cluster, random }: FaultContext): void {
   const slowest = 1 + random.below(random.below(4) === 0 ? 60 : 8)
   knobs.latencyMs = [0.05, slowest]
   knobs.distribution = pick(random, DISTRIBUTIONS)
+}
+
+/** A round trip of up to 600 ms, and 0.5 to 10 Mbit/s. */
+export function drawLinkShape(random: Random): LinkShape {
+  return {
+    delayMs: pick(random, [1, 100, 300]),
+    bytesPerMs: pick(random, [64, 125, 1_250]),
+    bufferBytes: pick(random, [16, 256, 4_096]) * 1024
+  }
 }
 
 export function injectNetworkFault(context: FaultContext, fault: NetworkFault): void {
@@ -82,6 +94,13 @@ export function injectNetworkFault(context: FaultContext, fault: NetworkFault): 
       context.later(DURATIONS[fault], fault, network.slow(a.name, b.name, times))
       return
     }
+    case 'regions':
+      context.later(
+        DURATIONS[fault],
+        fault,
+        network.shape(...split(context), drawLinkShape(random))
+      )
+      return
     case 'reset':
     case 'reset-midway':
       network.reset(a.name, b.name, fault === 'reset-midway')

@@ -178,7 +178,9 @@ export class TransactionInvariants {
   /** Checks that a status query returns a status that held during the query. */
   wrapResolver(resolver: IntentResolver): IntentResolver {
     return {
-      pushAfterMs: resolver.pushAfterMs,
+      get pushAfterMs() {
+        return resolver.pushAfterMs
+      },
       push: (ref, group) => resolver.push(ref, group),
       queryStatus: (ref, done) => {
         const txn = this.#of(ref)

@@ -202,7 +202,13 @@ test("the caller's minApplied replaces the session of the router", () => {
 test('a router inside a node reads locally first, then from another node', () => {
   const received: Parameters<LocalNode['request']>[] = []
   const request: LocalNode['request'] = (...args) => received.push(args)
-  const local = { self: 'nodeB', request, cancel: () => {}, relayFor: () => undefined }
+  const local = {
+    self: 'nodeB',
+    request,
+    cancel: () => {},
+    relayFor: () => undefined,
+    roundTripMs: () => 0
+  }
   const cluster = new ModelCluster('local', { seeds: [], local })
   cluster.start()
   cluster.updateView(cluster.view())

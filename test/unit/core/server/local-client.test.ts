@@ -25,7 +25,9 @@ function createTransport(
   return new LocalTransport(outer, realTimers, {
     request,
     cancel: () => {},
-    relayFor: () => undefined
+    relayFor: () => undefined,
+    roundTripMs: () => 0,
+    versionOf: () => 1
   })
 }
 

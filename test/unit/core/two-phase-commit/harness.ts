@@ -99,6 +99,7 @@ export class Harness {
     const ids = Array.from({ length: groups }, (_, i) => i + 1)
     this.groups = new Map(ids.map((group) => [group, this.#open(group)]))
     this.#sender = {
+      stepMs: () => 4_000,
       verifyRanges: (_, done) => done('ended'),
       send: (group, bytes, _, onOutcome) => this.#send({ group, isOwn: false }, bytes, onOutcome)
     }

@@ -17,7 +17,10 @@ const REF = { session: 'a'.repeat(32), seq: 1, anchor: 2, knownApplied: 0 }
 
 function serviceWith(call: RequestRouter['call']): TransactionService {
   const { timers } = new Simulator('transactions').spawn('node')
-  return new TransactionService({ clock, timers, call, map: () => undefined }, NODE_LIMITS)
+  return new TransactionService(
+    { clock, timers, call, links: { slowdown: 1 }, map: () => undefined },
+    NODE_LIMITS
+  )
 }
 
 function statusFor(outcome: CallOutcome): TransactionStatus | undefined {

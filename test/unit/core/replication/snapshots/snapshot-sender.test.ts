@@ -69,6 +69,7 @@ class Transfer {
           return true
         },
         isLinked: () => this.isLinked,
+        links: { roundTripMs: () => 0 },
         isLogFull: () => this.isLogFull,
         isStopped: () => false,
         limiter: unlimitedRate(),

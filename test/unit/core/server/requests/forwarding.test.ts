@@ -20,7 +20,7 @@ test.each([0, 20])('after %i ticks, large writes at their limit let a small one 
   let [id, now] = [0, 0]
   const forwarder = new Forwarder({
     admittedBytesMax: 64 * 1024 * 1024,
-    transport: { send: () => true, fill: () => 0 },
+    transport: { send: () => true, queuedBytes: () => 0, fill: () => 0 },
     now: () => now,
     versionOf: () => PROTOCOL_VERSION,
     newRequestId: () => ++id

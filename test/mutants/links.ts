@@ -1,0 +1,259 @@
+import type { Mutant } from './mutant.ts'
+
+const LEADERS = 'test/simulation/links/leaders.test.ts'
+const CLIENTS = 'test/simulation/links/clients.test.ts'
+const FEATURES = 'test/simulation/links/features.long.test.ts'
+
+export const LINK_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M2500',
+    description: 'a follower campaigns while the heartbeats wait behind a large frame',
+    edits: [
+      {
+        file: 'src/core/raft/election.ts',
+        from: 'lacksHeartbeat && mayBeDelayed(core, core.leader)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2501',
+    detectedBy: LEADERS,
+    description: 'a follower stays silent while it receives a large frame',
+    edits: [
+      { file: 'src/core/raft/election.ts', from: '    answerDelayedHeartbeat(core)\n', to: '' }
+    ]
+  },
+  {
+    id: 'M2502',
+    detectedBy: LEADERS,
+    description: 'the quorum check ignores that replies wait behind a large frame',
+    edits: [{ file: 'src/core/raft/leader.ts', from: ' || mayBeDelayed(core, replica)', to: '' }]
+  },
+  {
+    id: 'M2503',
+    detectedBy: LEADERS,
+    description: 'a link counts as silent until its frame is complete',
+    edits: [
+      {
+        file: 'src/core/server/messages.ts',
+        from: '    detector.onFrame(peer)\n    links.',
+        to: '    links.'
+      }
+    ]
+  },
+  {
+    id: 'M2504',
+    detectedBy: LEADERS,
+    description: 'any data from its node excuses a silent leader',
+    edits: [
+      {
+        file: 'src/core/server/health/link-monitor.ts',
+        from: ' && measured.statusesAt[0] < now - ms',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2505',
+    detectedBy: LEADERS,
+    description: 'followers campaign together when a transfer breaks off',
+    edits: [
+      {
+        file: 'src/core/raft/election.ts',
+        from: 'electionElapsed - excusedTicks',
+        to: 'electionElapsed'
+      }
+    ]
+  },
+  {
+    id: 'M2506',
+    detectedBy: LEADERS,
+    description: 'election timeouts ignore the round trip',
+    edits: [{ file: 'src/core/raft/election.ts', from: 'quorumSlowdown(core)', to: '1' }]
+  },
+  {
+    id: 'M2507',
+    detectedBy: LEADERS,
+    description: 'election timeouts follow the most distant voter',
+    edits: [{ file: 'src/core/raft/core.ts', from: 'ascending.find(', to: 'ascending.findLast(' }]
+  },
+  {
+    id: 'M2508',
+    detectedBy: LEADERS,
+    description: 'each heartbeat reply repeats a large probe',
+    edits: [
+      { file: 'src/core/raft/replication.ts', from: 'return hasLargeProbe', to: 'return false' }
+    ]
+  },
+  {
+    id: 'M2509',
+    detectedBy: LEADERS,
+    description: 'small frames wait behind appends',
+    edits: [
+      {
+        file: 'src/core/server/cluster/relays.ts',
+        from: 'channel ?? quickerChannel(transport, to)',
+        to: 'channel'
+      }
+    ]
+  },
+  {
+    id: 'M2510',
+    detectedBy: LEADERS,
+    description: 'a strong read fails although the voters are heard',
+    edits: [
+      {
+        file: 'src/core/replication/reads/read-index.ts',
+        from: ' && !this.#hearsQuorum(batch.log)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2511',
+    detectedBy: LEADERS,
+    description: "a follower's query for the commit index ignores the round trip",
+    edits: [
+      {
+        file: 'src/core/replication/reads/index-queries.ts',
+        from: ' * this.#deps.links.slowdown',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2512',
+    detectedBy: LEADERS,
+    description: 'a large Redis write times out while its leader has it',
+    edits: [
+      {
+        file: 'src/client/routing/dispatch.ts',
+        from: 'if (holdsCopy(call, route.leader)) restartTimeout(call, now)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2513',
+    detectedBy: LEADERS,
+    description: 'small requests wait behind large forwarded ones',
+    edits: [{ file: 'src/core/server/local-client.ts', from: 'if (overtakes)', to: 'if (false)' }]
+  },
+  {
+    id: 'M2514',
+    detectedBy: LEADERS,
+    description: 'an overtaken request counts as a duplicate',
+    edits: [
+      {
+        file: 'src/core/server/requests/request-frames.ts',
+        from: '#duplicates[channel]',
+        to: '#duplicates.main'
+      }
+    ]
+  },
+  {
+    id: 'M2515',
+    detectedBy: LEADERS,
+    description: 'the window of large writes ignores a full link',
+    edits: [
+      {
+        file: 'src/core/replication/writes/large-writes.ts',
+        from: 'if (ms <= targetMs)',
+        to: 'if (true)'
+      }
+    ]
+  },
+  {
+    id: 'M2516',
+    detectedBy: CLIENTS,
+    description: 'a client closes a link on which a large reply is arriving',
+    edits: [
+      {
+        file: 'src/client/routing/node-links.ts',
+        from: 'receiving: (node) => this.#onReceiving(node),',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2517',
+    detectedBy: CLIENTS,
+    description: 'a node is silent while a large request arrives',
+    edits: [
+      {
+        file: 'src/core/server/messages.ts',
+        from: 'return this.requests.onReceiving(peer)',
+        to: 'return'
+      }
+    ]
+  },
+  {
+    id: 'M2518',
+    detectedBy: CLIENTS,
+    description: 'a poll times out while its reply is arriving',
+    edits: [
+      {
+        file: 'src/client/routing/request-router.ts',
+        from: 'isArriving && POLLS',
+        to: 'false && POLLS'
+      }
+    ]
+  },
+  {
+    id: 'M2519',
+    detectedBy: CLIENTS,
+    description: 'a watch repeats its poll with the same timeout',
+    edits: [
+      {
+        file: 'src/client/operations/watches/watcher.ts',
+        from: 'pollTimesAfter(timeouts)',
+        to: 'POLL_TIMES'
+      }
+    ]
+  },
+  {
+    id: 'M2520',
+    detectedBy: FEATURES,
+    description: 'the timeout of a PREPARE ignores its size',
+    edits: [
+      { file: 'src/core/two-phase-commit/coordinator.ts', from: ' + running.transferMs', to: '' }
+    ]
+  },
+  {
+    id: 'M2521',
+    detectedBy: FEATURES,
+    description: 'a participant aborts a slow transaction that has a coordinator',
+    edits: [
+      {
+        file: 'src/core/two-phase-commit/orphan-checks.ts',
+        from: ' && !this.#isCoordinated(replica, part)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2522',
+    detectedBy: FEATURES,
+    description: 'the time limits of a node ignore the round trip',
+    edits: [
+      {
+        file: 'src/core/server/health/link-monitor.ts',
+        from: 'slowdownAt(this.#longestMs)',
+        to: '1'
+      }
+    ]
+  },
+  {
+    id: 'M2523',
+    detectedBy: FEATURES,
+    description: 'snapshot chunks are resent while they are on their way',
+    edits: [
+      {
+        file: 'src/core/replication/snapshots/snapshot-sender.ts',
+        from: '#sentAt) > RESEND_MS + this.#replyMs',
+        to: '#sentAt) > RESEND_MS'
+      }
+    ]
+  }
+]

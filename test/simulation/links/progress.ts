@@ -1,0 +1,54 @@
+import type { Random } from '../../../src/base/platform/random.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
+import { drawLinkShape } from '../../../src/testing/simulation/faults/network.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
+import { settle } from '../harness/liveness.ts'
+import { countLeaderChanges, shapeNodes } from './shapes.ts'
+
+/** Longer than a leader waits before it hands over to the preferred one. */
+const QUIET_MS = 7_000
+const QUIET_WAITS_MAX = 5
+const TIMEOUT_MS = 30_000
+/** Takes longer than an election timeout on the thinner links. */
+const VALUE_BYTES = 300_000
+
+/**
+ * Makes all links of an idle cluster long or thin. A large put, and a strong get on each node, must
+ * then succeed without a change of leaders.
+ */
+export function checkProgressOnPoorLinks(cluster: SimulatedCluster, random: Random): void {
+  const leaderChanges = awaitStableLeaders(cluster)
+  const shape = drawLinkShape(random)
+  const restore = shapeNodes(cluster, shape)
+  const servers = cluster.intactNodes.flatMap(({ server }) => server ?? [])
+  const problems: string[] = []
+  let unanswered = 0
+  const call = (server: (typeof servers)[number], operation: CallOperation): void => {
+    unanswered++
+    server.call(operation, { timeoutMs: TIMEOUT_MS }, (outcome) => {
+      unanswered--
+      if (!outcome.ok) problems.push(`a ${operation.kind} failed: ${outcome.failure.message}`)
+    })
+  }
+  const put = { type: 'put', key: utf8('large'), value: new Uint8Array(VALUE_BYTES) } as const
+  call(pick(random, servers), { kind: 'mutate', operation: put })
+  for (const server of servers)
+    call(server, { kind: 'get', key: utf8('small'), consistency: 'strong' })
+  settle(cluster, 2 * TIMEOUT_MS, () => (unanswered > 0 ? 'calls have no answer' : undefined))
+  if (leaderChanges() > 0) problems.push('leaders changed')
+  if (problems.length > 0)
+    throw new Violation(`on links of ${JSON.stringify(shape)}, ${problems[0]}`)
+  restore()
+}
+
+function awaitStableLeaders(cluster: SimulatedCluster): () => number {
+  for (let waits = 0; waits < QUIET_WAITS_MAX; waits++) {
+    const leaderChanges = countLeaderChanges(cluster)
+    cluster.run(QUIET_MS)
+    if (leaderChanges() === 0) return leaderChanges
+  }
+  throw new Violation('the leaders of an idle cluster keep changing')
+}
