@@ -29,6 +29,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   peers: { about: 'KeyMesh against etcd, ZooKeeper, NATS and Redis' },
   logs: { about: 'one, three and 64 Raft logs against etcd, from one caller to 1,024' },
   values: { about: 'puts of 64 KiB and the bytes that they write to disk, against etcd' },
+  links: { about: 'long and thin links between the nodes, against etcd' },
   redis: { about: 'the Redis interface against Redis and the client' },
   'redis:large': {
     about: 'every Redis command on a million keys or members, beside another client',

@@ -20,6 +20,8 @@ export interface Ports {
   readonly http?: number
   /** Without this, the Redis protocol is off. */
   readonly redis?: number
+  /** The port of a proxy at which others reach `p2p`. */
+  readonly announced?: number
 }
 
 export interface ClusterOptions {
@@ -207,11 +209,12 @@ export class ProcessCluster {
 
   #spawn(i: number, extraArgs: readonly string[], program = this.#options.program): NodeProcess {
     const { args = [], portsOf, preload } = this.#options
-    const { p2p = 0, http = 0, redis } = portsOf?.(i) ?? {}
+    const { p2p = 0, http = 0, redis, announced } = portsOf?.(i) ?? {}
     const data = this.directoryOf(i)
     const own = ['--data', data, '--listen', `/ip4/127.0.0.1/tcp/${p2p}`]
     own.push('--http', `127.0.0.1:${http}`, ...args, ...extraArgs)
     if (redis !== undefined) own.push('--redis', String(redis))
+    if (announced !== undefined) own.push('--announce', `127.0.0.1:${announced}`)
     const environment = { ...this.#options.environment }
     if (program !== undefined) environment.MEMBER_PROGRAM = program
     if (preload !== undefined) {

@@ -20,19 +20,28 @@ export function etcdVersion(): string | undefined {
   return versionOf(PROGRAM, ['--version'])
 }
 
-/** Starts etcd with its default settings, which sync every write. */
-export async function startEtcd(sandbox: Sandbox, count: number): Promise<Etcd> {
+/**
+ * Starts etcd with its default settings, which sync every write. `proxyFor` returns the port at
+ * which the other members reach a member's peer port.
+ */
+export async function startEtcd(
+  sandbox: Sandbox,
+  count: number,
+  proxyFor = async (port: number) => port
+): Promise<Etcd> {
   const ports = await freePorts(2 * count)
+  const proxies = await Promise.all(ports.slice(count).map(proxyFor))
   const members = Array.from({ length: count }, (_, i) => ({
     name: `etcd-${i + 1}`,
-    client: `http://127.0.0.1:${ports[2 * i]}`,
-    peer: `http://127.0.0.1:${ports[2 * i + 1]}`
+    client: `http://127.0.0.1:${ports[i]}`,
+    listen: `http://127.0.0.1:${ports[count + i]}`,
+    peer: `http://127.0.0.1:${proxies[i]}`
   }))
   const together = members.map(({ name, peer }) => `${name}=${peer}`).join(',')
-  const servers = members.map(({ name, client, peer }) => {
+  const servers = members.map(({ name, client, listen, peer }) => {
     const args = ['--name', name, '--data-dir', join(sandbox.directory, name)]
     args.push('--listen-client-urls', client, '--advertise-client-urls', client)
-    args.push('--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer)
+    args.push('--listen-peer-urls', listen, '--initial-advertise-peer-urls', peer)
     args.push('--initial-cluster', together, '--initial-cluster-state', 'new')
     return startServer(sandbox, name, [PROGRAM, ...args], plainEnvironment())
   })

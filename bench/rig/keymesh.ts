@@ -27,7 +27,7 @@ export function startKeyMesh(
   sandbox: Sandbox,
   nodes: number,
   partitions: number,
-  other: Pick<ClusterOptions, 'program' | 'name' | 'preload'> = {}
+  other: Pick<ClusterOptions, 'program' | 'name' | 'preload' | 'portsOf'> = {}
 ): Promise<ProcessCluster> {
   const options = {
     nodes,
