@@ -129,8 +129,8 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/routing/dispatch.ts',
-        from: 'if (holdsCopy(call, route.leader)) restartTimeout(call, now)',
-        to: ''
+        from: 'holdsCopy(call, route.leader), now)',
+        to: 'false, now)'
       }
     ]
   },
@@ -253,6 +253,30 @@ export const LINK_MUTANTS: readonly Mutant[] = [
         file: 'src/core/replication/snapshots/snapshot-sender.ts',
         from: '#sentAt) > RESEND_MS + this.#replyMs',
         to: '#sentAt) > RESEND_MS'
+      }
+    ]
+  },
+  {
+    id: 'M2524',
+    detectedBy: LEADERS,
+    description: 'a pause of the process counts as a stalled disk',
+    edits: [
+      {
+        file: 'src/core/replication/replica-host.ts',
+        from: 'stalled = this.#isSyncStalled',
+        to: 'stalled = this.syncAgeMs > this.#options.syncStallMs'
+      }
+    ]
+  },
+  {
+    id: 'M2525',
+    detectedBy: LEADERS,
+    description: 'a large Redis write has no more time to find a leader than a small one',
+    edits: [
+      {
+        file: 'src/interfaces/redis/executor/partition-client.ts',
+        from: 'busyAt + searchMs',
+        to: 'busyAt + 1'
       }
     ]
   }

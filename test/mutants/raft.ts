@@ -77,7 +77,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/replica-host.ts',
-        from: 'const stalled = this.syncAgeMs > this.#options.syncStallMs',
+        from: 'const stalled = this.#isSyncStalled',
         to: 'const stalled = this.syncAgeMs < 0'
       }
     ]

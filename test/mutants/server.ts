@@ -151,7 +151,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/routing/dispatch.ts',
-        from: 'call.keepsWaiting?.()',
+        from: 'call.keepsWaiting?.(isLeaderBusy)',
         to: 'false'
       }
     ]

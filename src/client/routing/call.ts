@@ -44,7 +44,7 @@ export interface Call extends TimerEntry {
   readonly principal: string
   readonly admitted: boolean
   readonly queues: boolean
-  readonly keepsWaiting: (() => boolean) | undefined
+  readonly keepsWaiting: ((isLeaderBusy: boolean) => boolean) | undefined
   state: CallState
   /** The call's slot in the concurrency limiter. Used only if `queues` is true. */
   limiterSlot: CallSlot | undefined

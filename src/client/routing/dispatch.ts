@@ -112,6 +112,7 @@ export class Dispatcher {
 
   /** Sends the call now, or as soon as the route allows. */
   send(call: Call, route: GroupRoute, now: number): void {
+    restartTimeout(call, false, now)
     const leader = this.#readyLeader(call, route, now)
     if (leader !== undefined) {
       this.#sendCopy(call, leader, now)
@@ -226,7 +227,7 @@ export class Dispatcher {
   #hedge(call: Call, route: GroupRoute, now: number): void {
     const { leaders, connections, latencies } = this.#deps
     // A leader without a majority would have answered, and the link of a dead one would close.
-    if (holdsCopy(call, route.leader)) restartTimeout(call, now)
+    restartTimeout(call, holdsCopy(call, route.leader), now)
     call.hedgeMs = Math.min(HEDGE_MS_MAX, call.hedgeMs * 2)
     call.hedgeAt = now + call.hedgeMs
     this.schedule(call)
@@ -256,7 +257,7 @@ export class Dispatcher {
 
   retryLater(call: Call, now: number, waitMs = 0): void {
     call.state = 'backoff'
-    if (call.rejection?.code === 'overloaded') restartTimeout(call, now)
+    if (call.rejection?.code === 'overloaded') restartTimeout(call, true, now)
     call.route?.waiting.delete(call)
     call.resumeAt = now + Math.max(waitMs, backOff(call.attempt++, this.#deps.random))
     this.schedule(call)
@@ -423,8 +424,8 @@ export class Dispatcher {
   }
 }
 
-function restartTimeout(call: Call, now: number): void {
-  if (call.keepsWaiting?.()) call.deadline = now + call.timeoutMs
+function restartTimeout(call: Call, isLeaderBusy: boolean, now: number): void {
+  if (call.keepsWaiting?.(isLeaderBusy)) call.deadline = now + call.timeoutMs
 }
 
 const awaitsOnlyFollower = ({ state, copies, followerCopy }: Call): boolean =>

@@ -303,10 +303,10 @@ export interface RequestOptions {
    */
   readonly queues?: boolean
   /**
-   * While this returns true, the timeout starts again as long as the leader has the request or
-   * answers `overloaded`.
+   * Asked at each attempt, and while the call waits. If it returns true, the timeout starts again.
+   * A busy leader has the request, or has answered `overloaded`.
    */
-  readonly keepsWaiting?: () => boolean
+  readonly keepsWaiting?: (isLeaderBusy: boolean) => boolean
   /** Reads of several keys consult this as values arrive, and fail if it returns false. */
   readonly mayHold?: MayHold
 }

@@ -132,6 +132,29 @@ test('a leader that has stepped down is replaced, although its node keeps sendin
   expect(hasNewLeader()).toBe(true)
 })
 
+test('a leader does not take a long turn of its event loop for a stalled disk', () => {
+  const { cluster, leader, atLeader, ok } = start()
+  const leaderChanges = countLeaderChanges(cluster)
+  leader.disk.syncDelayMs = 200
+  const write = atLeader.send('set small 2')
+  cluster.run(10)
+  for (const { process } of cluster.nodes) process?.pause(1_500)
+  expect([write.wait(), leaderChanges()]).toEqual([ok, 0])
+})
+
+test('the time for which a Redis write looks for a leader grows with its size', () => {
+  const { cluster, leader, others, ok } = start()
+  for (const node of others) node.kill()
+  cluster.run(3_000)
+  const writes = [LARGE, LARGE.slice(-20_000)].map((value) =>
+    new Connection(cluster, leader).send(['set', `${value.length}`, value])
+  )
+  cluster.run(12_000)
+  expect(writes.map(({ reply }) => reply !== undefined)).toEqual([false, true])
+  for (const node of others) node.boot()
+  expect(writes[0]?.wait()).toEqual(ok)
+})
+
 test('a distant minority does not delay a failover', () => {
   const { cluster, leader, follower, hasNewLeader } = start(5)
   cluster.network.shape(

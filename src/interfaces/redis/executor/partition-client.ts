@@ -4,7 +4,7 @@ import { utf8 } from '../../../base/protocol/bytes.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import { REPLY_RESERVATIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
+import { LARGE_WRITE_BYTES, transferMsMax } from '../../../base/protocol/limits.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { type Call, completed, type Outcome, TICKET } from '../../../client/redis/call.ts'
@@ -129,8 +129,14 @@ export class PartitionClient {
   largeWriteOptions(runs: readonly Run[]): RequestOptions {
     const { clock } = this.#context
     const until = clock.monotonic() + OVERLOAD_WAIT_MS_MAX
-    const keepsWaiting = (): boolean =>
-      clock.monotonic() < until && !runs.some((run) => run.isAbandoned)
+    // Each node that is tried in the search for a new leader is sent the whole write.
+    const searchMs = transferMsMax(runs.reduce((sum, { bytes }) => sum + bytes, 0))
+    let busyAt = clock.monotonic()
+    const keepsWaiting = (isLeaderBusy: boolean): boolean => {
+      const now = clock.monotonic()
+      if (isLeaderBusy) busyAt = now
+      return now < Math.min(until, busyAt + searchMs) && !runs.some((run) => run.isAbandoned)
+    }
     return { ...this.#options, keepsWaiting }
   }
 
