@@ -15,6 +15,8 @@ export const DRAINED_BYTES = 256 * 1024
 export const QUEUE_FULL = 'the send queue is full'
 /** Data that arrives in pieces of this size fills its TCP segments, so more probably follows. */
 export const RECEIVING_BYTES_MIN = 1_024
+/** Each step of a handshake takes a round trip. A frozen process still accepts TCP connections. */
+export const HANDSHAKE_GAP_MS = 1_000
 
 /** Why a dial failed. DIAL_FAILURES has the message for each reason. */
 export type DialFailure =
@@ -117,6 +119,11 @@ export interface Transport {
   fill(peer: PeerId): number
   /** The bytes that `send` has accepted and the connection has not; 0 without a link. */
   queuedBytes(peer: PeerId, channel: Channel): number
+  /**
+   * Whether a connection, in either direction, has been open for over `ms` without becoming a link,
+   * and has made progress within HANDSHAKE_GAP_MS.
+   */
+  hasHandshakeOlderThan?(ms: number): boolean
   /** The IP address of a linked peer. */
   hostOf?(peer: PeerId): string | undefined
   /**
@@ -129,7 +136,7 @@ export interface Transport {
 }
 
 /** Less than this in a send queue is just the output of one busy turn. */
-const BACKLOG_BYTES_MIN = 64 * 1024
+export const BACKLOG_BYTES_MIN = 64 * 1024
 
 /**
  * The channel for a small frame to a node that may overtake earlier ones. Appends and forwarded

@@ -240,6 +240,7 @@ export class MessageHandler {
     formation.onLinkChange(peer)
     this.#node.detector.onLinkDown(peer)
     this.#node.links.forget(peer)
+    this.relays.progress.onLinkDown(peer)
     this.#stalePeers.delete(peer)
     this.#clockQueries.onLinkDown(peer)
     leaders.forget(peer)
@@ -263,6 +264,7 @@ export class MessageHandler {
     localTransport.receiving(peer)
     detector.onFrame(peer)
     links.onReceiving(peer)
+    this.relays.progress.onReceiving(peer)
   }
 
   /** Malformed input closes the link; it must never crash the process. */
@@ -489,7 +491,6 @@ export class MessageHandler {
     const status = decodeStatus(head)
     this.#node.formation.onStatus(peer, status)
     this.#node.detector.onStatus(peer)
-    this.#node.links.onStatus(peer)
     peerLinks.markAccepted(peer)
     this.#useStatus(peer, status, membership.hello(peer))
     if (!membership.isMember) for (const known of status.peers) peerLinks.addTarget(known)
@@ -499,6 +500,7 @@ export class MessageHandler {
   /** Uses the parts of a status that do not depend on a link. */
   #useStatus(peer: PeerId, status: Status, hello: Hello | undefined): void {
     const { membership, leaders, peerLinks, diskMonitor, localClient } = this.#node
+    this.#node.links.onStatus(peer)
     this.#clockQueries.onStatus(peer, status)
     this.#node.moveTracker.onReport(peer, status)
     peerLinks.setDamagedGroups(peer, status.ineligible)

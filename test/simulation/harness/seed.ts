@@ -250,8 +250,7 @@ class SeedScenario {
     // No transaction could finish with a step timeout below the round-trip time.
     if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
     const links = this.#sim.random.fork('broken link')
-    const hasBrokenLinks = links.below(2) === 0
-    if (hasBrokenLinks) breakLinks(cluster, links)
+    if (links.below(2) === 0) breakLinks(cluster, links)
     this.#firewalls.replaceLostRelays()
     awaitRecovery(cluster, limits)
     this.#working = false
@@ -275,8 +274,7 @@ class SeedScenario {
     if (wide.below(4) === 0 && hasDefaultLimits(this.#shape)) checkNobodyStarves(cluster, wide)
     const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
     awaitQuiescence(cluster, logBytesMax + segmentBytes)
-    // A relay passes on only complete frames, so its receiver cannot see them progress.
-    if (!hasBrokenLinks && links.below(2) === 0) checkProgressOnPoorLinks(cluster, links)
+    if (links.below(2) === 0) checkProgressOnPoorLinks(cluster, links)
   }
 
   get #unanswered(): string | undefined {

@@ -1,9 +1,11 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
+import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
 import { drawLinkShape } from '../../../src/testing/simulation/faults/network.ts'
+import type { LinkShape } from '../../../src/testing/simulation/network-bottleneck.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { settle } from '../harness/liveness.ts'
 import { countLeaderChanges, shapeNodes } from './shapes.ts'
@@ -21,9 +23,9 @@ const VALUE_BYTES = 300_000
  */
 export function checkProgressOnPoorLinks(cluster: SimulatedCluster, random: Random): void {
   const leaderChanges = awaitStableLeaders(cluster)
-  const shape = drawLinkShape(random)
-  const restore = shapeNodes(cluster, shape)
   const servers = cluster.intactNodes.flatMap(({ server }) => server ?? [])
+  const shape = scaledToTicks(drawLinkShape(random), servers[0]?.deps.limits.tickMs)
+  const restore = shapeNodes(cluster, shape)
   const problems: string[] = []
   let unanswered = 0
   const call = (server: (typeof servers)[number], operation: CallOperation): void => {
@@ -42,6 +44,15 @@ export function checkProgressOnPoorLinks(cluster: SimulatedCluster, random: Rand
   if (problems.length > 0)
     throw new Violation(`on links of ${JSON.stringify(shape)}, ${problems[0]}`)
   restore()
+}
+
+/**
+ * Some seeds shorten the tick, which users cannot. Their election timeout would end before a node
+ * could measure the new round trip, so their links take the same number of ticks instead.
+ */
+function scaledToTicks(shape: LinkShape, tickMs = NODE_LIMITS.tickMs): LinkShape {
+  const scale = tickMs / NODE_LIMITS.tickMs
+  return { ...shape, delayMs: shape.delayMs * scale, bytesPerMs: shape.bytesPerMs / scale }
 }
 
 function awaitStableLeaders(cluster: SimulatedCluster): () => number {

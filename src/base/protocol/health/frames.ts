@@ -9,6 +9,7 @@ import { decodeHealthReport, type HealthReport } from './report.ts'
 export const BOOT_FILTERS_SINCE = 4
 
 const DIGEST_BYTES = 32
+const NOTICE_NONCE = 2 ** 32
 const SEEN_MAX = 4_096
 const STORE_ID_BYTES = 32
 
@@ -45,6 +46,16 @@ export function encodeEnvelope({ from, to, bootNonce }: Route, frame: Parts): Pa
   if (frame.reduce((sum, { length }) => sum + length, 0) > FRAME_BODY_BYTES_MAX) return undefined
   return encodeFrame([FRAME.envelope, from, to, bootNonce], frame)
 }
+
+/**
+ * An envelope in which a relay says that frames of `from` may be waiting behind other data. No
+ * process has its boot nonce, so nodes of version 3 ignore it.
+ */
+export function encodeDelayNotice(from: NodeId, to: NodeId): Parts {
+  return encodeFrame([FRAME.envelope, from, to, NOTICE_NONCE], encodeFrame([FRAME.envelope]))
+}
+
+export const isDelayNotice = ({ bootNonce }: Route): boolean => bootNonce === NOTICE_NONCE
 
 export function decodeEnvelope({ head, body }: Frame): Route & { readonly bytes: Uint8Array } {
   const [, from, to, nonce] = asTuple(head, 4)

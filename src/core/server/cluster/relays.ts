@@ -1,22 +1,23 @@
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { Frame } from '../../../base/protocol/frame.ts'
-import { decodeEnvelope, encodeEnvelope } from '../../../base/protocol/health/frames.ts'
+import {
+  decodeEnvelope,
+  encodeEnvelope,
+  isDelayNotice
+} from '../../../base/protocol/health/frames.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { type Channel, quickerChannel } from '../../../base/transport/transport.ts'
-import type { FailureDetector } from '../health/failure-detector.ts'
 import { mayForward } from '../local-client.ts'
-import type { NodeDeps } from '../ports.ts'
 import type { LinkOutput } from '../requests/link-output.ts'
 import type { PeerLinks } from './peer-links.ts'
+import { RelayProgress, type RelayProgressDeps } from './relay-progress.ts'
 
 /** No handshake shows that a relayed node has restarted, so it gets a hello this often. */
 const HELLO_MS = 500
 
 type Parts = readonly Uint8Array[]
 
-interface Node {
-  readonly deps: Pick<NodeDeps, 'transport' | 'clock'>
-  readonly detector: FailureDetector
+interface Node extends RelayProgressDeps {
   readonly linkOutput: Pick<LinkOutput, 'sendBulk'>
   readonly peerLinks: PeerLinks
 }
@@ -26,12 +27,14 @@ interface Node {
  * links to both. Relayed frames can be lost or reordered, as when a link is replaced.
  */
 export class Relays {
+  readonly progress: RelayProgress
   readonly #node: Node
   readonly #bootNonce: number
   readonly #hello: () => Parts
   readonly #helloAt = new Map<NodeId, number>()
 
   constructor(node: Node, bootNonce: number, hello: () => Parts) {
+    this.progress = new RelayProgress(node)
     this.#node = node
     this.#bootNonce = bootNonce
     this.#hello = hello
@@ -69,11 +72,15 @@ export class Relays {
     const { deps, linkOutput, peerLinks } = this.#node
     const envelope = decodeEnvelope(frame)
     const { from, to } = envelope
-    if (to === deps.transport.self) return envelope
+    if (to === deps.transport.self) {
+      this.progress.onArrived(peer, envelope)
+      return isDelayNotice(envelope) ? undefined : envelope
+    }
     if (from !== peer) throw new Malformed('a frame can be relayed only once')
+    if (peerLinks.link(to) === undefined) return undefined
+    this.progress.onPassing(envelope)
     if (channel === 'bulk') linkOutput.sendBulk(to, [bytes])
-    else if (peerLinks.link(to) && mayForward(deps.transport, to, [bytes]))
-      deps.transport.send(to, [bytes])
+    else if (mayForward(deps.transport, to, [bytes])) deps.transport.send(to, [bytes])
     return undefined
   }
 

@@ -18,7 +18,7 @@ interface LinkedPeer {
 }
 
 interface RelayedPeer {
-  readonly receivedAt: number
+  receivedAt: number
   readonly report: HealthReport
 }
 
@@ -71,6 +71,17 @@ export class FailureDetector {
 
   onRelayedReport(node: NodeId, report: HealthReport): void {
     this.#relayed.set(node, { receivedAt: this.#clock.monotonic(), report })
+  }
+
+  /** Keeps the last report of `node` valid, because the next may be waiting behind other data. */
+  onRelayedDelay(node: NodeId): void {
+    const relayed = this.#relayed.get(node)
+    if (relayed !== undefined) relayed.receivedAt = this.#clock.monotonic()
+  }
+
+  /** Whether the reports of `node` arrive through a relay. */
+  isRelayed(node: NodeId): boolean {
+    return this.#relayed.has(node)
   }
 
   /** Forgets the nodes whose reports no longer arrive through a relay, and returns them. */

@@ -14,6 +14,11 @@ const SAMPLES = 3
  * timeout, so a leader that fails during a transfer is replaced as quickly as an idle one.
  */
 const TRANSFER_GAP_MS = 1_000
+/**
+ * Both links of a relayed node can slow down at once, before that is measured. So it may be silent
+ * for half an election timeout more than a linked one.
+ */
+const RELAYED_GAP_MS = 1_500
 const NEVER = Number.NEGATIVE_INFINITY
 
 const slowdownAt = (roundTripMs: number): number => Math.max(1, roundTripMs / ROUND_TRIP_MS_USUAL)
@@ -43,6 +48,7 @@ export class LinkMonitor implements LinkTimes {
     if (ms < 0) return
     const measured = this.#of(node)
     measured.roundTripsMs = [...measured.roundTripsMs, ms].slice(-SAMPLES)
+    if (measured.roundTripsMs.length === 1) this.update()
   }
 
   onReceiving(node: NodeId): void {
@@ -89,6 +95,7 @@ export class LinkMonitor implements LinkTimes {
   mayDelay(node: NodeId, ms: number): boolean {
     const measured = this.#nodes.get(node)
     if (measured === undefined) return false
+    if (ms < RELAYED_GAP_MS && this.#detector.isRelayed(node)) return true
     const now = this.#clock.monotonic()
     const isReceiving = now - measured.receivingAt < TRANSFER_GAP_MS * (this.slowdownOf(node) ?? 1)
     return isReceiving && measured.statusesAt[0] < now - ms
