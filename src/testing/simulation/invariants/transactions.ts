@@ -31,6 +31,9 @@ import { endedTokens } from './grant-ends.ts'
 import { KeyHistories } from './key-histories.ts'
 import { changeOf, keyNameOf, type Part, Parts, partOf } from './transaction-parts.ts'
 
+/** The limit in docs/regions.md, whatever round trips a node has measured. */
+const BLOCKING_MS_MAX = 20_000
+
 /** The operations that this invariant ignores. */
 type Unchecked =
   | (LockOperation | BackupOperation)['type']
@@ -175,11 +178,18 @@ export class TransactionInvariants {
     else fail(txn, `was reported to its caller as ${decision}, but is ${statusOf(txn)}`)
   }
 
-  /** Checks that a status query returns a status that held during the query. */
+  /**
+   * Checks how long a transaction may block requests, and that a status query returns a status that
+   * held during the query.
+   */
   wrapResolver(resolver: IntentResolver): IntentResolver {
     return {
       get pushAfterMs() {
-        return resolver.pushAfterMs
+        const ms = resolver.pushAfterMs
+        if (ms <= BLOCKING_MS_MAX) return ms
+        throw new Violation(
+          `a transaction may block requests for ${ms} ms; the maximum is ${BLOCKING_MS_MAX}`
+        )
       },
       push: (ref, group) => resolver.push(ref, group),
       queryStatus: (ref, done) => {

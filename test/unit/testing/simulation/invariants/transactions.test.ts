@@ -342,3 +342,11 @@ test('a key that a transaction holds expires when the transaction is resolved', 
   resolve(true)
   expect(read('k', 1)).toThrow('was stale')
 })
+
+test('detects a transaction that may block requests for over 20 s', () => {
+  const resolver = { pushAfterMs: 20_000, push: () => {}, queryStatus: () => {} }
+  const checked = invariants.wrapResolver(resolver)
+  expect(checked.pushAfterMs).toBe(20_000)
+  resolver.pushAfterMs++
+  expect(() => checked.pushAfterMs).toThrow(/may block requests for 20001 ms/)
+})
