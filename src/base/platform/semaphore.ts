@@ -6,7 +6,8 @@ export interface Slot {
 }
 
 export class Semaphore {
-  readonly capacity: number
+  /** Call `grantQueued` after raising it. */
+  capacity: number
   readonly #waitingMax: number
   readonly #queue = new Set<Slot>()
   #holders = 0

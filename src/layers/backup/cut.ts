@@ -29,6 +29,8 @@ export interface CutOptions {
 export interface Moment extends BackupRef {
   /** Indexed by partition. */
   readonly cuts: readonly Cut[]
+  /** How long the slowest partition took to return its cut. */
+  readonly roundTripMs: number
 }
 
 export type CutOutcome =
@@ -124,6 +126,8 @@ export class ClusterCut {
 
   #fetchCuts(): void {
     const query = { type: 'cut', ...this.#ref } as const
+    const { clock } = this.#context
+    const sentAt = clock.monotonic()
     this.#run(
       (group) => ({ kind: 'backup', group, query }),
       (outcomes) => {
@@ -131,7 +135,8 @@ export class ClusterCut {
           one.ok && one.kind === 'backup' && one.reply.type === 'cut' ? [one.reply] : []
         )
         this.#renewLater()
-        this.#end({ ok: true, moment: { ...this.#ref, cuts } })
+        const roundTripMs = clock.monotonic() - sentAt
+        this.#end({ ok: true, moment: { ...this.#ref, cuts, roundTripMs } })
       }
     )
   }

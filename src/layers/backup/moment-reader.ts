@@ -36,8 +36,14 @@ interface Range {
 }
 
 /** Few and small reads keep the nodes responsive to other requests. */
-const READS_IN_FLIGHT_MAX = 4
+const READS_MIN = 4
 const ENTRIES_MAX = 512
+/** On a long link, one read is in flight for each such part of the round trip. */
+const READ_INTERVAL_MS = 15
+/** A node rejects further concurrent reads. */
+const READS_MAX = 16
+/** More reads than READS_MIN must fit into this, or large values would time out on a thin link. */
+const WINDOW_BYTES = 4 * 1024 * 1024
 const EVERYTHING = { start: new Uint8Array(0), end: undefined } as const
 
 /**
@@ -49,7 +55,8 @@ export class MomentReader {
   readonly #moment: Moment
   readonly #options: ReadOptions
   readonly #committed: ReadonlySet<string>
-  readonly #limiter = new Semaphore(READS_IN_FLIGHT_MAX)
+  readonly #limiter = new Semaphore(READS_MIN)
+  #largestReplyBytes = 1
 
   constructor(context: BackupContext, moment: Moment, options: ReadOptions) {
     this.#context = context
@@ -96,6 +103,7 @@ export class MomentReader {
         if (!outcome.ok) return done(outcome)
         assert(outcome.reply.type === 'rows', `expected rows, got ${outcome.reply.type}`)
         const { rows, next } = outcome.reply
+        this.#resizeWindow(rows)
         const isFull = rows.length >= query.entriesMax
         entriesMax.set(group, Math.ceil((rows.length + 1) * (isFull ? 2 : 1.125)))
         const page = pageBefore(scan.end, this.#entriesOf(group, query, rows), next)
@@ -104,6 +112,15 @@ export class MomentReader {
     }
     const query = { ...range, reverse: false, keysOnly: false, consistency: 'strong' } as const
     return new ScanStream({ call, clock, timers }, query, this.#options)
+  }
+
+  #resizeWindow(rows: readonly CutRow[]): void {
+    let bytes = 0
+    for (const { key, stored } of rows) bytes += key.length + (stored?.content.value.length ?? 0)
+    this.#largestReplyBytes = Math.max(this.#largestReplyBytes, bytes)
+    const wanted = this.#moment.roundTripMs / READ_INTERVAL_MS
+    const allowed = Math.min(READS_MAX, WINDOW_BYTES / this.#largestReplyBytes)
+    this.#limiter.capacity = Math.max(READS_MIN, Math.floor(Math.min(wanted, allowed)))
   }
 
   #queryOf(

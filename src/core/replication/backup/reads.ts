@@ -37,7 +37,7 @@ interface RowRange {
   readonly decode: (rowKey: Uint8Array, row: Uint8Array) => Version | undefined
 }
 
-interface ConfirmedRead {
+interface BackupRead {
   readonly replica: Replica
   readonly view: ReadView
   readonly responder: Responder
@@ -61,10 +61,14 @@ export class BackupReads {
   handle(replica: Replica, body: Uint8Array, responder: Responder): void {
     const query = decodeOrReject(body, decodeBackupQuery, responder)
     if (query === undefined) return
-    replica.read('strong', responder, (view) => this.#serve({ replica, view, responder }, query))
+    const serve = (view: ReadView): void => this.#serve({ replica, view, responder }, query)
+    // The rows of an open backup never change, so even a deposed leader returns the right ones.
+    const view = replica.isLeader ? replica.tryRead() : undefined
+    if (view && query.type === 'rows' && replica.state.backups.find(query)) serve(view)
+    else replica.read('strong', responder, serve)
   }
 
-  #serve(read: ConfirmedRead, query: BackupQuery): void {
+  #serve(read: BackupRead, query: BackupQuery): void {
     const { replica, responder } = read
     const { backups, restores, applied } = replica.state
     if (query.type === 'sources') {
@@ -84,11 +88,7 @@ export class BackupReads {
    * Reads the current rows and the old versions saved for the backup. Both reads see the same
    * moment, so every changed row has a saved version.
    */
-  #readRows(
-    { replica, view, responder }: ConfirmedRead,
-    backup: OpenBackup,
-    query: RowsQuery
-  ): void {
+  #readRows({ replica, view, responder }: BackupRead, backup: OpenBackup, query: RowsQuery): void {
     const { applied } = view
     const rows = rangeOf(query, replica.state.backups.flushedAtCut(backup))
     const { position } = backup
