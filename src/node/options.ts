@@ -2,6 +2,7 @@ import type { Logger } from '../base/platform/logger.ts'
 import { REPLICAS_MAX, TIMEOUT_MS_MAX } from '../base/protocol/limits.ts'
 import { type ClusterKeys, multiaddrOf, parseClusterKeys } from '../base/transport/transport.ts'
 import type { AuditSettings } from '../core/auth/audit-log.ts'
+import { REMOTE_LISTEN_MS } from '../core/server/cluster/formation.ts'
 import type { FormationOptions } from '../core/server/cluster/membership.ts'
 import { NODE_DEFAULTS, NODE_LIMITS } from '../core/server/limits.ts'
 
@@ -229,7 +230,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     listen,
     announce,
     seeds,
-    formation: checkFormation(options, hasEphemeralAddress({ listen, announce, seeds })),
+    formation: checkFormation(options, { listen, announce, seeds }),
     http,
     httpToken,
     ui: options.ui ?? true,
@@ -278,7 +279,7 @@ function checkOrigin(text: string): string {
 const isOptionalBoolean = (value: unknown): boolean =>
   value === undefined || typeof value === 'boolean'
 
-function checkFormation(options: NodeOptions, isEphemeral: boolean): FormationOptions {
+function checkFormation(options: NodeOptions, addresses: Addresses): FormationOptions {
   const bootstrap = options.bootstrap ?? false
   const expect = checkCount('expect', options.expect ?? NODE_DEFAULTS.expect, EXPECT_MAX)
   const replicas = checkCount('replicas', options.replicas ?? NODE_DEFAULTS.replicas, REPLICAS_MAX)
@@ -306,19 +307,27 @@ function checkFormation(options: NodeOptions, isEphemeral: boolean): FormationOp
     expect,
     partitions,
     replicas,
-    ...(isEphemeral ? { listenMs: 0 } : {})
+    ...listenTime(bootstrap, addresses)
   }
+}
+
+type Addresses = Pick<CheckedOptions, 'listen' | 'announce' | 'seeds'>
+
+/** With `auto`, a node reaches all its seeds first, so it does not rely on being dialled. */
+function listenTime(
+  bootstrap: FormationOptions['bootstrap'],
+  addresses: Addresses
+): Pick<FormationOptions, 'listenMs'> {
+  if (hasEphemeralAddress(addresses)) return { listenMs: 0 }
+  const isLocal = [...addresses.listen, ...addresses.announce].map(hostOf).every(isLoopback)
+  return bootstrap === true && !isLocal ? { listenMs: REMOTE_LISTEN_MS } : {}
 }
 
 /**
  * Whether the node listens only on port 0 and has no seeds or announced addresses. No existing
  * cluster can know such a node, so it need not wait to be dialled before it forms a cluster.
  */
-function hasEphemeralAddress({
-  listen,
-  announce,
-  seeds
-}: Pick<CheckedOptions, 'listen' | 'announce' | 'seeds'>): boolean {
+function hasEphemeralAddress({ listen, announce, seeds }: Addresses): boolean {
   const usesFreePorts = listen.length > 0 && listen.every((address) => address.endsWith('/tcp/0'))
   return usesFreePorts && announce.length === 0 && seeds.length === 0
 }

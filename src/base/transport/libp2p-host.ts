@@ -9,10 +9,12 @@ import { type Connection, FaultTolerance, type Stream } from '@libp2p/interface'
 import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2p, type Libp2pOptions } from 'libp2p'
+import { realClock } from '../platform/system.ts'
 import { utf8 } from '../protocol/bytes.ts'
 import { ListenError, type ListenFailure } from './errors.ts'
 import { checkMultistreamHeader } from './libp2p-errors.ts'
 import { containedMuxer, containListener, containSocket } from './libp2p-exceptions.ts'
+import { Handshakes } from './libp2p-handshakes.ts'
 import { Listeners, observedTcp, type TcpFactory } from './libp2p-tcp.ts'
 import type { PeerId } from './transport.ts'
 
@@ -25,6 +27,7 @@ export interface Host {
   /** The announced addresses, or else the listen addresses, with the `/p2p` suffix. */
   addresses(): readonly string[]
   readonly failures: readonly ListenFailure[]
+  readonly handshakes: Handshakes
   /**
    * Calls `onConnected` when the TCP connection is open. Rejects with
    * a libp2p error, which `dialFailureOf` classifies.
@@ -58,10 +61,12 @@ const DIALABLE = /^(ip6zone\/)?(ip4|ip6|dns|dns4|dns6)\/tcp(\/p2p)?$/
 export async function openHost(options: HostOptions): Promise<Host> {
   const key = options.privateKey
   const listeners = new Listeners()
+  const handshakes = new Handshakes(realClock)
   const transport = observedTcp(options.tcp, {
     connection: (connection) => {
       containSocket(connection)
       checkMultistreamHeader(connection)
+      handshakes.onOpened(connection)
     },
     listener: (listener) => {
       containListener(listener)
@@ -94,7 +99,7 @@ export async function openHost(options: HostOptions): Promise<Host> {
     await libp2p.stop()
     throw new ListenError(listeners.failures)
   }
-  return createHost(libp2p, listeners, options.announce)
+  return createHost(libp2p, listeners, handshakes, options.announce)
 }
 
 /**
@@ -114,7 +119,12 @@ function createMuxer(): ReturnType<typeof yamux> {
   })
 }
 
-function createHost(libp2p: Libp2p, listeners: Listeners, announce: readonly string[]): Host {
+function createHost(
+  libp2p: Libp2p,
+  listeners: Listeners,
+  handshakes: Handshakes,
+  announce: readonly string[]
+): Host {
   const self = libp2p.peerId.toString()
   // libp2p remembers each peer for hours, and every client has a new id, so the entries would pile
   // up. Deleting can fail while the store is closing, which is harmless.
@@ -131,6 +141,7 @@ function createHost(libp2p: Libp2p, listeners: Listeners, announce: readonly str
       return dialable.map((address) => (address.endsWith(suffix) ? address : address + suffix))
     },
     failures: listeners.failures,
+    handshakes,
     // `force` avoids reusing a connection that the peer may be about to close.
     connect: async (address, signal, onConnected) => {
       const onProgress = ({ type }: { readonly type: string }): void => {

@@ -1,6 +1,7 @@
 import { noise } from '@chainsafe/libp2p-noise'
-import type { Connection, Stream } from '@libp2p/interface'
+import type { Connection, MultiaddrConnection, Stream } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
+import type { Cancel } from '../platform/clock.ts'
 import type { TcpFactory } from './libp2p-tcp.ts'
 
 export type Method = (...args: never[]) => unknown
@@ -216,13 +217,19 @@ export function limitFrameSize(stream: Stream): void {
   Object.defineProperty(stream, 'maxMessageSize', { get: () => DATA_BYTES_MAX, set: () => {} })
 }
 
+export const tcpConnectionOf = (connection: Connection): MultiaddrConnection | undefined =>
+  (connection as { readonly maConn?: MultiaddrConnection }).maConn
+
 /** Reports the size of each piece that the socket reads, before any layer has buffered it. */
-export function observeInput(connection: Connection, onInput: (bytes: number) => void): void {
-  const { maConn } = connection as { readonly maConn?: { readonly socket?: unknown } }
-  const prepend = boundMethod(maConn?.socket, 'prependListener') as
-    | ((event: 'data', listener: (chunk: Uint8Array) => void) => void)
-    | undefined
-  prepend?.('data', ({ length }) => onInput(length))
+export function observeInput(
+  tcp: MultiaddrConnection | undefined,
+  onInput: (bytes: number) => void
+): Cancel {
+  const socket = (tcp as { readonly socket?: unknown } | undefined)?.socket
+  const listener = ({ length }: Uint8Array): void => onInput(length)
+  const call = (method: string) => boundMethod(socket, method)?.('data' as never, listener as never)
+  call('prependListener')
+  return () => void call('removeListener')
 }
 
 /** Skips events that have no listeners. libp2p would dispatch three of them per message. */

@@ -10,7 +10,7 @@ import type { ListenFailure } from './errors.ts'
 import { runOrCrash } from './frame-stream.ts'
 import { dialFailureOf } from './libp2p-errors.ts'
 import type { Host } from './libp2p-host.ts'
-import { observeInput } from './libp2p-patches.ts'
+import { observeInput, tcpConnectionOf } from './libp2p-patches.ts'
 import {
   decodeGreeting,
   encodeHello,
@@ -185,6 +185,10 @@ export class Links implements Transport {
 
   fill(peer: PeerId): number {
     return this.#links.get(peer)?.main?.fill ?? 0
+  }
+
+  hasHandshakeOlderThan(ms: number): boolean {
+    return this.#host.handshakes.hasOlderThan(ms)
   }
 
   hostOf(peer: PeerId): string | undefined {
@@ -429,7 +433,8 @@ export class Links implements Transport {
       conn.main.gate = this.#handlers?.gate?.(conn.peer)
     conn.link = link
     this.#links.set(conn.peer, conn)
-    observeInput(conn.connection, (bytes) => {
+    this.#host.handshakes.onLinked(conn.connection)
+    observeInput(tcpConnectionOf(conn.connection), (bytes) => {
       if (bytes >= RECEIVING_BYTES_MIN && !conn.isClosed)
         this.#notify((handlers) => handlers.receiving?.(conn.peer))
     })

@@ -5,6 +5,7 @@ import { FRAME_BYTES_MAX } from '../../base/protocol/limits.ts'
 import {
   type Channel,
   type DialFailure,
+  HANDSHAKE_GAP_MS,
   type Link,
   type PeerId,
   QUEUE_FULL,
@@ -52,6 +53,8 @@ export class SimulatedEndpoint implements Transport, Endpoint {
   #stopped = false
   readonly #links = new Map<PeerId, OpenLink>()
   readonly #attempts = new Map<string, PendingDial>()
+  /** When each dial of or to this endpoint got its connection. Only the hellos follow that. */
+  readonly #connectedAt = new Map<PendingDial, number>()
 
   constructor(
     network: Network,
@@ -120,6 +123,20 @@ export class SimulatedEndpoint implements Transport, Endpoint {
   queuedBytes(peer: PeerId, channel: Channel): number {
     const open = this.#links.get(peer)
     return open === undefined ? 0 : open.link.queuedBytes(open.end, channel)
+  }
+
+  hasHandshakeOlderThan(ms: number): boolean {
+    for (const [attempt, connectedAt] of this.#connectedAt) {
+      const ageMs = this.#network.sim.now - connectedAt
+      if (!attempt.over && ageMs > ms && ageMs < HANDSHAKE_GAP_MS) return true
+    }
+    return false
+  }
+
+  #onConnected(attempt: PendingDial): void {
+    for (const earlier of this.#connectedAt.keys())
+      if (earlier.over) this.#connectedAt.delete(earlier)
+    this.#connectedAt.set(attempt, this.#network.sim.now)
   }
 
   onDrained(link: SimulatedLink): void {
@@ -203,6 +220,8 @@ export class SimulatedEndpoint implements Transport, Endpoint {
   }
 
   #sendHello(attempt: PendingDial, target: SimulatedEndpoint): void {
+    this.#onConnected(attempt)
+    target.#onConnected(attempt)
     const otherDial = this.#outgoing(target.self)
     attempt.peer = target.self
     if (this.#links.has(target.self)) this.#answered(attempt, target.self)

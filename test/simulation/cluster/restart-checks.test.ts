@@ -4,6 +4,7 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
 import { startCluster } from '../harness/cluster.ts'
 import { nodeOf } from '../health/fixture.ts'
+import { link } from '../links/shapes.ts'
 
 // Goal: the bytes of a restart grow at most with the square of the cluster's size, and one witness
 // still reveals an old copy. Method: count the bytes per pair of nodes, and hide the witness.
@@ -43,8 +44,8 @@ test('the bytes per pair of nodes do not grow with the cluster if one or all res
 })
 
 /** Both nodes are down and have no link. Only the witness has seen a later boot of the other. */
-function withOldCopy() {
-  const cluster = start(NODES)
+function withOldCopy(nodes = NODES) {
+  const cluster = start(nodes)
   const [witness, copy] = [nodeOf(cluster, 1), nodeOf(cluster, 2)]
   const storeId = copy.server?.membership.identity.storeId ?? ''
   copy.kill()
@@ -80,6 +81,15 @@ test('a witness is awaited while it holds back its first report', () => {
   expect(witness.server?.health.initialLinks.isLinking).toBe(true)
   witness.process?.pause(1_500)
   copy.boot()
+  expectRefused()
+})
+
+test.each([3, NODES])('a distant witness is awaited during its handshake, %i nodes', (nodes) => {
+  const { cluster, witness, expectRefused } = withOldCopy(nodes)
+  const names = cluster.nodes.map(({ name }) => name)
+  for (const node of cluster.nodes) node.kill()
+  cluster.network.shape([witness.name], names, link(800, 10))
+  for (const node of cluster.nodes) node.boot()
   expectRefused()
 })
 

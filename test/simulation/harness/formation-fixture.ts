@@ -9,6 +9,7 @@ import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 export interface Options {
   readonly bootstrap?: FormationOptions['bootstrap']
   readonly expect?: number
+  readonly listenMs?: number
   /** Node names. The node's own name is dropped unless `bootstrap` is `auto`. */
   readonly seeds?: readonly string[]
   /** Keep the seeds and the bootstrap flag after the disk is wiped. */
@@ -37,6 +38,7 @@ export class FormationFixture {
       formation: {
         bootstrap,
         expect: bootstrap === 'auto' ? 1 : nodes,
+        listenMs: options.listenMs,
         partitions: 4,
         replicas: 3
       },

@@ -34,6 +34,7 @@ test('bootstrap auto requires seeds and excludes expect', () => {
 
 test.each([
   [{}, undefined],
+  [{ listen: ['/ip4/0.0.0.0/tcp/7101'], insecure: true }, 2_500],
   [{ listen: ['/ip4/127.0.0.1/tcp/0'] }, 0],
   [{ listen: ['/ip4/127.0.0.1/tcp/0', '/ip4/127.0.0.1/tcp/7101'] }, undefined],
   [{ listen: ['/ip4/127.0.0.1/tcp/0'], seeds: ['/ip4/127.0.0.1/tcp/7101'] }, undefined],

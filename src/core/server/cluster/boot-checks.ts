@@ -10,6 +10,7 @@ import {
   encodeBootReply
 } from '../../../base/protocol/health/frames.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { LinkTimes } from '../../replication/link-times.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import type { NodeDeps } from '../ports.ts'
 import { bootFilterFor, recordsFor } from './boot-filters.ts'
@@ -19,19 +20,21 @@ import type { Relays } from './relays.ts'
 import type { Versions } from './versions.ts'
 
 /**
- * A member's reply is awaited for this long after it was last reachable, or this node started. No
- * round trip is known for an unreachable member, and a restart waits this long if one is dead.
+ * A member's reply is awaited for this long after it was last reachable, or this node started. A
+ * restart waits this long if a member is dead. The time grows on long links.
  */
 const UNREACHABLE_MS = 1_000
+/** On a longer link, this costs a few small queries, and the first reply counts. */
 const RESEND_MS = 200
 /** Further and larger frames of an unchecked node are dropped, and it sends them again. */
 const HELD_FRAMES_MAX = 32
 const HELD_FRAME_BYTES_MAX = 64 * 1024
 
 interface Node {
-  readonly deps: Pick<NodeDeps, 'clock'>
+  readonly deps: Pick<NodeDeps, 'clock' | 'transport'>
   readonly detector: FailureDetector
   readonly health: { readonly initialLinks: InitialLinks }
+  readonly links: Pick<LinkTimes, 'slowdown'>
   readonly membership: Membership
   readonly relays: Relays
   readonly versions: Versions
@@ -68,6 +71,7 @@ export class BootChecks {
   readonly #pending = new Map<NodeId, Check>()
   readonly #members = new Map<NodeId, { reachableAt: number; askedAt: number; round: number }>()
   #round = 0
+  #startedAt = 0
   #advancedAt = Number.NEGATIVE_INFINITY
 
   constructor(node: Node, bootNonce: number, refuse: (hello: Hello) => void) {
@@ -88,7 +92,10 @@ export class BootChecks {
   onHello(hello: Hello): void {
     if (this.#hellos.get(hello.nodeId)?.bootNonce === hello.bootNonce) return
     this.#hellos.set(hello.nodeId, hello)
-    const { membership, health } = this.#node
+    const { deps, membership, health } = this.#node
+    // The first report, which makes the sender reachable, can follow a round trip later.
+    const member = this.#members.get(hello.nodeId)
+    if (member !== undefined) member.reachableAt = deps.clock.monotonic()
     const isForming = !membership.isMember || health.initialLinks.isSettling(hello.nodeId)
     const isInitial = isForming && hello.bootCount === 1
     const check: Check = { hello, round: ++this.#round, isInitial, held: [], isRecorded: false }
@@ -139,7 +146,10 @@ export class BootChecks {
     if (others === undefined) return
     const now = deps.clock.monotonic()
     // After a start or a pause, this node does not know yet which members it can reach.
-    if (now - this.#advancedAt > UNREACHABLE_MS) this.#members.clear()
+    if (now - this.#advancedAt > UNREACHABLE_MS) {
+      this.#members.clear()
+      this.#startedAt = now
+    }
     this.#advancedAt = now
     const awaited = versions.cluster < BOOT_CHECKS_SINCE ? [] : this.#ask(others, now)
     for (const [node, check] of this.#pending) {
@@ -160,25 +170,34 @@ export class BootChecks {
 
   /** Queries the members that owe a reply. Returns those that are or were recently reachable. */
   #ask(others: readonly NodeId[], now: number): readonly NodeId[] {
-    const { detector, relays, versions } = this.#node
+    const { detector, links, relays, versions } = this.#node
     const { initialLinks } = this.#node.health
     const due = [...this.#pending.values()].filter(
       ({ hello, isInitial }) =>
         !initialLinks.isRestarting && !(isInitial && initialLinks.isSettling(hello.nodeId))
     )
+    const isLinking = initialLinks.isRestarting || this.#hasLateHandshake(now)
     return others.filter((id) => {
       const member = this.#members.get(id) ?? { reachableAt: now, askedAt: -RESEND_MS, round: 0 }
       this.#members.set(id, member)
-      const isExpected =
-        initialLinks.isRestarting || initialLinks.isSettling(id) || detector.awaitsReportOf(id)
+      const isExpected = isLinking || initialLinks.isSettling(id) || detector.awaitsReportOf(id)
       if (isExpected || detector.isReachable(id)) member.reachableAt = now
       const isOwed = due.some((check) => this.#owesReply(id, check))
       const canRead = (versions.of(id) ?? versions.own) >= BOOT_CHECKS_SINCE
       if (isOwed && canRead && now >= member.askedAt + RESEND_MS) {
         if (relays.send(id, this.#queryFor(id, member.round))) member.askedAt = now
       }
-      return now - member.reachableAt < UNREACHABLE_MS
+      return now - member.reachableAt < UNREACHABLE_MS * links.slowdown
     })
+  }
+
+  /**
+   * Whether a connection from the first UNREACHABLE_MS is still being set up after that time. Its
+   * peer is not known yet, and may also be the relay for any member.
+   */
+  #hasLateHandshake(now: number): boolean {
+    const overdueMs = now - this.#startedAt - UNREACHABLE_MS
+    return overdueMs >= 0 && this.#node.deps.transport.hasHandshakeOlderThan?.(overdueMs) === true
   }
 
   /** The reply counts for all rounds so far, so the filter covers all since `answeredRound`. */

@@ -3,7 +3,7 @@ import type { Logger } from '../../../base/platform/logger.ts'
 import type { NodeRecord } from '../../../base/protocol/cluster-map.ts'
 import type { Hello } from '../../../base/protocol/handshake.ts'
 import type { KnownPeer, Status } from '../../../base/protocol/node-messages.ts'
-import type { PeerId } from '../../../base/transport/transport.ts'
+import type { PeerId, Transport } from '../../../base/transport/transport.ts'
 import {
   type FormationOptions,
   type Membership,
@@ -18,6 +18,11 @@ import type { PeerLinks } from './peer-links.ts'
  */
 export const LISTEN_MS = 1_000
 /**
+ * The same if other machines can dial the node. No round trip is known yet. At 600 ms, a member
+ * needs two of them and its back-off to give up one dial and open the next connection.
+ */
+export const REMOTE_LISTEN_MS = 2_500
+/**
  * The most that one tick counts towards LISTEN_MS. A longer gap means that the process was paused
  * and could not accept connections.
  */
@@ -27,6 +32,7 @@ interface FormationDeps {
   readonly options: FormationOptions
   readonly membership: Membership
   readonly peerLinks: PeerLinks
+  readonly transport: Pick<Transport, 'hasHandshakeOlderThan'>
   readonly clock: Clock
   readonly logger: Logger
 }
@@ -89,10 +95,18 @@ export class Formation {
       if (options.bootstrap === 'auto') this.#listenedMs = 0
       return undefined
     }
-    if (this.#listenedMs < (options.listenMs ?? LISTEN_MS)) return undefined
+    if (this.#isListening) return undefined
     const { nodeId, storeId } = membership.identity
     const own: NodeRecord = { id: nodeId, storeId, ...self, state: 'up' }
     return [...others.map(recordOf), own].sort((a, b) => (a.id < b.id ? -1 : 1))
+  }
+
+  /** A connection that was opened in time may complete its handshake, which can take seconds. */
+  get #isListening(): boolean {
+    const { listenMs = LISTEN_MS } = this.#deps.options
+    const overdueMs = this.#listenedMs - listenMs
+    if (overdueMs < 0) return true
+    return listenMs > 0 && this.#deps.transport.hasHandshakeOlderThan?.(overdueMs) === true
   }
 
   /**

@@ -1,6 +1,7 @@
 import net, { type AddressInfo, createServer } from 'node:net'
 import { runInNewContext } from 'node:vm'
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
+import { openProxy } from '../../../../bench/links/proxy.ts'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { ListenError } from '../../../../src/base/transport/errors.ts'
 import { openLibp2p } from '../../../../src/base/transport/libp2p.ts'
@@ -58,6 +59,24 @@ test('only peers with the same cluster key complete the handshake', async () => 
   await until(() => a.failures.length === 2, 'our own refusals')
   expect(a.failures.map(({ failure }) => failure)).toEqual(['wrong-key', 'wrong-key'])
   expect(a.links.size).toBe(1)
+})
+
+longTest('both sides report a slow handshake while it makes progress', async () => {
+  const a = new Recorder(await stage.open('node'), 'a')
+  const b = new Recorder(await stage.open('node'), 'b')
+  const reports = (ms: number) => [a, b].map((it) => it.transport.hasHandshakeOlderThan?.(ms))
+  const port = Number(/tcp\/(\d+)/.exec(a.address())?.[1])
+  const proxy = await openProxy(port, () => ({ roundTripMs: 500, mbitPerSecond: 10 }))
+  b.transport.dial(`/ip4/127.0.0.1/tcp/${proxy}`)
+  await until(() => reports(1_100).every(Boolean), 'the handshake')
+  expect(reports(60_000)).toEqual([false, false])
+  await until(() => b.links.size === 1, 'the link')
+  expect(reports(0)).toEqual([false, false])
+  const silent = net.connect(port, '127.0.0.1').resume()
+  await until(() => reports(0).some(Boolean), 'the silent connection')
+  await until(() => !reports(0).some(Boolean), 'the end of its progress')
+  expect(silent.readyState).toBe('open')
+  silent.destroy()
 })
 
 test('nodes can still connect when the client limit is reached', async () => {
