@@ -1,6 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const LEADERS = 'test/simulation/links/leaders.test.ts'
+const RELAYS = 'test/simulation/links/relays.test.ts'
 const CLIENTS = 'test/simulation/links/clients.test.ts'
 const FEATURES = 'test/simulation/links/features.long.test.ts'
 
@@ -278,6 +279,94 @@ export const LINK_MUTANTS: readonly Mutant[] = [
         from: 'busyAt + searchMs',
         to: 'busyAt + 1'
       }
+    ]
+  },
+  {
+    id: 'M2660',
+    detectedBy: RELAYS,
+    description: 'a relay does not report the data on the first link',
+    edits: [
+      {
+        file: 'src/core/server/cluster/relay-progress.ts',
+        from: 'this.#notify(peer, to, receivers)',
+        to: 'void to'
+      }
+    ]
+  },
+  {
+    id: 'M2661',
+    detectedBy: RELAYS,
+    description: 'a relay does not report its own backlog',
+    edits: [
+      { file: 'src/core/server/cluster/relay-progress.ts', from: '>= BACKLOG_BYTES_MIN', to: '< 0' }
+    ]
+  },
+  {
+    id: 'M2662',
+    detectedBy: RELAYS,
+    description: 'data on the second link does not excuse a relayed node',
+    edits: [
+      {
+        file: 'src/core/server/cluster/relay-progress.ts',
+        from: 'links.mayDelay(peer, deps.clock.monotonic() - arrivedAt)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2663',
+    detectedBy: RELAYS,
+    description: 'a busy relay excuses a failed node for ever',
+    edits: [
+      {
+        file: 'src/core/server/cluster/relay-progress.ts',
+        from: 'links.mayDelay(peer, deps.clock.monotonic() - arrivedAt)',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M2664',
+    detectedBy: LEADERS,
+    description: 'a large write is sent to guessed leaders',
+    edits: [
+      {
+        file: 'src/client/routing/replica-selection.ts',
+        from: "loadOf(call) === 'large'",
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2665',
+    detectedBy: LEADERS,
+    description: 'one slow node extends time limits without bound',
+    edits: [
+      {
+        file: 'src/core/server/health/link-monitor.ts',
+        from: 'ROUND_TRIP_MS_MAX = 3_000',
+        to: 'ROUND_TRIP_MS_MAX = Infinity'
+      }
+    ]
+  },
+  {
+    id: 'M2666',
+    detectedBy: 'test/simulation/cluster/restart-checks.test.ts',
+    description: 'the check for an old copy ends during a handshake',
+    edits: [
+      {
+        file: 'src/core/server/cluster/boot-checks.ts',
+        from: ' || this.#hasLateHandshake(now)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2667',
+    detectedBy: 'test/simulation/links/formation.test.ts',
+    description: 'a node forms a cluster during a handshake',
+    edits: [
+      { file: 'src/core/server/cluster/formation.ts', from: 'listenMs > 0 &&', to: 'false &&' }
     ]
   }
 ]

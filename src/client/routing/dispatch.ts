@@ -12,6 +12,7 @@ import {
   consistencyOf,
   type GroupRoute,
   loadOf,
+  localRejection,
   mayApply,
   minAppliedOf,
   NO_NODES,
@@ -39,6 +40,7 @@ const RETIRE_EVERY_MS = 60_000
 
 /** A queued call is sent only if this fraction of its timeout remains to wait for the reply. */
 const REMAINING_SHARE_MIN = 1 / 4
+const NO_LEADER = localRejection('not_leader', 'the partition has no known leader', 0)
 const QUEUED_TOO_LONG = failure(
   'overloaded',
   `the call waited too long behind other calls of this client. ${CODES.overloaded.advice}`
@@ -305,6 +307,11 @@ export class Dispatcher {
     if (call.body === undefined && !this.#ensureKnownApplied(call, route, now)) return
     const target = this.#selector.select(call, route, now)
     if (target === undefined) return
+    if (target === 'unknown') {
+      if (this.#deps.connections.links.length > 0) call.rejection ??= NO_LEADER
+      this.#fetcher.findLeader(route, now)
+      return
+    }
     if (target === 'lost') {
       // Do not fail the call yet if a node has rejected the cluster key or id. The router will
       // report that more specific error.

@@ -49,8 +49,8 @@ export class Fetcher {
   #fetchedAt = Number.NEGATIVE_INFINITY
   /** The highest map epoch in any reply. Requests based on an older map may be rejected. */
   #newestEpoch = 0
-  /** The node that reported `#newestEpoch`. The next map request goes to this node. */
-  #newestNode: NodeId | undefined
+  /** The next map request goes to this node, such as the one that reported `#newestEpoch`. */
+  #nextSource: NodeId | undefined
   /** A node has replied without a usable map. */
   hasMapFetchFailed = false
   /** The nodes queried for the map, least recent first. */
@@ -68,11 +68,21 @@ export class Fetcher {
     else this.run(this.#mapFetch, now)
   }
 
+  /** Fetches the map from a member of the group, because other nodes learn of its leader later. */
+  findLeader(route: GroupRoute, now: number): void {
+    if (this.#active.has(this.#mapFetch)) return
+    const { connections, leaders, random } = this.#deps
+    const linked = leaders.members(route).filter((node) => connections.isLinked(node))
+    // The rotation keeps a share, in case all linked members are cut off.
+    this.#nextSource = linked[random.below(linked.length + 1)]
+    this.refreshMap(now)
+  }
+
   onEpoch(epoch: number, node: NodeId, now: number): void {
     if (epoch <= this.#deps.leaders.epoch) return
     if (epoch > this.#newestEpoch) {
       this.#newestEpoch = epoch
-      this.#newestNode = node
+      this.#nextSource = node
     }
     this.refreshMap(now)
   }
@@ -209,15 +219,15 @@ export class Fetcher {
     }
     const node = this.#nextLink(links)
     if (node === undefined) return undefined
-    if (node === this.#newestNode) this.#newestNode = undefined
+    if (node === this.#nextSource) this.#nextSource = undefined
     this.#queried.delete(node)
     this.#queried.add(node)
     return node
   }
 
   #nextLink(links: readonly NodeId[]): NodeId | undefined {
-    const newestNode = this.#newestNode
-    if (newestNode !== undefined && links.includes(newestNode)) return newestNode
+    const nextSource = this.#nextSource
+    if (nextSource !== undefined && links.includes(nextSource)) return nextSource
     const untried = links.find((node) => !this.#queried.has(node))
     if (untried !== undefined) return untried
     for (const node of this.#queried) if (links.includes(node)) return node

@@ -1,5 +1,5 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
-import { type Call, consistencyOf, type GroupRoute, type LoadClass } from './call.ts'
+import { type Call, consistencyOf, type GroupRoute, type LoadClass, loadOf } from './call.ts'
 import type { Reachability } from './connections.ts'
 import { FollowerSelector } from './follower-selection.ts'
 import type { RouterDeps } from './map-refresh.ts'
@@ -31,9 +31,10 @@ export class ReplicaSelector {
 
   /**
    * Chooses the node for a call. Returns undefined if the call must wait for a link, a reply or the
-   * route's timer. Returns `lost` if the call names a node that is unreachable.
+   * route's timer. Returns `lost` if the call names a node that is unreachable, and `unknown` if it
+   * must wait for a map that names the leader.
    */
-  select(call: Call, route: GroupRoute, now: number): Target | 'lost' | undefined {
+  select(call: Call, route: GroupRoute, now: number): Target | 'lost' | 'unknown' | undefined {
     if ('node' in call.operation) return this.#selectNamed(call.operation.node, route, now)
     if (call.needsLeader) return this.#selectLeader(call, route, now)
     const node = this.#selectReplica(call, route, now)
@@ -58,7 +59,7 @@ export class ReplicaSelector {
     return this.#candidates(call, route, now).length > 0
   }
 
-  #selectLeader(call: Call, route: GroupRoute, now: number): Target | undefined {
+  #selectLeader(call: Call, route: GroupRoute, now: number): Target | 'unknown' | undefined {
     if (now < route.notBefore) {
       this.#deps.timerQueue.set(route, route.notBefore)
       return undefined
@@ -79,6 +80,11 @@ export class ReplicaSelector {
     // must not be a long poll, which is never hedged.
     if (route.probe !== undefined || call.rule.hedgeMs === Number.POSITIVE_INFINITY)
       return undefined
+    // On thin links, copies of a large write would hold up the votes that it is waiting for.
+    if (loadOf(call) === 'large') {
+      this.#connectAll(route, now)
+      return 'unknown'
+    }
     const node = this.#selectProbe(call, route, now)
     return node === undefined ? undefined : { node, isProbe: true }
   }

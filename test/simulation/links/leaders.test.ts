@@ -155,6 +155,16 @@ test('the time for which a Redis write looks for a leader grows with its size', 
   expect(writes[0]?.wait()).toEqual(ok)
 })
 
+test('large writes that look for a leader do not hold up its election', () => {
+  const { cluster, leader, others, hasNewLeader } = start()
+  shapeNodes(cluster, link(2, 1, DEEP_BUFFER))
+  const puts = others.map((node) => startPuts(node, 1, LARGE.length))
+  cluster.run(500)
+  leader.kill()
+  expect(cluster.runTo(12_000, hasNewLeader)).toBe(true)
+  expect(cluster.runTo(30_000, () => puts.every(({ written }) => written === 1))).toBe(true)
+})
+
 test('a distant minority does not delay a failover', () => {
   const { cluster, leader, follower, hasNewLeader } = start(5)
   cluster.network.shape(
@@ -175,4 +185,14 @@ test('a leader is elected over round trips that exceed the election timeout', ()
   cluster.run(6_000)
   leader.kill()
   expect(cluster.runTo(30_000, hasNewLeader)).toBe(true)
+})
+
+test('the time for which a transaction may block others rises and falls with the links', () => {
+  const { cluster, leader } = start()
+  const seconds = [2, 600, 4_000, 2].map((ms) => {
+    shapeNodes(cluster, link(ms, 10))
+    cluster.run(5_000 + 2 * ms)
+    return Math.round(serverOf(leader).transactions.pushAfterMs / 1_000)
+  })
+  expect(seconds).toEqual([2, 4, 20, 2])
 })
