@@ -20,6 +20,9 @@ const SEED_WAIT_MS = 500
 /** A link that closes within this time is flapping. */
 const FLAP_MS = 1_000
 
+/** A complete handshake takes up to this many times as long as one that is rejected. */
+const HANDSHAKE_FACTOR = 3
+
 const LISTED_ADDRESSES_MAX = 3
 
 interface Dial {
@@ -33,6 +36,9 @@ interface Dial {
   reason: string
   failure: DialError['failure'] | undefined
 }
+
+/** Valid only while the dial is in progress. */
+const startOf = ({ until }: Dial): number => until - DIAL_TIMEOUT_MS
 
 export interface DialError {
   readonly address: string
@@ -73,6 +79,8 @@ export class Connections {
   readonly relays: RelayPicker
   /** Whether a dial has failed for one of the REJECTIONS since a link last came up. */
   #isRejected = false
+  /** How long the last such dial took. */
+  #rejectedAfterMs = 0
   /**
    * When a link was last lost or, if none was, when the first dial began. `rejection` measures its
    * grace period from this time.
@@ -177,6 +185,7 @@ export class Connections {
   onDialFailed({ address, reason, failure }: DialError, now: number): void {
     const dial = this.#dials.get(address)
     if (dial === undefined) return
+    if (dial.dialling && isRejection(failure)) this.#rejectedAfterMs = now - startOf(dial)
     this.#fail(dial, now, reason)
     dial.failure = failure
     this.#isRejected ||= isRejection(failure)
@@ -206,8 +215,10 @@ export class Connections {
     if (this.#seeds.some((seed) => !this.#dials.has(seed))) return undefined
     let rejection: Rejection | undefined
     let isUndecided = false
-    for (const { dialling, until, failure } of this.#dials.values()) {
-      if (dialling && now < until - DIAL_TIMEOUT_MS + SEED_WAIT_MS) return undefined
+    for (const dial of this.#dials.values()) {
+      const { dialling, failure, failures } = dial
+      const handshakeMs = failures === 0 ? HANDSHAKE_FACTOR * this.#rejectedAfterMs : 0
+      if (dialling && now < startOf(dial) + Math.max(SEED_WAIT_MS, handshakeMs)) return undefined
       if (!dialling && isRejection(failure)) rejection ??= failure
       else if (failure !== 'wrong-peer') isUndecided = true
     }

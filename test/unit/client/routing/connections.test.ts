@@ -87,6 +87,20 @@ test('an unreachable seed delays a rejection by under 1 s, and causes none', () 
   expect(down.router.rejection).toBeUndefined()
 })
 
+test('a slow rejection leaves time for the handshake with another distant seed', () => {
+  const client = new Dialler(['a', 'b'], {})
+  client.start()
+  client.run(1_800)
+  client.handlers?.dialFailed('a', 'wrong-key')
+  expect(client.router.rejection).toBeUndefined()
+  client.run(1_900)
+  client.handlers?.dialFailed('a', 'wrong-key')
+  expect(client.router.rejection).toBeUndefined()
+  client.run(1_900)
+  client.handlers?.dialFailed('a', 'wrong-key')
+  expect(client.router.rejection).toMatchObject({ code: 'unauthenticated' })
+})
+
 /** A client that knows the map of three nodes and has just lost its only link. */
 function disconnectedClient(answers: Readonly<Record<string, Failure>>, seeds = ['seed']): Dialler {
   const view = new ModelCluster('orphan').view()
