@@ -5,7 +5,10 @@ import type { RequestRouter } from './routing/request-router.ts'
 
 /** Operations still running this long after `close` are cancelled. */
 const CLOSE_GRACE_MS = 5_000
-/** The final part of the grace period, reserved for releasing locks. */
+/**
+ * The final part of the grace period, reserved for releasing locks. Both are fixed, so that a
+ * program exits on time. An unreleased lock expires.
+ */
 const LOCK_RELEASE_MS = 1_000
 
 interface CloseDeps {

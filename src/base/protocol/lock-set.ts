@@ -6,7 +6,10 @@ import type { KeySpan } from './scan.ts'
 
 /** The most keys and ranges in one lock set. A transaction may have several sets in a group. */
 export const LOCK_SET_ITEMS_MAX = 1_024
-/** A lock set that is not renewed for this long is dropped. */
+/**
+ * A lock set that is not renewed for this long is dropped. Renewals do not wait for replies, so a
+ * long link does not widen their gaps.
+ */
 export const LOCK_SET_TTL_MS = 2_000
 
 /** Orders conflicting transactions: the lower `time` goes first, and then the lower `id`. */

@@ -12,7 +12,9 @@ import { withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 
-/** How long a command waits until the nodes enforce its change. */
+/**
+ * How long a command waits until the nodes enforce its change. A slower node only causes a warning.
+ */
 const SPREAD_MS_MAX = 3_000
 const POLL_MS = 50
 

@@ -36,6 +36,7 @@ import type { CallKind, CallOperation, RequestOptions } from './types.ts'
  * comes too early costs only a small request, and the first one stays valid.
  */
 const HEDGE_MS = 1_000
+/** On a longer link, this costs a second read, and the earlier reply counts. */
 const FOLLOWER_GET_HEDGE_MS = 200
 /** For long polls, and for calls that name their node. */
 const NEVER = Number.POSITIVE_INFINITY

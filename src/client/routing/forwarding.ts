@@ -1,7 +1,7 @@
 import type { Random } from '../../base/platform/random.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 
-/** Requests use a relay once a dial has been pending for this time. */
+/** Requests use a relay once a dial has been pending for this time. A slower dial continues. */
 const DIRECT_WAIT_MS = 250
 const REDIAL_MS_MIN = 1_000
 const REDIAL_MS_MAX = 10_000

@@ -44,7 +44,9 @@ const OVERLOADED_RETRY_MS = 100
 const RESTART_GRACE_MS = 3_000
 /** The same wait as RESTART_GRACE_MS, for a client that has not received a cluster map yet. */
 const CONNECT_GRACE_MS = 700
+/** Fixed, so that a program exits on time. */
 const CLOSE_GRACE_MS = 5_000
+/** The round trip is added. */
 const CLOSE_SESSION_MS = 500
 /**
  * How long to let pending dials finish before reporting unreachable addresses to `onOutOfReach`.

@@ -39,6 +39,7 @@ import { Resolver } from './resolver.ts'
 import type { StepBatchDeps } from './step-batches.ts'
 import { StepBatches } from './step-batches.ts'
 
+/** This limit and the next grow on long links. */
 const STATUS_TIMEOUT_MS = 2_000
 /**
  * The time limit for verifying the ranges that a transaction scanned. Writes to those ranges wait

@@ -37,6 +37,7 @@ interface Answer {
 }
 
 const CONNECTIONS_MAX = 128
+/** Requests have no body, so they fit into one round trip. */
 const REQUEST_TIMEOUT_MS = 10_000
 const TIMEOUT_CHECK_MS = 2_000
 const NO_METRICS = failure(

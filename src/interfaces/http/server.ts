@@ -74,6 +74,7 @@ export interface HttpServer {
 
 /** Fits two percent-encoded 4 KiB keys, one in the path and one in a header, plus other headers. */
 const HEADER_BYTES_MAX = 40 * 1024
+/** Fixed, because it limits clients about which nothing is known yet. */
 const HEADERS_TIMEOUT_MS = 10_000
 /** Allows for a 1 MiB body on a slow network. */
 const REQUEST_TIMEOUT_MS = 60_000

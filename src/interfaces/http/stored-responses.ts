@@ -35,7 +35,10 @@ export interface Change {
   readonly run: (finish: (outcome: ChangeOutcome) => void) => Cancel
 }
 
-/** The minimum time allowed for storing a response, even if the request's timeout has passed. */
+/**
+ * The minimum time allowed for storing a response, even if the request's timeout has passed. Fixed,
+ * because the caller is already waiting longer than it asked for.
+ */
 const STORE_TIMEOUT_MS_MIN = 1_000
 /** If a node crashes while it has locked an idempotency key, retries wait at most this long. */
 const LOCK_TTL_MS = 10_000

@@ -14,6 +14,7 @@ const QUEUES_MAX = 256
 const POLLS_PER_QUEUE_MAX = 10_000
 /** A queue is forgotten when no worker has asked for a job for this long. */
 const IDLE_MS = 30_000
+/** Grows on long links. */
 const SCAN_TIMEOUT_MS = 2_000
 
 interface Queue {

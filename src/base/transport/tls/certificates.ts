@@ -16,6 +16,7 @@ import {
 
 /** The files are polled, because file watchers miss the replacement of a symbolic link. */
 const POLL_MS = 1_000
+/** No round trip is known yet, and TLS needs at most three. */
 const HANDSHAKE_TIMEOUT_MS = 10_000
 const MS_PER_DAY = 86_400_000
 /** Anyone can cause failed handshakes, so each reason is logged at most this often. */

@@ -7,7 +7,10 @@ import type { HeldLock, LockManager } from '../locks/lock-manager.ts'
 import type { KeyModes, LockMode } from './key-queues.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
-/** How long a crashed client blocks the keys that it has locked. */
+/**
+ * How long a crashed client blocks the keys that it has locked. Fixed, because lost locks cost only
+ * an attempt.
+ */
 const TTL_MS = 2_000
 
 interface PessimisticLock {

@@ -34,6 +34,7 @@ import { PositionReader } from './watch-positions.ts'
 
 /** The fraction of its timeout that a starting watch waits for one node before trying another. */
 const START_SHARE = 1 / 4
+/** The router adds the round trip. */
 const START_MS_MIN = 250
 /** Errors that end the watch without failover, because every other node would return them too. */
 const FINAL_CODES: readonly string[] = [

@@ -28,6 +28,7 @@ import type { ClientAddress } from '../ports.ts'
  */
 const PEER_PREFIX = 'token/'
 const OPEN_RETRY_MS = 2_000
+/** Only limits the wait before a retry. A slower registration still reaches the map. */
 const REGISTER_TIMEOUT_MS = 5_000
 const REGISTER_RETRY_MS = 1_000
 /** A link without a valid token stays open this long, so that the client can read the reason. */

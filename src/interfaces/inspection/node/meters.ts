@@ -8,6 +8,7 @@ const IDLE_MS = 30_000
 const FIRST_WINDOW_MS = 100
 const WINDOW_MS_MIN = 1_000
 const PING_INTERVAL_MS = 20_000
+/** Nodes cannot connect over a longer round trip. */
 const PING_TIMEOUT_MS = 2_000
 const PING = new Uint8Array(0)
 

@@ -53,6 +53,7 @@ const TYPES = [
   'settings-changed',
   'catalog-changed'
 ] as const
+/** Grows on long links. */
 const ANSWER_TIMEOUT_MS = 1_000
 const MESSAGES_PER_TURN = 4_096
 const SELF: NodeId = ''
