@@ -3,7 +3,9 @@ import { REMOTE_LISTEN_MS } from '../../../src/core/server/cluster/formation.ts'
 import { clusterOf, FormationFixture } from '../harness/formation-fixture.ts'
 import { link } from './shapes.ts'
 
-test.each([0, 400, 800])('distant members stop a wiped node from bootstrapping, +%i ms', (ms) => {
+// Goal: a distant member stops a node that has lost its disk from forming a second cluster.
+
+function withWipedNode() {
   const fixture = new FormationFixture('distant')
   const flags = { bootstrap: true, expect: 1, keepsFlags: true, listenMs: REMOTE_LISTEN_MS }
   const wiped = fixture.node('node1', flags)
@@ -14,8 +16,28 @@ test.each([0, 400, 800])('distant members stop a wiped node from bootstrapping, 
   wiped.kill()
   wiped.replace()
   fixture.network.shape([oldName, wiped.name], [member.name], link(900, 10))
+  const expectOneCluster = (): void => {
+    fixture.run(5_000)
+    expect([fixture.ended, wiped.server?.membership.map?.clusterId]).toEqual([
+      [],
+      clusterOf(member)
+    ])
+  }
+  return { fixture, wiped, member, expectOneCluster }
+}
+
+test.each([0, 400, 800])('the member dials again in time, at an offset of %i ms', (ms) => {
+  const { fixture, wiped, expectOneCluster } = withWipedNode()
   fixture.run(4_000 + ms)
   wiped.boot()
-  fixture.run(5_000)
-  expect([fixture.ended, wiped.server?.membership.map?.clusterId]).toEqual([[], clusterOf(member)])
+  expectOneCluster()
+})
+
+test('a handshake that begins just in time is awaited', () => {
+  const { fixture, wiped, member, expectOneCluster } = withWipedNode()
+  member.kill()
+  wiped.boot()
+  fixture.run(REMOTE_LISTEN_MS - 1_050)
+  member.boot()
+  expectOneCluster()
 })
