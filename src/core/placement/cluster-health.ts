@@ -12,6 +12,8 @@ export interface ClusterHealth {
   readonly isSettled: (group: LogId) => boolean | undefined
   /** Whether its leader reports a move. An unsettled group may merely not know `map` yet. */
   readonly isMoving: (group: LogId) => boolean
+  /** The nodes that have the data of a moving group, if its leader reports them. */
+  readonly votersInMove: (group: LogId) => readonly NodeId[] | undefined
   readonly isDamaged: (node: NodeId, group: LogId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
   /** Whether two other nodes reach each other only through this one. */

@@ -2,7 +2,7 @@ import { probe } from '../../base/platform/code-probe.ts'
 import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import type { PlacementChange, PlacementTarget } from '../../base/protocol/cluster-operation.ts'
 import { REPAIR_IN_PLACE_SINCE, SHARED_LOGS_SINCE } from '../../base/protocol/formats.ts'
-import type { LogId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
+import { type LogId, type NodeId, type ReplicaId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { changingLogs, logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import type { ClusterHealth } from './cluster-health.ts'
@@ -10,7 +10,8 @@ import type { LogPlan } from './log-planner.ts'
 import { planLogs } from './log-planner.ts'
 import { machinesOf } from './planner.ts'
 import { repairsFirst } from './repairs.ts'
-import { destinationsToRecord, type Target, targetOf } from './target.ts'
+import { Substitutes } from './substitutes.ts'
+import { currentTarget, layoutOf, destinationsToRecord, type Target, targetOf } from './target.ts'
 
 /**
  * If two calls of `observeNodes` are further apart than this, the downtime of every node is counted
@@ -23,6 +24,8 @@ const OBSERVATION_GAP_MS_MAX = 2_000
  * moves, because a node that returns is marked as up again.
  */
 const TAKEN_OVER_MS = 5_000
+/** Moves wait this long for an unreachable node, before they choose another. */
+const SUBSTITUTE_AFTER_MS = 10_000
 /** A node that reports damage for this long may mean the replica that replaced the damaged one. */
 const RENEW_AGAIN_MS = 60_000
 
@@ -45,11 +48,10 @@ export class PlacementDriver {
   readonly #unreachableAt = new Map<NodeId, number>()
   #observedAt = 0
   #target: { readonly cacheKey: string; readonly groups: Target } | undefined
-  /** The nodes that the latest move of each group added. */
-  readonly #addedNodes = new Map<LogId, readonly NodeId[]>()
   /** By group and node: the replica id that the map had when its damage was first seen. */
   #damaged = new Map<string, { readonly replica: ReplicaId; readonly seenAt: number }>()
-  #plan: { readonly map: ClusterMap; readonly plan: LogPlan } | undefined
+  #substitutes = new Substitutes()
+  #plan: { readonly map: ClusterMap; readonly target: Target; readonly plan: LogPlan } | undefined
   #sharesSince: number | undefined
   /** For each log that this driver has tried to merge: when it may try again. */
   readonly #merges = new Map<LogId, { readonly at: number; readonly waitMs: number }>()
@@ -58,16 +60,20 @@ export class PlacementDriver {
   reset(): void {
     this.#unreachableSince.clear()
     this.#unreachableAt.clear()
-    this.#addedNodes.clear()
     this.#damaged.clear()
     this.#merges.clear()
     this.#target = undefined
+    this.#substitutes = new Substitutes()
     this.#plan = undefined
     this.#sharesSince = undefined
   }
 
   /** Returns the next change to propose, if any. Call at least once a second. */
   decide(health: ClusterHealth): PlacementChange | undefined {
+    const { now } = health
+    const isDead = (node: NodeId): boolean =>
+      now - (this.#unreachableSince.get(node) ?? now) >= SUBSTITUTE_AFTER_MS
+    this.#substitutes.observe(health, isDead)
     return (
       this.#markDown(health) ??
       finishRemoval(health) ??
@@ -159,22 +165,23 @@ export class PlacementDriver {
   }
 
   #recordTarget({ map }: ClusterHealth): PlacementChange | undefined {
-    const destinations = destinationsToRecord(map, this.#targetOf(map))
+    const destinations = destinationsToRecord(map, this.#plannedTarget(map))
     return destinations && { type: 'set-destinations', epoch: map.epoch, destinations }
   }
 
   #startMoves(health: ClusterHealth): PlacementChange | undefined {
-    const { map, isSettled, hasDiskSpace, isWorking } = health
+    const { map, isSettled, isWorking } = health
     const plan = this.#planOf(map)
     const target = this.#targetOf(map)
     const moves: PlacementTarget[] = []
     const candidates = new Set(candidateNodes(map.nodes).map(({ id }) => id))
     const changing = changingLogs(map)
     let freeSlots = map.settings.movesMax
-    for (const { group, members, log } of map.placements) {
+    for (const placement of map.placements) {
+      const { group, members, log } = placement
       // A move that waits for an unreachable node or for disk space is not counted in `movesMax`.
-      const haveDiskSpace = this.#addedNodes.get(group)?.every(hasDiskSpace) ?? true
-      const canProgress = haveDiskSpace && members.every(({ node }) => isWorking(node))
+      const isStalled = this.#substitutes.stalledOn(placement).length > 0
+      const canProgress = !isStalled && members.every(({ node }) => isWorking(node))
       if (log === undefined && isSettled(group) === false && canProgress) freeSlots--
     }
     // A log whose move cannot finish cannot split either, so it first moves as a whole.
@@ -182,20 +189,21 @@ export class PlacementDriver {
       .filter(({ log }) => health.isMoving(log))
       .map(({ log }) => ({ group: log, nodes: target.get(log) ?? [] }))
     for (const { group, nodes } of repairsFirst(health, target, [...plan.moves, ...unsplit])) {
-      const { members } = placementOf(map, group) as Placement
+      const placement = placementOf(map, group) as Placement
+      const { members } = placement
       const settled = isSettled(group)
       // Do not move a group without a known leader: it may be new and still need its initial
       // members to form.
       if (nodes.length === 0 || settled === undefined || changing.has(group)) continue
       // Let the group finish its current move first, unless one of its members is on a node that is
-      // no longer allowed to hold replicas.
+      // no longer allowed to hold replicas, or that stalls the move and has a substitute.
       const mustFinish = !settled && members.every(({ node }) => candidates.has(node))
-      if (freeSlots <= 0 || mustFinish) continue
+      const isRedirected = this.#substitutes.stalledOn(placement).some((id) => !nodes.includes(id))
+      if (freeSlots <= 0 || (mustFinish && !isRedirected)) continue
       const isNew = (id: NodeId): boolean => !members.some(({ node }) => node === id)
-      // A move to a node that is unreachable or low on disk space would stall.
-      if (!nodes.every((id) => !isNew(id) || (hasDiskSpace(id) && isWorking(id)))) continue
+      if (!nodes.every((id) => !isNew(id) || canJoin(health, id, group))) continue
+      if (isRedirected) probe('placement: a running move gets another node')
       moves.push({ group, nodes })
-      this.#addedNodes.set(group, nodes.filter(isNew))
       freeSlots--
     }
     return moves.length === 0 ? undefined : { type: 'place', epoch: map.epoch, targets: moves }
@@ -234,20 +242,35 @@ export class PlacementDriver {
   }
 
   #planOf(map: ClusterMap): LogPlan {
-    if (this.#plan?.map !== map) this.#plan = { map, plan: planLogs(map, this.#targetOf(map)) }
+    const target = this.#targetOf(map)
+    if (this.#plan?.map !== map || this.#plan.target !== target)
+      this.#plan = { map, target, plan: planLogs(map, target) }
     return this.#plan.plan
   }
 
-  /** The target stays fixed until nodes, settings or the recorded destinations change. */
   #targetOf(map: ClusterMap): Target {
+    return this.#substitutes.applyTo(map, this.#plannedTarget(map))
+  }
+
+  /** The target stays fixed until nodes, settings or the recorded destinations change. */
+  #plannedTarget(map: ClusterMap): Target {
     const { replicas, placement, spares } = map.settings
+    const isEmpty = (node: NodeId): boolean =>
+      !layoutOf(map, currentTarget(map)).some((nodes) => nodes.includes(node))
+    const unusableSpares = spares ? [...this.#substitutes.unusable].filter(isEmpty) : []
     const cacheKey = JSON.stringify([
-      [replicas, placement, spares, map.wantsRegrouping, map.destinations],
+      [replicas, placement, spares, unusableSpares, map.wantsRegrouping, map.destinations],
       candidateNodes(map.nodes).map(({ id, zone, machine, weight }) => [id, zone, machine, weight])
     ])
-    if (this.#target?.cacheKey !== cacheKey) this.#target = { cacheKey, groups: targetOf(map) }
+    if (this.#target?.cacheKey !== cacheKey) this.#target = { cacheKey, groups: targetOf(map, unusableSpares) }
     return this.#target.groups
   }
+}
+
+/** A low disk has room for the system group, and for a voter that a move was about to remove. */
+function canJoin(health: ClusterHealth, node: NodeId, log: LogId): boolean {
+  const needsSpace = log !== SYSTEM_GROUP && !health.votersInMove(log)?.includes(node)
+  return health.isWorking(node) && (!needsSpace || health.hasDiskSpace(node))
 }
 
 /** A merge needs an answer from every member. */

@@ -84,6 +84,9 @@ const sortedById = (nodes: readonly PlannedNode[]): readonly PlannedNode[] =>
 
 export const machineOf = ({ id, machine }: PlannedNode): NodeId => machine ?? id
 
+/** A machine without a zone counts as its own zone. */
+export const zoneOf = (node: PlannedNode): string => node.zone || machineOf(node)
+
 export const weightOf = (nodes: readonly PlannedNode[]): number =>
   nodes.reduce((sum, { weight = 1 }) => sum + weight, 0)
 

@@ -5,7 +5,7 @@ import { changingLogs, logOf, placementOf } from '../../base/protocol/log-placem
 import { candidateNodes } from '../state/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
 import type { ClusterHealth } from './cluster-health.ts'
-import { machineOf, plan } from './planner.ts'
+import { plan, zoneOf } from './planner.ts'
 import type { Target } from './target.ts'
 
 /**
@@ -53,6 +53,5 @@ export function repairsFirst(
   return [...repairs, ...moves.filter(({ group }) => !needsRepair(group))]
 }
 
-/** A machine without a zone counts as its own zone. */
 const countZones = (nodes: readonly PlannedNode[]): number =>
-  new Set(nodes.map((node) => node.zone || machineOf(node))).size
+  new Set(nodes.map(zoneOf)).size

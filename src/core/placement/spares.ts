@@ -2,7 +2,12 @@ import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
 import type { PlannedNode } from './balancing.ts'
 import { inRingOrder } from './hash-ring.ts'
 import type { Layout } from './layout.ts'
-import { machineOf, machinesOf } from './planner.ts'
+import { machineOf, machinesOf, zoneOf } from './planner.ts'
+
+export interface Candidate extends PlannedNode {
+  /** Whether the node holds no partition, and cannot take one now. */
+  readonly isUnusable?: boolean
+}
 
 /**
  * Leaves out the nodes beyond a whole number of sets. Except in a regrouping, there are no more
@@ -10,7 +15,7 @@ import { machineOf, machinesOf } from './planner.ts'
  * two more, and double the data on the rest.
  */
 export function withoutSpares(
-  nodes: readonly PlannedNode[],
+  nodes: readonly Candidate[],
   { replicas, leaderZones = [] }: Pick<ClusterSettings, 'replicas' | 'leaderZones'>,
   layout: Layout,
   isRegrouping: boolean
@@ -18,6 +23,7 @@ export function withoutSpares(
   const sets = Math.floor(nodes.length / replicas)
   const used = new Set(layout.flat())
   const kept = isRegrouping ? 0 : nodes.filter(({ id }) => used.has(id)).length
+  const unusable = new Set(nodes.filter(({ isUnusable }) => isUnusable).map(({ id }) => id))
   let active = inRingOrder(nodes)
   while (active.length > Math.max(replicas, sets * replicas, kept)) {
     // A domain with more nodes than there are sets cannot give each of them a set of its own.
@@ -29,8 +35,9 @@ export function withoutSpares(
     const criteria: readonly Criterion[] = [
       // Keep a machine for each replica.
       (node) => Number(machines.size > replicas || machines.get(machineOf(node))?.length !== 1),
-      surplusIn((node) => node.zone || machineOf(node)),
+      surplusIn(zoneOf),
       surplusIn(machineOf),
+      ({ id }) => Number(unusable.has(id)),
       ({ id }) => Number(!isRegrouping && !used.has(id)),
       ({ zone }) => Number(!leaderZones.includes(zone)),
       ({ weight = 1 }) => -weight,

@@ -16,7 +16,7 @@ import type { PlannedNode } from './balancing.ts'
 import { keyOf, type Layout } from './layout.ts'
 import { plan, planSystem } from './planner.ts'
 import { adaptSets, regroup } from './set-planner.ts'
-import { withoutSpares } from './spares.ts'
+import { type Candidate, withoutSpares } from './spares.ts'
 
 /** The planned nodes of each group, with the preferred leader first. */
 export type Target = ReadonlyMap<GroupId, readonly NodeId[]>
@@ -26,10 +26,13 @@ type Settings = Pick<
   'partitions' | 'replicas' | 'placement' | 'spares' | 'leaderZones'
 >
 
-/** Where each group should end up, given the nodes and the settings of `map`. */
-export function targetOf(map: ClusterMap): Target {
+/**
+ * Where each group should end up, given the nodes and the settings of `map`. Other spares are used
+ * before `unusableSpares`.
+ */
+export function targetOf(map: ClusterMap, unusableSpares: readonly NodeId[] = []): Target {
   const { settings } = map
-  const nodes = candidateNodes(map.nodes)
+  const nodes = candidateNodes(map.nodes).map((node) => ({ ...node, isUnusable: unusableSpares.includes(node.id) }))
   if (nodes.length === 0) return new Map()
   const now = currentTarget(map)
   const previous = map.wantsRegrouping ? undefined : layoutOf(map, recordedTarget(map))
@@ -40,7 +43,7 @@ export function targetOf(map: ClusterMap): Target {
 
 /** Adapts the `previous` target. Without one, the number of copies is not limited. */
 function planLayout(
-  candidates: readonly PlannedNode[],
+  candidates: readonly Candidate[],
   settings: Settings,
   current: Layout,
   previous?: Layout

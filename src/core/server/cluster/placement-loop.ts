@@ -198,7 +198,8 @@ export class PlacementLoop {
       moveTracker.isSettled(group, map.epoch)
     this.#waiting = this.#driver.pendingMoves(map).length
     const isMoving = (group: GroupId): boolean => moveTracker.isMoving(group)
-    const change = this.#driver.decide({ ...this.#deps, map, now, isSettled, isMoving })
+    const votersInMove = (group: GroupId) => moveTracker.votersInMove(group)
+    const change = this.#driver.decide({ ...this.#deps, map, now, isSettled, isMoving, votersInMove })
     if (change !== undefined) this.#propose(change)
   }
 
@@ -270,6 +271,11 @@ export class MoveTracker {
 
   isMoving(group: GroupId): boolean {
     return this.#groups.get(group)?.isMoving === true
+  }
+
+  votersInMove(group: GroupId): readonly NodeId[] | undefined {
+    const move = this.#groups.get(group)?.report.moves.find((one) => one.group === group)
+    return move?.members.filter(({ voter }) => voter).map(({ node }) => node)
   }
 
   movesIn({ placements }: ClusterMap): readonly GroupMove[] {

@@ -18,6 +18,8 @@ import { applyClusterChange } from '../../../../src/core/state/cluster.ts'
 import { nodeRecord } from '../state/cluster-maps.ts'
 
 const STEPS_MAX = 500
+/** How long the nodes that do not work have been unreachable. */
+const UNREACHABLE_MS = 20_000
 
 export const nodesOf = (count: number, more = (_: number): Partial<NodeRecord> => ({})) =>
   Array.from({ length: count }, (_, i) => nodeRecord(`n${i}`, more(i)))
@@ -70,19 +72,20 @@ export class DrivenMap {
   }
 
   /** Returns false if the driver has nothing to do. */
-  step(overrides: Partial<ClusterHealth> = {}): boolean {
+  step(overrides: Partial<ClusterHealth> = {}, driver = new PlacementDriver()): boolean {
     const health: ClusterHealth = {
       map: this.map,
       now: 0,
       isWorking: (node) => !this.dead.has(node),
       isSettled: () => true,
       isMoving: () => false,
+      votersInMove: () => undefined,
       isDamaged: () => false,
       hasDiskSpace: () => true,
       isLastRelay: () => false,
       ...overrides
     }
-    const driver = new PlacementDriver()
+    driver.observeNodes({ ...health, now: -UNREACHABLE_MS })
     // A new leader waits before its first merge.
     const decided = driver.decide(health) ?? driver.decide({ ...health, now: 60_000 })
     if (decided === undefined) return false
@@ -93,10 +96,10 @@ export class DrivenMap {
   }
 
   /** Returns the number of replicas that were copied. */
-  settle(overrides: Partial<ClusterHealth> = {}): number {
+  settle(overrides: Partial<ClusterHealth> = {}, driver?: PlacementDriver): number {
     for (let steps = 0, copies = 0; steps < STEPS_MAX; steps++) {
       const before = this.layout
-      if (!this.step(overrides)) return copies
+      if (!this.step(overrides, driver)) return copies
       copies += countCopies(before, this.layout)
     }
     throw new Error(`the placement still changes after ${STEPS_MAX} steps`)

@@ -13,6 +13,7 @@ test('no move to an unreachable node starts', () => {
       isWorking: (node) => node !== silent,
       isSettled: () => true,
       isMoving: () => false,
+      votersInMove: () => undefined,
       isDamaged: () => false,
       isLastRelay: () => false,
       hasDiskSpace: () => true
@@ -36,6 +37,7 @@ test('movesMax holds even if an existing member is low on disk space', () => {
       isWorking: () => true,
       isSettled: (group) => !begun.has(group),
       isMoving: () => false,
+      votersInMove: () => undefined,
       isDamaged: () => false,
       isLastRelay: () => false,
       hasDiskSpace: (node) => node !== low
@@ -65,6 +67,7 @@ test.each([
   const health = {
     isSettled: () => undefined,
     isMoving: () => false,
+    votersInMove: () => undefined,
     isDamaged: () => false,
     isLastRelay: () => false,
     hasDiskSpace: () => true
@@ -82,6 +85,7 @@ test('a merge waits until a node that has returned has had time to catch up', ()
     map,
     isSettled: () => true,
     isMoving: () => false,
+    votersInMove: () => undefined,
     isDamaged: () => false,
     isLastRelay: () => false,
     hasDiskSpace: () => true

@@ -1,0 +1,128 @@
+import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
+import type { LogId, NodeId } from '../../base/protocol/ids.ts'
+import { logOf } from '../../base/protocol/log-placement.ts'
+import { candidateNodes } from '../state/cluster.ts'
+import type { PlannedNode } from './balancing.ts'
+import type { ClusterHealth } from './cluster-health.ts'
+import { keyOf } from './layout.ts'
+import { machineOf, zoneOf } from './planner.ts'
+import { layoutOf, type Target } from './target.ts'
+
+/** The number of partitions that each node is to hold. */
+type Loads = Map<NodeId, number>
+
+/**
+ * Chooses other nodes for the moves whose own cannot take a replica. The planned target stays as it
+ * is, so the replicas move on when its nodes have recovered.
+ */
+export class Substitutes {
+  /** The nodes that are low on disk space, or have been unreachable for a while. */
+  unusable: ReadonlySet<NodeId> = new Set()
+  /** The voters of the logs that are moving. */
+  readonly #voters = new Map<LogId, readonly NodeId[]>()
+  /**
+   * The nodes on which the current move of each log has failed. A disk that is too small for the
+   * log seems usable again once it has deleted the partial copy.
+   */
+  readonly #failed = new Map<LogId, ReadonlySet<NodeId>>()
+  #applied: { readonly map: ClusterMap; readonly planned: Target; readonly target: Target } | undefined
+
+  observe(health: ClusterHealth, isDead: (node: NodeId) => boolean): void {
+    const { map, hasDiskSpace, isSettled, votersInMove } = health
+    const nodes = candidateNodes(map.nodes).map(({ id }) => id)
+    this.unusable = new Set(nodes.filter((node) => isDead(node) || !hasDiskSpace(node)))
+    this.#applied = undefined
+    this.#voters.clear()
+    for (const placement of map.placements) {
+      const { group, log } = placement
+      if (log !== undefined || isSettled(group)) this.#failed.delete(group)
+      const voters = log === undefined ? votersInMove(group) : undefined
+      if (voters === undefined) continue
+      this.#voters.set(group, voters)
+      const stalled = this.stalledOn(placement)
+      if (stalled.length > 0)
+        this.#failed.set(group, new Set([...(this.#failed.get(group) ?? []), ...stalled]))
+    }
+  }
+
+  /** The unusable nodes for which the running move of a log waits. */
+  stalledOn({ group, members }: Placement): readonly NodeId[] {
+    const voters = this.#voters.get(group)
+    if (voters === undefined) return []
+    return members.flatMap(({ node }) => (this.unusable.has(node) && !voters.includes(node) ? node : []))
+  }
+
+  /** Returns `planned` itself if no move gets another node. */
+  applyTo(map: ClusterMap, planned: Target): Target {
+    if (this.unusable.size === 0) return planned
+    if (this.#applied?.map !== map || this.#applied.planned !== planned)
+      this.#applied = { map, planned, target: this.#substituteAll(map, planned) }
+    return this.#applied.target
+  }
+
+  #substituteAll(map: ClusterMap, planned: Target): Target {
+    const loads: Loads = new Map()
+    addLoad(loads, layoutOf(map, planned).flat(), 1)
+    let target: Map<LogId, readonly NodeId[]> | undefined
+    // Partitions that move together get the same nodes, so that their log need not split further.
+    const moves = Map.groupBy(map.placements, (one) => `${logOf(one)} ${keyOf(planned.get(one.group) ?? [])}`)
+    for (const placements of moves.values()) {
+      const first = placements[0] as Placement
+      const wanted = planned.get(first.group) ?? []
+      const nodes = this.#substitute(map, first, wanted, loads)
+      if (nodes === wanted || this.#shouldWait(map, first, nodes)) continue
+      addLoad(loads, wanted, -placements.length)
+      addLoad(loads, nodes, placements.length)
+      target ??= new Map(planned)
+      for (const { group } of placements) target.set(group, nodes)
+    }
+    return target ?? planned
+  }
+
+  /** Prefers a node that has the data already, and then the one with the least load. */
+  #substitute(map: ClusterMap, placement: Placement, wanted: readonly NodeId[], loads: Loads): readonly NodeId[] {
+    const log = logOf(placement)
+    const members = placement.members.map(({ node }) => node)
+    const voters = this.#voters.get(log) ?? members
+    const isAvoided = (node: NodeId): boolean =>
+      !voters.includes(node) && (this.unusable.has(node) || this.#failed.get(log)?.has(node) === true)
+    if (!wanted.some(isAvoided)) return wanted
+    const costOf = ({ id, weight = 1 }: PlannedNode): number => {
+      if (members.includes(id) || voters.includes(id)) return this.unusable.has(id) ? -1 : -2
+      return (loads.get(id) ?? 0) / weight
+    }
+    const candidates = candidateNodes(map.nodes).toSorted((a, b) => costOf(a) - costOf(b))
+    const chosen = wanted.flatMap((node) => candidates.find(({ id }) => id === node) ?? [])
+    for (const [i, node] of chosen.entries()) {
+      if (!isAvoided(node.id)) continue
+      const others = chosen.toSpliced(i, 1)
+      const isSuitable = (one: PlannedNode): boolean =>
+        !isAvoided(one.id) && !others.some(({ id }) => id === one.id) && spreadsAsWell(one, node, others)
+      chosen[i] = candidates.find(isSuitable) ?? node
+    }
+    return chosen.map(({ id }) => id)
+  }
+
+  /**
+   * A move that only evens out the load has no better place than the present one. If it has begun,
+   * it is taken back only for a removal, which waits for all running moves.
+   */
+  #shouldWait(map: ClusterMap, placement: Placement, nodes: readonly NodeId[]): boolean {
+    if (keyOf(nodes) === keyOf(placement.members.map(({ node }) => node))) return true
+    const isTakenBack = keyOf(nodes) === keyOf(this.#voters.get(logOf(placement)) ?? [])
+    return isTakenBack && !map.nodes.some(({ state }) => state === 'removing')
+  }
+}
+
+function addLoad(loads: Loads, nodes: readonly NodeId[], partitions: number): void {
+  for (const node of nodes) loads.set(node, (loads.get(node) ?? 0) + partitions)
+}
+
+/** Waiting is better than putting another replica into a zone or onto a machine. */
+function spreadsAsWell(substitute: PlannedNode, planned: PlannedNode, others: readonly PlannedNode[]): boolean {
+  return [zoneOf, machineOf].every((domainOf) => {
+    const neighboursOf = (node: PlannedNode): number =>
+      others.filter((other) => domainOf(other) === domainOf(node)).length
+    return neighboursOf(substitute) <= neighboursOf(planned)
+  })
+}

@@ -1,0 +1,95 @@
+import { describe, expect, test } from 'vitest'
+import type { NodeId } from '../../../../src/base/protocol/ids.ts'
+import type { ClusterHealth } from '../../../../src/core/placement/cluster-health.ts'
+import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
+import { spareNodes } from '../../../../src/core/placement/target.ts'
+import { nodeRecord } from '../state/cluster-maps.ts'
+import { DrivenMap, nodesOf } from './driven-map.ts'
+
+// Goal: a node that is low on disk space or unreachable holds up no move that another could take.
+
+describe.each(['hasDiskSpace', 'isWorking'])('if a node fails %s', (check) => {
+  const failing = ({ dead }: DrivenMap, node: NodeId): Partial<ClusterHealth> => ({
+    [check]: (other: NodeId) => other !== node && !dead.has(other)
+  })
+
+  test.each([
+    ['sets', 5],
+    ['sets', 6],
+    ['partitions', 5],
+    ['partitions', 6]
+  ] as const)('a lost node is replaced, with %s on %i nodes', (placement, count) => {
+    for (const { id } of nodesOf(count).slice(1)) {
+      const cluster = new DrivenMap(nodesOf(count), { placement, partitions: 16 }).lose('n0')
+      const before = cluster.layout
+      cluster.settle(failing(cluster, id))
+      expect(cluster.loadOf('n0')).toBe(0)
+      const gained = cluster.layout.filter((nodes, p) => nodes.includes(id) && !before[p]?.includes(id))
+      expect(gained).toEqual([])
+      cluster.settle()
+      expect(cluster.map.destinations).toBeUndefined()
+    }
+  })
+
+  test.each([0, 1])('the spare other than number %i is used, and keeps the data', (number) => {
+    const cluster = new DrivenMap(nodesOf(5), { spares: true, partitions: 8 })
+    const unusable = [...spareNodes(cluster.map)][number] as NodeId
+    cluster.apply({ type: 'drain', node: cluster.layout[0]?.[0] as NodeId })
+    // The destinations are recorded before the spare fails.
+    cluster.step()
+    expect(cluster.settle(failing(cluster, unusable))).toBe(8)
+    expect(cluster.settle()).toBe(0)
+    expect([...spareNodes(cluster.map)]).toEqual([unusable])
+  })
+
+  test('no zone gets a second replica', () => {
+    const cluster = new DrivenMap(nodesOf(6, (i) => ({ zone: `z${i % 3}` })), { partitions: 8 })
+    cluster.lose('n0').settle(failing(cluster, 'n3'))
+    expect(cluster.loadOf('n0') + cluster.loadOf('n3')).toBe(8)
+  })
+
+  test('its share is not copied between the others', () => {
+    const cluster = new DrivenMap(nodesOf(5), { placement: 'partitions', partitions: 16 })
+    expect(cluster.join(nodeRecord('new')).settle(failing(cluster, 'new'))).toBe(0)
+  })
+})
+
+test('a removal ends although only a low node can join the system group', () => {
+  const cluster = new DrivenMap(nodesOf(6), { partitions: 8 })
+  const voters = cluster.map.placements[0]?.members.map(({ node }) => node) ?? []
+  cluster.apply({ type: 'remove', node: voters[0] as NodeId })
+  cluster.settle({ hasDiskSpace: (node) => voters.includes(node) })
+  expect(cluster.map.nodes.find(({ id }) => id === voters[0])?.state).toBe('removed')
+})
+
+/** The only partition is still being copied from `voters`, and the disk of `low` has run low. */
+const stalled = (voters: readonly NodeId[], low: NodeId | undefined): Partial<ClusterHealth> => ({
+  isSettled: (group) => group !== 1,
+  isMoving: (group) => group === 1,
+  votersInMove: (group) => (group === 1 ? voters : undefined),
+  hasDiskSpace: (node) => node !== low
+})
+
+test('a move tries each node once, if one after another runs out of space', () => {
+  const cluster = new DrivenMap(nodesOf(7), { partitions: 1 })
+  const [voters = []] = cluster.layout
+  cluster.lose(voters[0] as NodeId).settle()
+  const learner = () => cluster.layout[0]?.find((node) => !voters.includes(node))
+  const driver = new PlacementDriver()
+  const tried = new Set([learner()])
+  for (let i = 0; i < 3; i++) {
+    cluster.settle(stalled(voters, learner()), driver)
+    tried.add(learner())
+  }
+  expect(tried.size).toBe(4)
+})
+
+test('a stalled move that nothing needs is taken back only for a removal', () => {
+  const cluster = new DrivenMap(nodesOf(5), { partitions: 1 })
+  const [[low = '', ...staying] = []] = cluster.layout
+  const [old = '', other = ''] = nodesOf(5).flatMap(({ id }) => (cluster.loadOf(id) === 0 ? id : []))
+  const health = stalled([old, ...staying], low)
+  expect(cluster.settle(health)).toBe(0)
+  cluster.apply({ type: 'remove', node: other }).settle(health)
+  expect([cluster.loadOf(old), cluster.loadOf(low)]).toEqual([1, 0])
+})
