@@ -48,6 +48,16 @@ export interface CallOptions {
   timeout?: number
 }
 
+/** Options of `txn` and `transaction`. */
+export interface TransactionOptions extends CallOptions {
+  /**
+   * Lets the transaction put keys although disks are low on space. Use it only for the small writes
+   * that a cleanup needs, because a disk that becomes full refuses deletes too. Until the cluster
+   * has version 4, a low disk still refuses the transaction. Default: false.
+   */
+  allowLowDisk?: boolean
+}
+
 /** Options of the calls that read or write one key. */
 export interface KeyOptions extends CallOptions {
   /**
@@ -474,7 +484,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    */
   txn<const O extends readonly OneOf<TxnOp<V>>[], const E extends readonly OneOf<TxnOp<V>>[] = []>(
     request: { if?: readonly OneOf<Check<V>>[]; ops: O; else?: E },
-    options?: CallOptions
+    options?: TransactionOptions
   ): Promise<TxnResult<O, E, V>>
   /**
    * Runs `run` as a serializable transaction and resolves with its result. If a key that it read
@@ -487,7 +497,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    *   tx.increment('bob', 10)
    * })
    */
-  transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R>
+  transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: TransactionOptions): Promise<R>
   /**
    * Iterates over a range, by default all keys, in byte order. Leaving the loop stops the scan. A
    * scan is not a snapshot; see docs/guarantees.md.

@@ -22,6 +22,7 @@ export interface CheckedOptions {
   readonly fence: Fence | undefined
   readonly lease: Fence | undefined
   readonly retryOverloaded: boolean | undefined
+  readonly allowLowDisk: boolean | undefined
 }
 
 /** `checkIncrement` checks the bounds. */
@@ -35,7 +36,8 @@ const NO_OPTIONS: CheckedOptions = {
   ifRevision: undefined,
   fence: undefined,
   lease: undefined,
-  retryOverloaded: undefined
+  retryOverloaded: undefined,
+  allowLowDisk: undefined
 }
 
 /** A span of keys and their common prefix. */
@@ -70,7 +72,8 @@ export function checkOptions(
     ifRevision: checkInteger(input.ifRevision, 'ifRevision', 0),
     fence: input.fence === undefined ? undefined : checkFence(input.fence),
     lease: 'lease' in input ? checkFence(input.lease, 'lease') : undefined,
-    retryOverloaded: checkFlag(input.retryOverloaded, 'retryOverloaded')
+    retryOverloaded: checkFlag(input.retryOverloaded, 'retryOverloaded'),
+    allowLowDisk: checkFlag(input.allowLowDisk, 'allowLowDisk')
   }
 }
 

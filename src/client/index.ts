@@ -8,6 +8,7 @@ export {
 } from '../base/protocol/errors.ts'
 export type {
   CallOptions,
+  TransactionOptions,
   Change,
   Check,
   Cleared,

@@ -14,6 +14,7 @@ import type { ReadRecord } from '../base/protocol/read.ts'
 import type { KeyResult } from '../base/protocol/result.ts'
 import type {
   CallOptions,
+  TransactionOptions,
   Change,
   Check,
   Cleared,
@@ -98,6 +99,7 @@ export interface Defaults {
 const READ_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'consistency']
 const GET_OPTIONS: readonly OptionName[] = [...READ_OPTIONS, 'retryOverloaded']
 const CALL_OPTIONS: readonly OptionName[] = ['signal', 'timeout']
+const TRANSACTION_OPTIONS: readonly OptionName[] = [...CALL_OPTIONS, 'allowLowDisk']
 const WRITE_OPTIONS: readonly OptionName[] = [
   ...CALL_OPTIONS,
   'ifRevision',
@@ -273,9 +275,9 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async txn<const O extends readonly TxnOp<V>[], const E extends readonly TxnOp<V>[] = []>(
     request: { if?: readonly Check<V>[]; ops: O; else?: E },
-    options?: CallOptions
+    options?: TransactionOptions
   ): Promise<TxnResult<O, E, V>> {
-    const checked = this.#checkOptions(options, CALL_OPTIONS)
+    const checked = this.#checkOptions(options, TRANSACTION_OPTIONS)
     checkNames(request, ['if', 'ops', 'else'])
     const checks = parseChecks(this.#namespace, request.if)
     const prepared = parseSteps(this.#namespace, request.ops, { allowGets: true })
@@ -283,7 +285,8 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       allowGets: true
     })
     const steps = { steps: stepsOf(prepared), otherwise: stepsOf(otherwise) }
-    const outcome = await this.#transact({ if: checks, ...steps }, checked)
+    const allowsLowDisk = checked.allowLowDisk
+    const outcome = await this.#transact({ if: checks, ...steps, allowsLowDisk }, checked)
     const { committed, failed } = outcome
     const results = decodeResults(committed ? prepared : otherwise, outcome.results)
     // The compiler cannot infer that each result has the type that its operation implies.
@@ -291,13 +294,13 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return { committed, failed, results } as unknown as TxnResult<O, E, V>
   }
 
-  async transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R> {
-    const { signal, timeout } = this.#checkOptions(options, CALL_OPTIONS)
+  async transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: TransactionOptions): Promise<R> {
+    const { signal, timeout, allowLowDisk } = this.#checkOptions(options, TRANSACTION_OPTIONS)
     if (typeof run !== 'function')
       throw invalid('the first argument of transaction() must be a function')
     const timeoutMs = timeout ?? CALLBACK_TIMEOUT_MS
     return await this.#shared.pending.track(() =>
-      runCallback(this.#context, this.#namespace, run, { signal, timeoutMs })
+      runCallback(this.#context, this.#namespace, run, { signal, timeoutMs, allowsLowDisk: allowLowDisk })
     )
   }
 

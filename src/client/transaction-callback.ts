@@ -43,6 +43,7 @@ interface CallbackOptions {
   readonly signal: AbortSignal | undefined
   /** Covers all attempts together. */
   readonly timeoutMs: number
+  readonly allowsLowDisk?: boolean | undefined
 }
 
 type CommitResult =
@@ -260,7 +261,8 @@ class CallbackRunner {
       checkRequestSize(request, rangeBytes) ?? this.#checkRangeCount({ checks, writes })
     if (excess !== undefined) return Promise.reject(errorOf(excess))
     return new Promise((resolve, reject) => {
-      this.#retryLoop.transact({ checks, writes }, (outcome) => {
+      const { allowsLowDisk } = this.#options
+      this.#retryLoop.transact({ checks, writes, allowsLowDisk }, (outcome) => {
         if (!outcome.ok) {
           const { failure: failed } = outcome
           reject(this.#errorOf(writes.length === 0 ? asReadFailure(failed) : failed))

@@ -189,6 +189,9 @@ export const CLOSE_SESSION_SINCE = OPERATIONS['close-session'].since
 
 const LEADER_ZONES_SINCE = 3
 
+/** The first version in which a transaction can ask to be accepted on a low disk. */
+export const LOW_DISK_TRANSACTIONS_SINCE = 4
+
 /** The first version in which partitions can be placed on sets of nodes. */
 export const SETS_SINCE = CLUSTER_CHANGES.regroup
 
@@ -201,6 +204,7 @@ export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?
 
 /** The version that `operation` requires, including the operations nested in it. */
 export function commandSince(operation: Operation): number {
+  if (operation.type === 'transact' && operation.allowsLowDisk) return LOW_DISK_TRANSACTIONS_SINCE
   if ('why' in operation && typeof operation.why !== 'string') return BOUNDS_SINCE
   if (operation.type === 'acquire' && operation.limit !== undefined) return LEASES_SINCE
   if (operation.type === 'renew' && operation.entries.some(({ checksKey }) => checksKey))

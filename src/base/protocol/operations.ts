@@ -1,15 +1,15 @@
 import { type Operation, operationTypeOf } from './command.ts'
 import type { DataOperation } from './key-operation.ts'
-import { isDataOperation } from './key-operation.ts'
+import { isDataOperation, WRITES } from './key-operation.ts'
 import type { LockName } from './lock.ts'
 import { REQUESTS, type Request, type Sender } from './request.ts'
 import type { Work } from './transaction.ts'
 
 /**
  * When a leader accepts an operation: one that `grows` the data needs free disk space, one that
- * `frees` space is accepted until the disk is full, and some are accepted `always`.
+ * `frees` or keeps space is accepted until the disk is full, and some are accepted `always`.
  */
-type Space = 'grows' | 'frees' | 'always'
+export type Space = 'grows' | 'frees' | 'always'
 
 /** What the code outside the state machine must know about one type of operation. */
 interface OperationRule<O> {
@@ -35,6 +35,8 @@ const ownKey = ({ key }: { readonly key: Uint8Array }): Uint8Array => key
 const firstKey = ({ entries }: { readonly entries: readonly LockName[] }) => entries[0]?.key
 const ownWork = ({ work }: { readonly work: Work }): readonly Work[] => [work]
 const asWork = (write: DataOperation): readonly Work[] => [{ checks: NONE, writes: [write] }]
+const spaceOfWork = (parts: readonly Work[]): Space =>
+  parts.some(({ writes }) => writes.some(({ type }) => WRITES[type].createsKey)) ? 'grows' : 'frees'
 
 const INTERNAL = {
   sender: 'node',
@@ -46,6 +48,8 @@ const INTERNAL = {
   parts: () => NONE
 } as const
 const DECISION = { ...INTERNAL, admission: 'exempt', space: 'always' } as const
+/** The disks were checked before: by the anchor of the transaction, or for each Redis command. */
+const ADMITTED = { ...INTERNAL, space: 'frees' } as const
 const CLIENT = { ...INTERNAL, sender: 'client' } as const
 const WRITE = { ...CLIENT, traffic: 'writes', key: ownKey, parts: asWork } as const
 
@@ -53,17 +57,18 @@ export const OPERATIONS = {
   put: { ...WRITE, since: 1 },
   delete: { ...WRITE, since: 1, space: 'frees' },
   increment: { ...WRITE, since: 1 },
-  touch: { ...WRITE, since: 1 },
+  touch: { ...WRITE, since: 1, space: 'frees' },
   // A client that chose the idempotency key could read another user's stored response.
-  claim: { ...INTERNAL, since: 1, sender: 'trusted', key: ({ idempotency }) => idempotency.key },
+  claim: { ...INTERNAL, since: 1, sender: 'trusted', space: 'frees', key: ({ idempotency }) => idempotency.key },
   once: {
     ...WRITE,
     since: 1,
     sender: 'trusted',
+    space: ({ operation }) => spaceOfWork(asWork(operation)),
     key: ({ operation }) => operation.key,
     parts: ({ operation }) => asWork(operation)
   },
-  tick: { ...INTERNAL, since: 1, sender: 'trusted' },
+  tick: { ...INTERNAL, since: 1, sender: 'trusted', space: 'frees' },
   sweep: { ...INTERNAL, since: 1, sender: 'trusted', space: 'frees' },
   'register-node': { ...INTERNAL, since: 1, sender: 'trusted' },
   'close-session': { ...CLIENT, since: 3, space: 'frees' },
@@ -73,22 +78,24 @@ export const OPERATIONS = {
   transact: {
     ...CLIENT,
     since: 1,
+    space: ({ parts, allowsLowDisk }) => (allowsLowDisk ? 'frees' : spaceOfWork(parts)),
     traffic: 'transactions',
     unlocks: true,
     parts: ({ parts }) => parts
   },
   // With a step of two-phase commit, a client could break the transactions of others.
-  create: { ...INTERNAL, since: 1, parts: ownWork },
-  prepare: { ...INTERNAL, since: 1, parts: ownWork },
-  decide: { ...INTERNAL, since: 2, unlocks: true, parts: ownWork },
-  decline: { ...INTERNAL, since: 2 },
+  create: { ...ADMITTED, since: 1, parts: ownWork },
+  prepare: { ...ADMITTED, since: 1, parts: ownWork },
+  decide: { ...ADMITTED, since: 2, unlocks: true, parts: ownWork },
+  decline: { ...ADMITTED, since: 2 },
   commit: { ...DECISION, since: 1, unlocks: true },
   abort: { ...DECISION, since: 1 },
   resolve: { ...DECISION, since: 1, unlocks: true },
   forget: { ...DECISION, since: 1 },
 
-  acquire: { ...CLIENT, since: 1, traffic: 'writes', key: ownKey },
-  renew: { ...CLIENT, since: 1, admission: 'exempt', traffic: 'writes', key: firstKey },
+  // A lock is small and expires. Workers need one for each job that they remove from a queue.
+  acquire: { ...CLIENT, since: 1, space: 'frees', traffic: 'writes', key: ownKey },
+  renew: { ...CLIENT, since: 1, admission: 'exempt', space: 'frees', traffic: 'writes', key: firstKey },
   release: {
     ...DECISION,
     since: 1,
@@ -99,7 +106,7 @@ export const OPERATIONS = {
   },
   leave: { ...DECISION, since: 1, sender: 'client', key: ownKey },
   expire: { ...DECISION, since: 1, unlocks: true, key: firstKey },
-  'checkpoint-locks': { ...INTERNAL, since: 3, key: firstKey },
+  'checkpoint-locks': { ...INTERNAL, since: 3, space: 'frees', key: firstKey },
 
   // A starting backup pauses writes until its `confirm` step, which must not queue behind them. It
   // needs little space, and only briefly.
@@ -109,16 +116,8 @@ export const OPERATIONS = {
   restore: { ...CLIENT, since: 2 },
 
   evaluate: { ...CLIENT, since: 2, traffic: 'writes' },
-  'store-batch': {
-    ...INTERNAL,
-    since: 2,
-    space: ({ writes }) => (writes.every(({ type }) => type === 'delete') ? 'frees' : 'grows')
-  },
-  'store-chunks': {
-    ...INTERNAL,
-    since: 3,
-    space: ({ onlyDeletes }) => (onlyDeletes ? 'frees' : 'grows')
-  },
+  'store-batch': { ...ADMITTED, since: 2 },
+  'store-chunks': { ...ADMITTED, since: 3 },
   'apply-chunk': { ...DECISION, since: 3 },
   'sweep-pages': { ...INTERNAL, since: 2, space: 'frees' },
   'flush-sections': { ...INTERNAL, since: 3, space: 'frees', traffic: 'writes' },

@@ -129,6 +129,8 @@ export type TransactionOperation =
       /** Prepares the groups one at a time, so that one of two conflicting transactions wins. */
       readonly inOrder: boolean
       readonly parts: readonly Part[]
+      /** Whether a low disk accepts its puts. It then has no idempotency key. */
+      readonly allowsLowDisk?: boolean
       readonly idempotent?: IdempotentTransaction
     }
   /** At the anchor: creates the pending record and prepares the anchor's part. */
@@ -179,6 +181,7 @@ const CREATE = 10
 /** The tags used when the transaction has an idempotency key, which precedes the other fields. */
 const IDEMPOTENT_TRANSACT = 21
 const IDEMPOTENT_CREATE = 22
+const LOW_DISK_TRANSACT = 25
 
 const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5, range: 6, lease: 8 } as const
 /** A priority is encoded like a check with this tag. */
@@ -190,8 +193,8 @@ const GROUP_MAX = 0xffff_ffff
 
 export const TRANSACTION_CODECS: Codecs<TransactionOperation> = {
   transact: {
-    tags: [TRANSACT, IDEMPOTENT_TRANSACT],
-    tagOf: ({ idempotent }) => (idempotent === undefined ? TRANSACT : IDEMPOTENT_TRANSACT),
+    tags: [TRANSACT, IDEMPOTENT_TRANSACT, LOW_DISK_TRANSACT],
+    tagOf: ({ idempotent, allowsLowDisk }) => idempotent !== undefined ? IDEMPOTENT_TRANSACT : allowsLowDisk ? LOW_DISK_TRANSACT : TRANSACT,
     size: ({ parts, idempotent }) =>
       parts.reduce((sum, part) => sum + workSize(part) + 16, idempotentSize(idempotent)),
     write(writer, { idempotent, inOrder, parts }) {
@@ -199,8 +202,11 @@ export const TRANSACTION_CODECS: Codecs<TransactionOperation> = {
       writer.u8(inOrder ? 1 : 0).varint(parts.length)
       for (const part of parts) writeWork(writer.varint(part.group).varint(part.knownApplied), part)
     },
-    read: (reader, tag) =>
-      readTransact(reader, tag === TRANSACT ? undefined : readIdempotentTransaction(reader))
+    read(reader, tag) {
+      const idempotent = tag === IDEMPOTENT_TRANSACT ? readIdempotentTransaction(reader) : undefined
+      const transact = readTransact(reader, idempotent)
+      return tag === LOW_DISK_TRANSACT ? { ...transact, allowsLowDisk: true } : transact
+    }
   },
   create: {
     tags: [CREATE, IDEMPOTENT_CREATE],

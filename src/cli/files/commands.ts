@@ -60,7 +60,7 @@ complete. Exits with 1 if PATH does not exist.`,
     description: 'Deletes a file. Exits with 1 if it does not exist.',
     options: options(CLIENT_SETTINGS, [
       IF_MATCH,
-      flag('immediate', 'free the space now; works even on a full disk, but is not atomic'),
+      flag('immediate', 'free the space now; is not atomic'),
       PREFIX
     ]),
     examples: ['keymesh files delete notes/hello.txt'],

@@ -1,3 +1,4 @@
+import { LOW_DISK_TRANSACTIONS_SINCE } from '../../base/protocol/formats.ts'
 import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import { TransientMap } from '../../base/platform/transient-map.ts'
@@ -195,7 +196,9 @@ export class Dispatcher {
     const { inOrder, idempotent } = operation
     const knownApplied = parts[0]?.knownApplied ?? 0
     const idempotency = idempotent === undefined ? {} : { idempotent }
-    const transact = { type: 'transact', inOrder, parts, ...idempotency } as const
+    // Before the upgrade, it is an ordinary transaction, which fails only if a disk is low.
+    const allowsLowDisk = operation.allowsLowDisk === true && (this.#deps.leaders.map?.clusterVersion ?? 1) >= LOW_DISK_TRANSACTIONS_SINCE
+    const transact = { type: 'transact', inOrder, parts, allowsLowDisk, ...idempotency } as const
     return encodeCommand({ session, seq, ackedUpTo, knownApplied, operation: transact })
   }
 

@@ -97,6 +97,7 @@ export type CallOperation =
       readonly writes: readonly DataOperation[]
       /** Prepares the groups sequentially instead of in parallel. */
       readonly inOrder: boolean
+      readonly allowsLowDisk?: boolean | undefined
       readonly priority?: Priority | undefined
       readonly idempotent?: IdempotentTransaction
     }

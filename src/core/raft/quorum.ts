@@ -1,6 +1,6 @@
-import type { ReplicaId } from '../../base/protocol/ids.ts'
-import type { VoterSets } from './configuration.ts'
-import type { Index } from './types.ts'
+import type { NodeId, ReplicaId } from '../../base/protocol/ids.ts'
+import { type VoterSets, voterSetsOf } from './configuration.ts'
+import type { Configuration, Index } from './types.ts'
 
 type VoteOutcome = 'won' | 'lost' | 'pending'
 
@@ -41,4 +41,11 @@ export function isQuorum(sets: VoterSets, holds: (replica: ReplicaId) => boolean
 export function voteOutcome(sets: VoterSets, votes: ReadonlyMap<ReplicaId, boolean>): VoteOutcome {
   if (isQuorum(sets, (voter) => votes.get(voter) === true)) return 'won'
   return isQuorum(sets, (voter) => votes.get(voter) !== false) ? 'pending' : 'lost'
+}
+
+/** Whether the voters whose nodes meet `condition` are a quorum. */
+export function holdsForMajority(configuration: Configuration, condition: (node: NodeId) => boolean): boolean {
+  return isQuorum(voterSetsOf(configuration), (voter) =>
+    configuration.members.some(({ replica, node }) => replica === voter && condition(node))
+  )
 }

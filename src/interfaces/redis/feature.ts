@@ -1,3 +1,4 @@
+import { spaceProblem } from '../../core/replication/writes/disk-space.ts'
 import { labelled, type Metric } from '../../base/platform/metrics.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { operationTypeOf } from '../../base/protocol/command.ts'
@@ -126,6 +127,8 @@ export class RedisFeature implements Feature {
       random: random.fork('redis'),
       partitions: () => membership.map?.settings.partitions ?? 1,
       clusterVersion: () => versions.cluster,
+      isDiskLow: () => host.diskSpace.isLow,
+      spaceProblem: (group) => spaceProblem(host, group, 'grows'),
       databaseBytesMax: limits.redisDatabaseBytesMax,
       replyBytesMax: limits.redisReplyBytesMax,
       scriptMsMax: limits.redisScriptMsMax,

@@ -35,7 +35,7 @@ import type { LongCallDeps } from './long-calls/long-call.ts'
 import { scriptCommands } from './scripting/commands.ts'
 
 /** What a node provides to its Redis service. */
-export interface RedisDeps extends BroadcastDeps, SizeDeps {
+export interface RedisDeps extends BroadcastDeps, SizeDeps, Pick<LongCallDeps, 'isDiskLow' | 'spaceProblem'> {
   readonly context: CallContext
   /** These timers stop with the node, unlike those of `context`. */
   readonly timers: Timers
@@ -252,6 +252,8 @@ function evaluationDeps(node: RedisDeps, { measure, workers }: RedisPlatform): L
     replyBytesMax: node.replyBytesMax,
     scriptMsMax: node.scriptMsMax,
     clusterVersion: node.clusterVersion,
+    isDiskLow: node.isDiskLow,
+    spaceProblem: node.spaceProblem,
     inlineUnitsMax: node.inlineUnitsMax,
     chunkRowsMax: node.chunkRowsMax,
     commands: new CommandTable(scriptCommands(measure)),

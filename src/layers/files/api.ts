@@ -34,7 +34,7 @@ interface ChangeOptions extends FileCallOptions {
 
 export interface DeleteFileOptions extends ChangeOptions {
   /**
-   * Frees the space now instead of after `grace`, and works even on a full disk. It is not atomic:
+   * Frees the space now instead of after `grace`. It is not atomic:
    * running reads fail, and an error may leave an unreadable file. In that case, repeat the delete.
    */
   immediate?: boolean

@@ -42,11 +42,12 @@ export async function writeFile(store: Store, file: NewFile): Promise<FileRecord
 /** Resolves with whether the file existed. */
 export function deleteFile(store: Store, target: Target): Promise<boolean> {
   collectIfDue(store)
-  return store.records.transaction((tx) => replaceFile(store, tx, target, undefined), store.call)
+  const options = { ...store.call, allowLowDisk: true }
+  return store.records.transaction((tx) => replaceFile(store, tx, target, undefined), options)
 }
 
 /**
- * Deletes the file and its chunks now. It writes no new key, so it works on a full disk. The file's
+ * Deletes the file and its chunks now. The file's
  * record is deleted last, so that a failure leaves no orphaned chunks.
  */
 export async function deleteImmediately(store: Store, target: Target): Promise<boolean> {

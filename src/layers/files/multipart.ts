@@ -152,7 +152,8 @@ export class MultipartUpload {
 
   abort(): Promise<void> {
     const { records, call } = this.#store
-    return records.transaction(async (tx) => this.#close(tx, await this.#read(tx)), call)
+    const options = { ...call, allowLowDisk: true }
+    return records.transaction(async (tx) => this.#close(tx, await this.#read(tx)), options)
   }
 
   /**

@@ -94,7 +94,6 @@ export class Store {
     )
   }
 
-  /** Uses a conditional delete, because a node with a full disk would refuse a transaction. */
   async deleteIfUnchanged(key: string, ifRevision: number): Promise<void> {
     try {
       await this.records.delete(key, { ...this.call, ifRevision })

@@ -206,7 +206,7 @@ class ExtentWriter {
     this.stopRenewing = records.runtime.after(renewalMs, () => {
       const ops = [{ put: leaseKey(this.id), value: null, ttl: state.graceMs }]
       this.#scheduleRenewal()
-      const renewal = records.txn({ if: this.#liveChecks(), ops })
+      const renewal = records.txn({ if: this.#liveChecks(), ops }, { allowLowDisk: true })
       // Stop renewing only if the client is closed. After any other failure, the next renewal still
       // comes before the lease expires.
       renewal.catch(({ code }: KeyMeshError) => code === 'closed' && this.stopRenewing())

@@ -7,6 +7,7 @@ import { jobKey, NO_BYTES, type Store } from './store.ts'
 
 const ERROR_LENGTH_MAX = 2_000
 const RETRY_MS = 100
+const UNAVAILABLE_DELAY_MS = 30_000
 const KEYS_OF_PENDING_JOB = ['pending', 'tries', 'error'] as const
 
 /**
@@ -44,8 +45,7 @@ export class Claim<T, V> {
    * become a dead letter. Returns false if the job is not due after all.
    */
   begin(): Promise<boolean> {
-    const count = { put: jobKey('tries', this.id), value: utf8(String(this.attempt)) }
-    return this.#write([count], { key: jobKey('delay', this.id), exists: false })
+    return this.#write([this.#countWrite(this.attempt)], { key: jobKey('delay', this.id), exists: false })
   }
 
   /** Takes back a first attempt whose handler was never called. */
@@ -71,8 +71,23 @@ export class Claim<T, V> {
   }
 
   async postpone(error: string, delayMs: number): Promise<void> {
-    const delay = { put: jobKey('delay', this.id), value: NO_BYTES, ttl: Math.max(1, delayMs) }
-    await this.#write([delay, this.#errorWrite(error)])
+    await this.#write([this.#delayWrite(delayMs), this.#errorWrite(error)])
+  }
+
+  /**
+   * Takes back this attempt if the queue's partition refuses ordinary writes, and returns whether
+   * it did. Otherwise a low disk would turn every job that stores a result into a dead letter.
+   */
+  async postponeIfUnavailable(): Promise<boolean> {
+    try {
+      const ops = [this.#countWrite(this.attempt)]
+      await this.#store.raw.txn({ if: this.#checks, ops }, { signal: this.lock.signal })
+      return false
+    } catch (error) {
+      if (!isTemporary(error)) throw error
+      await this.#write([this.#delayWrite(UNAVAILABLE_DELAY_MS), this.#countWrite(this.attempt - 1)])
+      return true
+    }
   }
 
   async moveToDeadLetters(error: string): Promise<void> {
@@ -92,6 +107,14 @@ export class Claim<T, V> {
     ]
   }
 
+  #countWrite(attempts: number): Op<Uint8Array> {
+    return { put: jobKey('tries', this.id), value: utf8(String(attempts)) }
+  }
+
+  #delayWrite(delayMs: number): Op<Uint8Array> {
+    return { put: jobKey('delay', this.id), value: NO_BYTES, ttl: Math.max(1, delayMs) }
+  }
+
   #errorWrite(error: string): Op<Uint8Array> {
     const text = error.slice(0, ERROR_LENGTH_MAX).toWellFormed()
     return { put: jobKey('error', this.id), value: utf8(text) }
@@ -101,9 +124,10 @@ export class Claim<T, V> {
   async #write(ops: readonly Op<Uint8Array>[], ...checks: Check<Uint8Array>[]): Promise<boolean> {
     const { raw } = this.#store
     const { signal } = this.lock
+    const options = { signal, allowLowDisk: true }
     for (;;) {
       try {
-        return (await raw.txn({ if: [...this.#checks, ...checks], ops }, { signal })).committed
+        return (await raw.txn({ if: [...this.#checks, ...checks], ops }, options)).committed
       } catch (error) {
         if (!isTemporary(error)) throw error
         await raw.runtime.sleep(RETRY_MS, { signal })

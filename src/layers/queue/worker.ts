@@ -171,7 +171,8 @@ export class Worker<T, V> {
     }
   }
 
-  #onFailure(claim: Claim<T, V>, error: unknown): Promise<void> {
+  async #onFailure(claim: Claim<T, V>, error: unknown): Promise<void> {
+    if (hasCode(error, 'unavailable') && (await claim.postponeIfUnavailable())) return
     const { attempt } = claim
     const text = isError(error) || typeof error === 'string' ? String(error) : describeValue(error)
     if (attempt >= this.#attempts) return claim.moveToDeadLetters(text)

@@ -63,5 +63,5 @@ function unlist(store: Store, name: string, options: CallOptions): Promise<boole
     tx.put(tombstoneKey(name), TOMBSTONE_CODEC.encode(tombstone))
     for (const shard of layout.shards) tx.put(layout.versionKey(shard), FENCE)
     return true
-  }, options)
+  }, { ...options, allowLowDisk: true })
 }

@@ -15,6 +15,7 @@ test('chunks can be deleted while the disk is too full for writes', async (conte
   await using kv = await connect({ seeds: await node.listening(), timeout: 30_000 })
   const files = await openFiles(kv)
   for (const version of ['1', '2']) await files.write('a', contentOf(version, 600_000))
+  await files.write('b', contentOf('b', 600_000))
 
   // The disk is filled in steps, so that it becomes low but not full.
   const fillMore = (): Promise<string> => {
@@ -23,8 +24,8 @@ test('chunks can be deleted while the disk is too full for writes', async (conte
     return kv.put('probe', 1).then(String, String)
   }
   await expect.poll(fillMore, { interval: 100 }).toContain('almost full')
-  await expect(files.delete('a')).rejects.toThrow('almost full')
-  expect(await files.collect({ immediate: true })).toEqual({ chunks: 3 })
+  expect(await files.delete('b')).toEqual({ existed: true })
+  expect(await files.collect({ immediate: true })).toEqual({ chunks: 6 })
   expect(await files.delete('a', { immediate: true })).toEqual({ existed: true })
   expect(await files.open('a')).toBeUndefined()
   await recount(kv)

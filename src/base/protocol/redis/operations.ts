@@ -55,6 +55,7 @@ export interface StoreChunks extends Pick<StoreBatch, 'index' | 'counter' | 'ans
   readonly time: number
   /** Encoded `Chunk`s, which the leader has checked. There is at most one write per key. */
   readonly chunks: readonly Uint8Array[]
+  /** Part of the released format. Only leaders of version 3 use it. */
   readonly onlyDeletes: boolean
 }
 

@@ -69,7 +69,7 @@ const ABORT_TEXTS: Readonly<Record<AbortCode, string>> = {
   absent: 'a required key did not exist'
 }
 
-type Commit = Work & { readonly idempotent?: IdempotentTransaction | undefined }
+type Commit = Work & { readonly idempotent?: IdempotentTransaction | undefined; readonly allowsLowDisk?: boolean | undefined }
 
 interface Pause {
   readonly stop: Cancel
@@ -231,7 +231,7 @@ export class TransactionRetries {
     this.#lockSets?.extend({ modes, spans: [] }, () => this.#commit(commit, done))
   }
 
-  #commit({ checks, writes, idempotent }: Commit, done: OnOutcome<'transact'>): void {
+  #commit({ checks, writes, idempotent, allowsLowDisk }: Commit, done: OnOutcome<'transact'>): void {
     if (this.#lastAbort !== undefined && !this.#isCancelled && this.remainingMs < COMMIT_MS_MIN) {
       done({ ok: false, failure: this.#contention(this.#lastAbort) })
       return
@@ -252,7 +252,7 @@ export class TransactionRetries {
     const slot = this.#uncontendedSlot
     const passOn = slot && handOver(this.context, slot, writes)
     const more = priority === undefined ? idempotency : { ...idempotency, priority }
-    this.call({ kind: 'transact', checks: all, writes, inOrder, ...more }, (outcome) => {
+    this.call({ kind: 'transact', checks: all, writes, inOrder, allowsLowDisk, ...more }, (outcome) => {
       passOn?.(outcome)
       const isDecided = outcome.ok && outcome.kind === 'transact'
       if (isDecided && outcome.decision.type === 'committed') {

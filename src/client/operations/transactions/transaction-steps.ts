@@ -42,6 +42,8 @@ export interface TransactionRequest {
    * changing.
    */
   readonly isFencedWrite?: boolean
+  /** See `TransactionOptions`. Not for a request with an idempotency key. */
+  readonly allowsLowDisk?: boolean | undefined
 }
 
 export interface GetResult {

@@ -185,9 +185,9 @@ class TransactionRunner {
     stored: StoredReads,
     done: (outcome: CallOutcome<'transact'>) => void
   ): void {
-    const { idempotency } = this.#request
+    const { idempotency, allowsLowDisk } = this.#request
     if (idempotency === undefined) {
-      this.#loop.transact(work, done)
+      this.#loop.transact(allowsLowDisk ? { ...work, allowsLowDisk } : work, done)
       return
     }
     const idempotent = idempotencyOf(idempotency, this.#stepsOf(stored.failed), stored)

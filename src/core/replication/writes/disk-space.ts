@@ -1,12 +1,14 @@
 import { type Operation, operationTypeOf } from '../../../base/protocol/command.ts'
-import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
-import { spaceOf } from '../../../base/protocol/operations.ts'
-import { voterSetsOf } from '../../raft/configuration.ts'
-import { isQuorum } from '../../raft/quorum.ts'
-import type { Entry, Message } from '../../raft/types.ts'
+import { type Space, singleWriteOf, spaceOf } from '../../../base/protocol/operations.ts'
+import { holdsForMajority } from '../../raft/quorum.ts'
+import type { Configuration, Entry, Message } from '../../raft/types.ts'
 import { decodeBody } from '../../state/log-entry.ts'
-import type { LogView } from '../replica-view.ts'
+import { runUnlessDamaged } from '../../state/damage.ts'
+import type { KeyRecord } from '../../state/keys.ts'
+import type { PeekView } from '../reads/read-view.ts'
+import type { LogView, ReplicaView } from '../replica-view.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
 
 export interface DiskSpace {
@@ -33,40 +35,68 @@ function isNeededByReads({ kind, data }: Entry): boolean {
   )
 }
 
-function holdsForMajority(log: LogView, condition: (node: NodeId) => boolean): boolean {
-  const { configuration } = log.raft
-  return isQuorum(voterSetsOf(configuration), (voter) =>
-    configuration.members.some(({ replica, node }) => replica === voter && condition(node))
-  )
+/** The members of Replica that decide whether a write has space. */
+export interface WrittenPartition extends ReplicaView {
+  tryPeek(): PeekView | undefined
 }
 
-/**
- * Rejects a write unless the leader and a majority of the voters have disk space. If only the
- * leader lacks space, the reply is `not_leader`. Cluster changes are always accepted.
- */
-export function diskSpaceRejection(
-  log: LogView,
-  operation: Operation,
-  diskSpace: DiskSpace
-): ReplyContent | undefined {
-  const space = spaceOf(operation)
-  if (log.group === SYSTEM_GROUP || space === 'always') return undefined
-  const hasSpace = (node: NodeId): boolean => {
-    const level = diskSpace.levelOf(node)
-    return level === 'ok' || (level === 'low' && space === 'frees')
-  }
-  const isMajority = holdsForMajority(log, hasSpace)
-  const ownNode = log.nodeOf(log.id)
-  if (isMajority && ownNode !== undefined && hasSpace(ownNode)) return undefined
-  if (isMajority) return rejected('not_leader', 'the disk of this node is almost full')
-  const voters = log.raft.configuration.members.filter(({ voter }) => voter)
+export interface SpaceDeps {
+  readonly diskSpace: DiskSpace
+  /** The members of any partition: those of the local replica, or else those in the map. */
+  configurationOf(group: GroupId): Configuration | undefined
+}
+
+const accepts = (level: DiskLevel, space: Space): boolean =>
+  level === 'ok' || (level === 'low' && space === 'frees')
+
+/** Says why the partition cannot take a write, unless a majority of its voters has disk space. */
+export function spaceProblem(deps: SpaceDeps, group: GroupId, space: Space): string | undefined {
+  const configuration = deps.diskSpace.isLow ? deps.configurationOf(group) : undefined
+  if (configuration === undefined) return undefined
+  const hasSpace = (node: NodeId): boolean => accepts(deps.diskSpace.levelOf(node), space)
+  if (holdsForMajority(configuration, hasSpace)) return undefined
+  const voters = configuration.members.filter(({ voter }) => voter)
   const lacking = voters.filter(({ node }) => !hasSpace(node)).length
-  const disks = `${lacking} of the ${voters.length} disks of this partition`
   const advice =
     space === 'frees'
       ? 'are full: free disk space'
       : 'are almost full: free disk space or delete keys'
-  return rejected('unavailable', `${disks} ${advice}, then retry`)
+  return `${lacking} of the ${voters.length} disks of this partition ${advice}, then retry`
+}
+
+/**
+ * Rejects a write unless the leader and a majority of the voters have disk space. If only the
+ * leader lacks space, the reply is `not_leader`. Cluster changes are always accepted. The anchor of
+ * a transaction decides for all its partitions, because only it sees all the writes.
+ */
+export function diskSpaceRejection(
+  replica: WrittenPartition,
+  operation: Operation,
+  deps: SpaceDeps
+): ReplyContent | undefined {
+  const space = spaceOf(operation)
+  if (replica.group === SYSTEM_GROUP || space === 'always') return undefined
+  const rejectionOf = (needed: Space): ReplyContent | undefined => {
+    for (const { group } of operation.type === 'transact' ? operation.parts : [replica]) {
+      const problem = spaceProblem(deps, group, needed)
+      if (problem !== undefined) return rejected('unavailable', problem)
+    }
+    if (accepts(deps.diskSpace.level, needed)) return undefined
+    return rejected('not_leader', 'the disk of this node is almost full')
+  }
+  const rejection = rejectionOf(space)
+  return rejection && isRenewal(replica, operation) ? rejectionOf('frees') : rejection
+}
+
+/** Whether the operation replaces a value that expires with one that is not longer. */
+function isRenewal(replica: WrittenPartition, operation: Operation): boolean {
+  const write = singleWriteOf(operation)
+  if (write?.type !== 'put') return false
+  let stored: KeyRecord | undefined
+  runUnlessDamaged(() => {
+    stored = replica.tryPeek()?.peek(write.key)
+  })
+  return stored?.expiresAt !== undefined && write.value.length <= stored.value.length
 }
 
 /**
@@ -82,6 +112,6 @@ export function mustDropAppend(log: LogView, message: Message, diskSpace: DiskSp
   if (diskSpace.level !== 'full') return true
   const leader = log.nodeOf(message.from)
   const hasSpace = (node: NodeId): boolean => diskSpace.levelOf(node) !== 'full'
-  if (leader === undefined || (hasSpace(leader) && holdsForMajority(log, hasSpace))) return true
+  if (leader === undefined || (hasSpace(leader) && holdsForMajority(log.raft.configuration, hasSpace))) return true
   return message.entries.reduce((sum, { data }) => sum + data.length, 0) > diskSpace.spareBytes
 }

@@ -10,7 +10,7 @@ import type { Blocker } from '../../state/transactions.ts'
 import type { WritePause } from '../backup/write-pause.ts'
 import type { Proposal, Proposer } from '../log/proposals.ts'
 import { type Access, type ObstacleSources, obstacleOf } from '../obstacles.ts'
-import type { LogView, ReplicaView } from '../replica-view.ts'
+import type { LogView } from '../replica-view.ts'
 import {
   commandReply,
   lookupResult,
@@ -21,7 +21,7 @@ import {
   type Transact
 } from '../replies.ts'
 import type { HeldSet } from './claims.ts'
-import { type DiskSpace, diskSpaceRejection } from './disk-space.ts'
+import { type SpaceDeps, type WrittenPartition, diskSpaceRejection } from './disk-space.ts'
 import type { IntentWaits } from './intent-waits.ts'
 import type { LockSets } from './lock-sets.ts'
 import type { LockWaits } from './lock-waits.ts'
@@ -39,7 +39,7 @@ export interface WrittenLog extends LogView {
   proposeDeferred(): void
 }
 
-interface WrittenReplica extends ReplicaView, ObstacleSources {
+interface WrittenReplica extends WrittenPartition, ObstacleSources {
   readonly log: WrittenLog
   readonly clusterVersion: number
   readonly writes: LeaderWrites
@@ -49,8 +49,7 @@ interface WrittenReplica extends ReplicaView, ObstacleSources {
   readonly writePause: WritePause
 }
 
-export interface WriteDeps {
-  readonly diskSpace: DiskSpace
+export interface WriteDeps extends SpaceDeps {
   /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
   checkOperation(operation: Operation): string | undefined
 }
@@ -150,7 +149,7 @@ export class LeaderWrites implements Proposer {
 
   /** Returns the stored result of a retry, or the rejection of a command that must not run now. */
   #replyWithoutEntry(command: Command): ReplyContent | undefined {
-    const { state, log, intentWaits } = this.#replica
+    const { state, intentWaits } = this.#replica
     const storedResult = lookupResult(state, command)
     if (storedResult !== undefined) {
       probe('replication: a retry is answered from the session')
@@ -158,9 +157,8 @@ export class LeaderWrites implements Proposer {
     }
     const problem = this.#deps.checkOperation(command.operation)
     if (problem !== undefined) return rejected('too_few_nodes', problem)
-    const { diskSpace } = this.#deps
-    const noSpace = diskSpace.isLow
-      ? diskSpaceRejection(log, command.operation, diskSpace)
+    const noSpace = this.#deps.diskSpace.isLow
+      ? diskSpaceRejection(this.#replica, command.operation, this.#deps)
       : undefined
     return noSpace ?? intentWaits.rejectionOf(command.operation)
   }

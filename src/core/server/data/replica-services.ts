@@ -194,6 +194,7 @@ function createHost(
     trusted: deps.time,
     timers,
     diskSpace: deps.diskMonitor,
+    map: deps.map,
     links: deps.links,
     outbox: new MessageBatcher(deps.relays, deps.bootNonce),
     fatal: deps.fatal,

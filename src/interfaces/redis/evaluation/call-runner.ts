@@ -44,6 +44,8 @@ import { matchesGlob } from '../engine/glob.ts'
 import type { Keyspace } from '../engine/keyspace.ts'
 import { DELIVERING_COMMANDS } from '../engine/reply-allowance.ts'
 import { type Budget, execution } from '../lua/execution.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { addsData } from './added-data.ts'
 import { CallScans, type ScanReply, type ScanRequest } from './call-scans.ts'
 import { CallSubscriptions } from './call-subscriptions.ts'
 import type { CatalogCache } from './catalog-cache.ts'
@@ -77,6 +79,10 @@ export interface RunnerDeps {
   clusterVersion(): number
   /** See `NodeLimits.redisReplyBytesMax`. */
   readonly replyBytesMax: number
+  /** Whether any node is low on disk space. */
+  isDiskLow(): boolean
+  /** Says why the partition accepts no further data, if its disks are low. */
+  spaceProblem(group: GroupId): string | undefined
   /** Returns the text of the error reply if `principal` lacks the permission. */
   denial(principal: string, permission: Permission, storedKey: ByteString): ByteString | undefined
 }
@@ -123,6 +129,9 @@ export class CallRunner implements DatabaseContext, Catalog {
   /** See `CallContext.run`. */
   #isUnread = false
   #workUnits = 0
+  /** Whether the running command may change only partitions that have disk space. */
+  #needsSpace = false
+  #hasFreedSpace = false
   /** When `changed` has grown beyond this, the size of its distinct keys is checked. */
   #uncountedChangesMax = 100_000
   #hasChangedCatalog = false
@@ -191,6 +200,7 @@ export class CallRunner implements DatabaseContext, Catalog {
     const { replyBytesMax } = shared.deps
     let bytes = 0
     return commands.map((argv, index) => {
+      this.#hasFreedSpace = false
       this.#publishIndex = this.commandOf(argv[0] ?? '')?.group === 'pubsub' ? index : undefined
       // The connection's node counts the receivers of such a message when it sends it.
       const reply = this.run(argv, this.#publishIndex !== undefined)
@@ -222,6 +232,7 @@ export class CallRunner implements DatabaseContext, Catalog {
       for (const key of commandKeys(command.spec, argv))
         this.#authorize('write', this.database, key)
     }
+    this.#needsSpace = this.#shared.deps.isDiskLow() && this.#addsData(command.spec, argv)
     if (command.type === 'data') return runCommand(this.#keyspace(), command.spec, argv)
     this.#startedAt ??= clock.monotonic()
     try {
@@ -231,6 +242,25 @@ export class CallRunner implements DatabaseContext, Catalog {
       if (!(error instanceof ReplyError)) throw error
       return errorReply(error.message)
     }
+  }
+
+  /**
+   * As in Redis without memory, a script may go on once a change has been accepted. Workers thus
+   * finish their jobs. Scripts are stored in any case, because they may be ones that delete.
+   */
+  #addsData(spec: CommandSpec, argv: Argv): boolean {
+    if (this.database === CATALOG_DATABASE || this.#hasFreedSpace) return false
+    return addsData(spec, argv, this.#shared.draft.database(this.database))
+  }
+
+  #checkSpace(database: number, key: ByteString): void {
+    if (!this.#needsSpace) {
+      this.#hasFreedSpace ||= database !== CATALOG_DATABASE
+      return
+    }
+    const { deps, layout } = this.#shared
+    const problem = deps.spaceProblem(layout.groupOf(database, key))
+    if (problem !== undefined) this.abort(`TRYAGAIN unavailable: ${problem}`)
   }
 
   #keyspace(): Keyspace {
@@ -258,6 +288,7 @@ export class CallRunner implements DatabaseContext, Catalog {
     if (this.#shared.isReadOnly) this.abort('ERR a read-only command cannot change keys')
     this.#authorize('write', database, key)
     this.#requirePlacement(database)
+    this.#checkSpace(database, key)
     this.#hasChangedCatalog ||= database === CATALOG_DATABASE
     if (this.changed.push({ database, key }) <= this.#uncountedChangesMax) return
     this.#uncountedChangesMax *= 2

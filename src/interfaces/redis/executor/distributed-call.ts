@@ -238,7 +238,8 @@ export class DistributedCall {
   }
 
   #transact(work: Work, outcome: Outcome): void {
-    this.#loop.transact(work, (result) => {
+    // The evaluation has checked the disks for each command.
+    this.#loop.transact({ ...work, allowsLowDisk: true }, (result) => {
       if (!result.ok) return this.#fail(result.failure)
       if (result.decision.type === 'committed') this.#finish(outcome)
       else this.#retry(result.decision.why)

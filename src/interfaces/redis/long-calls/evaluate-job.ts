@@ -41,6 +41,8 @@ export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {
     replyBytesMax: job.replyBytesMax,
     scriptMsMax: job.scriptMsMax,
     clusterVersion: () => job.clusterVersion,
+    isDiskLow: () => job.spaceProblems !== undefined,
+    spaceProblem: (group) => job.spaceProblems?.[group],
     logger: { log: (_level, _event, fields) => (problem = `${fields?.reason}`) },
     catalog: catalogOf(ask),
     denial: (principal, permission, storedKey) =>

@@ -21,6 +21,8 @@ export interface Job {
   readonly replyBytesMax: number
   readonly scriptMsMax: number
   readonly clusterVersion: number
+  /** See `RunnerDeps.spaceProblem`. By group; undefined if no disk is low. */
+  readonly spaceProblems?: readonly (string | undefined)[] | undefined
   /** If the call has only read more keys than this, they are left out of its changes. */
   readonly readsMax: number
   /** If defined, changes may be returned in chunks of this many rows, and without the reads. */

@@ -1,0 +1,136 @@
+import { expect, test } from 'vitest'
+import { z } from 'zod'
+import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
+import { openFiles } from '../../../src/layers/files/files.ts'
+import { queue } from '../../../src/layers/queue/index.ts'
+import { defineTable, dropTable, openTables } from '../../../src/layers/tables/index.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { keyIn, LOG_COUNTS, ONE_NODE, type Program, runProgram } from '../client/program.ts'
+import { contentOf, toArray } from '../files/workload.ts'
+import { startCluster } from '../harness/cluster.ts'
+import { setFreeBytes } from '../harness/disk-space.ts'
+import { Connection, spread } from '../redis/connection.ts'
+
+// Goal: a low disk refuses new data, and accepts whatever keeps or frees space.
+
+const LOW_BYTES = NODE_LIMITS.diskLowBytes / 2
+const REFUSED = /almost full/
+
+async function makeLow({ cluster, runtime }: Program, nodes = cluster.nodes): Promise<void> {
+  for (const node of nodes) setFreeBytes(node, LOW_BYTES)
+  const knows = ({ server }: SimulatedNode) => server?.view()?.low.length === nodes.length
+  while (!cluster.nodes.every(knows)) await runtime.sleep(100)
+}
+
+test.each(LOG_COUNTS)('keys are deleted and renewed, with %i logs', async (logs) => {
+  await runProgram('keys', { ...ONE_NODE, logs }, async (program) => {
+    const [kv] = program.clients
+    const [a, b, c] = [keyIn(0, 'k'), keyIn(1, 'k'), keyIn(2, 'k')]
+    for (const key of [a, b, c]) await kv.put(key, 'old')
+    await kv.put('beat', 'one', { ttl: 60_000 })
+    await kv.put('service', 1, { lease: await kv.lock('service', { ttl: 2_000 }) })
+    await makeLow(program)
+    await expect(kv.put(a, 'new')).rejects.toThrow(REFUSED)
+    await expect(kv.put('beat', 'longer', { ttl: 60_000 })).rejects.toThrow(REFUSED)
+    await expect(kv.batch([{ delete: a }, { put: b, value: 1 }])).rejects.toThrow(REFUSED)
+    await kv.put('beat', 'two', { ttl: 1_000 })
+    await kv.touch('beat', 60_000)
+    await kv.batch([{ delete: a }, { delete: b }])
+    await kv.transaction(async (tx) => {
+      for await (const { key } of tx.scan({ prefix: 'k' })) tx.delete(key)
+    })
+    await kv.txn({ ops: [{ put: 'note', value: 1 }] }, { allowLowDisk: true })
+    await program.runtime.sleep(6_000)
+    expect((await toArray(kv.scan())).map(({ key }) => key)).toEqual(['beat', 'note', 'service'])
+  })
+})
+
+test('a transaction is refused if only the disk of a participant is low', async () => {
+  await runProgram('participant', { nodes: 2, replicas: 1 }, async (program) => {
+    const others = program.cluster.nodes.filter(({ server }) => !server?.host.get(1))
+    await makeLow(program, others)
+    const puts = [0, 1, 2, 3].map((partition) => ({ put: keyIn(partition, 'k'), value: 1 }))
+    await expect(program.clients[0].batch(puts)).rejects.toThrow(REFUSED)
+  })
+})
+
+test('before the upgrade, allowLowDisk makes an ordinary transaction', async () => {
+  await runProgram('older', { ...ONE_NODE, version: 3 }, async (program) => {
+    const write = () => program.clients[0].txn({ ops: [{ put: 'a', value: 1 }] }, { allowLowDisk: true })
+    await write()
+    await makeLow(program)
+    await expect(write()).rejects.toThrow(REFUSED)
+  })
+})
+
+test('files, rows and tables are deleted', async () => {
+  await runProgram('layers', ONE_NODE, async (program) => {
+    const [kv] = program.clients
+    const schema = z.object({ id: z.number(), email: z.string() })
+    const indexes = { byEmail: { on: 'email', unique: true } } as const
+    const tables = { users: defineTable({ schema, key: 'id', shards: 2, indexes }) }
+    await (await openTables(kv, tables)).users.insertMany([1, 2].map((id) => ({ id, email: `e${id}` })))
+    await (await openFiles(kv)).write('a', contentOf('a', 10_000))
+    await makeLow(program)
+    const [files, { users }] = [await openFiles(kv), await openTables(kv, tables)]
+    await expect(files.write('b', contentOf('b', 10))).rejects.toThrow(REFUSED)
+    await expect(users.insert({ id: 3, email: 'e3' })).rejects.toThrow(REFUSED)
+    expect(await files.delete('a')).toEqual({ existed: true })
+    expect(await files.collect({ immediate: true })).toEqual({ chunks: 1 })
+    await users.delete(1)
+    expect(await users.get(1)).toBeUndefined()
+    expect(await dropTable(kv, 'users')).toBe(true)
+  })
+})
+
+test('a queue drains, and a job whose result is refused keeps its attempts', async () => {
+  await runProgram('queue', ONE_NODE, async (program) => {
+    const { clients, runtime, cluster } = program
+    const [kv, worker] = clients
+    const values = ['succeeds', 'fails', 'stores']
+    await kv.transaction(async (tx) => values.map((value) => queue(kv, 'q').add(tx, value)))
+    await makeLow(program)
+    const working = queue(worker, 'q').work({ attempts: 1 }, async ({ value, complete }) => {
+      if (value === 'fails') throw new Error('failed')
+      if (value === 'stores') await complete((tx) => tx.put('result', 1))
+    })
+    const jobs = async (kind: string) =>
+      (await toArray(kv.scan({ prefix: `queue/{q}/${kind}/` }))).map(({ value }) => value)
+    await runtime.sleep(3_000)
+    expect([await jobs('pending'), await jobs('dead')]).toEqual([['stores'], ['fails']])
+    for (const node of cluster.nodes) setFreeBytes(node, Number.POSITIVE_INFINITY)
+    while (!(await kv.has('result'))) await runtime.sleep(1_000)
+    await worker.close()
+    await working
+  })
+})
+
+test.each([
+  ['at the leader', {}, false],
+  ['in a worker', { redisInlineUnitsMax: 0 }, false],
+  ['across partitions', {}, true]
+])('Redis refuses only the commands that add data, %s', (name, limits, isSpread) => {
+  const cluster = startCluster(name, 1, 0, { replicas: 1, limits })
+  if (isSpread) spread(cluster, 0)
+  const redis = new Connection(cluster)
+  redis.pipeline(['RPUSH jobs a b c', 'HSET h f 1 g 2', 'SET beat 1 EX 60', 'MSET x 1 y 2'])
+  for (const node of cluster.nodes) setFreeBytes(node, LOW_BYTES)
+  cluster.run(200)
+  const refused = expect.toSatisfy((reply) => /TRYAGAIN unavailable: .*almost full/.test(JSON.stringify(reply)))
+  const script = (...calls: string[]) => ['EVAL', `${calls.map((call) => `redis.call(${call})`).join(' ')} return 1`, '0']
+  expect(redis.exec('DEL x', 'SET new 1')).toEqual(refused)
+  const replies = new Map<string | string[], unknown>([
+    ['RPUSH jobs d', refused],
+    ['LPOP jobs', 'a'],
+    ['LMOVE jobs active LEFT LEFT', 'b'],
+    ['MSET x 1 new 2', refused],
+    ['HDEL h f', 1],
+    ['EXPIRE h 60', 1],
+    ['SET beat 22 EX 60', refused],
+    ['SET beat 2 EX 60 GET', '1'],
+    [script("'incr', 'count'", "'lpop', 'jobs'"), refused],
+    [script("'lpop', 'jobs'", "'incr', 'count'"), 1],
+    ['DEL x y new jobs', 2]
+  ])
+  expect(redis.pipeline([...replies.keys()])).toEqual([...replies.values()])
+})
