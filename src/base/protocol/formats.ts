@@ -189,6 +189,9 @@ export const CLOSE_SESSION_SINCE = OPERATIONS['close-session'].since
 
 const LEADER_ZONES_SINCE = 3
 
+/** The first version of a node that reads the discarded logs in a status. */
+export const DISCARDED_LOGS_SINCE = 4
+
 /** The first version in which a transaction can ask to be accepted on a low disk. */
 export const LOW_DISK_TRANSACTIONS_SINCE = 4
 

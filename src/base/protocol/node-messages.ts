@@ -203,6 +203,8 @@ export interface Status {
   readonly led: readonly (readonly [GroupId, number])[]
   /** The groups that the sender cannot lead because its replica is damaged. */
   readonly ineligible: readonly GroupId[]
+  /** The logs among those whose state it has deleted to make room for a snapshot. */
+  readonly discarded?: readonly LogId[]
   /** The groups that the sender leads and whose members do not match its cluster map yet. */
   readonly moving: readonly GroupId[]
   /** Details on up to STATUS_MOVES_MAX of the `moving` groups, for operators. */
@@ -216,7 +218,7 @@ export interface Status {
 
 /**
  * Head: [kind, epoch, wall, durableSequence, [group, term, …], ineligible, moving, moves, waiting,
- * disk (0 ok, 1 low, 2 full), peers]. From version 2 on, time and isKnown (0, 1) follow.
+ * disk (0 ok, 1 low, 2 full), peers]. From version 2 on, time and isKnown (0, 1) follow, and from version 4 on the discarded logs, if there are any.
  */
 export function encodeStatus(status: Status): Parts {
   const { epoch, wall, durableSequence, led, ineligible, moving, waiting } = status
@@ -230,12 +232,14 @@ export function encodeStatus(status: Status): Parts {
   const { time } = status
   const reported = time === undefined ? [] : [time.time, time.isKnown ? 1 : 0]
   const clocks = [epoch, wall, durableSequence]
-  return encodeFrame([FRAME.status, ...clocks, ...groups, disk, known, ...reported])
+  const discarded = status.discarded?.length ? [status.discarded] : []
+  return encodeFrame([FRAME.status, ...clocks, ...groups, disk, known, ...reported, ...discarded])
 }
 
 export function decodeStatus(head: Head): Status {
-  const [, epoch, wall, durableSequence, ...rest] = asTuple(head, head.length === 13 ? 13 : 11)
-  const [flat, ineligible, moving, moves, waiting, disk, known, time, isKnown] = rest
+  const length = head.length === 13 || head.length === 14 ? head.length : 11
+  const [, epoch, wall, durableSequence, ...rest] = asTuple(head, length)
+  const [flat, ineligible, moving, moves, waiting, disk, known, time, isKnown, discarded] = rest
   const asGroups = (groups: unknown): readonly GroupId[] =>
     asArray(groups, GROUPS_MAX).map((group) => asInteger(group))
   const peers = asArray(known, PEERS_MAX).map((one) => {
@@ -250,6 +254,7 @@ export function decodeStatus(head: Head): Status {
     durableSequence: asInteger(durableSequence),
     led: asPairs(flat),
     ineligible: asGroups(ineligible),
+    ...(discarded !== undefined && { discarded: asGroups(discarded) }),
     moving: asGroups(moving),
     moves: asArray(moves, STATUS_MOVES_MAX).map(asMove),
     waiting: asInteger(waiting),

@@ -22,6 +22,8 @@ export interface LogView {
   readonly isCurrent: boolean
   /** Whether the replica accepts writes and strong reads. */
   readonly mayServe: boolean
+  /** Whether the state was deleted to make room for a snapshot. The replica counts as damaged. */
+  readonly isDiscarded: boolean
   nodeOf(replica: ReplicaId): NodeId | undefined
 }
 

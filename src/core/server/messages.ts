@@ -1,3 +1,4 @@
+import { DISCARDED_LOGS_SINCE } from '../../base/protocol/formats.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { OutputBudget } from '../../base/platform/output-budget.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
@@ -503,7 +504,7 @@ export class MessageHandler {
     this.#node.links.onStatus(peer)
     this.#clockQueries.onStatus(peer, status)
     this.#node.moveTracker.onReport(peer, status)
-    peerLinks.setDamagedGroups(peer, status.ineligible)
+    peerLinks.setDamagedGroups(peer, status.ineligible, status.discarded)
     diskMonitor.onPeerLevel(peer, status.disk)
     if (hello !== undefined)
       membership.rollbackDetector.advance(hello.storeId, status.durableSequence)
@@ -537,6 +538,7 @@ export class MessageHandler {
       time: version > 1 ? { time: time.now(), isKnown: time.isKnown } : undefined,
       durableSequence: this.#node.services.log.durableSequence,
       ineligible: damaged,
+      discarded: version < DISCARDED_LOGS_SINCE ? [] : host.discardedLogs,
       disk: diskMonitor.level,
       peers: membership.isMember ? [] : formation.peersFor(peer)
     }

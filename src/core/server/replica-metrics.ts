@@ -65,7 +65,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   replicaSum(
     'keymesh_groups_damaged',
     'Replicas on this node that are marked as damaged and no longer serve requests.',
-    ({ damage }) => Number(damage !== undefined)
+    ({ damage, log }) => Number(damage !== undefined && !log.isDiscarded)
   ),
   replicaSum('keymesh_keys', 'Keys in the replicas on this node.', ({ state }) => state.keyCount),
   counter(

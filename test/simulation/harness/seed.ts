@@ -16,6 +16,7 @@ import {
 import { checkLinearizable, type Operation } from '../checkers/register/linearizable.ts'
 import type { Call } from '../checkers/register/register.ts'
 import { checkProgressOnPoorLinks } from '../links/progress.ts'
+import { checkProgressOnLowDisks } from '../storage/progress.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
 import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
 import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
@@ -275,6 +276,8 @@ class SeedScenario {
     const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
     awaitQuiescence(cluster, logBytesMax + segmentBytes)
     if (links.below(2) === 0) checkProgressOnPoorLinks(cluster, links)
+    const space = this.#sim.random.fork('space')
+    if (!hasBrokenLinks && space.below(2) === 0) checkProgressOnLowDisks(cluster, this.#shape, space)
   }
 
   get #unanswered(): string | undefined {

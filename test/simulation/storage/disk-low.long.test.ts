@@ -7,7 +7,7 @@ import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { setFreeBytes, usedBy } from '../harness/disk-space.ts'
+import { setFreeBytes, usedBy } from '../../../src/testing/simulation/disk-space.ts'
 
 // Goal: a full disk affects only writes. Nodes keep running, reading and voting, and shrink their
 // logs. Writes are rejected at once if a majority lacks space, and resume without a restart.

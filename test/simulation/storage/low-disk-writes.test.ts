@@ -8,7 +8,7 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { keyIn, LOG_COUNTS, ONE_NODE, type Program, runProgram } from '../client/program.ts'
 import { contentOf, toArray } from '../files/workload.ts'
 import { startCluster } from '../harness/cluster.ts'
-import { setFreeBytes } from '../harness/disk-space.ts'
+import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import { Connection, spread } from '../redis/connection.ts'
 
 // Goal: a low disk refuses new data, and accepts whatever keeps or frees space.

@@ -89,6 +89,7 @@ export class LogReplica implements ReplicaLog {
   readonly clock: GroupClock
   readonly largeWrites: LargeWrites
   states: LogState
+  isDiscarded = false
   /** Whether the host will call `advance` at the end of this turn. Only the host sets this. */
   isDirty = false
   /**

@@ -24,6 +24,8 @@ export interface TruncationOptions {
  * limit.
  */
 const PINNED_FACTOR_MAX = 2
+/** The same limit on a low disk, where deletes and renewals must not end every transfer. */
+const PINNED_SEGMENTS_LOW = 3
 /**
  * The fraction of the log's size limit up to which recent entries are kept for lagging followers.
  */
@@ -176,6 +178,8 @@ export class LogTruncator {
     const { raft, group } = replica
     // The snapshot that repairs a replica may be older than the state that it replaces.
     if (replica.installing && replica.damage !== undefined) return false
+    // Without a state, the entries are all that this replica has of what it acknowledged.
+    if (replica.isDiscarded) return false
     const durable = this.#durableIndex(replica)
     // A damaged replica flushes nothing, and must not fill the disk until it is rebuilt.
     const skipped = this.#isOverLimit ? replica.skippedIndex : 0
@@ -195,7 +199,8 @@ export class LogTruncator {
 
   #pinnedIndex(group: LogId): Index {
     let from = Number.POSITIVE_INFINITY
-    if (this.#host.log.bytes >= this.#bytesMax * PINNED_FACTOR_MAX) return from
+    const lowBytes = this.#host.diskSpace.level === 'low' ? PINNED_SEGMENTS_LOW * this.#options.segmentBytes : 0
+    if (this.#host.log.bytes >= this.#bytesMax * PINNED_FACTOR_MAX + lowBytes) return from
     for (const pin of this.#pins.values()) {
       if (pin.group === group) from = Math.min(from, pin.index)
     }

@@ -1,3 +1,4 @@
+import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { GroupId, LogId, NodeId } from '../../../base/protocol/ids.ts'
@@ -14,11 +15,17 @@ import type { Manifest } from './manifest.ts'
 import { decodeManifest } from './manifest.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
 import { DISCONNECTED_MS_MAX } from './snapshot-sender.ts'
+import { type Finding, type Offer, SnapshotSpace, type SnapshotSpaceDeps } from './snapshot-space.ts'
 
 /** A sender that is silent for this long has given up or crashed. */
 const SILENT_MS_MAX = DISCONNECTED_MS_MAX + 30_000
 
 type Chunk = SnapshotChunk & { readonly page: Uint8Array }
+
+interface Transfer extends Offer {
+  readonly receiver: SnapshotReceiver
+  readonly space: SnapshotSpace
+}
 
 /** The node's part in a snapshot that brings partitions of another local log, or of none. */
 export interface PartitionOwners {
@@ -26,13 +33,15 @@ export interface PartitionOwners {
   readonly isBusy: boolean
   /** Closes `source`, whose host the snapshot at `index` of `log` replaces. */
   onAdopted(log: LogReplica, source: LogReplica, index: Index): void
+  /** Whether another local log may still come to the entry that adopts the partitions of `log`. */
+  awaitsAdoption(log: LogReplica): boolean
   /** Deletes a log if it is known to have been merged, or to have left this node. */
   removeIfEnded(log: LogReplica): void
   /** Completes the splits and merges that are flushed, or that damage has made pointless. */
   settle(): void
 }
 
-interface IncomingDeps {
+interface IncomingDeps extends SnapshotSpaceDeps {
   readonly host: ReplicaHost
   readonly cache: WriteBackCache
   readonly flusher: Flusher
@@ -40,19 +49,24 @@ interface IncomingDeps {
   readonly sendReply: (node: NodeId, parts: readonly Uint8Array[]) => void
   /** If a state is damaged, marks the replica and calls `done` without states. */
   readonly openStates: (group: LogId, done: (states?: LogState) => void) => void
+  /** Takes a replica out of service until a snapshot replaces its state, also across restarts. */
+  readonly markDiscarded: (log: LogReplica) => void
   readonly fatal: (fault: Error) => void
 }
 
 /**
  * Receives and installs snapshots. One also repairs a damaged replica, which keeps its log and
- * votes until the copy is complete.
+ * votes until the copy is complete. So does a replica that deletes its state for lack of space.
  */
 export class IncomingSnapshots {
   /** `received` counts finished transfers. */
   readonly counts = { received: 0, receivedBytes: 0 }
   readonly #deps: IncomingDeps
   readonly #host: ReplicaHost
-  readonly #receiving = new Map<LogId, SnapshotReceiver>()
+  readonly #receiving = new Map<LogId, Transfer>()
+  readonly #findings = new Map<LogId, Finding>()
+  /** The logs whose stored state is being dropped. Their transfers can neither go on nor end. */
+  readonly #discarding = new Set<LogId>()
   #repaired: LogReplica[] = []
 
   constructor(deps: IncomingDeps) {
@@ -62,6 +76,11 @@ export class IncomingSnapshots {
 
   get receiving(): number {
     return this.#receiving.size
+  }
+
+  /** Whether the store should return its garbage as fast as it can. */
+  get needsSpace(): boolean {
+    return this.#receiving.values().some(({ space }) => space.isShort)
   }
 
   /** The partitions of the snapshots that are arriving, or whose states are not yet in use. */
@@ -80,23 +99,82 @@ export class IncomingSnapshots {
     return repaired
   }
 
-  /** Aborts transfers whose sender has gone silent, or whose replica has caught up from the log. */
+  /**
+   * Aborts transfers whose sender has gone silent, or whose replica has caught up from the log.
+   * Makes room for those that wait for it.
+   */
   tick(now: number): void {
-    for (const [group, receiver] of this.#receiving) {
-      const log = this.#host.getLog(group)
-      const isUseful = log !== undefined && canUse(log, receiver.manifest.index)
-      if (receiver.isComplete || (isUseful && now - receiver.lastChunkAt < SILENT_MS_MAX)) continue
-      probe('replication: an obsolete incoming snapshot is aborted')
-      this.forget(group)
+    for (const [group, transfer] of this.#receiving) {
+      const { log, receiver, manifest } = transfer
+      if (receiver.isComplete || this.#host.isStopped) continue
+      const isUseful = this.#host.getLog(group) === log && canUse(log, manifest.index)
+      if (isUseful && receiver.isPaused) this.#makeRoom(transfer, now)
+      else if (!isUseful || now - receiver.lastChunkAt >= SILENT_MS_MAX) {
+        probe('replication: an obsolete incoming snapshot is aborted')
+        this.forget(group)
+      }
     }
   }
 
+  #makeRoom(transfer: Transfer, now: number): void {
+    const { node, log, manifest, receiver, space } = transfer
+    receiver.lastChunkAt = now
+    receiver.resume()
+    if (!receiver.isPaused || this.#discarding.has(log.group)) return
+    const mayDiscard = (): boolean =>
+      log.leaderNode === node &&
+      !this.#deps.owners().awaitsAdoption(log) &&
+      this.#mayReplace(node, log, receiver.first, manifest)
+    const remedy = space.remedy(now, mayDiscard)
+    switch (remedy) {
+      case 'wait':
+        return
+      case 'discard':
+        return this.#discard(transfer)
+      case 'verify':
+        probe('replication: a snapshot is verified without being stored')
+        return receiver.skipWrites()
+      case 'give-up':
+        probe('replication: a snapshot does not fit on the disk')
+        this.#findings.set(log.group, space.tooLarge(now))
+        this.forget(log.group)
+        return this.#reply(node, receiver.first, 'refused')
+      default:
+        unreachable(remedy)
+    }
+  }
+
+  /** The mark is durable first. Otherwise a restart would take the missing state for lost data. */
+  #discard({ log, manifest }: Offer): void {
+    const { cache, owners, markDiscarded, fatal } = this.#deps
+    probe('replication: a state is discarded to make room for a snapshot')
+    this.#host.observer?.onEvent(log, 'discard')
+    owners().settle()
+    markDiscarded(log)
+    if (this.#host.isStopped) return
+    // A replica that was damaged when it opened does not know its guests.
+    const unheld = manifest.groups.filter((group) => this.#host.logOf(group) === undefined)
+    this.#discarding.add(log.group)
+    this.#afterLogSync(() =>
+      cache.drop([...log.states.groups, ...unheld], (fault) =>
+        fault ? fatal(fault) : this.#discarding.delete(log.group)
+      )
+    )
+  }
+
+  #afterLogSync(next: () => void): void {
+    this.#host.log.commit((fault) => {
+      if (fault !== undefined) this.#deps.fatal(fault)
+      else if (!this.#host.isStopped) next()
+    })
+  }
+
   /**
-   * Aborts the snapshot of a log. Returns false if it is too late, because it is being installed.
+   * Aborts the snapshot of a log. Returns false while it is being installed, or the old state dropped.
    */
   forget(group: LogId): boolean {
-    const receiver = this.#receiving.get(group)
-    if (receiver?.isComplete) return false
+    const receiver = this.#receiving.get(group)?.receiver
+    if (receiver?.isComplete || this.#discarding.has(group)) return false
     receiver?.abort()
     this.#end(group)
     return true
@@ -106,7 +184,7 @@ export class IncomingSnapshots {
     this.counts.receivedBytes += chunk.page.length
     const log = this.#host.getLog(chunk.group)
     if (log === undefined || chunk.to !== log.id || log.isDormant) return
-    if (this.#host.diskSpace.level !== 'ok' && this.forget(chunk.group)) {
+    if (this.#host.diskSpace.level === 'full' && this.forget(chunk.group)) {
       probe('replication: a snapshot is refused for lack of disk space')
       this.#reply(node, chunk, 'refused')
       return
@@ -116,18 +194,17 @@ export class IncomingSnapshots {
       this.#reply(node, chunk, 'refused')
       return
     }
-    const known = this.#receiving.get(chunk.group)
+    const known = this.#receiving.get(chunk.group)?.receiver
     if (known !== undefined && !known.matches(chunk)) {
       // The chunk belongs to another transfer. Switch to that one only if the current transfer is
       // incomplete, this is chunk 0, and its term is not older.
-      if (known.isComplete || chunk.sequence !== 0 || chunk.term < known.first.term) {
+      if (chunk.sequence !== 0 || chunk.term < known.first.term || !this.forget(chunk.group)) {
         probe('replication: a chunk of another transfer is ignored')
         return
       }
       probe('replication: a new snapshot replaces an unfinished one')
-      this.forget(chunk.group)
     }
-    const receiver = this.#receiving.get(chunk.group) ?? this.#receive(node, log, chunk)
+    const receiver = this.#receiving.get(chunk.group)?.receiver ?? this.#receive(node, log, chunk)
     if (receiver === undefined) return
     receiver.lastChunkAt = this.#host.clock.monotonic()
     receiver.receive(chunk)
@@ -143,26 +220,40 @@ export class IncomingSnapshots {
       return undefined
     }
     if (chunk.sequence !== 0) probe('replication: a snapshot arrives without its first chunk')
-    if (chunk.sequence !== 0 || !this.#mayReplace(node, log, chunk, manifest)) {
+    const offer = { node, log, manifest }
+    const space = new SnapshotSpace(this.#deps, offer, this.#findings.get(log.group))
+    if (chunk.sequence !== 0 || !space.isWorthTrying || !this.#mayReplace(node, log, chunk, manifest)) {
       this.#reply(node, chunk, 'refused')
       return undefined
     }
+    return this.#begin(offer, chunk, space)
+  }
+
+  #begin(offer: Offer, chunk: SnapshotChunk, space: SnapshotSpace): SnapshotReceiver {
+    const { node, log, manifest } = offer
     this.#host.observer?.onEvent(log, 'receive')
+    this.#findings.delete(log.group)
+    const refuse = (): void => {
+      this.#end(log.group)
+      this.#reply(node, chunk, 'refused')
+    }
     const receiver = new SnapshotReceiver(
       chunk,
       manifest,
       this.#deps.cache.receive(...manifest.groups),
       {
+        takeSpace: (bytes) => !this.#discarding.has(log.group) && space.take(bytes),
         acknowledge: (next) => this.#reply(node, chunk, 'more', next),
         onComplete: () => this.#install(node, log, receiver),
-        onDamaged: () => {
-          this.#end(chunk.group)
-          this.#reply(node, chunk, 'refused')
+        onVerified: () => {
+          this.#findings.set(log.group, space.verified(this.#host.clock.monotonic()))
+          refuse()
         },
+        onDamaged: refuse,
         onFault: this.#deps.fatal
       }
     )
-    this.#receiving.set(chunk.group, receiver)
+    this.#receiving.set(chunk.group, { ...offer, receiver, space })
     if (log.damage !== undefined)
       this.#deps.flusher.truncator.pin(incomingPin(chunk.group), chunk.group, manifest.index)
     return receiver
@@ -236,14 +327,11 @@ export class IncomingSnapshots {
     const kept = new Set(manifest.groups)
     const dropped = replaced.filter((group) => !kept.has(group))
     // Sync the log first: if startup finds a group only in the store, it reports the log as lost.
-    this.#host.log.commit((failed) => {
-      if (failed !== undefined) this.#deps.fatal(failed)
-      else if (!this.#host.isStopped) {
-        receiver.finish(dropped, (fault) =>
-          fault ? this.#deps.fatal(fault) : this.#onSwitched(node, log, first)
-        )
-      }
-    })
+    this.#afterLogSync(() =>
+      receiver.finish(dropped, (fault) =>
+        fault ? this.#deps.fatal(fault) : this.#onSwitched(node, log, first)
+      )
+    )
   }
 
   #onSwitched(node: NodeId, log: LogReplica, first: SnapshotChunk): void {

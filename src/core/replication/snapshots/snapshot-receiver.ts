@@ -10,10 +10,14 @@ import type { Manifest } from './manifest.ts'
 import { SnapshotCheck } from './manifest.ts'
 
 interface ReceiverDeps {
+  /** Returns whether the disk has room for a write. If not, the transfer waits for `resume`. */
+  readonly takeSpace: (bytes: number) => boolean
   /** Reports that every chunk below `next` is durable. */
   readonly acknowledge: (next: number) => void
   /** Called when all chunks are durable and the snapshot can be installed. */
   readonly onComplete: () => void
+  /** Called instead after `skipWrites`. */
+  readonly onVerified: () => void
   /** Called when the snapshot fails verification. No other callback follows. */
   readonly onDamaged: () => void
   readonly onFault: (fault: Error) => void
@@ -35,6 +39,8 @@ export class SnapshotReceiver {
   /** Rows that arrived while a write was in progress. The next write stores them together. */
   #buffered: StateEntry[] = []
   #writing = false
+  #isPaused = false
+  #skipsWrites = false
   #hasLastChunk = false
   #complete = false
   #ended = false
@@ -55,6 +61,23 @@ export class SnapshotReceiver {
 
   get isComplete(): boolean {
     return this.#complete
+  }
+
+  get isPaused(): boolean {
+    return this.#isPaused
+  }
+
+  /** Tries a paused write again. Repeats the last ack meanwhile, so that the sender waits. */
+  resume(): void {
+    this.#write()
+    if (this.#isPaused) this.#deps.acknowledge(this.#durableChunks)
+  }
+
+  /** Deletes what a paused transfer has stored, and only verifies the rest. */
+  skipWrites(): void {
+    this.#skipsWrites = true
+    this.#writer.abort()
+    this.#write()
   }
 
   /** Whether `chunk` is part of this transfer. Chunks of different transfers must never mix. */
@@ -94,16 +117,19 @@ export class SnapshotReceiver {
     }
     for (const entry of entries) this.#buffered.push(entry)
     this.#hasLastChunk = last
-    if (!this.#writing) this.#write()
+    if (!this.#writing && !this.#isPaused) this.#write()
   }
 
   #write(): void {
     const receivedChunks = this.#receivedChunks
     const hasLastChunk = this.#hasLastChunk
     const entries = this.#buffered
+    const bytes = entries.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
+    this.#isPaused = !this.#skipsWrites && !this.#deps.takeSpace(bytes)
+    if (this.#isPaused) return
     this.#buffered = []
     this.#writing = true
-    this.#writer.put(entries, (fault) => {
+    const onWritten = (fault?: Error): void => {
       this.#writing = false
       if (fault !== undefined) {
         this.#deps.onFault(fault)
@@ -113,11 +139,14 @@ export class SnapshotReceiver {
       this.#durableChunks = receivedChunks
       if (hasLastChunk) {
         this.#complete = true
-        this.#deps.onComplete()
+        if (this.#skipsWrites) this.#deps.onVerified()
+        else this.#deps.onComplete()
         return
       }
       this.#deps.acknowledge(receivedChunks)
       if (this.#receivedChunks > receivedChunks) this.#write()
-    })
+    }
+    if (this.#skipsWrites) onWritten()
+    else this.#writer.put(entries, onWritten)
   }
 }

@@ -8,6 +8,7 @@ import type { Flusher } from '../log/flusher.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
 import { RateLimiter, type SnapshotLimits, SnapshotSender } from './snapshot-sender.ts'
+import { mayUseLowDisk } from './snapshot-space.ts'
 
 interface SnapshotOptions {
   readonly clock: Clock
@@ -26,6 +27,14 @@ interface SnapshotOptions {
 const SENDING_MAX = 2
 /** A follower that lags by at most this many entries counts as caught up. */
 const LAG_ENTRIES_MAX = 256
+/** The wait after a failed transfer doubles within these bounds, as each attempt costs a window. */
+const RETRY_MS_MIN = 50
+const RETRY_MS_MAX = 3_200
+
+interface Retry {
+  readonly at: number
+  readonly waitMs: number
+}
 
 interface Follower {
   readonly replica: LogReplica
@@ -51,6 +60,7 @@ export class Snapshots {
    */
   readonly #catchingUp = new Map<number, Follower>()
   #queue: { readonly replica: LogReplica; readonly to: ReplicaId }[] = []
+  readonly #retries = new WeakMap<LogReplica, Map<ReplicaId, Retry>>()
   #transfer = 0
   /** `sent` and `failed` count finished transfers. */
   readonly counts = { sent: 0, failed: 0, sentBytes: 0 }
@@ -68,8 +78,9 @@ export class Snapshots {
     this.#limiter = new RateLimiter(options)
   }
 
+  /** Two transfers to one follower would keep replacing each other. */
   request(replica: LogReplica, to: readonly ReplicaId[]): void {
-    for (const follower of to) this.#queue.push({ replica, to: follower })
+    for (const follower of to) if (!this.isRequested(replica, follower)) this.#queue.push({ replica, to: follower })
     this.#sendMore()
   }
 
@@ -162,7 +173,16 @@ export class Snapshots {
     const hasLatestLayout = (replica.isCurrent || isVoter) && index >= replica.changedAt
     if (!replica.isLeader || index === 0 || (replica.states.layout && !hasLatestLayout))
       return false
-    return this.#options.isLinked(node) && this.#host.diskSpace.levelOf(node) === 'ok'
+    const level = this.#host.diskSpace.levelOf(node)
+    const hasSpace = level === 'ok' || (level === 'low' && mayUseLowDisk(replica.group, to, replica.raft.configuration))
+    const isDue = this.#options.clock.monotonic() >= (this.#retries.get(replica)?.get(to)?.at ?? 0)
+    return this.#options.isLinked(node) && hasSpace && isDue
+  }
+
+  #delayRetry(replica: LogReplica, to: ReplicaId): void {
+    const retries = this.#retries.get(replica) ?? new Map<ReplicaId, Retry>()
+    const waitMs = Math.min(RETRY_MS_MAX, 2 * (retries.get(to)?.waitMs ?? RETRY_MS_MIN / 2))
+    this.#retries.set(replica, retries.set(to, { at: this.#options.clock.monotonic() + waitMs, waitMs }))
   }
 
   #send(replica: LogReplica, to: ReplicaId): void {
@@ -197,6 +217,8 @@ export class Snapshots {
           this.#sending.delete(transfer)
           if (ok) this.#catchingUp.set(transfer, { replica, to, node })
           else this.#flusher.truncator.unpin(transfer)
+          if (ok) this.#retries.get(replica)?.delete(to)
+          else this.#delayRetry(replica, to)
           if (ok) this.counts.sent++
           else this.counts.failed++
           replica.onSnapshotSent(to, ok, metadata.index)

@@ -18,6 +18,12 @@ export interface DiskSpace {
   levelOf(node: NodeId): DiskLevel
   /** The reserved bytes that the node can still use when its disk is full. */
   readonly spareBytes: number
+  /** Below this many usable bytes, the disk is `low`. */
+  readonly lowBytes: number
+  /** The usable bytes that a voter's snapshot must leave, so that the disk does not stay `full`. */
+  readonly catchUpBytesMin: number
+  /** Updates `level`, and returns the usable bytes. */
+  measure(): number
   fits(bytes: number): boolean
   /** Whether so much unflushed state is in memory that this node's followers must drop appends. */
   readonly isBacklogged: boolean
@@ -104,8 +110,12 @@ function isRenewal(replica: WrittenPartition, operation: Operation): boolean {
  * the leader's disk is full too, or no majority has space, the follower catches up using its disk
  * reserve. It can then become leader, and no uncommitted entry blocks the ones that reads need.
  * This takes limited space, because the leader accepts no writes in either case.
+ *
+ * A replica without a state must not count towards a majority. It only helps a new leader to commit
+ * as far as a snapshot for it must reach.
  */
 export function mustDropAppend(log: LogView, message: Message, diskSpace: DiskSpace): boolean {
+  if (log.isDiscarded && message.type === 'append' && message.commit + 1 >= log.raft.status.firstIndex) return true
   const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged
   if (!isLow || message.type !== 'append' || log.group === SYSTEM_GROUP) return false
   if (message.entries.every(isNeededByReads)) return false

@@ -76,6 +76,7 @@ export class PeerLinks {
   readonly #targets = new Map<PeerId, Target>()
   readonly #links = new Map<PeerId, Link>()
   readonly #damagedGroups = new Map<PeerId, ReadonlySet<GroupId>>()
+  readonly #discardedLogs = new Map<PeerId, readonly GroupId[]>()
 
   constructor(
     transport: Transport,
@@ -113,12 +114,17 @@ export class PeerLinks {
     return this.#links.has(peer) ? 'peer' : 'client'
   }
 
-  setDamagedGroups(peer: PeerId, groups: readonly GroupId[]): void {
+  setDamagedGroups(peer: PeerId, groups: readonly GroupId[], discarded: readonly GroupId[] = []): void {
+    this.#discardedLogs.set(peer, discarded)
     this.#damagedGroups.set(peer, new Set(groups))
   }
 
   mayLead(peer: PeerId, group: GroupId): boolean {
     return this.#isEligible(peer) && !this.isDamaged(peer, group)
+  }
+
+  hasDiscarded(peer: PeerId, log: GroupId): boolean {
+    return this.#discardedLogs.get(peer)?.includes(log) === true
   }
 
   isDamaged(peer: PeerId, group: GroupId): boolean {

@@ -59,8 +59,8 @@ export class DiskMonitor implements DiskSpace {
       randomBytes: (length) => noise.bytes(length)
     })
     this.disk = this.reserve.wrapDisk()
-    this.#measure()
-    this.reserve.onRelease = () => this.#measure()
+    this.measure()
+    this.reserve.onRelease = () => this.measure()
   }
 
   /** Whether flushes cannot keep up with writes, so that new writes are rejected. */
@@ -70,6 +70,14 @@ export class DiskMonitor implements DiskSpace {
 
   get isBacklogged(): boolean {
     return this.unflushedBytes > 2 * this.#options.limits.unflushedBytesMax
+  }
+
+  get lowBytes(): number {
+    return this.#options.limits.diskLowBytes
+  }
+
+  get catchUpBytesMin(): number {
+    return this.#options.limits.diskFullBytes * FULL_EXIT_FACTOR * LOW_EXIT_FACTOR
   }
 
   get isLow(): boolean {
@@ -114,7 +122,7 @@ export class DiskMonitor implements DiskSpace {
   /** Call it a few times a second. */
   tick(): void {
     try {
-      this.#measure()
+      this.measure()
       const { diskLowBytes } = this.#options.limits
       const hasSpace = this.usableBytes >= diskLowBytes * LOW_EXIT_FACTOR
       const { reservedBytes, bytesMax, missingBytes, ranOutOfSpace } = this.reserve
@@ -143,10 +151,11 @@ export class DiskMonitor implements DiskSpace {
     return Math.max(0, this.#options.store.space().freeBytes - this.reserve.missingBytes)
   }
 
-  #measure(): void {
+  measure(): number {
     const free = Math.min(this.disk.space().freeBytes, this.#storeFreeBytes())
     this.usableBytes = free - (this.reserve.bytesMax - this.reserve.reservedBytes)
     this.level = this.#nextLevel()
+    return this.usableBytes
   }
 
   #nextLevel(): DiskLevel {

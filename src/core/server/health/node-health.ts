@@ -13,6 +13,7 @@ import { linksThatNeed, relayRefusal } from '../../placement/last-relays.ts'
 import { voterSetsOf } from '../../raft/configuration.ts'
 import type { Configuration } from '../../raft/types.ts'
 import type { Replica } from '../../replication/replica.ts'
+import type { PeerCopy } from '../../replication/snapshots/discard-rule.ts'
 import { InitialLinks } from '../cluster/initial-links.ts'
 import type { LeaderTable } from '../cluster/leader-table.ts'
 import type { MapManager } from '../cluster/map-manager.ts'
@@ -103,6 +104,14 @@ export class NodeHealth {
     } = this.#node
     const source = node === this.#deps.transport.self ? shrinkVerifier : detector.reportOf(node)
     return shrinkVerifier.accepts(source?.verifiedEpoch)
+  }
+
+  copyOn(peer: NodeId, log: GroupId): PeerCopy {
+    const { peerLinks, detector } = this.#node
+    if (peerLinks.hasDiscarded(peer, log)) return 'discarded'
+    if (!this.isWorking(peer)) return 'unknown'
+    if (peerLinks.isDamaged(peer, log)) return 'damaged'
+    return detector.reportOf(peer)?.lagging.includes(log) ? 'unknown' : 'current'
   }
 
   /** A node that does not work stays marked as down. Registering would undo its replacement. */

@@ -68,6 +68,10 @@ export class StaleDataCleaner {
     this.#next()
   }
 
+  get isDeleting(): boolean {
+    return this.#busy && !this.#paused
+  }
+
   /** Pauses or resumes the deletion. A batch in progress still completes. */
   pause(paused: boolean): void {
     this.#paused = paused

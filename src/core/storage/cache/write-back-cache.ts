@@ -194,6 +194,11 @@ export class WriteBackCache {
     return [...this.#dirty].filter((group) => this.#group(group).dirty)
   }
 
+  /** Whether the rows of a replaced, dropped or unfinished state are being deleted. */
+  get isDeleting(): boolean {
+    return this.#cleaner.isDeleting
+  }
+
   get isReceivingSnapshot(): boolean {
     return [...this.#groups.values()].some((group) => group.receiving)
   }
@@ -371,7 +376,7 @@ export class WriteBackCache {
     this.#dirty.delete(group)
   }
 
-  /** Durably empties `groups`. Their records are deleted in the background. */
+  /** Durably empties `groups`, but keeps their incoming snapshots. Deletes in the background. */
   drop(groups: readonly GroupId[], done: Done): void {
     this.#switch(
       groups.map((group) => this.#emptyCopy(group)),
@@ -381,7 +386,6 @@ export class WriteBackCache {
 
   #emptyCopy(group: GroupId): Copy {
     const target = this.#group(group)
-    assert(!target.receiving, `cannot drop group ${group} while it receives a snapshot`)
     return { target, generation: target.nextGeneration(), live: false }
   }
 

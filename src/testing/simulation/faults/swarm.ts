@@ -23,6 +23,7 @@ import {
 import { injectStepFault, STEP_FAULTS, type StepFault } from './protocol-step.ts'
 import { Redundancy } from './redundancy.ts'
 import { injectReplicaFault, REPLICA_FAULTS, type ReplicaFault } from './replica.ts'
+import { injectSpaceFault } from './space.ts'
 import { Upgrades } from './upgrades.ts'
 
 const IO_FAULTS = ['slow-disk', 'hang-disk', 'fail-append', 'fail-sync', 'fail-store'] as const
@@ -63,6 +64,7 @@ const KINDS: readonly Kind[] = [
 ]
 
 const IO_FAULT_MS: DurationRange = [200, 5_000]
+const SPACE_FAULT_AT_MS: DurationRange = [500, 10_000]
 /** When fault injection ends, a process that would stay paused longer than this is restarted. */
 const PAUSE_MS_MAX = 5_000
 
@@ -127,6 +129,19 @@ export class Swarm {
     this.membership.start()
     this.logs.start()
     this.upgrades.start()
+    this.#scheduleSpaceFaults()
+  }
+
+  #scheduleSpaceFaults(): void {
+    const random = this.#cluster.sim.random.fork('low disks')
+    const count = random.below(3) === 0 ? 1 + random.below(3) : 0
+    for (let i = 0; i < count; i++) {
+      this.#cluster.sim.schedule(this.#process, between(random, SPACE_FAULT_AT_MS), 'low disk', () => {
+        if (this.#stopped) return
+        this.#count++
+        injectSpaceFault({ ...this.#context, random })
+      })
+    }
   }
 
   /**

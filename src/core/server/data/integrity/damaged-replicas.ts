@@ -83,13 +83,21 @@ export class DamagedReplicas {
       return
     }
     probe('server: takes a damaged replica out of service')
-    logger.log('error', 'replica damaged', { reason })
+    if (replica.isDiscarded) logger.log('warn', 'replica discarded', { log: replica.group })
+    else logger.log('error', 'replica damaged', { reason })
     this.#save(replica, foundIn)
     timers.soon(() => {
       if (host.isStopped) return
       for (const one of groups) this.#deps.onMarked(one)
       replica.waits.failAll()
     })
+  }
+
+  /** Durably marks a replica whose state is about to be deleted, to make room for a snapshot. */
+  markDiscarded(replica: LogReplica): void {
+    replica.isDiscarded = true
+    this.mark(replica.group, 'the disk has no room for a snapshot beside the old state', [])
+    this.#save(replica, [])
   }
 
   /** `keymesh recover` trusts the other partitions of the log. */

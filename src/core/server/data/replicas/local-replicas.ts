@@ -338,8 +338,11 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     this.#removeUnlessNeeded(replica)
   }
 
-  /** Keeps a released log while its local target may still come to the entry that adopts it. */
   #removeUnlessNeeded(log: LogReplica): void {
+    if (!this.awaitsAdoption(log)) this.#remove(log)
+  }
+
+  awaitsAdoption(log: LogReplica): boolean {
     const { release, epoch } = log.states
     const target = release && this.#host.getLog(release.target)
     const isIntact =
@@ -348,7 +351,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
       isIntact &&
       (target.states.epoch > epoch ||
         (target.states.epoch === epoch && target.states.layout?.refused.includes(log.group)))
-    if (!isIntact || hasDecided) this.#remove(log)
+    return isIntact && !hasDecided
   }
 
   /**

@@ -221,7 +221,9 @@ function replicaWithoutState(
   const saved = loadSavedState(undefined, { sessions: [], transactions: [], locks: [] })
   const states = new LogState(new StateMachine(options, saved))
   const applied = start.snapshot.index
-  return createReplica(deps, { placement, id, start: { ...start, applied }, states })
+  const log = createReplica(deps, { placement, id, start: { ...start, applied }, states })
+  log.isDiscarded = deps.damaged.isMarked(log.group) && !deps.cache.isStored(log.group)
+  return log
 }
 
 function openReplica(deps: OpenDeps, spec: ReplicaSpec, states: LogState): LogReplica {

@@ -1,4 +1,4 @@
-import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import type { SimulatedNode } from './node.ts'
 
 export function setFreeBytes({ disk, store }: SimulatedNode, bytes: number): void {
   disk.bytesMax = store.bytesMax = Number.POSITIVE_INFINITY
@@ -12,4 +12,12 @@ export function usedBy(of: SimulatedNode['disk'] | SimulatedNode['store']): numb
   const used = 1e9 - of.space().freeBytes
   of.bytesMax = before
   return used
+}
+
+/** Leaves `freeBytes` for the rows of a node. Returns a function that lifts the limit. */
+export function limitStore({ store }: SimulatedNode, freeBytes: number): () => void {
+  store.bytesMax = freeBytes + usedBy(store)
+  return () => {
+    store.bytesMax = Number.POSITIVE_INFINITY
+  }
 }
