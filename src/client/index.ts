@@ -8,7 +8,6 @@ export {
 } from '../base/protocol/errors.ts'
 export type {
   CallOptions,
-  TransactionOptions,
   Change,
   Check,
   Cleared,
@@ -44,6 +43,7 @@ export type {
   Runtime,
   ScanOptions,
   TouchOptions,
+  TransactionOptions,
   Tx,
   TxnOp,
   TxnResult,

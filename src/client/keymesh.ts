@@ -14,7 +14,6 @@ import type { ReadRecord } from '../base/protocol/read.ts'
 import type { KeyResult } from '../base/protocol/result.ts'
 import type {
   CallOptions,
-  TransactionOptions,
   Change,
   Check,
   Cleared,
@@ -44,6 +43,7 @@ import type {
   Runtime,
   ScanOptions,
   TouchOptions,
+  TransactionOptions,
   Tx,
   TxnOp,
   TxnResult,
@@ -300,7 +300,11 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       throw invalid('the first argument of transaction() must be a function')
     const timeoutMs = timeout ?? CALLBACK_TIMEOUT_MS
     return await this.#shared.pending.track(() =>
-      runCallback(this.#context, this.#namespace, run, { signal, timeoutMs, allowsLowDisk: allowLowDisk })
+      runCallback(this.#context, this.#namespace, run, {
+        signal,
+        timeoutMs,
+        allowsLowDisk: allowLowDisk
+      })
     )
   }
 

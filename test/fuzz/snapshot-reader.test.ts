@@ -130,6 +130,8 @@ function receivePage(bytes: Uint8Array): readonly StateEntry[] | undefined {
     onComplete: () => {
       ended = 'complete'
     },
+    takeSpace: () => true,
+    onVerified: () => expect.unreachable(),
     onDamaged: () => {
       ended = 'damaged'
     },

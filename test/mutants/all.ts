@@ -18,6 +18,7 @@ import { ROUND_MUTANTS } from './rounds.ts'
 import { ROUTING_MUTANTS } from './routing.ts'
 import { SCAN_MUTANTS } from './scans.ts'
 import { SERVER_MUTANTS } from './server.ts'
+import { SPACE_MUTANTS } from './space.ts'
 import { STATE_MUTANTS } from './state.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TABLE_MUTANTS } from './tables.ts'
@@ -31,6 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...RAFT_MUTANTS,
   ...STORAGE_MUTANTS,
   ...VALUE_MUTANTS,
+  ...SPACE_MUTANTS,
   ...STATE_MUTANTS,
   ...SCAN_MUTANTS,
   ...BACKUP_MUTANTS,

@@ -218,7 +218,8 @@ export interface Status {
 
 /**
  * Head: [kind, epoch, wall, durableSequence, [group, term, …], ineligible, moving, moves, waiting,
- * disk (0 ok, 1 low, 2 full), peers]. From version 2 on, time and isKnown (0, 1) follow, and from version 4 on the discarded logs, if there are any.
+ * disk (0 ok, 1 low, 2 full), peers]. From version 2 on, time and isKnown (0, 1) follow, and from
+ * version 4 on the discarded logs, if there are any.
  */
 export function encodeStatus(status: Status): Parts {
   const { epoch, wall, durableSequence, led, ineligible, moving, waiting } = status

@@ -59,7 +59,13 @@ export const OPERATIONS = {
   increment: { ...WRITE, since: 1 },
   touch: { ...WRITE, since: 1, space: 'frees' },
   // A client that chose the idempotency key could read another user's stored response.
-  claim: { ...INTERNAL, since: 1, sender: 'trusted', space: 'frees', key: ({ idempotency }) => idempotency.key },
+  claim: {
+    ...INTERNAL,
+    since: 1,
+    sender: 'trusted',
+    space: 'frees',
+    key: ({ idempotency }) => idempotency.key
+  },
   once: {
     ...WRITE,
     since: 1,
@@ -95,7 +101,14 @@ export const OPERATIONS = {
 
   // A lock is small and expires. Workers need one for each job that they remove from a queue.
   acquire: { ...CLIENT, since: 1, space: 'frees', traffic: 'writes', key: ownKey },
-  renew: { ...CLIENT, since: 1, admission: 'exempt', space: 'frees', traffic: 'writes', key: firstKey },
+  renew: {
+    ...CLIENT,
+    since: 1,
+    admission: 'exempt',
+    space: 'frees',
+    traffic: 'writes',
+    key: firstKey
+  },
   release: {
     ...DECISION,
     since: 1,

@@ -194,7 +194,8 @@ const GROUP_MAX = 0xffff_ffff
 export const TRANSACTION_CODECS: Codecs<TransactionOperation> = {
   transact: {
     tags: [TRANSACT, IDEMPOTENT_TRANSACT, LOW_DISK_TRANSACT],
-    tagOf: ({ idempotent, allowsLowDisk }) => idempotent !== undefined ? IDEMPOTENT_TRANSACT : allowsLowDisk ? LOW_DISK_TRANSACT : TRANSACT,
+    tagOf: ({ idempotent, allowsLowDisk }) =>
+      idempotent !== undefined ? IDEMPOTENT_TRANSACT : allowsLowDisk ? LOW_DISK_TRANSACT : TRANSACT,
     size: ({ parts, idempotent }) =>
       parts.reduce((sum, part) => sum + workSize(part) + 16, idempotentSize(idempotent)),
     write(writer, { idempotent, inOrder, parts }) {

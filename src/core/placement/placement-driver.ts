@@ -11,7 +11,7 @@ import { planLogs } from './log-planner.ts'
 import { machinesOf } from './planner.ts'
 import { repairsFirst } from './repairs.ts'
 import { Substitutes } from './substitutes.ts'
-import { currentTarget, layoutOf, destinationsToRecord, type Target, targetOf } from './target.ts'
+import { currentTarget, destinationsToRecord, layoutOf, type Target, targetOf } from './target.ts'
 
 /**
  * If two calls of `observeNodes` are further apart than this, the downtime of every node is counted
@@ -262,7 +262,8 @@ export class PlacementDriver {
       [replicas, placement, spares, unusableSpares, map.wantsRegrouping, map.destinations],
       candidateNodes(map.nodes).map(({ id, zone, machine, weight }) => [id, zone, machine, weight])
     ])
-    if (this.#target?.cacheKey !== cacheKey) this.#target = { cacheKey, groups: targetOf(map, unusableSpares) }
+    if (this.#target?.cacheKey !== cacheKey)
+      this.#target = { cacheKey, groups: targetOf(map, unusableSpares) }
     return this.#target.groups
   }
 }

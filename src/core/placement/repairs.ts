@@ -53,5 +53,4 @@ export function repairsFirst(
   return [...repairs, ...moves.filter(({ group }) => !needsRepair(group))]
 }
 
-const countZones = (nodes: readonly PlannedNode[]): number =>
-  new Set(nodes.map(zoneOf)).size
+const countZones = (nodes: readonly PlannedNode[]): number => new Set(nodes.map(zoneOf)).size

@@ -25,7 +25,9 @@ export class Substitutes {
    * log seems usable again once it has deleted the partial copy.
    */
   readonly #failed = new Map<LogId, ReadonlySet<NodeId>>()
-  #applied: { readonly map: ClusterMap; readonly planned: Target; readonly target: Target } | undefined
+  #applied:
+    | { readonly map: ClusterMap; readonly planned: Target; readonly target: Target }
+    | undefined
 
   observe(health: ClusterHealth, isDead: (node: NodeId) => boolean): void {
     const { map, hasDiskSpace, isSettled, votersInMove } = health
@@ -49,7 +51,9 @@ export class Substitutes {
   stalledOn({ group, members }: Placement): readonly NodeId[] {
     const voters = this.#voters.get(group)
     if (voters === undefined) return []
-    return members.flatMap(({ node }) => (this.unusable.has(node) && !voters.includes(node) ? node : []))
+    return members.flatMap(({ node }) =>
+      this.unusable.has(node) && !voters.includes(node) ? node : []
+    )
   }
 
   /** Returns `planned` itself if no move gets another node. */
@@ -65,7 +69,10 @@ export class Substitutes {
     addLoad(loads, layoutOf(map, planned).flat(), 1)
     let target: Map<LogId, readonly NodeId[]> | undefined
     // Partitions that move together get the same nodes, so that their log need not split further.
-    const moves = Map.groupBy(map.placements, (one) => `${logOf(one)} ${keyOf(planned.get(one.group) ?? [])}`)
+    const moves = Map.groupBy(
+      map.placements,
+      (one) => `${logOf(one)} ${keyOf(planned.get(one.group) ?? [])}`
+    )
     for (const placements of moves.values()) {
       const first = placements[0] as Placement
       const wanted = planned.get(first.group) ?? []
@@ -80,12 +87,18 @@ export class Substitutes {
   }
 
   /** Prefers a node that has the data already, and then the one with the least load. */
-  #substitute(map: ClusterMap, placement: Placement, wanted: readonly NodeId[], loads: Loads): readonly NodeId[] {
+  #substitute(
+    map: ClusterMap,
+    placement: Placement,
+    wanted: readonly NodeId[],
+    loads: Loads
+  ): readonly NodeId[] {
     const log = logOf(placement)
     const members = placement.members.map(({ node }) => node)
     const voters = this.#voters.get(log) ?? members
     const isAvoided = (node: NodeId): boolean =>
-      !voters.includes(node) && (this.unusable.has(node) || this.#failed.get(log)?.has(node) === true)
+      !voters.includes(node) &&
+      (this.unusable.has(node) || this.#failed.get(log)?.has(node) === true)
     if (!wanted.some(isAvoided)) return wanted
     const costOf = ({ id, weight = 1 }: PlannedNode): number => {
       if (members.includes(id) || voters.includes(id)) return this.unusable.has(id) ? -1 : -2
@@ -97,7 +110,9 @@ export class Substitutes {
       if (!isAvoided(node.id)) continue
       const others = chosen.toSpliced(i, 1)
       const isSuitable = (one: PlannedNode): boolean =>
-        !isAvoided(one.id) && !others.some(({ id }) => id === one.id) && spreadsAsWell(one, node, others)
+        !isAvoided(one.id) &&
+        !others.some(({ id }) => id === one.id) &&
+        spreadsAsWell(one, node, others)
       chosen[i] = candidates.find(isSuitable) ?? node
     }
     return chosen.map(({ id }) => id)
@@ -119,7 +134,11 @@ function addLoad(loads: Loads, nodes: readonly NodeId[], partitions: number): vo
 }
 
 /** Waiting is better than putting another replica into a zone or onto a machine. */
-function spreadsAsWell(substitute: PlannedNode, planned: PlannedNode, others: readonly PlannedNode[]): boolean {
+function spreadsAsWell(
+  substitute: PlannedNode,
+  planned: PlannedNode,
+  others: readonly PlannedNode[]
+): boolean {
   return [zoneOf, machineOf].every((domainOf) => {
     const neighboursOf = (node: PlannedNode): number =>
       others.filter((other) => domainOf(other) === domainOf(node)).length

@@ -32,7 +32,10 @@ type Settings = Pick<
  */
 export function targetOf(map: ClusterMap, unusableSpares: readonly NodeId[] = []): Target {
   const { settings } = map
-  const nodes = candidateNodes(map.nodes).map((node) => ({ ...node, isUnusable: unusableSpares.includes(node.id) }))
+  const nodes = candidateNodes(map.nodes).map((node) => ({
+    ...node,
+    isUnusable: unusableSpares.includes(node.id)
+  }))
   if (nodes.length === 0) return new Map()
   const now = currentTarget(map)
   const previous = map.wantsRegrouping ? undefined : layoutOf(map, recordedTarget(map))

@@ -44,7 +44,10 @@ export function voteOutcome(sets: VoterSets, votes: ReadonlyMap<ReplicaId, boole
 }
 
 /** Whether the voters whose nodes meet `condition` are a quorum. */
-export function holdsForMajority(configuration: Configuration, condition: (node: NodeId) => boolean): boolean {
+export function holdsForMajority(
+  configuration: Configuration,
+  condition: (node: NodeId) => boolean
+): boolean {
   return isQuorum(voterSetsOf(configuration), (voter) =>
     configuration.members.some(({ replica, node }) => replica === voter && condition(node))
   )

@@ -8,8 +8,8 @@ import type { LogView, ReplicaView } from './replica-view.ts'
 import type { IntentResolver } from './writes/intent-waits.ts'
 
 /**
- * A snapshot starts to arrive, the state is deleted to make room for it, it is installed, the replica leaves the node, or its log is
- * merged into another.
+ * A snapshot starts to arrive, the state is deleted to make room for it, it is installed, the
+ * replica leaves the node, or its log is merged into another.
  */
 export type ReplicaEvent = 'receive' | 'discard' | 'install' | 'leave' | 'merge'
 

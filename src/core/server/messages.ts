@@ -1,10 +1,10 @@
-import { DISCARDED_LOGS_SINCE } from '../../base/protocol/formats.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { OutputBudget } from '../../base/platform/output-budget.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { decodeClusterView, encodeClusterView } from '../../base/protocol/cluster-view.ts'
 import {
+  DISCARDED_LOGS_SINCE,
   frameSince,
   isOlderVersion,
   JOINT_CONSENSUS_SINCE,

@@ -35,7 +35,10 @@ import type { LongCallDeps } from './long-calls/long-call.ts'
 import { scriptCommands } from './scripting/commands.ts'
 
 /** What a node provides to its Redis service. */
-export interface RedisDeps extends BroadcastDeps, SizeDeps, Pick<LongCallDeps, 'isDiskLow' | 'spaceProblem'> {
+export interface RedisDeps
+  extends BroadcastDeps,
+    SizeDeps,
+    Pick<LongCallDeps, 'isDiskLow' | 'spaceProblem'> {
   readonly context: CallContext
   /** These timers stop with the node, unlike those of `context`. */
   readonly timers: Timers

@@ -45,7 +45,10 @@ export class Claim<T, V> {
    * become a dead letter. Returns false if the job is not due after all.
    */
   begin(): Promise<boolean> {
-    return this.#write([this.#countWrite(this.attempt)], { key: jobKey('delay', this.id), exists: false })
+    return this.#write([this.#countWrite(this.attempt)], {
+      key: jobKey('delay', this.id),
+      exists: false
+    })
   }
 
   /** Takes back a first attempt whose handler was never called. */
@@ -85,7 +88,10 @@ export class Claim<T, V> {
       return false
     } catch (error) {
       if (!isTemporary(error)) throw error
-      await this.#write([this.#delayWrite(UNAVAILABLE_DELAY_MS), this.#countWrite(this.attempt - 1)])
+      await this.#write([
+        this.#delayWrite(UNAVAILABLE_DELAY_MS),
+        this.#countWrite(this.attempt - 1)
+      ])
       return true
     }
   }

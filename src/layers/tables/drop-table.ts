@@ -53,15 +53,18 @@ export async function dropStoredTable(
 
 /** Ends the table in one transaction, after which no write to it can commit. */
 function unlist(store: Store, name: string, options: CallOptions): Promise<boolean> {
-  return store.transaction(async (tx) => {
-    const value = await tx.get(descriptorKey(name))
-    if (value === undefined) return false
-    const descriptor = DESCRIPTOR_CODEC.decode(value)
-    const tombstone = tombstoneOf(descriptor, await readTombstone(tx, name))
-    const layout = new Layout(name, descriptor)
-    tx.delete(descriptorKey(name))
-    tx.put(tombstoneKey(name), TOMBSTONE_CODEC.encode(tombstone))
-    for (const shard of layout.shards) tx.put(layout.versionKey(shard), FENCE)
-    return true
-  }, { ...options, allowLowDisk: true })
+  return store.transaction(
+    async (tx) => {
+      const value = await tx.get(descriptorKey(name))
+      if (value === undefined) return false
+      const descriptor = DESCRIPTOR_CODEC.decode(value)
+      const tombstone = tombstoneOf(descriptor, await readTombstone(tx, name))
+      const layout = new Layout(name, descriptor)
+      tx.delete(descriptorKey(name))
+      tx.put(tombstoneKey(name), TOMBSTONE_CODEC.encode(tombstone))
+      for (const shard of layout.shards) tx.put(layout.versionKey(shard), FENCE)
+      return true
+    },
+    { ...options, allowLowDisk: true }
+  )
 }

@@ -104,7 +104,10 @@ export async function purgeDropped(
   })
   // If the condition fails, another process has finished this drop.
   const ops = [{ put: key, value: TOMBSTONE_CODEC.encode({ ...tombstone, isPurged: true }) }]
-  await store.txn({ if: [{ key, revision: entry.revision }], ops }, { ...options, allowLowDisk: true })
+  await store.txn(
+    { if: [{ key, revision: entry.revision }], ops },
+    { ...options, allowLowDisk: true }
+  )
   return true
 }
 

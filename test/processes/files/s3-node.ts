@@ -28,14 +28,16 @@ export function s3Client(endpoint: string, credentials: Credentials, config: S3C
 
 /** One node that serves S3, and the `keymesh` command for it. */
 export class S3Node {
-  readonly sandbox = new NodeSandbox()
-  readonly environment: Record<string, string> = {
-    KEYMESH_TIMEOUT: '30s',
-    KEYMESH_S3_MASTER_KEY_FILE: this.path('s3.key')
-  }
+  readonly sandbox: NodeSandbox
+  readonly environment: Record<string, string>
   endpoint = ''
   http = ''
   seed = ''
+
+  constructor(sandbox = new NodeSandbox()) {
+    this.sandbox = sandbox
+    this.environment = { KEYMESH_TIMEOUT: '30s', KEYMESH_S3_MASTER_KEY_FILE: this.path('s3.key') }
+  }
 
   async start(...args: string[]): Promise<void> {
     writeFileSync(this.path('s3.key'), `${'ab'.repeat(32)}\n`)

@@ -277,7 +277,8 @@ class SeedScenario {
     awaitQuiescence(cluster, logBytesMax + segmentBytes)
     if (links.below(2) === 0) checkProgressOnPoorLinks(cluster, links)
     const space = this.#sim.random.fork('space')
-    if (!hasBrokenLinks && space.below(2) === 0) checkProgressOnLowDisks(cluster, this.#shape, space)
+    if (!hasBrokenLinks && space.below(2) === 0)
+      checkProgressOnLowDisks(cluster, this.#shape, space)
   }
 
   get #unanswered(): string | undefined {

@@ -11,11 +11,11 @@ import type { NodeServer } from '../../../src/core/server/node.ts'
 import { reportChanges } from '../../../src/interfaces/inspection/node/changes.ts'
 import { CachedListing } from '../../../src/interfaces/inspection/node/listing-cache.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
 import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
-import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
 
 // Every call runs in a worker, and each row that it changes is a chunk of its own.

@@ -5,9 +5,9 @@ import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { setFreeBytes, usedBy } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
-import { setFreeBytes, usedBy } from '../../../src/testing/simulation/disk-space.ts'
 
 // Goal: a full disk affects only writes. Nodes keep running, reading and voting, and shrink their
 // logs. Writes are rejected at once if a majority lacks space, and resume without a restart.

@@ -4,11 +4,11 @@ import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { defineTable, dropTable, openTables } from '../../../src/layers/tables/index.ts'
+import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { keyIn, LOG_COUNTS, ONE_NODE, type Program, runProgram } from '../client/program.ts'
 import { contentOf, toArray } from '../files/workload.ts'
 import { startCluster } from '../harness/cluster.ts'
-import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import { Connection, spread } from '../redis/connection.ts'
 
 // Goal: a low disk refuses new data, and accepts whatever keeps or frees space.
@@ -56,7 +56,8 @@ test('a transaction is refused if only the disk of a participant is low', async 
 
 test('before the upgrade, allowLowDisk makes an ordinary transaction', async () => {
   await runProgram('older', { ...ONE_NODE, version: 3 }, async (program) => {
-    const write = () => program.clients[0].txn({ ops: [{ put: 'a', value: 1 }] }, { allowLowDisk: true })
+    const write = () =>
+      program.clients[0].txn({ ops: [{ put: 'a', value: 1 }] }, { allowLowDisk: true })
     await write()
     await makeLow(program)
     await expect(write()).rejects.toThrow(REFUSED)
@@ -69,7 +70,9 @@ test('files, rows and tables are deleted', async () => {
     const schema = z.object({ id: z.number(), email: z.string() })
     const indexes = { byEmail: { on: 'email', unique: true } } as const
     const tables = { users: defineTable({ schema, key: 'id', shards: 2, indexes }) }
-    await (await openTables(kv, tables)).users.insertMany([1, 2].map((id) => ({ id, email: `e${id}` })))
+    await (await openTables(kv, tables)).users.insertMany(
+      [1, 2].map((id) => ({ id, email: `e${id}` }))
+    )
     await (await openFiles(kv)).write('a', contentOf('a', 10_000))
     await makeLow(program)
     const [files, { users }] = [await openFiles(kv), await openTables(kv, tables)]
@@ -77,8 +80,8 @@ test('files, rows and tables are deleted', async () => {
     await expect(users.insert({ id: 3, email: 'e3' })).rejects.toThrow(REFUSED)
     expect(await files.delete('a')).toEqual({ existed: true })
     expect(await files.collect({ immediate: true })).toEqual({ chunks: 1 })
-    await users.delete(1)
-    expect(await users.get(1)).toBeUndefined()
+    await users.delete({ id: 1 })
+    expect(await users.get({ id: 1 })).toBeUndefined()
     expect(await dropTable(kv, 'users')).toBe(true)
   })
 })
@@ -116,8 +119,14 @@ test.each([
   redis.pipeline(['RPUSH jobs a b c', 'HSET h f 1 g 2', 'SET beat 1 EX 60', 'MSET x 1 y 2'])
   for (const node of cluster.nodes) setFreeBytes(node, LOW_BYTES)
   cluster.run(200)
-  const refused = expect.toSatisfy((reply) => /TRYAGAIN unavailable: .*almost full/.test(JSON.stringify(reply)))
-  const script = (...calls: string[]) => ['EVAL', `${calls.map((call) => `redis.call(${call})`).join(' ')} return 1`, '0']
+  const refused = expect.toSatisfy((reply) =>
+    /TRYAGAIN unavailable: .*almost full/.test(JSON.stringify(reply))
+  )
+  const script = (...calls: string[]) => [
+    'EVAL',
+    `${calls.map((call) => `redis.call(${call})`).join(' ')} return 1`,
+    '0'
+  ]
   expect(redis.exec('DEL x', 'SET new 1')).toEqual(refused)
   const replies = new Map<string | string[], unknown>([
     ['RPUSH jobs d', refused],

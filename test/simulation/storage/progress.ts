@@ -28,7 +28,11 @@ const KEYS = Array.from({ length: 40 }, (_, i) => utf8(`${i}`.padEnd(500, '.')))
  * Makes disks of an idle and complete cluster low. A node must still catch up or be drained, and
  * keys must be deleted and renewed.
  */
-export function checkProgressOnLowDisks(cluster: SimulatedCluster, shape: Shape, random: Random): void {
+export function checkProgressOnLowDisks(
+  cluster: SimulatedCluster,
+  shape: Shape,
+  random: Random
+): void {
   const map = newestMap(cluster) as ClusterMap
   const candidates = candidateNodes(map.nodes)
   const nodes = cluster.intactNodes.filter(({ name }) => candidates.some(({ id }) => id === name))
@@ -40,7 +44,14 @@ export function checkProgressOnLowDisks(cluster: SimulatedCluster, shape: Shape,
   if (shape.isTiny && keepsMajority && map.clusterVersion >= REPAIR_IN_PLACE_SINCE)
     checkCatchUp(cluster, node)
   else if (nodes.length >= replicas + 2 && !hasDomains)
-    checkDrain(cluster, node, pick(random, nodes.filter((other) => other !== node)))
+    checkDrain(
+      cluster,
+      node,
+      pick(
+        random,
+        nodes.filter((other) => other !== node)
+      )
+    )
   checkCleanup(cluster, nodes)
 }
 
@@ -58,7 +69,9 @@ function checkCatchUp(cluster: SimulatedCluster, node: SimulatedNode): void {
   node.boot()
   settle(cluster, COPIED_MS_MAX, () => {
     const isBehind = node.server?.health.report.lagging.length !== 0
-    return isBehind ? `${node.name} does not catch up without room for a second copy` : cluster.divergence
+    return isBehind
+      ? `${node.name} does not catch up without room for a second copy`
+      : cluster.divergence
   })
   restore()
 }
@@ -98,5 +111,7 @@ function call(cluster: SimulatedCluster, operation: CallOperation): void {
   settle(cluster, 2 * TIMEOUT_MS, () => (outcomes.length > 0 ? undefined : 'a call has no answer'))
   const [outcome] = outcomes
   if (outcome?.ok === false)
-    throw new Violation(`in the check of low disks, a ${operation.kind} failed: ${outcome.failure.message}`)
+    throw new Violation(
+      `in the check of low disks, a ${operation.kind} failed: ${outcome.failure.message}`
+    )
 }

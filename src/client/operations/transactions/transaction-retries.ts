@@ -69,7 +69,10 @@ const ABORT_TEXTS: Readonly<Record<AbortCode, string>> = {
   absent: 'a required key did not exist'
 }
 
-type Commit = Work & { readonly idempotent?: IdempotentTransaction | undefined; readonly allowsLowDisk?: boolean | undefined }
+type Commit = Work & {
+  readonly idempotent?: IdempotentTransaction | undefined
+  readonly allowsLowDisk?: boolean | undefined
+}
 
 interface Pause {
   readonly stop: Cancel
@@ -231,7 +234,10 @@ export class TransactionRetries {
     this.#lockSets?.extend({ modes, spans: [] }, () => this.#commit(commit, done))
   }
 
-  #commit({ checks, writes, idempotent, allowsLowDisk }: Commit, done: OnOutcome<'transact'>): void {
+  #commit(
+    { checks, writes, idempotent, allowsLowDisk }: Commit,
+    done: OnOutcome<'transact'>
+  ): void {
     if (this.#lastAbort !== undefined && !this.#isCancelled && this.remainingMs < COMMIT_MS_MIN) {
       done({ ok: false, failure: this.#contention(this.#lastAbort) })
       return
@@ -252,19 +258,22 @@ export class TransactionRetries {
     const slot = this.#uncontendedSlot
     const passOn = slot && handOver(this.context, slot, writes)
     const more = priority === undefined ? idempotency : { ...idempotency, priority }
-    this.call({ kind: 'transact', checks: all, writes, inOrder, allowsLowDisk, ...more }, (outcome) => {
-      passOn?.(outcome)
-      const isDecided = outcome.ok && outcome.kind === 'transact'
-      if (isDecided && outcome.decision.type === 'committed') {
-        this.#locks?.markReleased(lockChecks)
-        if (priority !== undefined) this.#lockSets?.onCommitted(outcome.groups)
+    this.call(
+      { kind: 'transact', checks: all, writes, inOrder, allowsLowDisk, ...more },
+      (outcome) => {
+        passOn?.(outcome)
+        const isDecided = outcome.ok && outcome.kind === 'transact'
+        if (isDecided && outcome.decision.type === 'committed') {
+          this.#locks?.markReleased(lockChecks)
+          if (priority !== undefined) this.#lockSets?.onCommitted(outcome.groups)
+        }
+        // A transaction without writes changes nothing, so its outcome is never unknown.
+        const isUnknown = !outcome.ok && outcome.failure.outcome === 'unknown'
+        const isReadOnly = isUnknown && writes.length === 0 && idempotent === undefined
+        if (isReadOnly) done({ ok: false, failure: failure('timeout', outcome.failure.message) })
+        else done(outcome)
       }
-      // A transaction without writes changes nothing, so its outcome is never unknown.
-      const isUnknown = !outcome.ok && outcome.failure.outcome === 'unknown'
-      const isReadOnly = isUnknown && writes.length === 0 && idempotent === undefined
-      if (isReadOnly) done({ ok: false, failure: failure('timeout', outcome.failure.message) })
-      else done(outcome)
-    })
+    )
   }
 
   /**

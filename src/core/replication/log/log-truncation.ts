@@ -199,7 +199,8 @@ export class LogTruncator {
 
   #pinnedIndex(group: LogId): Index {
     let from = Number.POSITIVE_INFINITY
-    const lowBytes = this.#host.diskSpace.level === 'low' ? PINNED_SEGMENTS_LOW * this.#options.segmentBytes : 0
+    const lowBytes =
+      this.#host.diskSpace.level === 'low' ? PINNED_SEGMENTS_LOW * this.#options.segmentBytes : 0
     if (this.#host.log.bytes >= this.#bytesMax * PINNED_FACTOR_MAX + lowBytes) return from
     for (const pin of this.#pins.values()) {
       if (pin.group === group) from = Math.min(from, pin.index)

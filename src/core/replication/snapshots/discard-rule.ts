@@ -30,7 +30,9 @@ export function discardVerdict(facts: DiscardFacts): DiscardVerdict {
   if (!isBehind && !isDamaged) return 'keep'
   const others = configuration.members.filter(({ voter, replica }) => voter && replica !== self)
   const isMajority = (condition: (voter: Member) => boolean): boolean =>
-    holdsForMajority(configuration, (node) => others.some((one) => one.node === node && condition(one)))
+    holdsForMajority(configuration, (node) =>
+      others.some((one) => one.node === node && condition(one))
+    )
   if (isMajority(({ node }) => copyOn(node) === 'current')) return 'discard'
   const keepsData = ({ node, replica }: Member): boolean => {
     const copy = copyOn(node)

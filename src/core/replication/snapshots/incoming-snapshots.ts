@@ -15,7 +15,12 @@ import type { Manifest } from './manifest.ts'
 import { decodeManifest } from './manifest.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
 import { DISCONNECTED_MS_MAX } from './snapshot-sender.ts'
-import { type Finding, type Offer, SnapshotSpace, type SnapshotSpaceDeps } from './snapshot-space.ts'
+import {
+  type Finding,
+  type Offer,
+  SnapshotSpace,
+  type SnapshotSpaceDeps
+} from './snapshot-space.ts'
 
 /** A sender that is silent for this long has given up or crashed. */
 const SILENT_MS_MAX = DISCONNECTED_MS_MAX + 30_000
@@ -80,7 +85,7 @@ export class IncomingSnapshots {
 
   /** Whether the store should return its garbage as fast as it can. */
   get needsSpace(): boolean {
-    return this.#receiving.values().some(({ space }) => space.isShort)
+    return [...this.#receiving.values()].some(({ space }) => space.isShort)
   }
 
   /** The partitions of the snapshots that are arriving, or whose states are not yet in use. */
@@ -170,7 +175,8 @@ export class IncomingSnapshots {
   }
 
   /**
-   * Aborts the snapshot of a log. Returns false while it is being installed, or the old state dropped.
+   * Aborts the snapshot of a log. Returns false while it is being installed, or the old state
+   * dropped.
    */
   forget(group: LogId): boolean {
     const receiver = this.#receiving.get(group)?.receiver
@@ -222,7 +228,11 @@ export class IncomingSnapshots {
     if (chunk.sequence !== 0) probe('replication: a snapshot arrives without its first chunk')
     const offer = { node, log, manifest }
     const space = new SnapshotSpace(this.#deps, offer, this.#findings.get(log.group))
-    if (chunk.sequence !== 0 || !space.isWorthTrying || !this.#mayReplace(node, log, chunk, manifest)) {
+    if (
+      chunk.sequence !== 0 ||
+      !space.isWorthTrying ||
+      !this.#mayReplace(node, log, chunk, manifest)
+    ) {
       this.#reply(node, chunk, 'refused')
       return undefined
     }

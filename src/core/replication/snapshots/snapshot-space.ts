@@ -1,5 +1,10 @@
 import { REPAIR_IN_PLACE_SINCE } from '../../../base/protocol/formats.ts'
-import { type LogId, type NodeId, type ReplicaId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import {
+  type LogId,
+  type NodeId,
+  type ReplicaId,
+  SYSTEM_GROUP
+} from '../../../base/protocol/ids.ts'
 import type { Configuration, Index } from '../../raft/types.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { LogReplica } from '../log/log-replica.ts'

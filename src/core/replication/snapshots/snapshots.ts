@@ -80,7 +80,8 @@ export class Snapshots {
 
   /** Two transfers to one follower would keep replacing each other. */
   request(replica: LogReplica, to: readonly ReplicaId[]): void {
-    for (const follower of to) if (!this.isRequested(replica, follower)) this.#queue.push({ replica, to: follower })
+    for (const follower of to)
+      if (!this.isRequested(replica, follower)) this.#queue.push({ replica, to: follower })
     this.#sendMore()
   }
 
@@ -174,7 +175,9 @@ export class Snapshots {
     if (!replica.isLeader || index === 0 || (replica.states.layout && !hasLatestLayout))
       return false
     const level = this.#host.diskSpace.levelOf(node)
-    const hasSpace = level === 'ok' || (level === 'low' && mayUseLowDisk(replica.group, to, replica.raft.configuration))
+    const hasSpace =
+      level === 'ok' ||
+      (level === 'low' && mayUseLowDisk(replica.group, to, replica.raft.configuration))
     const isDue = this.#options.clock.monotonic() >= (this.#retries.get(replica)?.get(to)?.at ?? 0)
     return this.#options.isLinked(node) && hasSpace && isDue
   }
@@ -182,7 +185,10 @@ export class Snapshots {
   #delayRetry(replica: LogReplica, to: ReplicaId): void {
     const retries = this.#retries.get(replica) ?? new Map<ReplicaId, Retry>()
     const waitMs = Math.min(RETRY_MS_MAX, 2 * (retries.get(to)?.waitMs ?? RETRY_MS_MIN / 2))
-    this.#retries.set(replica, retries.set(to, { at: this.#options.clock.monotonic() + waitMs, waitMs }))
+    this.#retries.set(
+      replica,
+      retries.set(to, { at: this.#options.clock.monotonic() + waitMs, waitMs })
+    )
   }
 
   #send(replica: LogReplica, to: ReplicaId): void {

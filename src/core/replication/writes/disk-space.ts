@@ -4,9 +4,9 @@ import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { type Space, singleWriteOf, spaceOf } from '../../../base/protocol/operations.ts'
 import { holdsForMajority } from '../../raft/quorum.ts'
 import type { Configuration, Entry, Message } from '../../raft/types.ts'
-import { decodeBody } from '../../state/log-entry.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
 import type { KeyRecord } from '../../state/keys.ts'
+import { decodeBody } from '../../state/log-entry.ts'
 import type { PeekView } from '../reads/read-view.ts'
 import type { LogView, ReplicaView } from '../replica-view.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
@@ -115,13 +115,22 @@ function isRenewal(replica: WrittenPartition, operation: Operation): boolean {
  * as far as a snapshot for it must reach.
  */
 export function mustDropAppend(log: LogView, message: Message, diskSpace: DiskSpace): boolean {
-  if (log.isDiscarded && message.type === 'append' && message.commit + 1 >= log.raft.status.firstIndex) return true
+  if (
+    log.isDiscarded &&
+    message.type === 'append' &&
+    message.commit + 1 >= log.raft.status.firstIndex
+  )
+    return true
   const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged
   if (!isLow || message.type !== 'append' || log.group === SYSTEM_GROUP) return false
   if (message.entries.every(isNeededByReads)) return false
   if (diskSpace.level !== 'full') return true
   const leader = log.nodeOf(message.from)
   const hasSpace = (node: NodeId): boolean => diskSpace.levelOf(node) !== 'full'
-  if (leader === undefined || (hasSpace(leader) && holdsForMajority(log.raft.configuration, hasSpace))) return true
+  if (
+    leader === undefined ||
+    (hasSpace(leader) && holdsForMajority(log.raft.configuration, hasSpace))
+  )
+    return true
   return message.entries.reduce((sum, { data }) => sum + data.length, 0) > diskSpace.spareBytes
 }

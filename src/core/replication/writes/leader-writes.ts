@@ -21,7 +21,7 @@ import {
   type Transact
 } from '../replies.ts'
 import type { HeldSet } from './claims.ts'
-import { type SpaceDeps, type WrittenPartition, diskSpaceRejection } from './disk-space.ts'
+import { diskSpaceRejection, type SpaceDeps, type WrittenPartition } from './disk-space.ts'
 import type { IntentWaits } from './intent-waits.ts'
 import type { LockSets } from './lock-sets.ts'
 import type { LockWaits } from './lock-waits.ts'

@@ -114,7 +114,11 @@ export class PeerLinks {
     return this.#links.has(peer) ? 'peer' : 'client'
   }
 
-  setDamagedGroups(peer: PeerId, groups: readonly GroupId[], discarded: readonly GroupId[] = []): void {
+  setDamagedGroups(
+    peer: PeerId,
+    groups: readonly GroupId[],
+    discarded: readonly GroupId[] = []
+  ): void {
     this.#discardedLogs.set(peer, discarded)
     this.#damagedGroups.set(peer, new Set(groups))
   }

@@ -199,7 +199,14 @@ export class PlacementLoop {
     this.#waiting = this.#driver.pendingMoves(map).length
     const isMoving = (group: GroupId): boolean => moveTracker.isMoving(group)
     const votersInMove = (group: GroupId) => moveTracker.votersInMove(group)
-    const change = this.#driver.decide({ ...this.#deps, map, now, isSettled, isMoving, votersInMove })
+    const change = this.#driver.decide({
+      ...this.#deps,
+      map,
+      now,
+      isSettled,
+      isMoving,
+      votersInMove
+    })
     if (change !== undefined) this.#propose(change)
   }
 

@@ -2,7 +2,9 @@ import type { Argv } from '../../../client/redis/reply.ts'
 import type { CommandSpec } from '../engine/command.ts'
 import type { DatabaseRows } from '../engine/rows.ts'
 
-/** Redis flags these as `denyoom`, but they only move an element, and workers take jobs with them. */
+/**
+ * Redis flags these as `denyoom`, but they only move an element, and workers take jobs with them.
+ */
 const MOVES = new Set(['lmove', 'rpoplpush'])
 /** The position of the value in the commands that can renew a key. */
 const VALUE_POSITIONS: ReadonlyMap<string, number> = new Map([

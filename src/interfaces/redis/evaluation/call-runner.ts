@@ -8,6 +8,7 @@ import {
   SECTIONS_SINCE,
   upgradeRequiredMessage
 } from '../../../base/protocol/formats.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   type Call,
   type Completed,
@@ -44,7 +45,6 @@ import { matchesGlob } from '../engine/glob.ts'
 import type { Keyspace } from '../engine/keyspace.ts'
 import { DELIVERING_COMMANDS } from '../engine/reply-allowance.ts'
 import { type Budget, execution } from '../lua/execution.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
 import { addsData } from './added-data.ts'
 import { CallScans, type ScanReply, type ScanRequest } from './call-scans.ts'
 import { CallSubscriptions } from './call-subscriptions.ts'

@@ -120,7 +120,9 @@ function jobOf(deps: LongCallDeps, { call, settings, rows, ...fields }: LongCall
     replyBytesMax: deps.replyBytesMax,
     scriptMsMax: deps.scriptMsMax,
     clusterVersion: deps.clusterVersion(),
-    spaceProblems: deps.isDiskLow() ? Array.from({ length: fields.partitions + 1 }, (_, group) => deps.spaceProblem(group)) : undefined
+    spaceProblems: deps.isDiskLow()
+      ? Array.from({ length: fields.partitions + 1 }, (_, group) => deps.spaceProblem(group))
+      : undefined
   }
 }
 

@@ -17,7 +17,10 @@ const ROOM_BYTES = [0, 600] as const
 export function injectSpaceFault({ cluster, random, later }: FaultContext): void {
   const node = pick(random, cluster.nodes)
   if (node.server === undefined) return
-  const restore = limitStore(node, node.server.diskMonitor.catchUpBytesMin + between(random, ROOM_BYTES))
+  const restore = limitStore(
+    node,
+    node.server.diskMonitor.catchUpBytesMin + between(random, ROOM_BYTES)
+  )
   const crash = (victim: typeof node, downtime: DurationRange): void => {
     if (victim.server === undefined) return
     victim.kill(random.below(2) === 0)

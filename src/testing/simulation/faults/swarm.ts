@@ -136,11 +136,16 @@ export class Swarm {
     const random = this.#cluster.sim.random.fork('low disks')
     const count = random.below(3) === 0 ? 1 + random.below(3) : 0
     for (let i = 0; i < count; i++) {
-      this.#cluster.sim.schedule(this.#process, between(random, SPACE_FAULT_AT_MS), 'low disk', () => {
-        if (this.#stopped) return
-        this.#count++
-        injectSpaceFault({ ...this.#context, random })
-      })
+      this.#cluster.sim.schedule(
+        this.#process,
+        between(random, SPACE_FAULT_AT_MS),
+        'low disk',
+        () => {
+          if (this.#stopped) return
+          this.#count++
+          injectSpaceFault({ ...this.#context, random })
+        }
+      )
     }
   }
 

@@ -84,6 +84,12 @@ export class Invariants {
       onEvent: (log, event) => {
         const view = viewOf(log)
         if (event === 'leave' && !this.#ids.isMerged(view.group)) this.#members.onRemoved(view)
+        if (event === 'discard')
+          this.#durability.onDiscarded(
+            node.name,
+            view.group,
+            this.#members.activeConfigurations(view.group)
+          )
         if (event === 'merge' && !this.#ids.isMerged(view.group))
           throw new Violation(`group ${log.group}: replica ${log.id} is deleted before its merge`)
       },

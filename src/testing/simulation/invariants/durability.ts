@@ -48,6 +48,8 @@ export class DurabilityInvariants {
   readonly #acknowledgedTerms = new WeakMap<Message, Term>()
   /** Nodes with a damaged or replaced disk, which are exempt from the checks. */
   readonly #lost = new Set<NodeId>()
+  /** By node and log: the flushed index of the state that made way for a snapshot. */
+  readonly #discarded = new Map<string, Index>()
 
   constructor(ids = new LogIds()) {
     this.#ids = ids
@@ -127,6 +129,28 @@ export class DurabilityInvariants {
     throw new Violation(`group ${group}: ${entry} is not durable on a majority: ${shortfall}`)
   }
 
+  /**
+   * Checks that a majority has the flushed state of `node`, without the copies that are deleted.
+   */
+  onDiscarded(node: NodeId, group: GroupId, configurations: readonly Configuration[]): void {
+    const meta = this.#lost.has(node) ? undefined : this.#states.get(node)?.meta(groupOfLog(group))
+    if (meta === undefined) return
+    const flushed = logPositionOf(meta)
+    this.#discarded.set(`${node}/${group}`, flushed.index)
+    const hasNoState = (other: NodeId): boolean =>
+      !this.#lost.has(other) &&
+      this.#discarded.has(`${other}/${group}`) &&
+      this.#flushedIndex(other, group) === 0
+    const shortfall = shortfallOf(
+      configurations,
+      (other) => other !== node && !hasNoState(other) && this.has(other, group, flushed)
+    )
+    if (shortfall === undefined || this.#ids.isMerged(group)) return
+    throw new Violation(
+      `group ${group}: ${node} discards its state at index ${flushed.index}, but ${shortfall}`
+    )
+  }
+
   /** The stored index of a partition, or 0 if no log would open it after a power loss. */
   partitionIndex(node: NodeId, group: GroupId): Index {
     const states = this.#states.get(node)
@@ -163,7 +187,7 @@ export class DurabilityInvariants {
 
   /** Checks that the log is not compacted beyond the index that was flushed to the store. */
   #checkCompaction(node: NodeId, group: GroupId, snapshot: SnapshotMetadata): void {
-    const stored = this.#flushedIndex(node, group)
+    const stored = this.#flushedIndex(node, group) || (this.#discarded.get(`${node}/${group}`) ?? 0)
     if (stored >= snapshot.index) return
     // The store has gone on to the adoption, after which the log needs none of its entries.
     const isGuest = this.#states.get(node)?.meta(groupOfLog(group))?.role === 'guest'

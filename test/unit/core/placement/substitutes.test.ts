@@ -24,7 +24,9 @@ describe.each(['hasDiskSpace', 'isWorking'])('if a node fails %s', (check) => {
       const before = cluster.layout
       cluster.settle(failing(cluster, id))
       expect(cluster.loadOf('n0')).toBe(0)
-      const gained = cluster.layout.filter((nodes, p) => nodes.includes(id) && !before[p]?.includes(id))
+      const gained = cluster.layout.filter(
+        (nodes, p) => nodes.includes(id) && !before[p]?.includes(id)
+      )
       expect(gained).toEqual([])
       cluster.settle()
       expect(cluster.map.destinations).toBeUndefined()
@@ -43,7 +45,10 @@ describe.each(['hasDiskSpace', 'isWorking'])('if a node fails %s', (check) => {
   })
 
   test('no zone gets a second replica', () => {
-    const cluster = new DrivenMap(nodesOf(6, (i) => ({ zone: `z${i % 3}` })), { partitions: 8 })
+    const cluster = new DrivenMap(
+      nodesOf(6, (i) => ({ zone: `z${i % 3}` })),
+      { partitions: 8 }
+    )
     cluster.lose('n0').settle(failing(cluster, 'n3'))
     expect(cluster.loadOf('n0') + cluster.loadOf('n3')).toBe(8)
   })
@@ -87,7 +92,9 @@ test('a move tries each node once, if one after another runs out of space', () =
 test('a stalled move that nothing needs is taken back only for a removal', () => {
   const cluster = new DrivenMap(nodesOf(5), { partitions: 1 })
   const [[low = '', ...staying] = []] = cluster.layout
-  const [old = '', other = ''] = nodesOf(5).flatMap(({ id }) => (cluster.loadOf(id) === 0 ? id : []))
+  const [old = '', other = ''] = nodesOf(5).flatMap(({ id }) =>
+    cluster.loadOf(id) === 0 ? id : []
+  )
   const health = stalled([old, ...staying], low)
   expect(cluster.settle(health)).toBe(0)
   cluster.apply({ type: 'remove', node: other }).settle(health)

@@ -38,6 +38,8 @@ function receive(
   const receiver = new SnapshotReceiver(first, decodeManifest(1, encoded), writer, {
     acknowledge: (next) => events.push(`ack ${next}`),
     onComplete: () => events.push('complete'),
+    takeSpace: () => true,
+    onVerified: () => expect.unreachable(),
     onDamaged: () => events.push('damaged'),
     onFault: () => events.push('fault')
   })
@@ -105,6 +107,8 @@ test('a snapshot aborted during its last write does not complete', () => {
   const receiver = new SnapshotReceiver(chunk, decodeManifest(1, header.metadata), writer, {
     acknowledge: () => events.push('ack'),
     onComplete: () => events.push('complete'),
+    takeSpace: () => true,
+    onVerified: () => expect.unreachable(),
     onDamaged: () => events.push('damaged'),
     onFault: () => events.push('fault')
   })

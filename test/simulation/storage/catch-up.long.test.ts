@@ -4,7 +4,6 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { limitStore } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { longTest } from '../../long-test.ts'
 import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
 import { logsOn, serverOf } from '../logs/fixture.ts'
 
@@ -41,16 +40,26 @@ class Fixture {
     this.write(KEYS)
     const holders = cluster.nodes.filter((node) => logsOn(node).length > 0)
     this.leader = holders.find((node) => logsOn(node)[0]?.isLeader) as SimulatedNode
-    this.followers = holders.filter((node) => node !== this.leader) as [SimulatedNode, SimulatedNode]
+    this.followers = holders.filter((node) => node !== this.leader) as [
+      SimulatedNode,
+      SimulatedNode
+    ]
   }
 
   get sentBytes(): number {
-    return this.cluster.nodes.reduce((sum, { server }) => sum + (server?.services.snapshots.counts.sentBytes ?? 0), 0)
+    return this.cluster.nodes.reduce(
+      (sum, { server }) => sum + (server?.services.snapshots.counts.sentBytes ?? 0),
+      0
+    )
   }
 
   put(number: number, timeoutMs = 10_000): boolean {
     const { cluster } = this
-    const operation = { type: 'put', key: utf8(`k${number}`), value: new Uint8Array(VALUE_BYTES) } as const
+    const operation = {
+      type: 'put',
+      key: utf8(`k${number}`),
+      value: new Uint8Array(VALUE_BYTES)
+    } as const
     return awaitResult(cluster, (done) =>
       cluster.clients[0]?.call({ kind: 'mutate', operation }, timeoutMs, ({ ok }) => done(ok))
     )
@@ -61,7 +70,9 @@ class Fixture {
     this.cluster.run(500)
   }
 
-  /** Restarts `nodes` with `freeBytes`, after the others have dropped the entries that they lack. */
+  /**
+   * Restarts `nodes` with `freeBytes`, after the others have dropped the entries that they lack.
+   */
   outrun(nodes: readonly SimulatedNode[], freeBytes = TIGHT_BYTES, keys = 4): void {
     for (const node of nodes) node.kill(false)
     this.write(keys)
@@ -121,9 +132,13 @@ test('a replica without a state confirms no write, also after a restart', () => 
 
 for (const victim of ['follower', 'leader'] as const) {
   for (const delayMs of [0, 3, 10, 500]) {
-    longTest(`the ${victim} crashes ${delayMs} ms after the state is discarded`, () => {
+    test(`the ${victim} crashes ${delayMs} ms after the state is discarded`, () => {
       const fixture = new Fixture(`${victim} ${delayMs}`)
-      const { cluster, leader, followers: [node] } = fixture
+      const {
+        cluster,
+        leader,
+        followers: [node]
+      } = fixture
       fixture.outrun([node])
       expect(cluster.sim.runWhile(cluster.sim.now + 30_000, () => isDiscarded(node))).toBe(true)
       cluster.run(delayMs)
@@ -139,13 +154,13 @@ for (const victim of ['follower', 'leader'] as const) {
   }
 }
 
-longTest('a node catches up although its disk is low', () => {
+test('a node catches up although its disk is low', () => {
   const fixture = new Fixture('low')
   fixture.outrun([fixture.followers[0]], 0.9 * LIMITS.diskLowBytes)
   fixture.expectCurrent()
 })
 
-longTest('a node catches up before the cluster is upgraded', () => {
+test('a node catches up before the cluster is upgraded', () => {
   const fixture = new Fixture('mixed', { version: 3 })
   const [node] = fixture.followers
   node.version = undefined
@@ -153,13 +168,13 @@ longTest('a node catches up before the cluster is upgraded', () => {
   fixture.expectCurrent()
 })
 
-longTest('two of five replicas catch up at once', () => {
+test('two of five replicas catch up at once', () => {
   const fixture = new Fixture('two behind', { nodes: 5, replicas: 5 })
   fixture.outrun(fixture.followers.slice(0, 2))
   fixture.expectCurrent()
 })
 
-longTest('a node catches up across a split and a merge', () => {
+test('a node catches up across a split and a merge', () => {
   const fixture = new Fixture('split')
   const [node] = fixture.followers
   node.kill(false)
@@ -169,12 +184,16 @@ longTest('a node catches up across a split and a merge', () => {
   fixture.expectCurrent()
   requestChange(fixture.cluster, { type: 'set', settings: { logs: 1 } })
   const { sim } = fixture.cluster
-  expect(sim.runWhile(sim.now + 60_000, () => fixture.cluster.nodes.some((one) => logsOn(one).length === 1))).toBe(true)
+  expect(
+    sim.runWhile(sim.now + 60_000, () =>
+      fixture.cluster.nodes.some((one) => logsOn(one).length === 1)
+    )
+  ).toBe(true)
   fixture.outrun([node])
   fixture.expectCurrent()
 })
 
-longTest("with the third node gone, the leader's copy is verified first", () => {
+test("with the third node gone, the leader's copy is verified first", () => {
   const fixture = new Fixture('verified')
   const [node, other] = fixture.followers
   fixture.outrun([node])
@@ -185,7 +204,7 @@ longTest("with the third node gone, the leader's copy is verified first", () => 
   fixture.write(1)
 })
 
-longTest('a damaged replica keeps its state while it is part of the only majority', () => {
+test('a damaged replica keeps its state while it is part of the only majority', () => {
   const fixture = new Fixture('needed')
   const [node, other] = fixture.followers
   other.kill()
@@ -197,7 +216,7 @@ longTest('a damaged replica keeps its state while it is part of the only majorit
 })
 
 for (const second of ['damaged', 'behind'] as const) {
-  longTest(`a damaged follower and one that is ${second} take turns`, () => {
+  test(`a damaged follower and one that is ${second} take turns`, () => {
     for (const first of [0, 1]) {
       const fixture = new Fixture(second)
       const { followers } = fixture
@@ -210,7 +229,7 @@ for (const second of ['damaged', 'behind'] as const) {
   })
 }
 
-longTest('a snapshot that cannot fit is rarely sent again, until there is room', () => {
+test('a snapshot that cannot fit is rarely sent again, until there is room', () => {
   const fixture = new Fixture('grown')
   const [node] = fixture.followers
   fixture.outrun([node], TIGHT_BYTES, 2 * KEYS)
@@ -221,9 +240,12 @@ longTest('a snapshot that cannot fit is rarely sent again, until there is room',
 })
 
 for (const fault of ['runs out of space', 'dies'] as const) {
-  longTest(`a move takes the other spare if the first ${fault} during the copy`, () => {
+  test(`a move takes the other spare if the first ${fault} during the copy`, () => {
     const fixture = new Fixture(fault, { nodes: 5, placement: 'spares' })
-    const { cluster, followers: [drained] } = fixture
+    const {
+      cluster,
+      followers: [drained]
+    } = fixture
     requestChange(cluster, { type: 'drain', node: drained.name })
     const receives = ({ server }: SimulatedNode) => server?.services.incoming.groups.has(1)
     fixture.until(() => cluster.nodes.some(receives))

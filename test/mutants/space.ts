@@ -1,0 +1,175 @@
+import type { Mutant } from './mutant.ts'
+
+const CATCH_UP = 'test/simulation/storage/catch-up.long.test.ts'
+const SUBSTITUTES = 'test/unit/core/placement/substitutes.test.ts'
+const WRITES = 'test/simulation/storage/low-disk-writes.test.ts'
+
+export const SPACE_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M2620',
+    detectedBy: CATCH_UP,
+    description: 'a replica never discards its state',
+    edits: [
+      {
+        file: 'src/core/replication/snapshots/snapshot-space.ts',
+        from: "mayDiscard() ? this.#verdict : 'keep'",
+        to: "mayDiscard() && false ? this.#verdict : 'keep'"
+      }
+    ]
+  },
+  {
+    id: 'M2621',
+    detectedBy: CATCH_UP,
+    description: 'a damaged replica discards its state while the only majority needs it',
+    edits: [
+      {
+        file: 'src/core/replication/snapshots/discard-rule.ts',
+        from: 'return isBehind',
+        to: 'return true'
+      }
+    ]
+  },
+  {
+    id: 'M2622',
+    detectedBy: CATCH_UP,
+    description: 'two damaged replicas discard their states at once',
+    edits: [
+      {
+        file: 'src/core/replication/snapshots/discard-rule.ts',
+        from: 'return !isDamaged || replica > self',
+        to: 'return true'
+      }
+    ]
+  },
+  {
+    id: 'M2623',
+    detectedBy: CATCH_UP,
+    description: 'a state is discarded before the only other copy is verified',
+    edits: [
+      {
+        file: 'src/core/replication/snapshots/discard-rule.ts',
+        from: "? 'verify' :",
+        to: "? 'discard' :"
+      }
+    ]
+  },
+  {
+    id: 'M2624',
+    detectedBy: CATCH_UP,
+    description: 'a replica without a state confirms writes after a restart',
+    edits: [
+      {
+        file: 'src/core/server/data/replicas/open-replicas.ts',
+        from: 'log.isDiscarded = deps',
+        to: 'log.isDiscarded &&= deps'
+      }
+    ]
+  },
+  {
+    id: 'M2625',
+    detectedBy: CATCH_UP,
+    description: 'a snapshot that does not fit is sent again at once',
+    edits: [
+      {
+        file: 'src/core/replication/snapshots/incoming-snapshots.ts',
+        from: '!space.isWorthTrying',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2626',
+    detectedBy: SUBSTITUTES,
+    description: 'a substitute may be a second replica in its zone',
+    edits: [
+      {
+        file: 'src/core/placement/substitutes.ts',
+        from: '[zoneOf, machineOf].every',
+        to: '[machineOf].every'
+      }
+    ]
+  },
+  {
+    id: 'M2627',
+    detectedBy: SUBSTITUTES,
+    description: 'a move returns to a node that was too small',
+    edits: [
+      {
+        file: 'src/core/placement/substitutes.ts',
+        from: 'this.#failed.get(log)?.has(node) === true',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2628',
+    detectedBy: SUBSTITUTES,
+    description: 'an unusable spare is chosen',
+    edits: [
+      {
+        file: 'src/core/placement/spares.ts',
+        from: 'Number(unusable.has(id))',
+        to: 'Number(unusable.has(id) && false)'
+      }
+    ]
+  },
+  {
+    id: 'M2629',
+    detectedBy: SUBSTITUTES,
+    description: 'a running move keeps a node that has run out of space',
+    edits: [
+      {
+        file: 'src/core/placement/placement-driver.ts',
+        from: '(mustFinish && !isRedirected)',
+        to: 'mustFinish'
+      }
+    ]
+  },
+  {
+    id: 'M2630',
+    detectedBy: WRITES,
+    description: "a transaction's anchor checks only its own disks",
+    edits: [
+      {
+        file: 'src/core/replication/writes/disk-space.ts',
+        from: '? operation.parts : [replica]',
+        to: '? [replica] : [replica]'
+      }
+    ]
+  },
+  {
+    id: 'M2631',
+    detectedBy: WRITES,
+    description: 'a longer value counts as a renewal',
+    edits: [
+      {
+        file: 'src/core/replication/writes/disk-space.ts',
+        from: 'write.value.length <= stored.value.length',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M2632',
+    detectedBy: WRITES,
+    description: 'a low disk uses up the attempts of a job',
+    edits: [
+      {
+        file: 'src/layers/queue/worker.ts',
+        from: "hasCode(error, 'unavailable') &&",
+        to: 'false &&'
+      }
+    ]
+  },
+  {
+    id: 'M2633',
+    description: 'a low disk refuses a transaction that only deletes',
+    edits: [
+      {
+        file: 'src/base/protocol/operations.ts',
+        from: "'frees' : spaceOfWork(parts)",
+        to: "'frees' : 'grows'"
+      }
+    ]
+  }
+]
