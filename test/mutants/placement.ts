@@ -187,9 +187,8 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/snapshots/snapshot-receiver.ts',
-        from: 'this.#writer.put(entries, (fault) => {',
-        to: `const filtered = entries.filter(([key]) => ![0x73, 0x6c, 0x74].includes(key[0] ?? 0))
-    this.#writer.put(filtered, (fault) => {`
+        from: 'this.#writer.put(entries,',
+        to: 'this.#writer.put(entries.filter(([key]) => ![0x73, 0x6c, 0x74].includes(key[0] ?? 0)),'
       }
     ]
   },

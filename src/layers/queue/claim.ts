@@ -45,10 +45,8 @@ export class Claim<T, V> {
    * become a dead letter. Returns false if the job is not due after all.
    */
   begin(): Promise<boolean> {
-    return this.#write([this.#countWrite(this.attempt)], {
-      key: jobKey('delay', this.id),
-      exists: false
-    })
+    const count = this.#countWrite(this.attempt)
+    return this.#write([count], { key: jobKey('delay', this.id), exists: false })
   }
 
   /** Takes back a first attempt whose handler was never called. */

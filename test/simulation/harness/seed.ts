@@ -251,7 +251,8 @@ class SeedScenario {
     // No transaction could finish with a step timeout below the round-trip time.
     if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
     const links = this.#sim.random.fork('broken link')
-    if (links.below(2) === 0) breakLinks(cluster, links)
+    const hasBrokenLinks = links.below(2) === 0
+    if (hasBrokenLinks) breakLinks(cluster, links)
     this.#firewalls.replaceLostRelays()
     awaitRecovery(cluster, limits)
     this.#working = false
@@ -276,6 +277,7 @@ class SeedScenario {
     const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
     awaitQuiescence(cluster, logBytesMax + segmentBytes)
     if (links.below(2) === 0) checkProgressOnPoorLinks(cluster, links)
+    // With broken links, the cluster may need the node that this check stops or drains as a relay.
     const space = this.#sim.random.fork('space')
     if (!hasBrokenLinks && space.below(2) === 0)
       checkProgressOnLowDisks(cluster, this.#shape, space)

@@ -15,8 +15,11 @@ import type { Manifest } from './manifest.ts'
 // These three times count from the last progress of the transfer, or of deleting old rows.
 /** Lets the store return its garbage, and the peers report their copies. */
 const DISCARD_AFTER_MS = 2_000
-/** Lets the store return the space of a discarded state. */
-const RECLAIM_MS = 10_000
+/**
+ * A damaged replica may have writes that a peer has just missed, so it waits until that peer would
+ * count as lagging or unreachable. A discarded state needs as long to return its space.
+ */
+const DAMAGED_WAIT_MS = 10_000
 const GIVE_UP_MS = 15_000
 /** After a transfer that did not fit, the next waits this many times as long as that one ran. */
 const RETRY_FACTOR = 10
@@ -104,7 +107,7 @@ export class SnapshotSpace {
     this.#lastIndex = lastIndex
     if (isCatchingUp || this.#deps.cache.isDeleting) this.#progressAt = now
     const waitedMs = now - this.#progressAt
-    if (waitedMs < (log.isDiscarded ? RECLAIM_MS : DISCARD_AFTER_MS)) return 'wait'
+    if (waitedMs < (log.damage === undefined ? DISCARD_AFTER_MS : DAMAGED_WAIT_MS)) return 'wait'
     const verdict = mayDiscard() ? this.#verdict : 'keep'
     if (verdict === 'discard') {
       this.#progressAt = now

@@ -9,6 +9,7 @@ import {
   type VotingNodes
 } from '../../../base/protocol/health/report.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { logOf } from '../../../base/protocol/log-placement.ts'
 import { linksThatNeed, relayRefusal } from '../../placement/last-relays.ts'
 import { voterSetsOf } from '../../raft/configuration.ts'
 import type { Configuration } from '../../raft/types.ts'
@@ -107,11 +108,16 @@ export class NodeHealth {
   }
 
   copyOn(peer: NodeId, log: GroupId): PeerCopy {
-    const { peerLinks, detector } = this.#node
+    const { peerLinks, detector, membership } = this.#node
     if (peerLinks.hasDiscarded(peer, log)) return 'discarded'
     if (!this.isWorking(peer)) return 'unknown'
     if (peerLinks.isDamaged(peer, log)) return 'damaged'
-    return detector.reportOf(peer)?.lagging.includes(log) ? 'unknown' : 'current'
+    // A partition that nobody has written is current even in a log that lags.
+    const lagging = new Set(detector.reportOf(peer)?.lagging)
+    const lags = membership.map?.placements.some(
+      (one) => logOf(one) === log && lagging.has(one.group)
+    )
+    return lags === false ? 'current' : 'unknown'
   }
 
   /** A node that does not work stays marked as down. Registering would undo its replacement. */
