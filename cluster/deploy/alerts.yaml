@@ -147,3 +147,38 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot write its audit log"
+
+      - alert: KeyMeshDiskSlowerThanPeers
+        expr: keymesh_disk_slow > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is much slower than its peers"
+
+      - alert: KeyMeshCriticalZone
+        expr: max by (job) (keymesh_zones_critical) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The loss of one zone would stop partitions; keymesh status names it"
+
+      - alert: KeyMeshChangeBlocked
+        expr: max by (job, work) (max_over_time(keymesh_changes_blocked[1m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A {{ $labels.work }} is blocked; keymesh status names the cause"
+
+      - alert: KeyMeshFileDescriptors
+        expr: process_open_fds{job="keymesh"} / process_max_fds > 0.8
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
+
+      - alert: KeyMeshBackupAge
+        expr: time() - max by (job) (keymesh_last_backup_timestamp_seconds) > 25 * 3600
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster has no backup from the last 26 hours"

@@ -305,7 +305,8 @@ const status: ClientCommand = {
   description: `Asks every node, and reports the cluster as healthy (all replicas are reachable
 and current), degraded (a node, disk or link has a problem, or replicas lag or
 are missing) or unavailable (a partition has no leader). Exits with 1 if the
-cluster is unavailable, and with 3 if no node responds.`,
+cluster is unavailable, and with 3 if no node responds. Also names slow disks,
+zones whose loss would stop partitions, and why moves and merges wait.`,
   options: options(CLIENT_SETTINGS, [
     flag(
       'wait',
@@ -348,17 +349,19 @@ const NODE = [
 const canStop: ClientCommand = {
   kind: 'client',
   name: 'cluster can-stop',
-  args: [NODE],
-  summary: 'check whether a node can be stopped now',
+  args: [['[NODE]', NODE[1]]],
+  summary: 'check whether a node or a zone can be stopped now',
   description: `Exits with 0 if every partition keeps a majority of reachable and current
-replicas without the node and every broken link keeps a relay, with 1 if not,
-with 2 if NODE is unknown, and with 3 if no node responds. All processes of the
-node's machine count as stopped. Changes nothing.`,
+replicas without the node or zone and every broken link keeps a relay, with 1 if
+not, with 2 if the node or zone is unknown, and with 3 if no node responds. All
+processes of the node's machine count as stopped. Changes nothing.`,
   options: options(CLIENT_SETTINGS, [
-    flag('wait', 'wait until the node can stop; exit with 1 once a --timeout flag runs out')
+    setting('zone', 'NAME', 'check all nodes of this zone together, instead of NODE'),
+    flag('wait', 'wait until the answer is yes; exit with 1 once a --timeout flag runs out')
   ]),
   examples: [
     'keymesh cluster can-stop 3fGh7KqW',
+    'keymesh cluster can-stop --zone east',
     'keymesh cluster can-stop node-2 --wait --timeout 5m'
   ],
   run: async (invocation) => (await import('./cluster/can-stop.ts')).canStop(invocation)

@@ -29,6 +29,7 @@ const REMINDER_MS = 60_000
 interface HealthChecks {
   readonly leaderless: HealthCheck
   readonly sync: HealthCheck
+  readonly slowDisk: HealthCheck
   readonly flush: HealthCheck
   readonly diskSpace: HealthCheck
   readonly shedding: HealthCheck
@@ -134,7 +135,7 @@ export class HealthLog {
   }
 
   #checkDisk(now: number, previous: number): void {
-    const { host, services, diskMonitor } = this.#server
+    const { host, services, diskMonitor, health, deps } = this.#server
     this.#checks.diskSpace.update(now, diskMonitor.level !== 'ok', () => ({
       level: diskMonitor.level,
       usableBytes: diskMonitor.usableBytes,
@@ -142,6 +143,8 @@ export class HealthLog {
     }))
     const syncMs = Math.max(host.syncAgeMs, host.counts.persistSpans.longestFrom(previous))
     this.#checks.sync.update(now, syncMs > SLOW_SYNC_MS, () => ({ syncMs: Math.round(syncMs) }))
+    const slowSyncMs = health.slowSyncMsOf(deps.transport.self)
+    this.#checks.slowDisk.update(now, slowSyncMs !== undefined, () => ({ syncMs: slowSyncMs }))
     const flushMs = services.flusher.spans.longestFrom(previous)
     this.#checks.flush.update(now, flushMs > SLOW_FLUSH_MS, () => ({
       flushMs: Math.round(flushMs)
@@ -180,6 +183,7 @@ function createChecks(logger: Logger): HealthChecks {
   return {
     leaderless: check('partitions without a leader', 'all partitions have a leader', LEADERLESS_MS),
     sync: check('disk syncs are slow', 'disk syncs are back to normal'),
+    slowDisk: check('disk is slower than its peers', 'disk keeps up with its peers again'),
     flush: check('state flushes are slow', 'state flushes are back to normal'),
     diskSpace: check('disk is almost full', 'disk has enough free space again'),
     shedding: check('rejecting requests, node overloaded', 'accepting all requests again'),

@@ -137,8 +137,8 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/cluster/leadership-transfer.ts',
-        from: '[preferred, ...inZones, ',
-        to: '[preferred, '
+        from: ': [preferred, ...inZones, ',
+        to: ': [preferred, '
       }
     ]
   },

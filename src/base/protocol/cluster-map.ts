@@ -113,6 +113,8 @@ export interface ClusterMap {
   readonly destinations?: readonly Destination[] | undefined
   /** Set from an operator's request until the planner has recorded new destinations. */
   readonly wantsRegrouping?: true | undefined
+  /** The cluster time of the last backup of all keys. */
+  readonly lastBackupAt?: number | undefined
   /** Replicas up to this id were created at bootstrap; all others joined later. */
   readonly firstReplicas: ReplicaId
   readonly nextReplica: ReplicaId
@@ -139,7 +141,14 @@ const LOGS_MAP_VERSION = 4
 const PREFERENCES_MAP_VERSION = 5
 /** The format of a map with sets of nodes or destinations. It needs cluster version 4. */
 const SETS_MAP_VERSION = 6
-const SET_FLAGS = { sets: 1, spares: 2, wantsRegrouping: 4, splitBytes: 8, all: 15 } as const
+const SET_FLAGS = {
+  sets: 1,
+  spares: 2,
+  wantsRegrouping: 4,
+  splitBytes: 8,
+  lastBackupAt: 16,
+  all: 31
+} as const
 const CHANGE_TYPES = [undefined, 'split', 'merge'] as const
 /** A flag in the byte of the change type. */
 const HAS_INITIAL_MEMBERS = 4
@@ -337,16 +346,18 @@ function readPreferences(reader: ByteReader, map: ClusterMap): ClusterMap {
   return { ...map, nodes, settings }
 }
 
-const setFlagsOf = ({ settings, wantsRegrouping }: ClusterMap): number =>
+const setFlagsOf = ({ settings, wantsRegrouping, lastBackupAt }: ClusterMap): number =>
   (settings.placement === 'sets' ? SET_FLAGS.sets : 0) |
   (settings.spares ? SET_FLAGS.spares : 0) |
   (settings.splitBytes ? SET_FLAGS.splitBytes : 0) |
+  (lastBackupAt ? SET_FLAGS.lastBackupAt : 0) |
   (wantsRegrouping ? SET_FLAGS.wantsRegrouping : 0)
 
-/** Layout: flags u8 · destinations · (splitBytes). */
+/** Layout: flags u8 · destinations · (splitBytes) · (lastBackupAt). */
 function writeSets(writer: ByteWriter, map: ClusterMap): void {
   writeDestinations(writer.u8(setFlagsOf(map)), map.destinations ?? [])
   if (map.settings.splitBytes) writer.varint(map.settings.splitBytes)
+  if (map.lastBackupAt) writer.varint(map.lastBackupAt)
 }
 
 function readSets(reader: ByteReader, map: ClusterMap): ClusterMap {
@@ -361,6 +372,7 @@ function readSets(reader: ByteReader, map: ClusterMap): ClusterMap {
       ...(has('spares') && { spares: true }),
       ...(has('splitBytes') && { splitBytes: reader.varint() })
     },
+    ...(has('lastBackupAt') && { lastBackupAt: reader.varint() }),
     ...(destinations.length > 0 && { destinations }),
     ...(has('wantsRegrouping') && { wantsRegrouping: true })
   }

@@ -42,6 +42,8 @@ export type OperatorChange =
   | { readonly type: 'regroup' }
   /** Enables the formats of `version`, which every node must support. */
   | { readonly type: 'upgrade'; readonly version: number }
+  /** A backup of all keys is complete. `time` is the cluster time of its moment. */
+  | { readonly type: 'record-backup'; readonly time: number }
   /** An encoded change of users or roles; see access/policy-change.ts. */
   | { readonly type: 'policy'; readonly change: Uint8Array }
 
@@ -106,7 +108,8 @@ const CHANGE = {
   'log-size': 13,
   weight: 16,
   regroup: 18,
-  'set-destinations': 19
+  'set-destinations': 19,
+  'record-backup': 20
 } as const
 /** The tag of a `set` that has `logs` after the other settings. */
 const SET_WITH_LOGS = 14
@@ -135,11 +138,17 @@ export interface PlacementStatus {
   readonly waiting: readonly PlacementTarget[]
   /** Every group has exactly the members that the map assigns to it. */
   readonly isSettled: boolean
+  /** If not settled: every leader has reported on this map, so `view.moving` is complete. */
+  readonly isConfirmed?: boolean
 }
+
+const STAGE = { unknown: 0, settled: 1, confirmed: 2 } as const
+const CONFIRMED_SINCE = 4
 
 export function isOperatorChange(change: ClusterChange): change is OperatorChange {
   const { type } = change
-  return ['upgrade', 'policy', 'weight', 'regroup'].includes(type) || CHANGE[type] <= CHANGE.set
+  const later = ['upgrade', 'policy', 'weight', 'regroup', 'record-backup']
+  return later.includes(type) || CHANGE[type] <= CHANGE.set
 }
 
 export const CLUSTER_CODEC: Codec<ClusterOperation> = {
@@ -181,6 +190,8 @@ function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation)
     writer.varint(change.log).varint(change.size)
   } else if (change.type === 'upgrade') {
     writer.varint(change.version)
+  } else if (change.type === 'record-backup') {
+    writer.varint(change.time)
   } else if (change.type === 'policy') {
     writer.bytes(change.change)
   } else if (change.type === 'place') {
@@ -259,6 +270,8 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
       return { type, log: reader.varint(), size: reader.varint() }
     case 'upgrade':
       return { type, version: reader.varint() }
+    case 'record-backup':
+      return { type, time: reader.varint() }
     case 'policy':
       return { type, change: reader.bytes() }
     case 'mark-down':
@@ -326,17 +339,18 @@ function readNode(reader: ByteReader): NodeId {
 }
 
 /**
- * Layout: isSettled u8 · view · count, waiting moves (group · count, node indexes). `reader` is the
+ * Layout: stage u8 · view · count, waiting moves (group · count, node indexes). `reader` is the
  * receiver's protocol version.
  */
 export function encodePlacementStatus(
-  { view, waiting, isSettled }: PlacementStatus,
-  reader?: number
+  { view, waiting, isSettled, isConfirmed }: PlacementStatus,
+  reader = 1
 ): Uint8Array {
+  const unsettled = isConfirmed && reader >= CONFIRMED_SINCE ? STAGE.confirmed : STAGE.unknown
   const nodeIndexes = new Map(view.map.nodes.map(({ id }, index) => [id, index]))
   const writer = new ByteWriter(1024)
   writer
-    .u8(isSettled ? 1 : 0)
+    .u8(isSettled ? STAGE.settled : unsettled)
     .bytes(encodeClusterView(view, reader))
     .varint(waiting.length)
   for (const { group, nodes } of waiting) {
@@ -348,7 +362,7 @@ export function encodePlacementStatus(
 
 export function decodePlacementStatus(bytes: Uint8Array): PlacementStatus {
   const reader = new ByteReader(bytes)
-  const isSettled = reader.u8() === 1
+  const stage = reader.u8()
   const view = decodeClusterView(reader.bytes())
   const waiting: PlacementTarget[] = []
   for (let left = reader.count(GROUPS_MAX); left > 0; left--) {
@@ -361,5 +375,6 @@ export function decodePlacementStatus(bytes: Uint8Array): PlacementStatus {
     waiting.push({ group, nodes })
   }
   reader.end()
-  return { view, waiting, isSettled }
+  const isSettled = stage === STAGE.settled
+  return { view, waiting, isSettled, ...(stage === STAGE.confirmed && { isConfirmed: true }) }
 }

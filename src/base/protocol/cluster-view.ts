@@ -103,7 +103,7 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
     if (refusal !== undefined)
       writer.u8(refusal.code === 'unauthenticated' ? 1 : 2).text(refusal.message)
     else if (reader >= 3 && reports !== undefined) {
-      writeReports(writer.u8(0), view.map, reports)
+      writeReports(writer.u8(0), view.map, reports, reader)
       if (reader >= LOADS_SINCE && loads !== undefined) writeLoads(writer, loads, nodeIndexes)
     }
   }
@@ -145,11 +145,12 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
 function writeReports(
   writer: ByteWriter,
   map: ClusterMap,
-  reports: ReadonlyMap<NodeId, HealthReport>
+  reports: ReadonlyMap<NodeId, HealthReport>,
+  reader: number
 ): void {
   for (const { id } of map.nodes) {
     const report = reports.get(id)
-    writer.bytes(report === undefined ? new Uint8Array(0) : encodeHealthReport(report))
+    writer.bytes(report === undefined ? new Uint8Array(0) : encodeHealthReport(report, reader))
   }
 }
 

@@ -56,7 +56,8 @@ const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   'log-size': 3,
   weight: 3,
   regroup: 4,
-  'set-destinations': 4
+  'set-destinations': 4,
+  'record-backup': 4
 }
 
 const FRAMES: Since<keyof typeof FRAME> = {
@@ -197,6 +198,9 @@ export const LOW_DISK_TRANSACTIONS_SINCE = 4
 
 /** The first version in which partitions can be placed on sets of nodes. */
 export const SETS_SINCE = CLUSTER_CHANGES.regroup
+
+/** The first version in which the cluster map has the time of the last backup. */
+export const BACKUP_TIMES_SINCE = CLUSTER_CHANGES['record-backup']
 
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])

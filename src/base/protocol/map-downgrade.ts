@@ -8,7 +8,8 @@ export function mapFor(version: number, map: ClusterMap): ClusterMap {
 }
 
 /** The receiver plans with its own defaults, and must arrive at the same splits and merges. */
-function withoutSets({ destinations: _, wantsRegrouping: _wants, ...map }: ClusterMap): ClusterMap {
+function withoutSets(full: ClusterMap): ClusterMap {
+  const { destinations: _, wantsRegrouping: _wants, lastBackupAt: _at, ...map } = full
   const { placement: _placement, spares: _spares, splitBytes: _bytes, ...settings } = map.settings
   const logs = logsDefault(map)
   const limit = splitSizeOf(map)

@@ -2,6 +2,7 @@ import { existsSync, realpathSync } from 'node:fs'
 import { dirname, relative } from 'node:path'
 import { equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { BACKUP_TIMES_SINCE } from '../../base/protocol/formats.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { exportUsers } from '../../client/auth/administration.ts'
 import { type BackupOptions, createBackup } from '../../layers/backup/create.ts'
@@ -25,8 +26,9 @@ import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '
 import { type Chain, InputFiles, readersOf } from './input-files.ts'
 import { readScope, storePrefixOf } from './names.ts'
 import { isStandardOutput, type Write, withOutput } from './output-file.ts'
+import { recordBackup } from './record.ts'
 import { type FileReport, reportJson, reportLine } from './report.ts'
-import { readPrefix, targetOf } from './target.ts'
+import { readPrefix, type Target, targetOf } from './target.ts'
 
 interface Job {
   readonly path: string
@@ -72,10 +74,17 @@ export async function saveTo(
   const job = { path, prefix, scope, withUsers, chain }
   if (chain !== undefined) checkBase(chain, job)
   const report = await withOutput(path, (write) => run(job, invocation, write))
+  const isWhole = prefix.length === 0 && scope === undefined
+  if (isWhole && report.clusterVersion >= BACKUP_TIMES_SINCE)
+    await recordBackup(invocation, report.header.time)
   return { json: () => reportJson(report), plain: () => reportLine(report), exitCode: EXIT.done }
 }
 
-function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport> {
+function run(
+  job: Job,
+  invocation: Invocation,
+  write: Write
+): Promise<FileReport & Pick<Target, 'clusterVersion'>> {
   const { connection, signal } = invocation
   const { prefix, scope, withUsers } = job
   return withRouter(connection, signal, async (router) => {
@@ -99,7 +108,7 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
       return { ...summary, name, size: progress.bytes, hasUsers: withUsers }
     })
     if (scope === undefined && report.keys === 0) await warnAboutEmptyBackup(cluster, prefix)
-    return report
+    return { ...report, clusterVersion: target.clusterVersion }
   })
 }
 

@@ -1,6 +1,7 @@
 import type { NodeRecord } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { describeGroups } from '../../core/placement/advice.ts'
 import { clusterStatus } from '../../core/placement/cluster-status.ts'
 import { type BrokenLink, linksThatNeed } from '../../core/placement/last-relays.ts'
 import { Majorities } from '../../core/placement/majorities.ts'
@@ -8,12 +9,13 @@ import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { describeUnknownNode, matchesName, resolveNodeName } from './change.ts'
 import { pollUntil } from './poll.ts'
-import { describeProblems, pluralize, shortNodeNames, summarize } from './status.ts'
+import { describeProblems, shortNodeNames, summarize } from './status.ts'
 
 /** The output of `keymesh cluster can-stop --json`. */
 interface Verdict {
   readonly canStop: boolean
-  /** The named node, and the other processes of its machine. */
+  readonly zone?: string
+  /** The nodes of the zone, or the named node and the other processes of its machine. */
   readonly nodes: readonly NodeId[]
   /** The partitions that would be left without a majority of current replicas. */
   readonly partitions: readonly number[]
@@ -23,15 +25,28 @@ interface Verdict {
   readonly links: readonly BrokenLink[]
 }
 
+/** What is to stop: the machine of a named node, or a zone. */
+type Subject = string | { readonly zone: string }
+
 export async function canStop(invocation: Invocation): Promise<CommandResult> {
-  const [name = ''] = invocation.args
-  const view = await pollUntil(invocation, (polled) => obstacleOf(polled, verdictOf(polled, name)))
-  return canStopResult(view, name)
+  const subject = subjectOf(invocation)
+  const view = await pollUntil(invocation, (polled) =>
+    obstacleOf(polled, verdictOf(polled, subject))
+  )
+  return canStopResult(view, subject)
 }
 
-export function canStopResult(view: ClusterView, name: string): CommandResult {
-  const verdict = verdictOf(view, name)
-  const names = verdict.nodes.map(shortNodeNames(clusterStatus(view))).join(', ')
+function subjectOf({ args: [name], values }: Invocation): Subject {
+  const zone = values.get('zone') as string | undefined
+  if (zone === undefined && name !== undefined) return name
+  if (zone !== undefined && name === undefined) return { zone }
+  throw new InvalidOptions('give either NODE or --zone')
+}
+
+export function canStopResult(view: ClusterView, subject: Subject): CommandResult {
+  const verdict = verdictOf(view, subject)
+  const ids = verdict.nodes.map(shortNodeNames(clusterStatus(view))).join(', ')
+  const names = verdict.zone === undefined ? ids : `zone ${verdict.zone} (${ids})`
   const obstacle = obstacleOf(view, verdict)
   return {
     json: () => verdict,
@@ -43,13 +58,29 @@ export function canStopResult(view: ClusterView, name: string): CommandResult {
   }
 }
 
-function verdictOf(view: ClusterView, name: string): Verdict {
-  const nodes = machineNamed(view, name)
+function verdictOf(view: ClusterView, subject: Subject): Verdict {
+  const isZone = typeof subject !== 'string'
+  const nodes = isZone ? nodesInZone(view, subject.zone) : machineNamed(view, subject)
   const groups = new Majorities(view).groupsThatNeed(new Set(nodes))
   const partitions = groups.filter((group) => group !== SYSTEM_GROUP).map(partitionOfGroup)
   const links = linksThatNeed(view, new Set(nodes))
   const canStop = groups.length + links.length === 0
-  return { canStop, nodes, partitions, system: groups.includes(SYSTEM_GROUP), links }
+  return {
+    canStop,
+    ...(isZone && subject),
+    nodes,
+    partitions,
+    system: groups.includes(SYSTEM_GROUP),
+    links
+  }
+}
+
+function nodesInZone({ map }: ClusterView, zone: string): readonly NodeId[] {
+  const nodes = map.nodes.filter((node) => node.zone === zone && node.state !== 'removed')
+  if (nodes.length > 0) return nodes.map(({ id }) => id)
+  throw new InvalidOptions(
+    `--zone: no node is in the zone ${JSON.stringify(zone)}; see "keymesh cluster nodes"`
+  )
 }
 
 /** The processes of a machine stop together, and share their host name. */
@@ -74,21 +105,18 @@ function machineNamed(
 
 function obstacleOf(
   view: ClusterView,
-  { canStop, partitions, system, links }: Verdict
+  { canStop, zone, partitions, system, links }: Verdict
 ): string | undefined {
   if (canStop) return undefined
-  const losers = [
-    ...(partitions.length > 0 ? [pluralize(partitions.length, 'partition', 'partitions')] : []),
-    ...(system ? ['the system group'] : [])
-  ]
+  const losers = describeGroups(partitions.length, system)
   const status = clusterStatus(view)
   const pairs = links.map((link) => link.map(shortNodeNames(status)).join(' and '))
   const cutOff = pairs.map((pair) => `${pair} have no link, and would have no relay`)
-  if (losers.length === 0) return cutOff.join('; ')
+  if (losers === '') return cutOff.join('; ')
   const summary = summarize(status)
   const reason =
     summary.state === 'healthy'
-      ? 'too few replicas are on other machines'
+      ? `too few replicas are ${zone === undefined ? 'on other machines' : 'in other zones'}`
       : describeProblems(summary).join('; ')
-  return [`${losers.join(' and ')} would have no majority (${reason})`, ...cutOff].join('; ')
+  return [`${losers} would have no majority (${reason})`, ...cutOff].join('; ')
 }

@@ -6,6 +6,7 @@ import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
+import { reasonOf } from '../../base/protocol/inspection/advice.ts'
 import type { NodeStatus } from '../../base/protocol/inspection/api.ts'
 import {
   changeCluster,
@@ -14,6 +15,7 @@ import {
 } from '../../client/operations/cluster/cluster-admin.ts'
 import { toPromise } from '../../client/promises.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
+import { delaysOf } from '../../core/placement/advice.ts'
 import { clusterStatus, settingsStatus } from '../../core/placement/cluster-status.ts'
 import { countSets } from '../../core/placement/layout.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
@@ -23,7 +25,7 @@ import { withRouter } from '../connection.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { pause } from './poll.ts'
-import { describeLogChanges, shortNodeNames } from './status.ts'
+import { LOGS_CHANGING, shortNames, shortNodeNames } from './status.ts'
 
 type NodeChange = 'drain' | 'undrain' | 'remove'
 
@@ -64,16 +66,41 @@ export async function applyChange(
     )
     if (values.get('wait') !== true) return placement
     const showsProgress = values.get('json') !== true
-    const isDone = (current: PlacementStatus): boolean =>
-      isPlacementSettled(current) &&
-      !isBeingRemoved(current.view, change) &&
-      !(setsReplicas(change) && countUnderReplicated(current) > 0)
+    const isDone = (current: PlacementStatus): boolean => endsWait(change, current)
     return await waitForMoves(router, placement, { signal, showsProgress, isDone })
   })
 }
 
-const setsReplicas = (change: OperatorChange): boolean =>
-  change.type === 'set' && change.settings.replicas !== undefined
+/**
+ * `--wait` lasts until the cluster has settled. While some work is blocked, it lasts only until the
+ * change itself has taken effect.
+ */
+export function endsWait(change: OperatorChange, placement: PlacementStatus): boolean {
+  const { view } = placement
+  const setsReplicas = change.type === 'set' && change.settings.replicas !== undefined
+  if (isBeingRemoved(view, change)) return false
+  if (setsReplicas && countUnderReplicated(placement) > 0) return false
+  if (isPlacementSettled(placement)) return true
+  return delaysOf(view).some(({ blocked }) => blocked) && hasTakenEffect(change, placement)
+}
+
+function hasTakenEffect(change: OperatorChange, placement: PlacementStatus): boolean {
+  const { view, waiting, isConfirmed = false } = placement
+  if (change.type === 'drain' || change.type === 'remove') {
+    const members = [...view.map.placements, ...view.moving].flatMap((group) => group.members)
+    return isConfirmed && !members.some(({ node }) => node === change.node)
+  }
+  if (change.type === 'set') {
+    const { logs, splitBytes, replaceAfterMs, movesMax, moveBytesPerSecond } = change.settings
+    if ((logs ?? splitBytes) !== undefined) return !hasLogChanges(view.map)
+    if ((replaceAfterMs ?? movesMax ?? moveBytesPerSecond) !== undefined) return true
+  }
+  // The planner chooses leaders only after the merges.
+  const choosesLeaders =
+    change.type === 'weight' || (change.type === 'set' && 'leaderZones' in change.settings)
+  if (choosesLeaders && hasLogChanges(view.map)) return false
+  return isConfirmed && view.moving.length + waiting.length === 0
+}
 
 /**
  * Whether `change` removes a node that is still in the state `removing`. That state lasts until
@@ -166,7 +193,7 @@ async function waitForMoves(
   while (!isDone(placement)) {
     const line =
       progress.describe(placement, router.clock.monotonic()) ||
-      (hasLogChanges(placement.view.map) ? describeLogChanges(placement.view) : '') ||
+      (hasLogChanges(placement.view.map) ? LOGS_CHANGING : '') ||
       describeUnderReplicated(placement)
     if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
     previousLine = line
@@ -188,6 +215,12 @@ function describeUnderReplicated(placement: PlacementStatus): string {
     : `${count} partitions have fewer than ${replicas} replicas; start more nodes`
 }
 
+function describeBlockers(view: ClusterView): readonly string[] {
+  const name = shortNames(view.map.nodes.map(({ id }) => id))
+  const blockers = delaysOf(view).filter(({ blocked }) => blocked)
+  return blockers.map((delay) => `${reasonOf(delay, name)} (${delay.remedy})`)
+}
+
 /** Estimates the remaining time of the moves from the duration of the completed ones. */
 export class MoveProgress {
   readonly #startedAt: number
@@ -197,23 +230,26 @@ export class MoveProgress {
     this.#startedAt = now
   }
 
-  /** Returns a progress line, or '' if no move is left. */
+  /** Returns a progress line, or '' if no move is left and nothing is blocked. */
   describe({ view, waiting }: PlacementStatus, now: number): string {
     const remaining = view.moving.length + waiting.length
-    if (remaining === 0) return ''
+    const blockers = describeBlockers(view)
+    if (remaining === 0) return blockers.join('; ')
     this.#peakMoves = Math.max(this.#peakMoves, remaining)
     const copiedBytes = view.moving.reduce((sum, { sentBytes }) => sum + sentBytes, 0)
     const copied = copiedBytes > 0 ? ` (${formatRoundedSize(copiedBytes)} copied so far)` : ''
     const completed = this.#peakMoves - remaining
     const elapsedMs = now - this.#startedAt
-    const canEstimate = completed > 0 && elapsedMs >= ESTIMATE_AFTER_MS
-    return [
+    const isStuck = delaysOf(view).some(({ work, blocked }) => blocked && work !== 'merge')
+    const canEstimate = completed > 0 && elapsedMs >= ESTIMATE_AFTER_MS && !isStuck
+    const counts = [
       `${view.moving.length} moving${copied}`,
       `${waiting.length} waiting`,
       ...(canEstimate
         ? [`about ${formatRoundedDuration((elapsedMs / completed) * remaining)} left`]
         : [])
-    ].join(', ')
+    ]
+    return [counts.join(', '), ...blockers].join('; ')
   }
 }
 

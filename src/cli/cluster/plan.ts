@@ -5,6 +5,7 @@ import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
 import { SIZES_SINCE } from '../../base/protocol/formats.ts'
 import { groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
+import type { DelayStatus } from '../../base/protocol/inspection/api.ts'
 import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
@@ -12,6 +13,7 @@ import {
 import { toPromise } from '../../client/promises.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
+import { delaysOf } from '../../core/placement/advice.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
 import { type ClusterPlan, computePlan, copiesOf } from '../../core/placement/preview.ts'
 import { InvalidOptions } from '../../node/options.ts'
@@ -20,6 +22,7 @@ import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import type { Column } from '../table.ts'
 import { formatTable } from '../table.ts'
+import { formatAdvice } from './advice.ts'
 import { resolveNodeName } from './change.ts'
 import { parseSetting } from './set.ts'
 import { LOGS_CHANGING, shortNames } from './status.ts'
@@ -41,7 +44,8 @@ export async function plan({ values, connection, signal }: Invocation): Promise<
     const { view } = placement
     const planned = computePlan(placement, parseChanges(values, view.map.nodes))
     if ('code' in planned) throw errorOf(planned)
-    return planResult(planned, view.map, await bytesToCopy(router, planned, view, timeoutMs))
+    const bytes = await bytesToCopy(router, planned, view, timeoutMs)
+    return planResult(planned, view.map, bytes, delaysOf(view))
   })
 }
 
@@ -110,11 +114,12 @@ function parseChanges(
 export function planResult(
   planned: ClusterPlan,
   map: ClusterMap,
-  bytes?: number | null
+  bytes?: number | null,
+  delays: readonly DelayStatus[] = []
 ): CommandResult {
   const { settings } = map
   const logsChanging = hasLogChanges(map)
-  const { moves, nodes, leaders, logs } = planned
+  const { moves, nodes, logs } = planned
   const name = shortNames(nodes.map(({ id }) => id))
   const partitionMoves = moves.filter(({ partition }) => partition !== null)
   const copies = moves.reduce((sum, move) => sum + copiesOf(move), 0)
@@ -124,6 +129,26 @@ export function planResult(
       : `${partitionMoves.length} of ${settings.partitions} partitions would move, ` +
         `in up to ${settings.movesMax} logs at a time; replicas to copy: ${copies}` +
         describeBytes(bytes)
+  return {
+    json: () => ({
+      ...planned,
+      bytes,
+      ...(logsChanging && { logsChanging }),
+      ...(delays.length > 0 && { delays })
+    }),
+    plain: () =>
+      [
+        summary,
+        ...(logsChanging ? [LOGS_CHANGING] : []),
+        ...formatAdvice('waiting', delays, name),
+        `logs: ${logs.now} now, ${logs.later} later`,
+        formatNodes(planned, name)
+      ].join('\n'),
+    exitCode: EXIT.done
+  }
+}
+
+function formatNodes({ nodes, leaders }: ClusterPlan, name: (id: NodeId) => string): string {
   const columns: Column<(typeof nodes)[number]>[] = [
     { header: 'NODE', cell: ({ id }) => name(id) },
     { header: 'REPLICAS', cell: ({ now }) => now },
@@ -136,15 +161,5 @@ export function planResult(
       { header: 'LEADS LATER', cell: ({ id }) => leadsOf.get(id)?.later ?? 0 }
     )
   }
-  return {
-    json: () => ({ ...planned, bytes, ...(logsChanging && { logsChanging }) }),
-    plain: () =>
-      [
-        summary,
-        ...(logsChanging ? [LOGS_CHANGING] : []),
-        `logs: ${logs.now} now, ${logs.later} later`,
-        formatTable(columns, nodes)
-      ].join('\n'),
-    exitCode: EXIT.done
-  }
+  return formatTable(columns, nodes)
 }

@@ -2,17 +2,19 @@ import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { ClusterStatus } from '../../base/protocol/inspection/api.ts'
 import { changingLogs } from '../../base/protocol/log-placement.ts'
 import { withoutPeerId } from '../../base/transport/transport.ts'
+import { delaysOf } from '../../core/placement/advice.ts'
 import { clusterStatus } from '../../core/placement/cluster-status.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
+import { formatAdvice } from './advice.ts'
 import { formatLoad, type LoadSummary, summarizeLoad } from './load.ts'
 import { pollNow, pollUntil } from './poll.ts'
 
 type Partition = ClusterStatus['partitions'][number]
 
 /** The output of `keymesh status --json`. */
-export interface Summary {
+export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays'> {
   readonly state: ClusterStatus['health']
   readonly clusterId: string
   readonly epoch: number
@@ -71,32 +73,29 @@ export async function status(invocation: Invocation): Promise<CommandResult> {
 }
 
 export function summarizeView(view: ClusterView): Summary {
+  const status = clusterStatus(view)
+  const { warnings, delays } = status
   return {
-    ...summarize(clusterStatus(view)),
+    ...summarize(status),
+    ...(warnings && { warnings }),
+    ...(delays && { delays }),
     ...(hasLogChanges(view.map) && { logsChanging: true }),
     ...(view.loads && { load: summarizeLoad(view) })
   }
 }
 
-/** `--wait` does not wait for moves, which can take hours, or for the merges that follow them. */
+/**
+ * `--wait` does not wait for moves, which can take hours, or for merges that follow them or are
+ * blocked.
+ */
 export function obstacleToWait(view: ClusterView): string | undefined {
   const summary = summarize(clusterStatus(view))
   if (summary.state !== 'healthy') return describeProblems(summary).join('; ')
   const isMoving = summary.moves.running + summary.moves.waiting > 0
-  const isChanging = isMoving ? changingLogs(view.map).size > 0 : hasLogChanges(view.map)
-  return isChanging ? describeLogChanges(view) : undefined
-}
-
-export function describeLogChanges(view: ClusterView): string {
-  const status = clusterStatus(view)
-  return logChangesText(summarize(status).nodes, shortNodeNames(status))
-}
-
-function logChangesText(nodes: Summary['nodes'], name: (id: string) => string): string {
-  const { down, withoutRoom, stalled = [] } = nodes
-  const names = [...new Set([...down, ...withoutRoom, ...stalled])].map(name)
-  const cause = `; a merge needs all its nodes up and with disk space, so check ${names.join(', ')}`
-  return `${LOGS_CHANGING}${names.length > 0 ? cause : ''}`
+  const isBlocked = delaysOf(view).some(({ blocked }) => blocked)
+  const isChanging =
+    isMoving || isBlocked ? changingLogs(view.map).size > 0 : hasLogChanges(view.map)
+  return isChanging ? LOGS_CHANGING : undefined
 }
 
 /** The exit code is 1 if any partition has no leader, or if `needsHealthy` is not met. */
@@ -115,11 +114,12 @@ const isSpare = ({ spare, state }: ClusterStatus['nodes'][number]): boolean =>
 function formatSummary(summary: Summary): readonly string[] {
   const { state, clusterId, epoch, replicas, nodes, partitions, moves } = summary
   const { clusterVersion, upgradeTo, brokenLinks = [], lagging = [], load } = summary
+  const { warnings = [], delays = [] } = summary
+  const advised = [...warnings, ...delays].flatMap(({ node }) => node ?? [])
   const { down, withoutRoom, stalled = [], spares = [] } = nodes
   const problems = { down, 'low on disk space': withoutRoom, 'disk stalled': stalled, lagging }
-  const name = shortNames(
-    [...Object.values(problems), ...brokenLinks, spares, Object.keys(load?.nodes ?? {})].flat()
-  )
+  const listed = [...Object.values(problems), ...brokenLinks, spares, advised].flat()
+  const name = shortNames([...listed, ...Object.keys(load?.nodes ?? {})])
   const nodeProblems = Object.entries(problems)
     .map(([label, ids]) => (ids.length === 0 ? '' : `; ${label}: ${ids.map(name).join(', ')}`))
     .join('')
@@ -131,7 +131,7 @@ function formatSummary(summary: Summary): readonly string[] {
       ? `, but the cluster has only ${pluralize(nodes.total, 'node', 'nodes')}`
       : ''
   return [
-    `${state}: ${describeProblems(summary).join('; ')}`,
+    headlineOf(summary),
     `cluster     ${clusterId}, epoch ${epoch}`,
     `nodes       ${nodes.up} of ${nodes.total} up${leaving}${nodeProblems}`,
     ...(spares.length === 0 ? [] : [`spares      ${spares.map(name).join(', ')}`]),
@@ -140,7 +140,7 @@ function formatSummary(summary: Summary): readonly string[] {
     partitions.logs === partitions.total
       ? `logs        ${partitions.logs}, one for each partition`
       : `logs        ${partitions.logs}; the partitions of a log have the same leader`,
-    ...(summary.logsChanging ? [`pending     ${logChangesText(nodes, name)}`] : []),
+    ...(summary.logsChanging ? [`pending     ${LOGS_CHANGING}`] : []),
     `replicas    ${replicas} per partition${tooFewNodes}`,
     ...(upgradeTo === undefined
       ? []
@@ -151,8 +151,18 @@ function formatSummary(summary: Summary): readonly string[] {
     ...(state === 'degraded' && nodes.up >= replicas ? nodes.down : []).map(
       (id) => `hint        if ${name(id)} will not return: keymesh cluster remove ${name(id)}`
     ),
+    ...formatAdvice('warning', warnings, name),
+    ...formatAdvice('waiting', delays, name),
     ...(load === undefined ? [] : formatLoad(load, name))
   ]
+}
+
+function headlineOf(summary: Summary): string {
+  const { state, warnings = [], delays = [] } = summary
+  const count = warnings.length + delays.filter(({ blocked }) => blocked).length
+  const headline = `${state}: ${describeProblems(summary).join('; ')}`
+  if (state !== 'healthy' || count === 0) return headline
+  return `${headline}; ${pluralize(count, 'problem needs', 'problems need')} attention`
 }
 
 export function describeProblems(summary: Summary): readonly string[] {
@@ -208,7 +218,7 @@ export function nodesResult(status: ClusterStatus): CommandResult {
         [
           { header: 'NODE', cell: ({ id }) => name(id) },
           { header: 'STATE', cell: (node) => (isSpare(node) ? 'spare' : node.state) },
-          { header: 'DISK', cell: ({ disk, stalled }) => (stalled ? 'stalled' : disk) },
+          { header: 'DISK', cell: diskStateOf },
           { header: 'ZONE', cell: ({ zone }) => zone },
           ...(hasWeights ? [{ header: 'WEIGHT', cell: ({ weight = 1 }: Node) => weight }] : []),
           { header: 'LEADS', cell: ({ leads }) => leads },
@@ -221,6 +231,11 @@ export function nodesResult(status: ClusterStatus): CommandResult {
       ),
     exitCode: EXIT.done
   }
+}
+
+function diskStateOf({ disk, stalled, slowSyncMs }: ClusterStatus['nodes'][number]): string {
+  if (stalled) return 'stalled'
+  return disk === 'ok' && slowSyncMs !== undefined ? 'slow' : disk
 }
 
 export function partitionsResult(status: ClusterStatus): CommandResult {

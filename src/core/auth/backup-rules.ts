@@ -6,6 +6,13 @@ import type { Action, Need } from './permissions.ts'
 
 const ADMIN: Need = { permission: 'admin' }
 
+/** Whoever can back up all keys may record that they have. */
+export const RECORD_BACKUP: Action = {
+  call: 'backup',
+  category: 'other',
+  needs: [{ permission: 'read', span: spanOfPrefix(new Uint8Array(0)) }]
+}
+
 /**
  * A backup needs `read` on its prefix; partitions return no keys outside that prefix. A restore
  * needs `admin`, because it raises the revisions of all keys.

@@ -24,7 +24,7 @@ import type {
   TransactionStep
 } from '../../client/operations/transactions/transaction-steps.ts'
 import type { CallOperation } from '../../client/routing/types.ts'
-import { backupAction } from './backup-rules.ts'
+import { backupAction, RECORD_BACKUP } from './backup-rules.ts'
 import type { Action, Need } from './permissions.ts'
 
 // The permissions that each call needs. Every switch is exhaustive, so a new kind of request,
@@ -314,6 +314,7 @@ function stepNeeds(step: TransactionStep): readonly Need[] {
 
 function changeAction(change: ClusterChange): Action {
   if (!isOperatorChange(change)) return NODES_ONLY
+  if (change.type === 'record-backup') return RECORD_BACKUP
   if (change.type !== 'policy') {
     const { type, ...details } = change
     return { call: `cluster ${type}`, category: 'change', needs: ADMIN, details }

@@ -5,6 +5,7 @@ import type { ClusterStatus, GroupStatus, NodeStatus } from '../../base/protocol
 import { logOf, logsWanted, placementModeOf } from '../../base/protocol/log-placement.ts'
 import { splitBytesOf } from '../../base/protocol/log-settings.ts'
 import { candidateNodes } from '../state/cluster.ts'
+import { delaysOf, warningsOf } from './advice.ts'
 import { Majorities } from './majorities.ts'
 import { systemReplicas } from './planner.ts'
 import { spareNodes } from './target.ts'
@@ -37,14 +38,17 @@ export function clusterStatus(view: ClusterView): ClusterStatus {
       }
     })
   const nodes = nodesOf(view, partitions, majorities)
+  const [warnings, delays] = [warningsOf(view, nodes), delaysOf(view)]
   return {
     clusterId: map.clusterId,
     epoch: map.epoch,
     health: healthOf({ nodes, system, partitions }),
+    ...(warnings.length > 0 && { warnings }),
     settings: settingsStatus(view),
     ...upgradeOf(view),
     nodes,
     moves: { running: moving.length, waiting },
+    ...(delays.length > 0 && { delays }),
     system,
     partitions
   }
@@ -112,7 +116,7 @@ function groupReader(
 }
 
 function nodesOf(
-  { map, low, full, versions }: ClusterView,
+  { map, low, full, versions, reports }: ClusterView,
   partitions: readonly GroupStatus[],
   majorities: Majorities
 ): readonly NodeStatus[] {
@@ -125,11 +129,13 @@ function nodesOf(
   const reachable = map.nodes
     .filter(({ id, state }) => state !== 'removed' && majorities.isReachable(id))
     .map(({ id }) => id)
-  const problemsOf = (id: NodeId): Pick<NodeStatus, 'stalled' | 'unlinked'> => {
+  const problemsOf = (id: NodeId): Pick<NodeStatus, 'stalled' | 'slowSyncMs' | 'unlinked'> => {
+    const slowSyncMs = reports?.get(id)?.slowSyncMs
     const others = reachable.includes(id) ? reachable : []
     const unlinked = others.filter((other) => !majorities.areLinked(id, other))
     return {
       ...(majorities.isStalled(id) && { stalled: true }),
+      ...(slowSyncMs !== undefined && { slowSyncMs }),
       ...(unlinked.length > 0 && { unlinked })
     }
   }

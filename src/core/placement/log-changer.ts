@@ -15,6 +15,10 @@ import type { Release } from '../state/log-layout.ts'
 /** A merge is refused after this time, plus a few commits, so that the source serves again. */
 const MERGE_MS_MAX = 500
 const MERGE_COMMITS_MAX = 4
+/**
+ * Each member must sync about five times within MERGE_MS_MAX: for the map, the log and the flush.
+ */
+export const MERGE_SYNC_MS_MAX = MERGE_MS_MAX / 5
 
 export interface LogChangerDeps {
   readonly self: NodeId

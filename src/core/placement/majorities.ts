@@ -63,6 +63,28 @@ export class Majorities {
     })
   }
 
+  /**
+   * The groups that have no majority of voters outside a zone, even if all nodes run. A cluster
+   * within one zone is not meant to survive its loss, and has none.
+   */
+  groupsByCriticalZone(): ReadonlyMap<string, readonly GroupId[]> {
+    const { nodes, placements } = this.#view.map
+    const members = nodes.filter(({ state }) => state !== 'removed')
+    const zones = new Map(members.map(({ id, zone }) => [id, zone]))
+    const critical = new Map<string, GroupId[]>()
+    if (new Set(zones.values()).size === 1) return critical
+    for (const placement of placements) {
+      const sets = this.votersOf(placement)
+      for (const zone of new Set(sets.flat().map((node) => zones.get(node)))) {
+        if (!zone || isMajorityOfAll(sets, (node) => zones.get(node) !== zone)) continue
+        const groups = critical.get(zone) ?? []
+        groups.push(placement.group)
+        critical.set(zone, groups)
+      }
+    }
+    return critical
+  }
+
   #survives(placement: Placement, stopped: ReadonlySet<NodeId>): boolean {
     const remains = (node: NodeId): boolean => !stopped.has(node) && this.#canWrite(node)
     const isReady = (node: NodeId): boolean =>

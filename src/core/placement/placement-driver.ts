@@ -6,6 +6,7 @@ import { type LogId, type NodeId, type ReplicaId, SYSTEM_GROUP } from '../../bas
 import { changingLogs, logOf, placementOf } from '../../base/protocol/log-placement.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import type { ClusterHealth } from './cluster-health.ts'
+import type { PendingMerge } from './delay-tracker.ts'
 import type { LogPlan } from './log-planner.ts'
 import { planLogs } from './log-planner.ts'
 import { machinesOf } from './planner.ts'
@@ -158,6 +159,13 @@ export class PlacementDriver {
     })
   }
 
+  pendingMerges(map: ClusterMap): readonly PendingMerge[] {
+    return this.#planOf(map).merges.map((merge) => ({
+      ...merge,
+      keepsTimingOut: (this.#merges.get(merge.log)?.waitMs ?? 0) > 2 * MERGE_AGAIN_MS_MIN
+    }))
+  }
+
   /** Whether logs are being split or merged, or are yet to be. */
   changesLogs(map: ClusterMap): boolean {
     const { splits, merges } = this.#planOf(map)
@@ -221,6 +229,7 @@ export class PlacementDriver {
     const splits = plan.splits.filter(({ log }) => isIdle(log))
     const isWorking = (node: NodeId): boolean =>
       health.isWorking(node) &&
+      !health.isTooSlowToMerge(node) &&
       now - (this.#unreachableAt.get(node) ?? Number.NEGATIVE_INFINITY) >= MERGE_AFTER_RETURN_MS
     const mayMerge = (log: LogId): boolean =>
       isIdle(log) && hasHealthyMembers({ ...health, isWorking }, log)

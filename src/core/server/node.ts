@@ -49,6 +49,7 @@ import { FailureDetector } from './health/failure-detector.ts'
 import { leaderlessReason } from './health/first-elections.ts'
 import { LinkMonitor } from './health/link-monitor.ts'
 import { NodeHealth } from './health/node-health.ts'
+import { SyncTimer } from './health/sync-timer.ts'
 import { callsUntilClosed, LocalTransport, openLocalClient } from './local-client.ts'
 import { MessageHandler, type NodeComponents } from './messages.ts'
 import type { NodeDeps } from './ports.ts'
@@ -84,6 +85,7 @@ export class NodeServer implements NodeComponents {
   readonly detector: FailureDetector
   readonly links: LinkMonitor
   readonly health: NodeHealth
+  readonly syncTimer: SyncTimer
   readonly formation: Formation
   readonly versions: Versions
   readonly requestHandler: RequestHandler
@@ -132,7 +134,9 @@ export class NodeServer implements NodeComponents {
   constructor(rawDeps: NodeDeps) {
     const fatal = (fault: Error): void => this.#fail(fault)
     const faultGuard = new FaultGuard(fatal)
-    const { diskMonitor, options } = openDiskMonitor(faultGuard.wrapDeps(rawDeps), fatal)
+    this.syncTimer = new SyncTimer(rawDeps)
+    const guarded = faultGuard.wrapDeps({ ...rawDeps, disk: this.syncTimer.disk })
+    const { diskMonitor, options } = openDiskMonitor(guarded, fatal)
     this.diskMonitor = diskMonitor
     const { transport, clock, timers, random, disk, formation } = options
     this.deps = options
@@ -177,7 +181,7 @@ export class NodeServer implements NodeComponents {
     this.forwarder = this.#createForwarder()
     this.linkLog = new LinkLog(options.logger)
     this.#registration = new Registration(this.localClient, this.membership, clock)
-    this.#evictor = new LeaderEvictor(this.host, this.peerLinks, { clock, timers })
+    this.#evictor = new LeaderEvictor(this, { clock, timers })
     this.#balancer = new LeaderBalancer(this, clock)
     this.placementLoop = this.#createPlacementLoop()
     this.localReplicas = this.#createLocalReplicas()
@@ -255,19 +259,16 @@ export class NodeServer implements NodeComponents {
   }
 
   #createPlacementLoop(): PlacementLoop {
-    const { transport, clock, timers } = this.deps
+    const { transport } = this.deps
     const { host, localClient, moveTracker, peerLinks, membership } = this
     return new PlacementLoop({
+      ...this.deps,
       self: transport.self,
       host,
-      clock,
-      timers,
       localClient,
       moveTracker,
       map: () => (membership.isMember ? membership.map : undefined),
-      isWorking: (node) => this.health.isWorking(node),
-      isLastRelay: (map, node) => this.health.isLastRelay(map, node),
-      isVerified: (node) => this.health.isVerified(node),
+      health: this.health,
       isDamaged: (node, group) => {
         if (node !== transport.self) return peerLinks.isDamaged(node, group)
         return host.get(group)?.damage !== undefined
@@ -277,8 +278,7 @@ export class NodeServer implements NodeComponents {
         const leader = this.leaders.leaderOf(SYSTEM_GROUP, host.get(SYSTEM_GROUP))
         if (leader !== undefined && leader !== transport.self) this.#messages.sendStatus(leader)
       },
-      services: this.services,
-      limits: this.deps.limits
+      services: this.services
     })
   }
 

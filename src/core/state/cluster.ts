@@ -41,6 +41,8 @@ import type { Table } from './rows.ts'
 type SystemOperation = Extract<Operation, { type: 'register-node' | 'change-cluster' }>
 
 const MAP_BYTES_MAX = 4 * 1024 * 1024
+/** Backups are recorded at most this often, because all nodes and clients fetch each new map. */
+const BACKUP_INTERVAL_MS_MIN = 60_000
 const DONE: Result = { type: 'done' }
 
 type NodeChange = 'drain' | 'undrain' | 'remove' | 'mark-down' | 'mark-removed'
@@ -86,9 +88,12 @@ export class ClusterMapState {
     this.#map = map
   }
 
-  run(operation: SystemOperation): Result {
+  run(operation: SystemOperation, now: number): Result {
     if (operation.type === 'register-node') return this.register(operation.node)
-    return this.change(operation.change)
+    const { change } = operation
+    if (change.type !== 'record-backup') return this.change(change)
+    // A time in the future would hide that later backups are missing.
+    return this.change({ ...change, time: Math.min(change.time, now) })
   }
 
   /** Admits a new node, or updates the addresses, HTTP endpoint and zone of a known one. */
@@ -211,6 +216,10 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
       return setDestinations(map, change.destinations)
     case 'weight':
       return changeWeight(map, change)
+    case 'record-backup': {
+      const isDue = change.time >= (map.lastBackupAt ?? 0) + BACKUP_INTERVAL_MS_MIN
+      return isDue ? { ...map, lastBackupAt: change.time } : map
+    }
     case 'policy':
       return applyPolicyChange(map, change.change)
     case 'upgrade':

@@ -521,7 +521,7 @@ export class StateMachine {
         return DONE
       case 'register-node':
       case 'change-cluster':
-        return this.#cluster?.run(operation) ?? NOT_SYSTEM
+        return this.#cluster?.run(operation, context.time) ?? NOT_SYSTEM
       case 'transact':
       case 'create':
       case 'prepare':

@@ -7,19 +7,27 @@ export class DiskCounts {
   readonly sync = new Histogram()
 }
 
+/** Called when a sync starts. The function that it returns is called when the sync ends. */
+type SyncObserver = () => () => void
+
 export function meteredDisk(disk: Disk, clock: Clock, counts: DiskCounts): Disk {
-  return overrideDisk(disk, {
-    open: (name) => meteredFile(disk.open(name), clock, counts)
+  return observeSyncs(disk, () => {
+    const startedAt = clock.monotonic()
+    return () => counts.sync.observe(clock.monotonic() - startedAt)
   })
 }
 
-function meteredFile(file: AppendFile, clock: Clock, counts: DiskCounts): AppendFile {
+export function observeSyncs(disk: Disk, onStart: SyncObserver): Disk {
+  return overrideDisk(disk, { open: (name) => observedFile(disk.open(name), onStart) })
+}
+
+function observedFile(file: AppendFile, onStart: SyncObserver): AppendFile {
   return {
     append: (bytes) => file.append(bytes),
     sync: (done) => {
-      const startedAt = clock.monotonic()
+      const onEnd = onStart()
       file.sync((fault) => {
-        counts.sync.observe(clock.monotonic() - startedAt)
+        onEnd()
         done(fault)
       })
     },

@@ -31,7 +31,7 @@ test('docs/metrics.md lists every alert', () => {
 })
 
 test('the rules use only series that a node exports from its start', () => {
-  const used = [...TEXT.matchAll(/\b((?:keymesh|nodejs)_\w+)(?:\{([^}]*)\})?/g)]
+  const used = [...TEXT.matchAll(/\b((?:keymesh|nodejs|process)_\w+)(?:\{([^}]*)\})?/g)]
   expect(used.length).toBeGreaterThanOrEqual(NAMES.length)
   const http = parseMetrics(metricsText(HTTP_METRICS, new HttpMetrics(silentLogger)))
   for (const [, name = '', matchers = ''] of used) {
@@ -223,6 +223,38 @@ const CASES: Readonly<Record<string, Case>> = {
     labels: NODE,
     summary: 'a cannot write its audit log',
     at: '2m'
+  },
+  KeyMeshDiskSlowerThanPeers: {
+    series: gauge('keymesh_disk_slow', 1),
+    labels: NODE,
+    summary: 'the disk of a is much slower than its peers',
+    at: '7m'
+  },
+  KeyMeshCriticalZone: {
+    series: gauge('keymesh_zones_critical', 1),
+    labels: { job: 'keymesh' },
+    summary: 'The loss of one zone would stop partitions; keymesh status names it',
+    at: '17m'
+  },
+  KeyMeshChangeBlocked: {
+    // The count is briefly 0 after an election in the system group.
+    series: { [`keymesh_changes_blocked{${OF},work="move"}`]: '0x5 3x25 0 3x60' },
+    labels: { job: 'keymesh', work: 'move' },
+    summary: 'A move is blocked; keymesh status names the cause',
+    at: '17m'
+  },
+  KeyMeshFileDescriptors: {
+    series: { ...gauge('process_open_fds', 900), [`process_max_fds{${OF}}`]: '1000x80' },
+    labels: NODE,
+    summary: 'a uses 90% of its file descriptors',
+    at: '3m'
+  },
+  KeyMeshBackupAge: {
+    // The test's clock starts at 0.
+    series: { [`keymesh_last_backup_timestamp_seconds{${OF}}`]: `${90 - 25 * 3_600}+0x260` },
+    labels: { job: 'keymesh' },
+    summary: 'The cluster has no backup from the last 26 hours',
+    at: '62m'
   }
 }
 

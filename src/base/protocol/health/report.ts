@@ -1,5 +1,15 @@
 import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import type { GroupId, NodeId } from '../ids.ts'
+import { type Delay, readDelay, writeDelay } from './delays.ts'
+
+/** The first version that reads sync times and delays. */
+export const SYNC_TIMES_SINCE = 4
+
+/** The bounds of the time that a disk has recently taken for a sync, in whole ms. */
+export interface SyncTime {
+  readonly leastMs: number
+  readonly mostMs: number
+}
 
 /** The voters of a group: one set, or the outgoing and the incoming set during joint consensus. */
 export type VotingNodes = readonly (readonly NodeId[])[]
@@ -18,6 +28,11 @@ export interface HealthReport {
   readonly voters: ReadonlyMap<GroupId, VotingNodes>
   /** The epoch of its map, if it has verified its data for a lower number of replicas. */
   readonly verifiedEpoch?: number
+  readonly syncTime?: SyncTime | undefined
+  /** The time of a sync, while its disk counts as much slower than those of its peers. */
+  readonly slowSyncMs?: number | undefined
+  /** Only the leader of the system group has any. */
+  readonly delays?: readonly Delay[] | undefined
 }
 
 /** The report that is assumed for a linked node of an older version. */
@@ -31,19 +46,27 @@ export const NO_PROBLEMS: HealthReport = {
 
 const ITEMS_MAX = 131_072
 const ID_BYTES_MAX = 128
+const FLAGS = { stalled: 1, stopping: 2, verified: 4, syncTime: 8, slow: 16, delays: 32 } as const
 
 /**
- * Layout: flags u8 (1 stalled, 2 stopping, 4 verified) · count, node ids · count, unlinked nodes ·
+ * Layout: flags u8 · count, node ids · count, unlinked nodes ·
  * count, lagging groups · count, moving groups (group · count, sets (count, nodes)) ·
- * verifiedEpoch, if any. A node is an index into the ids. Readers ignore any further bytes.
+ * verifiedEpoch · leastMs, mostMs · slowSyncMs · count, delays. The last four parts are present if
+ * their flags are set. A node is an index into the ids. Readers ignore any further bytes.
  */
-export function encodeHealthReport(report: HealthReport): Uint8Array {
+export function encodeHealthReport(report: HealthReport, reader: number): Uint8Array {
   const { isStalled, isStopping, unlinked, lagging, voters, verifiedEpoch = 0 } = report
+  const { syncTime, slowSyncMs, delays } = reader >= SYNC_TIMES_SINCE ? report : NO_PROBLEMS
+  const flags =
+    (isStalled ? FLAGS.stalled : 0) |
+    (isStopping ? FLAGS.stopping : 0) |
+    (verifiedEpoch > 0 ? FLAGS.verified : 0) |
+    (syncTime ? FLAGS.syncTime : 0) |
+    (slowSyncMs ? FLAGS.slow : 0) |
+    (delays ? FLAGS.delays : 0)
   const ids = [...new Set([...unlinked, ...[...voters.values()].flat(2)])]
   const indexes = new Map(ids.map((id, index) => [id, index]))
-  const writer = new ByteWriter(64)
-    .u8((isStalled ? 1 : 0) | (isStopping ? 2 : 0) | (verifiedEpoch > 0 ? 4 : 0))
-    .varint(ids.length)
+  const writer = new ByteWriter(64).u8(flags).varint(ids.length)
   const writeNodes = (nodes: readonly NodeId[]): void => {
     writer.varint(nodes.length)
     for (const node of nodes) writer.varint(indexes.get(node) ?? 0)
@@ -58,6 +81,10 @@ export function encodeHealthReport(report: HealthReport): Uint8Array {
     for (const nodes of sets) writeNodes(nodes)
   }
   if (verifiedEpoch > 0) writer.varint(verifiedEpoch)
+  if (syncTime) writer.varint(syncTime.leastMs).varint(syncTime.mostMs)
+  if (slowSyncMs) writer.varint(slowSyncMs)
+  if (delays) writer.varint(delays.length)
+  for (const delay of delays ?? []) writeDelay(writer, delay)
   return writer.finish()
 }
 
@@ -75,7 +102,16 @@ export function decodeHealthReport(bytes: Uint8Array): HealthReport {
   const unlinked = list(readNode)
   const lagging = list(() => reader.varint())
   const voters = new Map(list(() => [reader.varint(), list(() => list(readNode))] as const))
-  const [isStalled, isStopping] = [(flags & 1) !== 0, (flags & 2) !== 0]
-  const verified = (flags & 4) !== 0 && { verifiedEpoch: reader.varint() }
-  return { isStalled, isStopping, unlinked, lagging, voters, ...verified }
+  const has = (flag: number): boolean => (flags & flag) !== 0
+  return {
+    isStalled: has(FLAGS.stalled),
+    isStopping: has(FLAGS.stopping),
+    unlinked,
+    lagging,
+    voters,
+    ...(has(FLAGS.verified) && { verifiedEpoch: reader.varint() }),
+    ...(has(FLAGS.syncTime) && { syncTime: { leastMs: reader.varint(), mostMs: reader.varint() } }),
+    ...(has(FLAGS.slow) && { slowSyncMs: reader.varint() }),
+    ...(has(FLAGS.delays) && { delays: list(() => readDelay(reader)) })
+  }
 }

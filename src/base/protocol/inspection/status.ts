@@ -1,4 +1,5 @@
 import type { PlacementMode } from '../cluster-map.ts'
+import { DELAY_CAUSES, DELAYED_WORK } from '../health/delays.ts'
 import { DISK_LEVELS, PLACEMENT_MODES, SETTING_BOUNDS } from '../limits.ts'
 import {
   choice,
@@ -123,6 +124,10 @@ export const NODE = object(
     weight: described(number, 'The capacity relative to other nodes; absent if it is 1.'),
     spare: described(flag, 'Present only while the setting `spares` keeps the node empty.'),
     stalled: described(flag, 'Present only while the disk of the node does not finish its writes.'),
+    slowSyncMs: described(
+      count,
+      'The time of a sync. Present only while the disk is much slower than those of its peers.'
+    ),
     unlinked: described(
       list(node),
       'The reachable nodes to which this one has no link; absent if there are none.'
@@ -165,6 +170,27 @@ const groupOptions = {
   )
 }
 
+const advice = {
+  reason: described(text, 'What is the matter, for people to read.'),
+  remedy: described(text, 'What an operator can do about it.')
+}
+
+const warning = object(
+  { type: choice(['slow-disk', 'critical-zone']), ...advice },
+  { node, zone: text }
+)
+
+const delay = object(
+  {
+    work: choice(DELAYED_WORK),
+    count: described(count, 'The number of partition moves, merges of logs or removals of nodes.'),
+    cause: choice(DELAY_CAUSES),
+    blocked: described(flag, 'Whether they wait for a fault to end, rather than for other work.'),
+    ...advice
+  },
+  { node }
+)
+
 export const STATUS = object(
   {
     clusterId: text,
@@ -185,6 +211,11 @@ export const STATUS = object(
     partitions: list(object({ partition: integer, log, ...group }, groupOptions))
   },
   {
+    warnings: described(
+      list(warning),
+      'Risks that do not affect `health`; absent if there are none.'
+    ),
+    delays: described(list(delay), 'Why moves, merges and removals wait; absent if none does.'),
     upgradeTo: described(
       integer,
       'The version that `POST /v1/cluster/upgrade` would set. Present only if all ' +

@@ -23,20 +23,26 @@ const TRANSFERS_MAX = 8
 const HANDOVER_MS_MAX = 2_000
 const HANDOVER_POLL_MS = 50
 
-interface BalancerDeps {
-  readonly detector: FailureDetector
+interface EvictorDeps {
+  readonly health: { hasSlowDisk(node: NodeId): boolean }
   readonly host: ReplicaHost
   readonly peerLinks: PeerLinks
+}
+
+interface BalancerDeps extends EvictorDeps {
+  readonly detector: FailureDetector
   readonly membership: { readonly map: ClusterMap | undefined }
 }
 
 /**
  * Transfers leadership to each group's preferred replica, which spreads leaders evenly. While that
  * one cannot lead, a leader outside the leader zones transfers to any replica inside them, and the
- * halves of a large log gather at one leader.
+ * halves of a large log gather at one leader. A leader with a slow disk transfers to any replica
+ * with a good one.
  */
 export class LeaderBalancer {
   readonly #detector: FailureDetector
+  readonly #health: EvictorDeps['health']
   readonly #host: ReplicaHost
   readonly #peerLinks: PeerLinks
   readonly #membership: BalancerDeps['membership']
@@ -46,9 +52,10 @@ export class LeaderBalancer {
   readonly #followedAt = new WeakMap<LogReplica, Map<NodeId, number>>()
   #siblings: { readonly map: ClusterMap; readonly first: ReadonlyMap<LogId, LogId> } | undefined
 
-  constructor({ detector, host, peerLinks, membership }: BalancerDeps, clock: Clock) {
+  constructor({ detector, health, host, peerLinks, membership }: BalancerDeps, clock: Clock) {
     this.#membership = membership
     this.#detector = detector
+    this.#health = health
     this.#host = host
     this.#peerLinks = peerLinks
     this.#clock = clock
@@ -79,8 +86,9 @@ export class LeaderBalancer {
   #successorsOf(replica: LogReplica, inLeaderZones: ReadonlySet<NodeId>): readonly NodeId[] {
     const { leaderNode = '', locations, group } = replica
     const [preferred = '', ...others] = locations.placement.members.map(({ node }) => node)
-    if (leaderNode === preferred) return []
     const inZones = others.filter((node) => inLeaderZones.has(node))
+    if (this.#health.hasSlowDisk(leaderNode)) return [preferred, ...inZones, ...others]
+    if (leaderNode === preferred) return []
     const sibling = this.#leaderOfSibling(group)
     return inZones.includes(leaderNode)
       ? [preferred, ...inZones.filter((node) => node === sibling)]
@@ -101,8 +109,10 @@ export class LeaderBalancer {
   }
 
   #transferTo(successor: NodeId, replica: LogReplica, now: number): boolean {
-    const { raft } = replica
-    if (replica.pinnedTerm === raft.currentTerm) return false
+    const { raft, leaderNode = '' } = replica
+    if (this.#health.hasSlowDisk(successor)) return false
+    const shouldStay = replica.pinnedTerm === raft.currentTerm || isSendingSnapshot(replica)
+    if (shouldStay && !this.#health.hasSlowDisk(leaderNode)) return false
     // Match by node id, because the map and the Raft configuration may have different replica ids
     // for the same node.
     const preferred = raft.configuration.members.find(({ node }) => node === successor)
@@ -123,7 +133,7 @@ function canTakeOver(leader: LogReplica, successor: ReplicaId): boolean {
   const { status } = leader.raft
   const progress = leader.raft.progress(successor)
   if (status.transferring || !status.committedInTerm || progress === undefined) return false
-  return progress.recentActive && progress.match >= status.commit && !isSendingSnapshot(leader)
+  return progress.recentActive && progress.match >= status.commit
 }
 
 /**
@@ -139,16 +149,17 @@ function isSendingSnapshot({ raft }: LogReplica): boolean {
 
 /** Moves all leaders off this node before it stops or while its disk space is low. */
 export class LeaderEvictor {
+  readonly #health: EvictorDeps['health']
   readonly #host: ReplicaHost
   readonly #peerLinks: PeerLinks
   readonly #clock: Clock
   readonly #timers: Timers
 
   constructor(
-    host: ReplicaHost,
-    peerLinks: PeerLinks,
+    { health, host, peerLinks }: EvictorDeps,
     { clock, timers }: { readonly clock: Clock; readonly timers: Timers }
   ) {
+    this.#health = health
     this.#host = host
     this.#peerLinks = peerLinks
     this.#clock = clock
@@ -185,7 +196,8 @@ export class LeaderEvictor {
     let best: { readonly id: ReplicaId; readonly match: number } | undefined
     for (const { replica: id, node, voter } of replica.raft.status.configuration.members) {
       if (!voter || id === replica.id || !this.#peerLinks.mayLead(node, replica.group)) continue
-      const match = replica.raft.progress(id)?.match ?? 0
+      // A slow disk is the last choice.
+      const match = this.#health.hasSlowDisk(node) ? -1 : (replica.raft.progress(id)?.match ?? 0)
       if (best === undefined || match > best.match) best = { id, match }
     }
     return best?.id

@@ -3,13 +3,15 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { ClusterMap, Member } from '../../../base/protocol/cluster-map.ts'
 import type { PlacementChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
 import type { GroupMove } from '../../../base/protocol/cluster-view.ts'
+import type { Delay } from '../../../base/protocol/health/delays.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { changingLogs } from '../../../base/protocol/log-placement.ts'
 import { STATUS_MOVES_MAX } from '../../../base/protocol/node-messages.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
+import { type DelayHealth, DelayTracker } from '../../placement/delay-tracker.ts'
 import type { LogChangerDeps } from '../../placement/log-changer.ts'
-import { LogChanger } from '../../placement/log-changer.ts'
+import { LogChanger, MERGE_SYNC_MS_MAX } from '../../placement/log-changer.ts'
 import type { SharingLimits } from '../../placement/log-sizes.ts'
 import { LogSizes } from '../../placement/log-sizes.ts'
 import { MembershipChanger } from '../../placement/membership-change.ts'
@@ -40,6 +42,8 @@ const SMALL_MOVE_MS_MAX = 5_000
 /** A command that takes longer still takes effect, and the next step starts from the map. */
 const TIMEOUT_MS = 5_000
 
+type NodeChecks = Pick<DelayHealth, 'failureOf' | 'isLastRelay' | 'isVerified' | 'isWorking'>
+
 interface PlacementLoopDeps {
   readonly self: NodeId
   readonly host: ReplicaHost
@@ -48,9 +52,7 @@ interface PlacementLoopDeps {
   readonly localClient: RequestRouter
   readonly moveTracker: MoveTracker
   readonly map: () => ClusterMap | undefined
-  readonly isWorking: (node: NodeId) => boolean
-  readonly isLastRelay: (map: ClusterMap, node: NodeId) => boolean
-  readonly isVerified: (node: NodeId) => boolean
+  readonly health: NodeChecks & { slowSyncMsOf(node: NodeId): number | undefined }
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
   readonly services: Pick<ReplicaServices, 'snapshots' | 'flusher' | 'cache'>
@@ -81,11 +83,13 @@ interface GroupReport {
  * the leader of the system group it also runs the placement driver, which changes the map.
  */
 export class PlacementLoop {
-  readonly #deps: PlacementLoopDeps
+  readonly #deps: PlacementLoopDeps & NodeChecks & Pick<DelayHealth, 'isTooSlowToMerge'>
   readonly #membershipChanger: MembershipChanger
   readonly #driver = new PlacementDriver()
   readonly #logChanger: LogChanger
   readonly #logSizes: LogSizes
+  /** Set while this node leads the system group. */
+  #delayTracker: DelayTracker | undefined
   #measureAt = 0
   #decideAt = 0
   /** The number of groups waiting to move, as of the last decision. */
@@ -95,11 +99,24 @@ export class PlacementLoop {
   #reported = { summary: '', at: 0 }
 
   constructor(deps: PlacementLoopDeps) {
-    this.#deps = deps
-    this.#membershipChanger = new MembershipChanger(deps)
+    const { health } = deps
+    this.#deps = {
+      ...deps,
+      failureOf: (node) => health.failureOf(node),
+      isLastRelay: (map, node) => health.isLastRelay(map, node),
+      isTooSlowToMerge: (node) => (health.slowSyncMsOf(node) ?? 0) > MERGE_SYNC_MS_MAX,
+      isVerified: (node) => health.isVerified(node),
+      isWorking: (node) => health.isWorking(node)
+    }
+    this.#membershipChanger = new MembershipChanger(this.#deps)
     const logDeps = { ...deps, ...deps.services, send: this.#send }
     this.#logChanger = new LogChanger(logDeps)
     this.#logSizes = new LogSizes(logDeps)
+  }
+
+  /** Undefined unless this node leads the system group. */
+  get delays(): readonly Delay[] | undefined {
+    return this.#delayTracker?.latest
   }
 
   get report(): LeaderReport {
@@ -133,6 +150,7 @@ export class PlacementLoop {
     moveTracker.onReport(self, this.report)
     return {
       waiting: this.#driver.pendingMoves(map),
+      isConfirmed: map.placements.every(({ group }) => moveTracker.isReported(group, map.epoch)),
       isSettled:
         !this.#driver.changesLogs(map) &&
         map.placements.every(({ group }) => moveTracker.isSettled(group, map.epoch))
@@ -151,6 +169,7 @@ export class PlacementLoop {
     if (host.get(SYSTEM_GROUP)?.raft.committedInTerm !== true) {
       this.#driver.reset()
       this.#waiting = 0
+      this.#delayTracker = undefined
       return
     }
     this.#driver.observeNodes({ map, now, isWorking })
@@ -196,17 +215,15 @@ export class PlacementLoop {
     if (host.get(SYSTEM_GROUP)?.state.clusterMap()?.epoch !== map.epoch) return
     const isSettled = (group: GroupId): boolean | undefined =>
       moveTracker.isSettled(group, map.epoch)
-    this.#waiting = this.#driver.pendingMoves(map).length
+    const waiting = this.#driver.pendingMoves(map)
+    this.#waiting = waiting.length
     const isMoving = (group: GroupId): boolean => moveTracker.isMoving(group)
     const votersInMove = (group: GroupId) => moveTracker.votersInMove(group)
-    const change = this.#driver.decide({
-      ...this.#deps,
-      map,
-      now,
-      isSettled,
-      isMoving,
-      votersInMove
-    })
+    const health = { ...this.#deps, map, now, isSettled, isMoving, votersInMove }
+    const merges = this.#driver.pendingMerges(map)
+    this.#delayTracker ??= new DelayTracker()
+    this.#delayTracker.update(health, { running: moveTracker.movesIn(map), waiting, merges })
+    const change = this.#driver.decide(health)
     if (change !== undefined) this.#propose(change)
   }
 
@@ -274,6 +291,11 @@ export class MoveTracker {
   isSettled(group: GroupId, epoch: number): boolean | undefined {
     const entry = this.#groups.get(group)
     return entry && !entry.isMoving && entry.report.epoch >= epoch
+  }
+
+  /** Whether the leader of `group` has reported on the map of `epoch`. */
+  isReported(group: GroupId, epoch: number): boolean {
+    return (this.#groups.get(group)?.report.epoch ?? 0) >= epoch
   }
 
   isMoving(group: GroupId): boolean {

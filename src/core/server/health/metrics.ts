@@ -1,5 +1,8 @@
-import { counter, gauge, type Metric } from '../../../base/platform/metrics.ts'
+import { counter, gauge, labelled, type Metric } from '../../../base/platform/metrics.ts'
+import { BACKUP_TIMES_SINCE } from '../../../base/protocol/formats.ts'
+import { DELAYED_WORK, isBlocked } from '../../../base/protocol/health/delays.ts'
 import { clusterStatus } from '../../placement/cluster-status.ts'
+import { Majorities } from '../../placement/majorities.ts'
 import type { MetricsSource } from '../replica-metrics.ts'
 import { loadTotals } from './recent-load.ts'
 
@@ -23,6 +26,38 @@ export const HEALTH_METRICS: readonly Metric<MetricsSource>[] = [
     'keymesh_disk_stalled',
     'Whether a sync has been pending for over 2 s or a flush for over 30 s (1), or not (0).',
     ({ server }) => Number(server.health.isStalled)
+  ),
+  gauge(
+    'keymesh_disk_slow',
+    'Whether the disk is much slower than those of its peers (1), or not (0).',
+    ({ server }) => Number(server.health.hasSlowDisk(server.deps.transport.self))
+  ),
+  gauge('keymesh_zones_critical', 'Zones whose loss would stop some Raft group.', ({ server }) => {
+    const view = server.view()
+    return view && new Majorities(view).groupsByCriticalZone().size
+  }),
+  labelled(
+    'gauge',
+    {
+      name: 'keymesh_changes_blocked',
+      help: 'Moves, merges and removals that a fault blocks, counted by the system group leader.',
+      labels: ['work']
+    },
+    ({ server }) => {
+      const blocked = server.placementLoop.delays?.filter(isBlocked) ?? []
+      return DELAYED_WORK.map((work) => ({
+        labels: [work],
+        value: blocked.reduce((sum, delay) => sum + (delay.work === work ? delay.count : 0), 0)
+      }))
+    }
+  ),
+  gauge(
+    'keymesh_last_backup_timestamp_seconds',
+    'Time of the last backup of all keys, or 0 if there is none. Needs cluster version 4.',
+    ({ server }) => {
+      const { clusterVersion = 0, lastBackupAt = 0 } = server.membership.map ?? {}
+      return clusterVersion < BACKUP_TIMES_SINCE ? undefined : lastBackupAt / 1_000
+    }
   ),
   gauge(
     'keymesh_nodes_relayed',

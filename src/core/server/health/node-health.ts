@@ -2,6 +2,7 @@ import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
 import { HEALTH_REPORTS_SINCE } from '../../../base/protocol/formats.ts'
+import type { DelayCause } from '../../../base/protocol/health/delays.ts'
 import { encodeHealth } from '../../../base/protocol/health/frames.ts'
 import {
   encodeHealthReport,
@@ -30,6 +31,8 @@ import type { FailureDetector } from './failure-detector.ts'
 import type { LinkMonitor } from './link-monitor.ts'
 import { type LoadSources, RecentLoad } from './recent-load.ts'
 import { nodesWithSingleLink } from './single-links.ts'
+import { SlowDiskDetector } from './slow-disk.ts'
+import type { SyncTimer } from './sync-timer.ts'
 
 /** An idle follower is stale by about a second. Beyond this time, a replica is not current. */
 const STALENESS_MS_MAX = 3_000
@@ -57,6 +60,7 @@ interface Node extends LoadSources {
   readonly relays: Relays
   readonly services: ReplicaServices
   readonly stopping: boolean
+  readonly syncTimer: SyncTimer
   readonly versions: Versions
 }
 
@@ -66,6 +70,7 @@ export class NodeHealth {
   readonly load: RecentLoad
   readonly #node: Node
   readonly #deps: NodeDeps
+  readonly #slowDisk: SlowDiskDetector
   /** The problems in the last broadcast. */
   #sent = { summary: '', isLagging: true }
   #withSingleLink: ReadonlySet<NodeId> = new Set()
@@ -76,6 +81,13 @@ export class NodeHealth {
     this.#deps = deps
     this.initialLinks = new InitialLinks(node)
     this.load = new RecentLoad(node)
+    const { self } = deps.transport
+    this.#slowDisk = new SlowDiskDetector({
+      self,
+      syncTimeOf: (id) =>
+        id === self ? node.syncTimer.latest : node.detector.reportOf(id)?.syncTime,
+      roundTripMs: (id) => node.links.roundTripMs(id) ?? 0
+    })
   }
 
   /** Whether the disk hangs. Even an idle node finds out, because it touches its log. */
@@ -92,10 +104,26 @@ export class NodeHealth {
 
   /** Whether `node` is well connected and its disk responds, so that it can hold replicas. */
   isWorking(node: NodeId): boolean {
-    if (this.hasSingleLink(node)) return false
-    if (node === this.#deps.transport.self) return !this.isStalled
+    return this.failureOf(node) === undefined
+  }
+
+  /** Why `node` is not working, if it is not. */
+  failureOf(node: NodeId): DelayCause | undefined {
+    if (this.hasSingleLink(node)) return 'single-link'
+    if (node === this.#deps.transport.self) return this.isStalled ? 'stalled-disk' : undefined
     const report = this.#node.detector.reportOf(node)
-    return report !== undefined && !report.isStalled && !report.isStopping
+    if (report === undefined || report.isStopping) return 'node-down'
+    return report.isStalled ? 'stalled-disk' : undefined
+  }
+
+  /** The time of a sync on `node`, if its disk is much slower than those of its peers. */
+  slowSyncMsOf(node: NodeId): number | undefined {
+    const isSelf = node === this.#deps.transport.self
+    return (isSelf ? this.#slowDisk : this.#node.detector.reportOf(node))?.slowSyncMs
+  }
+
+  hasSlowDisk(node: NodeId): boolean {
+    return this.slowSyncMsOf(node) !== undefined
   }
 
   /** Whether `node` has verified its data since the number of replicas was last changed. */
@@ -141,7 +169,10 @@ export class NodeHealth {
       unlinked: this.#unlinkedNodes(),
       lagging,
       voters,
-      verifiedEpoch: services.shrinkVerifier.verifiedEpoch
+      verifiedEpoch: services.shrinkVerifier.verifiedEpoch,
+      syncTime: this.#node.syncTimer.latest,
+      slowSyncMs: this.#slowDisk.slowSyncMs,
+      delays: placementLoop.delays
     }
   }
 
@@ -186,6 +217,7 @@ export class NodeHealth {
     const { detector, leaders, moveTracker, peerLinks } = this.#node
     const now = this.#deps.clock.monotonic()
     this.load.tick(now)
+    this.#node.syncTimer.tick(now)
     this.initialLinks.tick(now)
     for (const { peer } of peerLinks.links()) {
       if (detector.silenceMs(peer) > BYPASS_MS && detector.relayFor(peer) !== undefined)
@@ -205,6 +237,8 @@ export class NodeHealth {
 
   /** Call it about once a second. */
   broadcast(): void {
+    const { map } = this.#node.membership
+    if (map !== undefined) this.#slowDisk.update(map, this.#deps.clock.monotonic())
     const { report } = this
     const { unlinked, lagging } = report
     this.#sent = { summary: this.#summaryOf(unlinked, lagging), isLagging: lagging.length > 0 }
@@ -232,7 +266,9 @@ export class NodeHealth {
   #sendReport(nodes: readonly NodeId[], report: HealthReport): void {
     const { detector, versions } = this.#node
     if (!this.#usesReports) return
-    const body = encodeHealthReport(report)
+    // Without the sync times of its peers, no node finds its disk slow. That must hold until the
+    // upgrade, because an older node would keep handing the leadership back.
+    const body = encodeHealthReport(report, versions.cluster)
     for (const node of nodes) {
       // The link of a node that is too old for the cluster stays open until it has read the
       // refusal.

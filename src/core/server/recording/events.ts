@@ -42,12 +42,9 @@ export class EventLog {
     ]
     for (const event of found) this.events.add({ ...event, time })
     const { map, unreachable, moving, waiting, reports } = view
-    const problems = Array.from(reports?.values() ?? [], (it) => [
-      it.isStalled,
-      it.unlinked,
-      it.lagging
-    ])
-    const summary = [map.epoch, moving.length, waiting, unreachable, problems].join()
+    // Sync times vary all the time, and are no part of the status.
+    const problems = Array.from(reports?.values() ?? [], ({ syncTime: _, ...rest }) => rest)
+    const summary = JSON.stringify([map.epoch, moving.length, waiting, unreachable, problems])
     if (found.length > 0 || moving.length > 0 || summary !== this.#summary) this.version++
     this.#summary = summary
   }

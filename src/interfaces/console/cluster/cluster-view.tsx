@@ -5,6 +5,7 @@ import { useSession } from '../connection/session.ts'
 import { linkTo } from '../route.ts'
 import { plural } from '../text/format.ts'
 import { Events, SlowRequests } from './activity.tsx'
+import { AdviceList } from './advice.tsx'
 import { NodeTable } from './node-table.tsx'
 import { membersOf } from './nodes.ts'
 import { Progress } from './plan.tsx'
@@ -26,6 +27,7 @@ export function ClusterView() {
       )}
       <Problem message={failures.stats ?? failures.plan} />
       <NodeTable cluster={cluster} />
+      <AdviceList cluster={cluster} />
       {plan && plan.moves.length > 0 && <Progress plan={plan} />}
       <div class="thirds">
         <Settings cluster={cluster} />

@@ -56,6 +56,7 @@ export function stateOf(node: NodeStatus): { tone: 'ok' | 'warn' | 'bad' | 'busy
   if (node.unlinked !== undefined) return { tone: 'warn', label: 'link broken' }
   if (node.state === 'draining' && node.replicas === 0) return { tone: 'ok', label: 'drained' }
   if (node.state !== 'up') return { tone: 'busy', label: node.state }
+  if (node.disk === 'ok' && node.slowSyncMs) return { tone: 'warn', label: 'disk slow' }
   return node.disk === 'ok'
     ? { tone: 'ok', label: node.spare ? 'spare' : 'up' }
     : { tone: 'warn', label: `disk ${node.disk}` }

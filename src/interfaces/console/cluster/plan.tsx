@@ -70,7 +70,7 @@ export function Plan({
 }
 
 export function Progress({ plan }: { plan: MovePlan }) {
-  const { nameOf } = useSession()
+  const { nameOf, live } = useSession()
   // The cluster knows only what remains, so progress counts from the most that this view has seen.
   const total = useRef(0)
   total.current = Math.max(total.current, plan.moves.length)
@@ -80,7 +80,10 @@ export function Progress({ plan }: { plan: MovePlan }) {
     0
   )
   const moves = plural(plan.moves.length, 'move')
-  const note = `${moves}, ${size(plan.bytes)} and about ${estimate(plan)} to go`
+  const isStuck = live.cluster?.delays?.some(({ work, blocked }) => blocked && work === 'move')
+  const note = isStuck
+    ? `${moves} and ${size(plan.bytes)} to go`
+    : `${moves}, ${size(plan.bytes)} and about ${estimate(plan)} to go`
   return (
     <Section title="Moving replicas" note={note}>
       <progress

@@ -1,10 +1,11 @@
+import { reasonOf } from '../../../base/protocol/inspection/advice.ts'
 import type {
   ClusterStatus,
   GroupStatus,
   NodeStatus
 } from '../../../base/protocol/inspection/api.ts'
 import { downNodes, membersOf, type NameOf } from '../cluster/nodes.ts'
-import { count, duration, list, plural } from '../text/format.ts'
+import { count, duration, list, plural, sentence } from '../text/format.ts'
 
 interface Health {
   readonly tone: 'ok' | 'warn' | 'bad' | 'busy'
@@ -14,6 +15,8 @@ interface Health {
   /** The text of a link to the cluster view. */
   readonly action?: string
 }
+
+type Problem = readonly [problem: string, consequence: string]
 
 const NAMES_MAX = 2
 
@@ -41,7 +44,7 @@ export function healthOf(cluster: ClusterStatus, nameOf: NameOf): Health {
     }
   }
   if (down.length > 0) return degraded(cluster, areDown)
-  const [problem, consequence = ''] = problemOf(cluster, names) ?? []
+  const [problem, consequence = ''] = problemOf(cluster, names) ?? adviceOf(cluster, nameOf) ?? []
   if (problem !== undefined) {
     const headline = `All data is available, but ${problem}.`
     return { tone: 'warn', headline, consequence, action: 'See the nodes' }
@@ -61,7 +64,7 @@ export function healthOf(cluster: ClusterStatus, nameOf: NameOf): Health {
 function problemOf(
   cluster: ClusterStatus,
   names: (nodes: readonly NodeStatus[]) => string
-): readonly [problem: string, consequence: string] | undefined {
+): Problem | undefined {
   const members = membersOf(cluster)
   const groups = [cluster.system, ...cluster.partitions]
   const risk = 'Stopping another node can stop reads and writes.'
@@ -81,6 +84,11 @@ function problemOf(
   if (lagging.length > 0) return [`replicas lag on ${names(lagging)}`, risk]
   const isMoving = cluster.moves.running + cluster.moves.waiting > 0
   return cluster.health === 'healthy' || isMoving ? undefined : ['replicas are missing', risk]
+}
+
+function adviceOf({ warnings, delays }: ClusterStatus, nameOf: NameOf): Problem | undefined {
+  const advice = delays?.find(({ blocked }) => blocked) ?? warnings?.[0]
+  return advice && [reasonOf(advice, nameOf), sentence(advice.remedy)]
 }
 
 const share = (affected: number, { partitions }: ClusterStatus): string =>

@@ -128,7 +128,7 @@ export async function transferLeader(
   const query = { group: groupOfPartition(partition), node }
   const message =
     `node ${node} has not taken over partition ${partition} in time; ` +
-    'it may be lagging or low on disk space, or the partition may have no majority'
+    'it may be lagging, its disk may be slow or almost full, or the partition may have no majority'
   for (;;) {
     // Notify the target node before asking the current leader to transfer. Otherwise the target
     // would pass the leadership on to the partition's preferred leader.

@@ -4,7 +4,6 @@ import type { ClusterView } from '../../../../src/base/protocol/cluster-view.ts'
 import { type HealthReport, NO_PROBLEMS } from '../../../../src/base/protocol/health/report.ts'
 import { canStopResult } from '../../../../src/cli/cluster/can-stop.ts'
 import {
-  describeLogChanges,
   nodesResult,
   obstacleToWait,
   partitionsResult,
@@ -95,11 +94,21 @@ test('--wait also waits for the merges and splits that are due or running', () =
   expect([unmerged, splitting].map((map) => waits(map, 1))).toEqual([false, true])
 })
 
-test('the status shows a pending merge, and the nodes that can block it', () => {
+test('the status shows a pending merge, and the node that blocks it', () => {
   const old = view([A, B, B])
   const due = { ...old, map: { ...old.map, clusterVersion: 3 } }
   expect(statusText(due)).toContain('\npending     logs are being split or merged\n')
-  expect(statusText({ ...due, unreachable: [C] })).toMatch(/^pending .* check CCCC3333$/m)
+  const delays = [{ work: 'merge', count: 1, cause: 'slow-disk', node: C }] as const
+  const blocked = withReports(due, { [A]: { delays }, [C]: { slowSyncMs: 400 } })
+  expect(statusText(blocked)).toMatch(/^healthy: .*; 2 problems need attention\n/)
+  expect(statusText(blocked)).toContain(`
+warning     node CCCC3333 has a slow disk: recent syncs took 400 ms
+hint        check the disk and what else uses it, or replace the node
+waiting     1 merge waits because node CCCC3333 has a slow disk, which would stall writes
+hint        check the disk and what else uses it, or replace the node
+exit 0`)
+  expect(nodesResult(clusterStatus(blocked)).plain()).toMatch(/^CCCC3333 +up +slow/m)
+  expect(obstacleToWait(blocked)).toBeUndefined()
 })
 
 test('the status and the partitions show a shared log', () => {
@@ -227,9 +236,32 @@ test('the count of nodes explains one that is draining', () => {
   expect(statusText(view([A, B, B], [], nodes))).toContain('2 of 3 up, 1 leaving\n')
 })
 
-test('a wait for merges names the nodes that can block them', () => {
-  expect(describeLogChanges(view([A, B, B]))).toBe('logs are being split or merged')
-  expect(describeLogChanges(view([A, B, B], [C]))).toMatch(/so check CCCC3333$/)
+const inZones = (...zones: readonly string[]): ClusterView =>
+  view(
+    [A, B, C],
+    [],
+    [A, B, C].map((id, i) => node(id, i, zones[i]))
+  )
+
+test('the status names a zone that holds a majority, unless it is the only zone', () => {
+  expect(statusText(inZones('east', 'east', 'west'))).toContain(`
+warning     the loss of zone east would stop 2 partitions and the system group
+hint        add, start or undrain nodes, so that three zones have some
+exit 0`)
+  for (const zones of ['abc', 'aaa', 'a', ''])
+    expect(clusterStatus(inZones(...zones)).warnings).toBeUndefined()
+})
+
+test('the nodes of a zone stop together', () => {
+  const zoned = inZones('east', 'east', 'west')
+  expect(canStopResult(zoned, { zone: 'east' }).plain()).toBe(
+    'no: zone east (AAAA1111, BBBB2222) cannot stop; 2 partitions and the system group would ' +
+      'have no majority (too few replicas are in other zones)'
+  )
+  const west = { zone: 'west' }
+  expect(canStopResult(zoned, west).json()).toMatchObject({ canStop: true, ...west, nodes: [C] })
+  expect(canStopResult({ ...zoned, unreachable: [A] }, west).exitCode).toBe(1)
+  expect(() => canStopResult(zoned, { zone: 'north' })).toThrow(InvalidOptions)
 })
 
 const canStopText = (clusterView: ClusterView, name: string): string => {

@@ -79,3 +79,11 @@ test.each([
   expect(isRefusalOf(refusal, need)).toBe(true)
   expect(isRefusalOf(refusal, { ...need, key: key.subarray(1) })).toBe(false)
 })
+
+test('only a reader of all keys may record a backup', () => {
+  const operation = { type: 'change-cluster', change: { type: 'record-backup', time: 1 } } as const
+  const { needs } = actionOfCall({ kind: 'mutate', group: 0, operation })
+  const isAllowed = (prefix: string): boolean =>
+    needs.every((need) => new Permissions([roleOf('r', { read: [utf8(prefix)] })]).allows(need))
+  expect(['', 'ada/'].map(isAllowed)).toEqual([true, false])
+})

@@ -83,6 +83,7 @@ export class DrivenMap {
       isDamaged: () => false,
       hasDiskSpace: () => true,
       isLastRelay: () => false,
+      isTooSlowToMerge: () => false,
       ...overrides
     }
     driver.observeNodes({ ...health, now: -UNREACHABLE_MS })

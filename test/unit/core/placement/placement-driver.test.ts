@@ -16,6 +16,7 @@ test('no move to an unreachable node starts', () => {
       votersInMove: () => undefined,
       isDamaged: () => false,
       isLastRelay: () => false,
+      isTooSlowToMerge: () => false,
       hasDiskSpace: () => true
     })
     return JSON.stringify(change ?? {})
@@ -40,6 +41,7 @@ test('movesMax holds even if an existing member is low on disk space', () => {
       votersInMove: () => undefined,
       isDamaged: () => false,
       isLastRelay: () => false,
+      isTooSlowToMerge: () => false,
       hasDiskSpace: (node) => node !== low
     })
     if (change?.type !== 'place') return 0
@@ -70,6 +72,7 @@ test.each([
     votersInMove: () => undefined,
     isDamaged: () => false,
     isLastRelay: () => false,
+    isTooSlowToMerge: () => false,
     hasDiskSpace: () => true
   }
   const now = map.settings.replaceAfterMs
@@ -88,6 +91,7 @@ test('a merge waits until a node that has returned has had time to catch up', ()
     votersInMove: () => undefined,
     isDamaged: () => false,
     isLastRelay: () => false,
+    isTooSlowToMerge: () => false,
     hasDiskSpace: () => true
   }
   let now = 0

@@ -23,14 +23,24 @@ const REPORT = {
 }
 
 test('a report survives its encoding, also with fields of a later version', () => {
-  const bytes = encodeHealthReport(REPORT)
+  const bytes = encodeHealthReport(REPORT, 4)
   expect(decodeHealthReport(bytes)).toEqual(REPORT)
   expect(decodeHealthReport(Uint8Array.of(...bytes, 9))).toEqual(REPORT)
 })
 
 test('a truncated report or an unknown node is malformed', () => {
-  const bytes = encodeHealthReport(REPORT)
+  const bytes = encodeHealthReport(REPORT, 4)
   for (let length = 0; length < bytes.length; length++)
     expect(() => decodeHealthReport(bytes.subarray(0, length))).toThrow(Malformed)
   expect(() => decodeHealthReport(Uint8Array.of(0, 0, 1, 0, 0, 0))).toThrow('invalid node index')
+})
+
+test('sync times and delays are sent only to readers of version 4', () => {
+  const delays = [
+    { work: 'merge', count: 300, cause: 'slow-disk', node: 'a' },
+    { work: 'move', count: 1, cause: 'queued' }
+  ] as const
+  const report = { ...REPORT, syncTime: { leastMs: 0, mostMs: 500 }, slowSyncMs: 400, delays }
+  expect(decodeHealthReport(encodeHealthReport(report, 4))).toEqual(report)
+  expect(encodeHealthReport(report, 3)).toEqual(encodeHealthReport(REPORT, 3))
 })

@@ -1,0 +1,33 @@
+import { errorOf, KeyMeshError } from '../../base/protocol/errors.ts'
+import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
+import { toPromise } from '../../client/promises.ts'
+import type { CallOutcome } from '../../client/routing/types.ts'
+import { withRouter } from '../connection.ts'
+import { printMessage } from '../output.ts'
+import type { Invocation } from '../result.ts'
+
+/**
+ * Tells the cluster that a backup of all keys is durable. A failure only causes a warning, because
+ * a backup must succeed without the system group.
+ */
+export async function recordBackup(
+  { connection, signal }: Invocation,
+  time: number
+): Promise<void> {
+  const operation = { type: 'change-cluster', change: { type: 'record-backup', time } } as const
+  const { timeoutMs } = connection
+  try {
+    const { result } = await withRouter(connection, signal, (router) =>
+      toPromise<CallOutcome<'mutate'>>(signal, (done) =>
+        router.call({ kind: 'mutate', group: SYSTEM_GROUP, operation }, { timeoutMs }, done)
+      )
+    )
+    if (result.type === 'refused') throw errorOf(parseRejection(result.reason))
+  } catch (error) {
+    // The caller must still report the backup, and delete those that it replaces.
+    if (signal.aborted) return
+    if (!(error instanceof KeyMeshError)) throw error
+    printMessage(`the backup is complete, but its time was not recorded: ${error.message}`)
+  }
+}

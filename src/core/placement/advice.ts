@@ -1,0 +1,85 @@
+// The reasons and remedies in the status, which the command line and the console both show.
+
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/health/delays.ts'
+import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import type { DelayStatus, NodeStatus, Warning } from '../../base/protocol/inspection/api.ts'
+import { candidateNodes } from '../state/cluster.ts'
+import { Majorities } from './majorities.ts'
+
+/** With fewer zones or replicas, no placement survives the loss of every zone. */
+const SPREAD_MIN = 3
+const SLOW_DISK_REMEDY = 'check the disk and what else uses it, or replace the node'
+
+/** A reason follows the name of the node, if the delay has one. */
+const ADVICE: Readonly<Record<DelayCause, readonly [reason: string, remedy: string]>> = {
+  queued: ['other changes come first', 'wait, or raise the settings moves and move-rate'],
+  verifying: ['is verifying its data', 'wait until it has finished'],
+  'node-down': ['is down', 'start it, or replace it if it will not return'],
+  'stalled-disk': ['has a stalled disk', SLOW_DISK_REMEDY],
+  'single-link': ['reaches only one other machine', 'check its firewall and its addresses'],
+  'low-disk': ['is low on disk space', 'free space there, or replace the node'],
+  'slow-disk': ['has a slow disk, which would stall writes', SLOW_DISK_REMEDY],
+  'damaged-replica': ['has a damaged replica', 'replace the node if it is not repaired soon'],
+  'no-leader': ['a partition has no leader', 'bring back a majority of its nodes'],
+  'last-relay': ['is the last relay of a broken link', 'repair that link'],
+  'timed-out': [
+    'a replica answered too late in several attempts',
+    'look for a slow disk, link or node; attempts are up to 10 minutes apart'
+  ],
+  'no-progress': [
+    'nothing has been copied for a minute',
+    'check the links, disks and log messages of the receiving nodes'
+  ]
+}
+
+/** Only the leader of the system group knows the delays. */
+export function delaysOf({ reports, leaders }: ClusterView): readonly DelayStatus[] {
+  return reports?.get(leaders[SYSTEM_GROUP] ?? '')?.delays?.map(explain) ?? []
+}
+
+function explain(delay: Delay): DelayStatus {
+  const { work, count, cause, node } = delay
+  const [text, remedy] = ADVICE[cause]
+  const subject = count === 1 ? `1 ${work} waits` : `${count} ${work}s wait`
+  const reason = `${subject} because ${node === undefined ? '' : `node ${node} `}${text}`
+  return { ...delay, blocked: isBlocked(delay), reason, remedy }
+}
+
+export function warningsOf(view: ClusterView, nodes: readonly NodeStatus[]): readonly Warning[] {
+  return [...nodes.flatMap(slowDiskWarning), ...zoneWarnings(view)]
+}
+
+function slowDiskWarning({ id, slowSyncMs }: NodeStatus): readonly Warning[] {
+  if (slowSyncMs === undefined) return []
+  const reason = `node ${id} has a slow disk: recent syncs took ${slowSyncMs} ms`
+  return [{ type: 'slow-disk', node: id, reason, remedy: SLOW_DISK_REMEDY }]
+}
+
+function zoneWarnings(view: ClusterView): readonly Warning[] {
+  return Array.from(new Majorities(view).groupsByCriticalZone(), ([zone, groups]) => {
+    const { length } = groups.filter((group) => group !== SYSTEM_GROUP)
+    const stopped = describeGroups(length, length < groups.length)
+    const reason = `the loss of zone ${zone} would stop ${stopped}`
+    return { type: 'critical-zone', zone, reason, remedy: zoneRemedy(view) }
+  })
+}
+
+/** Returns text such as "3 partitions and the system group", or '' if there are no groups. */
+export function describeGroups(partitions: number, hasSystemGroup: boolean): string {
+  return [
+    ...(partitions > 0 ? [`${partitions} partition${partitions === 1 ? '' : 's'}`] : []),
+    ...(hasSystemGroup ? ['the system group'] : [])
+  ].join(' and ')
+}
+
+function zoneRemedy({ map, moving, waiting }: ClusterView): string {
+  const zones = new Set(
+    candidateNodes(map.nodes).map(({ id, zone, machine = id }) => zone || machine)
+  )
+  const { replicas } = map.settings
+  if (zones.size < SPREAD_MIN) return 'add, start or undrain nodes, so that three zones have some'
+  if (replicas < SPREAD_MIN) return `set replicas to ${SPREAD_MIN}`
+  if (moving.length + waiting > 0) return 'let the moves finish'
+  return replicas % 2 === 0 ? 'set replicas to an odd number' : 'add nodes in the other zones'
+}
