@@ -2,6 +2,7 @@ import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
 import { CLIENT_MUTANTS } from './client.ts'
 import { FILE_MUTANTS } from './files.ts'
+import { HEALTH_MUTANTS } from './health.ts'
 import { INSPECTION_MUTANTS } from './inspection.ts'
 import { LEASE_MUTANTS } from './leases.ts'
 import { LINK_MUTANTS } from './links.ts'
@@ -46,6 +47,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...TABLE_MUTANTS,
   ...REDIS_MUTANTS,
   ...MQTT_MUTANTS,
+  ...HEALTH_MUTANTS,
   ...INSPECTION_MUTANTS,
   ...LOCK_MUTANTS,
   ...LEASE_MUTANTS,

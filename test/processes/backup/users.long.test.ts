@@ -3,9 +3,15 @@ import { expect, onTestFinished, test } from 'vitest'
 import { changePolicy } from '../../../src/client/auth/administration.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
 import { startNode } from '../../../src/node/start-node.ts'
-import { tokenOf, USERS } from '../../unit/core/auth/users.ts'
+import { roleOf, tokenOf, USERS, userOf } from '../../unit/core/auth/users.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox } from '../harness.ts'
+
+const POLICY = {
+  ...USERS,
+  roles: [...USERS.roles, roleOf('saver', { read: [new Uint8Array(0)] })],
+  users: [...USERS.users, userOf('saver')]
+}
 
 test('users save only what they may read, and only admins save users or restore', async () => {
   const sandbox = new NodeSandbox()
@@ -15,7 +21,7 @@ test('users save only what they may read, and only admins save users or restore'
   onTestFinished(() => node.stop().then(() => sandbox[Symbol.asyncDispose]()))
   await node.ready
   const { server } = node
-  await changePolicy(server, { type: 'user import', policy: USERS }, 60_000)
+  await changePolicy(server, { type: 'user import', policy: POLICY }, 60_000)
   await expect.poll(() => server.access.policy.listeners).toHaveLength(1)
   const seeds = server.access.policy.listeners.flatMap((listener) => listener.addresses)
   const runAs = (user: string, ...args: string[]) => {
@@ -37,6 +43,8 @@ test('users save only what they may read, and only admins save users or restore'
   ]) {
     expect(await as('ada', ...args)).toMatch(/^2 .*"forbidden"/)
   }
+  expect(await as('saver', 'backup', file)).toMatch(/^0/)
+  await expect.poll(() => server.membership.map?.lastBackupAt).toBeDefined()
 
   expect(await as('root', 'backup', file, '--with-users')).toMatch(/^0 .*"users":true/)
   const names = () => server.access.policy.users.map(({ name }) => name)

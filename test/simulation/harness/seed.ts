@@ -4,6 +4,7 @@ import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { type PlacementName, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { pick } from '../../../src/testing/simulation/draws.ts'
 import { breakLinks } from '../../../src/testing/simulation/faults/network.ts'
 import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -15,6 +16,12 @@ import {
 } from '../checkers/register/follower-reads.ts'
 import { checkLinearizable, type Operation } from '../checkers/register/linearizable.ts'
 import type { Call } from '../checkers/register/register.ts'
+import {
+  awaitGoodDisks,
+  checkProgressOnSlowDisks,
+  drawSyncMs,
+  setSyncMs
+} from '../health/slow-disks.ts'
 import { checkProgressOnPoorLinks } from '../links/progress.ts'
 import { checkProgressOnLowDisks } from '../storage/progress.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
@@ -231,7 +238,12 @@ class SeedScenario {
       this.#cluster.runTo(HEALTHY_MS_MAX, () => this.#cluster.isHealthy)
       this.#swarm.start()
     }
+    // The swarm's faults are too short for a disk to count as slow.
+    const disks = this.#sim.random.fork('lasting slow disk')
+    const slow = disks.below(5) === 0 ? [pick(disks, this.#cluster.nodes)] : []
+    setSyncMs(slow, drawSyncMs(disks, this.#shape.limits))
     this.#cluster.run(ms)
+    setSyncMs(slow, 0)
   }
 
   /** Writes filler keys, so that snapshots have many chunks. */
@@ -275,8 +287,11 @@ class SeedScenario {
     const wide = this.#sim.random.fork('wide')
     if (wide.below(4) === 0 && hasDefaultLimits(this.#shape)) checkNobodyStarves(cluster, wide)
     const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
+    awaitGoodDisks(cluster)
     awaitQuiescence(cluster, logBytesMax + segmentBytes)
     if (links.below(2) === 0) checkProgressOnPoorLinks(cluster, links)
+    const disks = this.#sim.random.fork('slow disks')
+    if (disks.below(4) === 0) checkProgressOnSlowDisks(cluster, disks, drawSyncMs(disks, limits))
     // With broken links, the cluster may need the node that this check stops or drains as a relay.
     const space = this.#sim.random.fork('space')
     if (!hasBrokenLinks && space.below(2) === 0)

@@ -55,7 +55,7 @@ function scaledToTicks(shape: LinkShape, tickMs = NODE_LIMITS.tickMs): LinkShape
   return { ...shape, delayMs: shape.delayMs * scale, bytesPerMs: shape.bytesPerMs / scale }
 }
 
-function awaitStableLeaders(cluster: SimulatedCluster): () => number {
+export function awaitStableLeaders(cluster: SimulatedCluster): () => number {
   for (let waits = 0; waits < QUIET_WAITS_MAX; waits++) {
     const leaderChanges = countLeaderChanges(cluster)
     cluster.run(QUIET_MS)

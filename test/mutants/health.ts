@@ -1,0 +1,141 @@
+import type { Mutant } from './mutant.ts'
+
+const DISKS = 'test/simulation/health/slow-disks.long.test.ts'
+const DELAYS = 'test/simulation/health/delays.long.test.ts'
+const STATUS = 'test/unit/cli/cluster/status.test.ts'
+const TIMER = 'test/unit/core/server/health/sync-timer.test.ts'
+
+export const HEALTH_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M2640',
+    description: 'a leader keeps its logs on a slow disk',
+    edits: [
+      {
+        file: 'src/core/server/cluster/leadership-transfer.ts',
+        from: 'if (this.#health.hasSlowDisk(leaderNode))',
+        to: 'if (false)'
+      }
+    ]
+  },
+  {
+    id: 'M2641',
+    description: 'leadership returns to a slow disk',
+    edits: [
+      {
+        file: 'src/core/server/cluster/leadership-transfer.ts',
+        from: 'if (this.#health.hasSlowDisk(successor))',
+        to: 'if (false)'
+      }
+    ]
+  },
+  {
+    id: 'M2642',
+    detectedBy: DISKS,
+    description: 'a disk is slow even if its peers are too',
+    edits: [
+      { file: 'src/core/server/health/slow-disk.ts', from: 'SLOW_FACTOR * time.mostMs + ', to: '' }
+    ]
+  },
+  {
+    id: 'M2643',
+    detectedBy: DISKS,
+    description: 'a disk is slow although the links are slower',
+    edits: [{ file: 'src/core/server/health/slow-disk.ts', from: ' + roundTripMs(peer)', to: '' }]
+  },
+  {
+    id: 'M2644',
+    detectedBy: DISKS,
+    description: 'a stopping leader hands over to a slow disk',
+    edits: [
+      {
+        file: 'src/core/server/cluster/leadership-transfer.ts',
+        from: 'this.#health.hasSlowDisk(node)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2645',
+    detectedBy: DISKS,
+    description: 'disks are compared before the upgrade',
+    edits: [
+      {
+        file: 'src/core/server/health/node-health.ts',
+        from: '(report, versions.cluster)',
+        to: '(report, versions.own)'
+      }
+    ]
+  },
+  {
+    id: 'M2646',
+    detectedBy: TIMER,
+    description: 'a busy thread makes its disk seem slow',
+    edits: [
+      { file: 'src/core/server/health/sync-timer.ts', from: ' - (busyMs() - busyBeforeMs)', to: '' }
+    ]
+  },
+  {
+    id: 'M2647',
+    detectedBy: TIMER,
+    description: 'a busy thread hides a slow disk',
+    edits: [
+      {
+        file: 'src/core/server/health/sync-timer.ts',
+        from: ', this.#previousTickAt - startedAt',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2648',
+    detectedBy: 'test/unit/core/server/health/slow-disk.test.ts',
+    description: 'a relapse does not prolong the recovery',
+    edits: [{ file: 'src/core/server/health/slow-disk.ts', from: 'isRelapse ?', to: 'false ?' }]
+  },
+  {
+    id: 'M2649',
+    detectedBy: DELAYS,
+    description: 'merges pause writes for a slow disk',
+    edits: [
+      {
+        file: 'src/core/placement/placement-driver.ts',
+        from: '!health.isTooSlowToMerge(node)',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M2650',
+    detectedBy: STATUS,
+    description: 'a blocked merge holds status --wait',
+    edits: [{ file: 'src/cli/cluster/status.ts', from: ' || isBlocked', to: '' }]
+  },
+  {
+    id: 'M2651',
+    detectedBy: DELAYS,
+    description: 'blocked moves get an estimate of their time',
+    edits: [{ file: 'src/cli/cluster/change.ts', from: ' && !isStuck', to: '' }]
+  },
+  {
+    id: 'M2652',
+    detectedBy: DELAYS,
+    description: 'any blocked work ends every wait',
+    edits: [
+      { file: 'src/cli/cluster/change.ts', from: ' && hasTakenEffect(change, placement)', to: '' }
+    ]
+  },
+  {
+    id: 'M2653',
+    detectedBy: STATUS,
+    description: 'a zone with a majority goes unreported',
+    edits: [{ file: 'src/core/placement/advice.ts', from: ', ...zoneWarnings(view)', to: '' }]
+  },
+  {
+    id: 'M2654',
+    detectedBy: 'test/simulation/health/backup-time.test.ts',
+    description: 'a backup is recorded in the future',
+    edits: [
+      { file: 'src/core/state/cluster.ts', from: 'Math.min(change.time, now)', to: 'change.time' }
+    ]
+  }
+]

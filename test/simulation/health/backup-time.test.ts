@@ -1,0 +1,20 @@
+import { expect, test } from 'vitest'
+import { decodeClusterMap, encodeClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import { mapFor } from '../../../src/base/protocol/map-downgrade.ts'
+import { requestChange } from '../harness/cluster.ts'
+import { poll, serverOf, startHealthy } from './fixture.ts'
+
+test('the time of the last backup only rises, and never beyond the present', () => {
+  const cluster = startHealthy(1)
+  const { time: clock } = serverOf(cluster, 1)
+  const record = (time: number): number | undefined => {
+    expect(requestChange(cluster, { type: 'record-backup', time })).toBe('')
+    cluster.run(200)
+    return poll(cluster).map.lastBackupAt
+  }
+  const earlier = Math.floor(clock.now()) - 3_600_000
+  expect([earlier, earlier - 100_000, earlier + 1_000].map(record)).toEqual(Array(3).fill(earlier))
+  expect(record(2 * earlier)).toBeCloseTo(clock.now(), -4)
+  const released = encodeClusterMap(mapFor(3, poll(cluster).map))
+  expect(decodeClusterMap(released).lastBackupAt).toBeUndefined()
+})

@@ -1,0 +1,93 @@
+import { expect, test } from 'vitest'
+import type {
+  OperatorChange,
+  PlacementStatus
+} from '../../../src/base/protocol/cluster-operation.ts'
+import { endsWait, MoveProgress } from '../../../src/cli/cluster/change.ts'
+import { obstacleToWait, summarizeView } from '../../../src/cli/cluster/status.ts'
+import {
+  fetchPlacementStatus,
+  type PlacementStatusOutcome
+} from '../../../src/client/operations/cluster/cluster-admin.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { awaitResult, requestChange } from '../harness/cluster.ts'
+import { startSettled } from '../links/fixture.ts'
+import { nodeOf, poll, statusAt } from './fixture.ts'
+import { ledBy, setSyncMs, writeFor } from './slow-disks.ts'
+
+const ONE_LOG: OperatorChange = { type: 'set', settings: { logs: 1 } }
+
+function placementOf(cluster: SimulatedCluster): PlacementStatus {
+  const { router } = cluster.clients[0] as SimulatedClient
+  const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
+    fetchPlacementStatus(router, { timeoutMs: 10_000 }, done)
+  )
+  if (!outcome.ok) throw new Error(outcome.failure.message)
+  return outcome.placement
+}
+
+test.each([3, 6])('on %i nodes, merges wait for a slow disk, and writes do not', (nodes) => {
+  const cluster = startSettled(nodes, { clients: 1, logs: 4 })
+  setSyncMs([nodeOf(cluster, 3)], 600)
+  cluster.run(20_000)
+  expect(requestChange(cluster, ONE_LOG)).toBe('')
+  expect(writeFor(cluster, nodeOf(cluster, 1), 20_000)).toBeLessThan(450)
+  const delays = [{ work: 'merge', cause: 'slow-disk', node: 'node3', blocked: true }]
+  expect(summarizeView(poll(cluster))).toMatchObject({ state: 'healthy', delays })
+  for (const node of [1, 2, 3]) expect(statusAt(cluster, node).delays).toMatchObject(delays)
+  expect(obstacleToWait(poll(cluster))).toBeUndefined()
+  expect(endsWait(ONE_LOG, placementOf(cluster))).toBe(false)
+  expect(endsWait({ type: 'set', settings: { leaderZones: [] } }, placementOf(cluster))).toBe(false)
+  setSyncMs(cluster.nodes, 0)
+  cluster.run(40_000)
+  expect(endsWait(ONE_LOG, placementOf(cluster))).toBe(true)
+  expect(statusAt(cluster, 1).delays).toBeUndefined()
+})
+
+test('a merge that times out for no known reason is reported, and holds no wait', () => {
+  const cluster = startSettled(3, { clients: 1, logs: 2 })
+  const follower = cluster.nodes.find((node) => ledBy(node).length === 0) as SimulatedNode
+  follower.store.delayMs = 1_500
+  expect(requestChange(cluster, ONE_LOG)).toBe('')
+  cluster.run(500)
+  expect(obstacleToWait(poll(cluster))).toBeDefined()
+  cluster.run(25_000)
+  expect(statusAt(cluster, 1).delays).toMatchObject([{ work: 'merge', cause: 'timed-out' }])
+  expect(obstacleToWait(poll(cluster))).toBeUndefined()
+})
+
+test('a drain ends when its node is empty, although merges are blocked', () => {
+  const cluster = startSettled(4, { clients: 1 })
+  const drain = { type: 'drain', node: 'node4' } as const
+  setSyncMs([nodeOf(cluster, 3)], 300)
+  cluster.run(20_000)
+  expect(requestChange(cluster, drain)).toBe('')
+  expect(endsWait(drain, placementOf(cluster))).toBe(false)
+  cluster.run(30_000)
+  const placement = placementOf(cluster)
+  expect([placement.isSettled, endsWait(drain, placement)]).toEqual([false, true])
+  expect(endsWait(drain, { ...placement, isConfirmed: false })).toBe(false)
+  expect(endsWait({ ...drain, node: 'node1' }, placement)).toBe(false)
+})
+
+test('a stuck removal names the node that it needs, and promises no time', () => {
+  const cluster = startSettled(4, { clients: 1 })
+  const remove = { type: 'remove', node: 'node4' } as const
+  nodeOf(cluster, 3).kill()
+  cluster.run(5_000)
+  expect(requestChange(cluster, remove)).toBe('')
+  const progress = new MoveProgress(cluster.sim.now)
+  progress.describe(placementOf(cluster), cluster.sim.now)
+  cluster.run(20_000)
+  const placement = placementOf(cluster)
+  expect(progress.describe(placement, cluster.sim.now)).toMatch(
+    /^0 moving, \d waiting; \d moves? waits? because node node3 is down \(start it/
+  )
+  expect(endsWait(remove, placement)).toBe(false)
+  expect(endsWait({ type: 'set', settings: { movesMax: 2 } }, placement)).toBe(true)
+  nodeOf(cluster, 3).boot()
+  cluster.run(30_000)
+  expect(endsWait(remove, placementOf(cluster))).toBe(true)
+})
