@@ -85,7 +85,7 @@ export function endsWait(change: OperatorChange, placement: PlacementStatus): bo
 }
 
 function hasTakenEffect(change: OperatorChange, placement: PlacementStatus): boolean {
-  const { view, waiting, isConfirmed = false } = placement
+  const { view, waiting, isSettled, isConfirmed = isSettled } = placement
   if (change.type === 'drain' || change.type === 'remove') {
     const members = [...view.map.placements, ...view.moving].flatMap((group) => group.members)
     return isConfirmed && !members.some(({ node }) => node === change.node)

@@ -92,7 +92,7 @@ test.for(['sets', 'partitions'])(
     disk.fill(disk.freeBytes - 30 * MIB)
     await expect.poll(() => metric(cluster, 2, 'keymesh_disk_level'), POLL).toBe(1)
     await cluster.kill(5)
-    await cluster.run('cluster', 'remove', cluster.ids[5] as string)
+    await cluster.run('cluster', 'remove', cluster.ids[5] as string, '--wait')
     const members = async () =>
       (await cluster.status(0)).nodes.filter(({ state }) => state !== 'removed')
     await expect.poll(members, POLL).toHaveLength(5)
