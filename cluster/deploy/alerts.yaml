@@ -48,6 +48,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} damaged replicas"
 
+      - alert: KeyMeshDamageFound
+        expr: increase(keymesh_damage_reports_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged data within an hour"
+
       - alert: KeyMeshErrors
         expr: >-
           sum by (job, instance) (rate(keymesh_http_requests_total{status=~"5..", call!="readyz"}[5m]))

@@ -41,6 +41,7 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   auditRequired: true,
   slowMs: true,
   redisScriptMs: true,
+  scrubInterval: true,
   logger: true,
   onFatal: true,
   codec: true
@@ -156,6 +157,8 @@ export interface NodeOptions {
   readonly slowMs?: number
   /** The time limit of a Redis script. Give all nodes the same. Default: 5,000. */
   readonly redisScriptMs?: number
+  /** How often all stored data is verified, in ms; 0 disables that. Default: 24 hours. */
+  readonly scrubInterval?: number
   readonly logger?: Logger
   /** Called after a fatal error closed the node. A restart may help only if `exitCode` is 1. */
   readonly onFatal?: (fault: Error, exitCode: 1 | 2) => void
@@ -186,6 +189,7 @@ export interface CheckedOptions extends ClusterKeys {
   readonly zone: string
   readonly slowMs: number
   readonly redisScriptMs: number
+  readonly scrubMs: number
   readonly clientListen: readonly string[]
   readonly clientAnnounce: readonly string[]
   readonly audit: (AuditSettings & { readonly target: string }) | undefined
@@ -241,6 +245,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     zone: checkZone(options.zone ?? ''),
     slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
     redisScriptMs: checkScriptMs(options.redisScriptMs ?? NODE_LIMITS.redisScriptMsMax),
+    scrubMs: checkScrubInterval(options.scrubInterval ?? NODE_LIMITS.scrubMs),
     tls: checkTls(options),
     audit: checkAudit(options),
     ...checkClientAddresses(options, listen, announce),
@@ -345,6 +350,11 @@ function checkScriptMs(ms: number): number {
 function checkSlowMs(ms: number): number {
   if (Number.isSafeInteger(ms) && ms >= 0 && ms <= TIMEOUT_MS_MAX) return ms
   refuse(`slow-ms: must be a whole number up to ${TIMEOUT_MS_MAX}, not ${describeNumber(ms)}`)
+}
+
+function checkScrubInterval(ms: number): number {
+  if (Number.isSafeInteger(ms) && ms >= 0) return ms
+  refuse(`scrub-interval: must be a whole number of milliseconds, not ${describeNumber(ms)}`)
 }
 
 function checkCount(name: string, value: number, max: number): number {

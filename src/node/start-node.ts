@@ -147,9 +147,9 @@ export async function startNode(
   return handleOf(server, backend, resources, lifecycle)
 }
 
-function limitsOf({ data, redisScriptMs }: CheckedOptions): NodeLimits {
+function limitsOf({ data, redisScriptMs, scrubMs }: CheckedOptions): NodeLimits {
   const limits = limitsForDisk(spaceUnder(data).totalBytes, limitsForMemory(memoryLimit()))
-  return { ...limits, redisScriptMsMax: redisScriptMs }
+  return { ...limits, redisScriptMsMax: redisScriptMs, scrubMs }
 }
 
 function processOf({ listeners, transport }: OpenedNode): NodeProcess {

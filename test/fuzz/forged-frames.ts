@@ -11,7 +11,11 @@ import { decodeFrame, encodeFrame, FRAME } from '../../src/base/protocol/frame.t
 import { encodeKeys } from '../../src/base/protocol/get-many.ts'
 import type { DataOperation } from '../../src/base/protocol/key-operation.ts'
 import { DISK_LEVELS, VALUE_BYTES_MAX } from '../../src/base/protocol/limits.ts'
-import { encodeMapPush, encodeStatus } from '../../src/base/protocol/node-messages.ts'
+import {
+  encodeMapPush,
+  encodeStatePage,
+  encodeStatus
+} from '../../src/base/protocol/node-messages.ts'
 import { encodeRequest, type Request } from '../../src/base/protocol/request.ts'
 import { writeTransactionId } from '../../src/base/protocol/transaction.ts'
 import { transactionOperations } from '../unit/base/protocol/transaction-arbitraries.ts'
@@ -77,6 +81,8 @@ export function forgedMap(views: readonly ClusterView[]): fc.Arbitrary<RecordedF
   })
 }
 
+const rowPage = fc.array(fc.tuple(shortBytes, shortBytes), { maxLength: 3 }).map(encodeStatePage)
+
 /** Status, read confirmation, commit index, staleness, digest and snapshot reply frames. */
 export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
   fc
@@ -126,7 +132,14 @@ export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
     .map((claims) => frame(encodeFrame([FRAME.digests, claims.flat()]))),
   fc
     .tuple(group, replica, replica, fc.nat(3), edgeInteger, fc.nat(2))
-    .map((head) => frame(encodeFrame([FRAME.snapshotReply, ...head])))
+    .map((head) => frame(encodeFrame([FRAME.snapshotReply, ...head]))),
+  fc
+    .tuple(fc.tuple(edgeInteger, fc.nat(2), group, group), rowPage)
+    .map(([head, page]) => frame(encodeFrame([FRAME.rowQuery, ...head], [page]))),
+  fc
+    .tuple(fc.tuple(edgeInteger, fc.nat(2)), rowPage)
+    .map(([head, page]) => frame(encodeFrame([FRAME.rowReply, ...head], [page]))),
+  group.map((log) => frame(encodeFrame([FRAME.snapshotRequest, log])))
 )
 
 const key = fc.oneof(

@@ -229,7 +229,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/checksums/block-damage.ts',
-        from: 'if (!isInOrder(bytes, first, last)) return false',
+        from: 'if (!isSafeToRead(this.#directory, damaged.bytes, block)) return false',
         to: ''
       }
     ]

@@ -75,6 +75,11 @@ export async function get(url: string, key: string): Promise<TextResponse> {
   return await readResponse(fetch(`${url}/v1/kv/${key}`))
 }
 
+export async function metric(url: string | undefined, name: string): Promise<number> {
+  const text = await (await fetch(`${url}/metrics`)).text()
+  return Number(new RegExp(`^${name} (\\S+)`, 'm').exec(text)?.[1])
+}
+
 async function readResponse(request: Promise<Response>): Promise<TextResponse> {
   const response = await request
   return { status: response.status, text: await response.text() }

@@ -76,6 +76,8 @@ export interface StateStore {
 /** Verifies all rows in the background. `isVerified` is false if the check cannot run now. */
 export type RowCheck = (done: (isVerified: boolean) => void) => void
 
+export type TableCheck = (done: (fault: DiskFault | undefined) => void) => void
+
 /** Remembers across restarts that all rows have been verified. */
 export interface StoreVerification {
   /**
@@ -95,6 +97,10 @@ export interface StoreVerification {
    * reports the rest.
    */
   verifyFiles(): DiskFault | undefined
+  /** One check for each file in use. Each reports like `verifyFiles`. Throws DiskFault. */
+  tableChecks(): readonly TableCheck[]
+  /** After a fault: whether opening the store again confines its damage to single groups. */
+  isRepairedByRestart(): boolean
   /** Makes the next process verify all rows before it uses them. */
   revoke(): void
 }

@@ -91,7 +91,10 @@ const FRAMES: Since<keyof typeof FRAME> = {
   hello: 3,
   bootQuery: 3,
   bootReply: 3,
-  fragment: 4
+  fragment: 4,
+  rowQuery: 4,
+  rowReply: 4,
+  snapshotRequest: 4
 }
 
 /** The first version in which nodes forward client requests to other nodes. */
@@ -149,6 +152,9 @@ export const SHARED_LOGS_SINCE = OPERATIONS['change-log'].since
 
 /** The first version in which a snapshot repairs a damaged replica, which keeps its id. */
 export const REPAIR_IN_PLACE_SINCE = 3
+
+/** The first version in which a damaged replica fetches single rows, and asks for a snapshot. */
+export const ROW_REPAIR_SINCE = FRAMES.rowQuery
 
 /** The first version in which a Redis write waits until its sender has room for the reply. */
 export const REPLY_RESERVATIONS_SINCE = 3

@@ -42,7 +42,11 @@ export const FRAME = {
   bootQuery: 36,
   bootReply: 37,
   /** From a node to a client; see fragments.ts. */
-  fragment: 38
+  fragment: 38,
+  /** See repair-frames.ts. */
+  rowQuery: 42,
+  rowReply: 43,
+  snapshotRequest: 44
 } as const
 
 const KIND_MAX = 255

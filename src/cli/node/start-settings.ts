@@ -148,6 +148,10 @@ export const START_SETTINGS: readonly Setting[] = [
     `stop a Redis script after MS milliseconds (default ${NODE_LIMITS.redisScriptMsMax})`
   ),
   duration(
+    'scrubInterval',
+    `verify all stored data this often; 0s for never (default ${NODE_LIMITS.scrubMs / 3_600_000}h)`
+  ),
+  duration(
     'startTimeout',
     'how long to wait for addresses, ports and files to become available (default 2m)'
   ),
@@ -221,6 +225,7 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
     ...optional('auditWrites', isSet('auditWrites')),
     ...optional('auditHashKeys', isSet('auditHashKeys')),
     ...optional('auditRequired', isSet('auditRequired')),
+    ...optional('scrubInterval', number('scrubInterval')),
     ...optional('slowMs', number('slowMs')),
     ...optional('redisScriptMs', number('redisScriptMs')),
     ...optional('clusterKey', readClusterKey(values, sources)),

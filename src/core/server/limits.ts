@@ -59,6 +59,8 @@ export interface NodeLimits extends ValueLimits {
   readonly logBytesMax: number
   /** Older flushed entries are kept only while the log is small compared with the state. */
   readonly logAgeMsMax: number
+  /** How often all stored data is verified; 0 means never. */
+  readonly scrubMs: number
   readonly segmentBytes: number
   /** A log with this many keys counts as one of SPLIT_BYTES_DEFAULT. */
   readonly sharedKeysMax: number
@@ -123,6 +125,7 @@ export const NODE_LIMITS: NodeLimits = {
   logEntriesKept: 10_000,
   logBytesMax: 1024 * MIB,
   logAgeMsMax: 45_000,
+  scrubMs: 24 * 3_600_000,
   segmentBytes: 64 * MIB,
   sharedKeysMax: 4_000_000,
   appendBytesMax: 256 * 1024,

@@ -448,6 +448,11 @@ export class MessageHandler {
       case FRAME.bootReply:
         this.bootChecks.onFrame(peer, frame)
         return
+      case FRAME.rowQuery:
+      case FRAME.rowReply:
+      case FRAME.snapshotRequest:
+        services.repairs.onFrame(peer, frame)
+        return
       case FRAME.digests:
         this.#node.services.consistencyCheck.onDigests(peer, decodeDigests(head))
         return

@@ -67,6 +67,26 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'Replicas on this node that are marked as damaged and no longer serve requests.',
     ({ damage, log }) => Number(damage !== undefined && !log.isDiscarded)
   ),
+  counter(
+    'keymesh_damage_reports_total',
+    'Times a replica on this node was taken out of service because it seemed damaged.',
+    ({ server }) => server.services.damaged.counts.marks
+  ),
+  counter(
+    'keymesh_rows_repaired_total',
+    'Damaged rows that this node replaced without a snapshot.',
+    ({ server }) => server.services.repairs.counts.rows
+  ),
+  counter(
+    'keymesh_scrubs_total',
+    'Completed scrubs, each of which verifies all data of this node.',
+    ({ server }) => server.services.scrubber.completed
+  ),
+  gauge(
+    'keymesh_scrub_age_seconds',
+    'Time since this node completed a scrub, or since it started.',
+    ({ server }) => server.services.scrubber.ageMs / 1_000
+  ),
   replicaSum('keymesh_keys', 'Keys in the replicas on this node.', ({ state }) => state.keyCount),
   counter(
     'keymesh_keys_expired_total',

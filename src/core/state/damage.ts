@@ -1,15 +1,30 @@
+import type { Coroutine } from '../../base/platform/coroutine.ts'
 import { DiskFault } from '../../base/platform/disk.ts'
 import { type GroupId, groupName } from '../../base/protocol/ids.ts'
+
+/** The bounds of the store keys in one block of a table. */
+export interface BlockKeys {
+  readonly first: Uint8Array
+  readonly last: Uint8Array
+}
+
+/** Where damage was found, as far as that is known. */
+interface DamagePlace {
+  readonly row?: Uint8Array
+  readonly block?: BlockKeys
+}
 
 /** The rows of one group are wrong, but the store works. Another replica can replace them. */
 export class StateDamaged extends DiskFault {
   readonly group: GroupId
   readonly reason: string
+  readonly place: DamagePlace
 
-  constructor(group: GroupId, reason: string) {
+  constructor(group: GroupId, reason: string, place: DamagePlace = {}) {
     super(`the state of ${groupName(group)} is damaged (${reason})`, { isDamage: true })
     this.group = group
     this.reason = reason
+    this.place = place
   }
 }
 
@@ -23,6 +38,16 @@ export function runUnlessDamaged(work: () => void): boolean {
     return true
   } catch (error) {
     if (error instanceof StateDamaged) return false
+    throw error
+  }
+}
+
+/** The same for a coroutine, with undefined as the result after damage. */
+export function* unlessDamaged<T>(work: Coroutine<T>): Coroutine<T | undefined> {
+  try {
+    return yield* work
+  } catch (error) {
+    if (error instanceof StateDamaged) return undefined
     throw error
   }
 }

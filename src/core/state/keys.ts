@@ -388,9 +388,12 @@ function expiryIn(stored: Uint8Array | undefined): number | undefined {
   return decodeRecord(stored).expiresAt
 }
 
-/** Checks the hash of a key record, page, chunk or backup row. Other rows always pass. */
+/** Key records, pages, chunks and backup rows begin with their own hash. */
+export const isSealedRow = (subKey: Uint8Array): boolean => SEALED_KINDS.includes(subKey[0])
+
+/** Checks the hash of a sealed row. Other rows always pass. */
 export function isIntactRow(subKey: Uint8Array, record: Uint8Array): boolean {
-  return !SEALED_KINDS.includes(subKey[0]) || hasValidHash(subKey, record)
+  return !isSealedRow(subKey) || hasValidHash(subKey, record)
 }
 
 /** Encodes like `ByteWriter.varint`, directly into `bytes`. Returns the next offset. */

@@ -51,6 +51,16 @@ export interface LayoutCopy {
   readonly layout: LogLayout
 }
 
+/** A guest that an earlier replica has left behind may have an older copy. */
+export function latestCopy(
+  log: LogId,
+  copies: readonly (LayoutCopy | undefined)[]
+): LogLayout | undefined {
+  return copies
+    .flatMap((copy) => (copy?.log === log ? [copy.layout] : []))
+    .sort((a, b) => b.epoch - a.epoch || b.applied.index - a.applied.index)[0]
+}
+
 export function newLayout(applied: LogPosition): LogLayout {
   const lastSplit = { index: 0, term: 0 }
   return {

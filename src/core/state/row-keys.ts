@@ -66,6 +66,8 @@ export const EXPIRY_PREFIX: Uint8Array = Uint8Array.of(0x65)
 export const EXPIRY_SPAN = { gte: EXPIRY_PREFIX, lt: Uint8Array.of(0x66) } as const
 const EXPIRY_HEAD_BYTES = 9
 
+export const isMetaKey = (key: Uint8Array): boolean => key.length === 1 && key[0] === META_KEY[0]
+
 export function expiryKey(expiresAt: number, key: Uint8Array): Uint8Array {
   const writer = new ByteWriter(EXPIRY_HEAD_BYTES + key.length).raw(EXPIRY_PREFIX)
   writer.u32(Math.floor(expiresAt / 2 ** 32)).u32(expiresAt >>> 0)

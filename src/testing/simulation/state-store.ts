@@ -192,6 +192,11 @@ export class SimulatedStore implements StateStore {
     return true
   }
 
+  /** Changes records as damage does: at once, and without the knowledge of the owner. */
+  alter(writes: readonly StateWrite[]): void {
+    this.#apply(writes)
+  }
+
   image(): StoreImage {
     return new Map(this.#content.values)
   }

@@ -1,8 +1,9 @@
 import { randomBytes } from 'node:crypto'
 import fs from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { expect, test } from 'vitest'
-import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { metric, NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { type FilePart, flipByte, locate, tablesIn } from './file-damage.ts'
 
 /** Those of 16,000 bytes stay in LevelDB's tables. */
 const VALUES = Array.from({ length: 400 }, (_, i) => randomBytes(i === 0 ? 200_000 : 16_000))
@@ -10,28 +11,11 @@ const VALUES = Array.from({ length: 400 }, (_, i) => randomBytes(i === 0 ? 200_0
 const urlOf = (node: string | undefined, key: number): string =>
   `${node}/v1/kv/key${key}?timeout=${READY_MS_MAX}`
 
-async function metric(url: string | undefined, name: string): Promise<number> {
-  const text = await (await fetch(`${url}/metrics`)).text()
-  return Number(new RegExp(`^${name} (\\S+)`, 'm').exec(text)?.[1])
-}
-
-/** Returns the file that it changed. */
-function flipBitOf(state: string, value: Buffer): string {
-  const names = fs.readdirSync(state).filter((name) => /\.(ldb|data)$/.test(name))
-  const file = names
-    .map((name) => join(state, name))
-    .find((one) => fs.readFileSync(one).includes(value))
-  const bytes = fs.readFileSync(file as string)
-  const at = bytes.indexOf(value) + 1_000
-  fs.writeFileSync(file as string, bytes.with(at, (bytes[at] as number) ^ 1))
-  return file as string
-}
-
 test.each([
   { when: 'while it serves', isVerified: true, key: 20, reason: 'its checksum' },
   { when: 'at its start', isVerified: false, key: 20, reason: 'its hash' },
   { when: 'in a value file', isVerified: true, key: 0, reason: 'its checksum' }
-])('a node that finds a flipped bit $when rebuilds the replica', async (variant) => {
+])('a node that finds a flipped bit $when repairs the replica', async (variant) => {
   await using sandbox = new NodeSandbox()
   const cluster = await sandbox.cluster({ partitions: 4 }).start()
   const putAll = async (): Promise<void> => {
@@ -54,7 +38,8 @@ test.each([
   await cluster.restart(2)
   await stop()
   const state = join(cluster.directoryOf(2), 'state')
-  const file = flipBitOf(state, VALUES[variant.key] as Buffer)
+  const part = locate(state, VALUES[variant.key] as Buffer) as FilePart
+  flipByte(part)
   if (!variant.isVerified) fs.rmSync(join(state, 'VERIFIED'))
   await cluster.restart(2)
   const node = cluster.nodes[2]
@@ -63,8 +48,8 @@ test.each([
   await expect.poll(() => metric(cluster.urls[2], 'keymesh_groups_damaged')).toBe(0)
   await expect.poll(() => metric(cluster.urls[2], 'keymesh_keys')).toBe(VALUES.length)
 
-  // The damaged table is compacted without harm.
-  while (file.endsWith('.ldb') && fs.existsSync(file)) await putAll()
+  // The damaged table was replaced.
+  expect(tablesIn(state).has(Number(basename(part.file, '.ldb')))).toBe(false)
   for (const [key, value] of VALUES.entries()) {
     const response = await fetch(`${urlOf(cluster.urls[2], key)}&consistency=eventual`)
     expect(value.equals(Buffer.from(await response.arrayBuffer()))).toBe(true)

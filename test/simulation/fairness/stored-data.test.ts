@@ -66,6 +66,8 @@ function bootWithVerification(node: SimulatedNode, isInherited: boolean): string
     isInherited,
     confirm: () => reports.push('confirm'),
     verifyFiles: () => undefined,
+    tableChecks: () => [],
+    isRepairedByRestart: () => false,
     revoke: () => reports.push('revoke')
   }
   Object.assign(node.store, { verification })

@@ -68,8 +68,13 @@ export function awaitQuiescence(cluster: SimulatedCluster, logBytesMax: number):
   settle(cluster, EQUAL_MS_MAX, () =>
     labelled('a log is too large', cluster.oversizedLog(logBytesMax))
   )
-  settle(cluster, EQUAL_MS_MAX, () => labelled('replicas differ', cluster.divergence))
   settle(cluster, EQUAL_MS_MAX, () => labelled('times differ', clockDivergence(cluster)))
+  awaitIntactStores(cluster)
+}
+
+/** The replicas must become equal, and must then be flushed intact. */
+export function awaitIntactStores(cluster: SimulatedCluster): void {
+  settle(cluster, EQUAL_MS_MAX, () => labelled('replicas differ', cluster.divergence))
   let problem: string | undefined = 'no flush completed'
   settle(cluster, EQUAL_MS_MAX, () => {
     cluster.checkStores((found) => {

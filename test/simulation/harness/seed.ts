@@ -24,6 +24,7 @@ import {
 } from '../health/slow-disks.ts'
 import { checkProgressOnPoorLinks } from '../links/progress.ts'
 import { checkProgressOnLowDisks } from '../storage/progress.ts'
+import { checkRepairOfAllReplicas } from '../storage/row-damage.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
 import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
 import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
@@ -296,6 +297,8 @@ class SeedScenario {
     const space = this.#sim.random.fork('space')
     if (!hasBrokenLinks && space.below(2) === 0)
       checkProgressOnLowDisks(cluster, this.#shape, space)
+    const rows = this.#sim.random.fork('damaged rows')
+    if (limits.scrubMs !== undefined) checkRepairOfAllReplicas(cluster, rows)
   }
 
   get #unanswered(): string | undefined {

@@ -70,6 +70,7 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
   const elections = random.below(4) === 0 ? { tickMs: 25, syncStallMs: 250 } : {}
   const timing =
     random.below(2) === 0 ? { ...elections, ...drawTransactionTimeouts(random) } : elections
+  const scrubs = drawScrubs(random.fork('scrubs'))
   const shape = {
     nodes,
     spares: 0,
@@ -80,7 +81,7 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
     placement: placement ?? pick(random.fork('placement'), PLACEMENTS),
     changesPlacement: placement === undefined,
     clients: 2 + random.below(4),
-    limits: isTiny ? { ...timing, ...drawTiny(random) } : timing,
+    limits: { ...timing, ...scrubs, ...(isTiny && drawTiny(random)) },
     stateLimits: isTiny && random.below(2) === 0 ? drawSessions(random) : {},
     isTiny,
     moves: undefined
@@ -88,6 +89,11 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
   const fixed = { ...shape, replicasMin: shape.replicas }
   const drawn = random.below(2) === 0 ? fixed : drawElastic(random, fixed)
   return drawLogs(random, drawn.nodes > 3 ? { ...drawn, ...drawDomains(random) } : drawn)
+}
+
+/** A run with scrubs ends with damage on all nodes. */
+function drawScrubs(random: Random): Partial<NodeLimits> {
+  return random.below(2) === 0 ? {} : { scrubMs: 3_000 + random.below(7_000) }
 }
 
 /** Few logs commit most transactions in one entry, and many logs in two phases. */

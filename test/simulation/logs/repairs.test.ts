@@ -72,7 +72,7 @@ test('a snapshot that takes a partition out of a log ends the reads that began b
   expect(moved).toEqual(fixture.logs[1])
 })
 
-test('a damaged row of a guest has the whole log rebuilt, and no read fails', () => {
+test('a damaged row of a guest is fetched from a peer, and no read fails', () => {
   const fixture = new LogsFixture('damaged guest', 1)
   const { cluster } = fixture
   // Moves all rows from the caches and write-ahead logs into tables.
@@ -83,12 +83,12 @@ test('a damaged row of a guest has the whole log rebuilt, and no read fails', ()
   leader.markDiskLost('rot')
   expect(leader.store.damageTable(seededRandom('rot'), ['value'], isRow)).toBe(true)
   expect(missingKeys(cluster, KEYS)).toEqual([])
-  expect(serverOf(leader).membership.identity.damaged).toEqual([1])
+  expect(fixture.probes).toContain(DAMAGE)
   const digestsOn = (node: SimulatedNode) =>
     logsOn(node).flatMap(({ states }) => states.partitions.map((state) => state.digest()))
   fixture.stopWhen(() => serverOf(leader).membership.identity.damaged?.length === 0)
   cluster.run(1_000)
-  expect(snapshotsAt(leader)).toBe(1)
+  expect([snapshotsAt(leader), serverOf(leader).services.repairs.counts.rows]).toEqual([0, 1])
   for (const node of cluster.nodes) expect(digestsOn(node)).toEqual(digestsOn(leader))
   fixture.expectLogs(1)
 })

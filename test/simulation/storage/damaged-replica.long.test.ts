@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { equalBytes, utf8 } from '../../../src/base/protocol/bytes.ts'
-import { REPAIR_IN_PLACE_SINCE } from '../../../src/base/protocol/formats.ts'
+import { REPAIR_IN_PLACE_SINCE, ROW_REPAIR_SINCE } from '../../../src/base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { CLUSTER_MAP_KEY, dataKey } from '../../../src/core/state/row-keys.ts'
@@ -58,15 +58,16 @@ function flipBit(node: SimulatedNode, row = dataKey(KEY)): void {
   expect(node.store.damageTable(seededRandom('rot'), ['value'], isRow)).toBe(true)
 }
 
-/** Expects that each node gets a snapshot without a restart, and that all data is right. */
+/** Expects that each node gets rows or a snapshot without a restart, and that all data is right. */
 function expectRebuilt(cluster: SimulatedCluster, nodes: SimulatedNode[], group = GROUP): void {
   const servers = nodes.map(({ server }) => server)
   const isRebuilt = (node: SimulatedNode): boolean => {
     const replica = replicaOn(node, group)
     const members = replica?.raft.configuration.members ?? []
     const isVoter = members.some((one) => one.voter && one.replica === replica?.id)
-    const hasSnapshot = (node.server?.services.incoming.counts.received ?? 0) > 0
-    return isVoter && replica?.tryRead() !== undefined && hasSnapshot
+    const { incoming, repairs } = node.server?.services ?? {}
+    const hasCopied = (incoming?.counts.received ?? 0) + (repairs?.counts.rows ?? 0) > 0
+    return isVoter && replica?.tryRead() !== undefined && hasCopied
   }
   expect(cluster.runTo(40_000, () => nodes.every(isRebuilt))).toBe(true)
   expect(nodes.every(({ server }, i) => server === servers[i])).toBe(true)
@@ -144,14 +145,17 @@ test.each<[string, CallOperation]>([
   expect(leader.server?.host.get(SYSTEM_GROUP)?.damage).toBeUndefined()
 })
 
-test('a follower that meets a damaged row while it applies a write is rebuilt', () => {
-  const cluster = start('follower')
-  restartAll(cluster)
-  const [follower] = followersOf(cluster) as [SimulatedNode]
-  flipBit(follower)
-  expect(call(cluster, put(KEY, 'v0'))).toMatchObject({ ok: true })
-  expectRebuilt(cluster, [follower])
-})
+test.each([REPAIR_IN_PLACE_SINCE, ROW_REPAIR_SINCE])(
+  'a follower of version %i that meets a damaged row in a write is rebuilt',
+  (version) => {
+    const cluster = start('follower', 3, { version })
+    restartAll(cluster)
+    const [follower] = followersOf(cluster) as [SimulatedNode]
+    flipBit(follower)
+    expect(call(cluster, put(KEY, 'v0'))).toMatchObject({ ok: true })
+    expectRebuilt(cluster, [follower])
+  }
+)
 
 test('an eventual read that meets a damaged row is answered by another replica', () => {
   const cluster = start('eventual')
@@ -267,7 +271,7 @@ test.each([1, 3])(
 )
 
 test('two damaged replicas hand their latest entries to the intact one', () => {
-  const cluster = start('two of three')
+  const cluster = start('two of three', 3, { version: REPAIR_IN_PLACE_SINCE })
   restartAll(cluster)
   const leader = leaderOf(cluster)
   const [follower, behind] = followersOf(cluster) as [SimulatedNode, SimulatedNode]
@@ -284,7 +288,7 @@ test('two damaged replicas hand their latest entries to the intact one', () => {
   expect(outcome).toMatchObject({ record: { value: utf8('value') } })
 })
 
-test('if all replicas are damaged, none serves and none is deleted', () => {
+test('if a row is damaged on all replicas, none serves and none is deleted', () => {
   const cluster = start('all')
   restartAll(cluster)
   for (const node of cluster.nodes) {

@@ -122,6 +122,12 @@ const CASES: Readonly<Record<string, Case>> = {
     summary: 'a has 1 damaged replicas',
     at: '2m'
   },
+  KeyMeshDamageFound: {
+    series: gauge('keymesh_damage_reports_total', 1),
+    labels: NODE,
+    summary: 'a has found damaged data within an hour',
+    at: '2m'
+  },
   // A single burst soon after start-up, which is visible only if the series started at 0.
   KeyMeshErrors: {
     series: {

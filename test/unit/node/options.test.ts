@@ -20,6 +20,7 @@ test('by default a node listens on loopback and does not bootstrap', () => {
     httpToken: undefined,
     zone: '',
     redisScriptMs: 5_000,
+    scrubMs: 86_400_000,
     slowMs: 1_000,
     clusterKey: undefined
   })

@@ -196,9 +196,11 @@ export class LogReplica implements ReplicaLog {
    * Stops serving, leading and applying entries for good. The replica still votes and stores
    * entries, because its log is intact and its group may need it for a majority.
    */
-  markDamaged(reason: string): void {
+  markDamaged(reason: string, successor?: ReplicaId): void {
     this.#damage ??= reason
-    this.stepDown()
+    const handsOver = successor !== undefined && this.raft.isLeader
+    this.raft.step(handsOver ? { type: 'transfer', to: successor } : { type: 'step-down' })
+    this.#deps.markDirty(this)
   }
 
   /** A damaged replica can lead in Raft, but only to hand over its log (see DamagedReplicas). */

@@ -70,6 +70,8 @@ export class LogTruncator {
   #recentBytes = Number.POSITIVE_INFINITY
   #isOverLimit = false
   #bytesAtLastTick = 0
+  /** The segments below this number are to be deleted as soon as possible. */
+  #firstWantedSegment = 0
 
   constructor(
     host: ReplicaHost,
@@ -92,6 +94,11 @@ export class LogTruncator {
 
   unpin(transfer: number): void {
     this.#pins.delete(transfer)
+  }
+
+  /** Has all present segments deleted, once their entries are flushed and sent. */
+  dropSegments(): void {
+    this.#firstWantedSegment = this.#host.log.segmentRange()[1] + 1
   }
 
   /** Call after each flush. */
@@ -142,6 +149,7 @@ export class LogTruncator {
 
   get #retainedBytes(): number {
     const { stateBytes, segmentBytes } = this.#options
+    if (this.#host.log.segmentRange()[0] < this.#firstWantedSegment) return 0
     // The log keeps whole segments, and so up to one more than it is asked for.
     const wanted = Math.max(this.#recentBytes, stateBytes() * STATE_RATIO - segmentBytes)
     return Math.min(this.#bytesMax * RETAINED_RATIO, wanted)
@@ -162,7 +170,8 @@ export class LogTruncator {
     const { log, diskSpace } = this.#host
     const excessBytes = log.newestSegmentBytes - this.#retainedBytes
     const isWorthIt = excessBytes > this.#options.segmentBytes * EARLY_ROTATION_RATIO
-    if (!isWorthIt || diskSpace.level !== 'ok') return false
+    const isUnwanted = log.segmentRange()[1] < this.#firstWantedSegment
+    if (!isUnwanted && (!isWorthIt || diskSpace.level !== 'ok')) return false
     probe('replication: a segment is ended early')
     log.rotate()
     return true

@@ -40,6 +40,8 @@ import { MessageBatcher } from '../message-batching.ts'
 import type { NodeDeps } from '../ports.ts'
 import { type Identity, UnusableData } from './identity/identity.ts'
 import { type DamageDeps, DamagedReplicas } from './integrity/damaged-replicas.ts'
+import { Repairs } from './integrity/repair/repairs.ts'
+import { Scrubber } from './integrity/scrubber.ts'
 import { ShrinkVerifier } from './integrity/shrink-verifier.ts'
 import { StateVerifier } from './integrity/state-verifier.ts'
 import type { ClockRecord } from './records/clock-record.ts'
@@ -61,7 +63,9 @@ export interface ReplicaServices {
   readonly backupReads: BackupReads
   readonly verifier: StateVerifier
   readonly shrinkVerifier: ShrinkVerifier
+  readonly scrubber: Scrubber
   readonly damaged: DamagedReplicas
+  readonly repairs: Repairs
   readonly consistencyCheck: ConsistencyCheck
   readonly staleness: StalenessRounds
   readonly histories: SavedHistories
@@ -118,14 +122,9 @@ export function openReplicaServices(
     cache,
     onFault
   })
-  const damaged: DamagedReplicas = new DamagedReplicas({
-    ...options,
-    ...deps,
-    host,
-    cache,
-    snapshots: () => snapshots
-  })
   const flusher = createFlusher(host, cache, options, deps)
+  const startRepairs = (): void => checks.repairs.start()
+  const damaged = new DamagedReplicas({ ...options, ...deps, host, cache, flusher, startRepairs })
   const transfers = createSnapshots({ host, cache, flusher, damaged }, options, deps)
   const snapshots: Snapshots = transfers.snapshots
   const staleness = createStalenessTracker(host, options, deps)
@@ -137,23 +136,29 @@ export function openReplicaServices(
     snapshots.tick()
     transfers.incoming.tick(now)
     staleness.tick(now)
-    damaged.tick(now)
+    damaged.tick()
+    checks.repairs.tick(now)
+    checks.scrubber.tick(now)
     checks.shrinkVerifier.tick()
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
   }
   const scans = new Scans(host, cache)
   const backupReads = new BackupReads()
   const histories = new SavedHistories({ ...options, host, map: deps.map })
-  const checks = createChecks({ host, cache, damaged }, options, deps)
+  const checks = createChecks({ host, cache, flusher, damaged, ...transfers }, options, deps)
   const readers = { scans, backupReads, staleness, histories }
-  return { log, cache, host, flusher, ...transfers, ...readers, ...checks, tick }
+  return { log, cache, host, flusher, ...transfers, ...readers, ...checks, damaged, tick }
 }
 
 function createChecks(
-  { host, cache, damaged }: Pick<ReplicaServices, 'host' | 'cache' | 'damaged'>,
+  parts: Pick<ReplicaServices, 'host' | 'cache' | 'flusher' | 'damaged' | 'snapshots' | 'incoming'>,
   options: NodeDeps,
   deps: ReplicaServicesDeps
-): Pick<ReplicaServices, 'verifier' | 'shrinkVerifier' | 'consistencyCheck' | 'damaged'> {
+): Pick<
+  ReplicaServices,
+  'verifier' | 'shrinkVerifier' | 'consistencyCheck' | 'scrubber' | 'repairs'
+> {
+  const { host, cache, flusher, damaged, incoming } = parts
   const { self } = options.transport
   const onFault = (fault: Error): void => damaged.onFault(fault)
   const verifier = new StateVerifier({ ...options, ...deps, cache, onFault })
@@ -163,7 +168,16 @@ function createChecks(
     broadcast: deps.broadcastDigests,
     onDamage: ({ group }, reason) => damaged.mark(group, reason)
   })
-  return { verifier, shrinkVerifier, consistencyCheck, damaged }
+  const scrubber = new Scrubber({ ...options, host, verifier, truncator: flusher.truncator })
+  const repairs = new Repairs({
+    ...options,
+    ...deps,
+    ...parts,
+    verifier,
+    arriving: () => incoming.groups,
+    isBusy: () => deps.localReplicas().isBusy
+  })
+  return { verifier, shrinkVerifier, consistencyCheck, scrubber, repairs }
 }
 
 function createFlusher(

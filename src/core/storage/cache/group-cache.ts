@@ -112,7 +112,7 @@ export class GroupCache implements Table {
     if (stored === undefined) {
       this.#missingKey = key
       this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
-    } else if (!this.#isIntact(key, stored)) throw this.reportDamage()
+    } else if (!this.#isIntact(key, stored)) throw this.reportDamage(this.#badRow(key))
     else if (isCacheable(stored)) this.#records.addClean(key, stored)
     else this.#largeRowSizes.set(this.#records.lastHash, stored.length)
     return stored
@@ -174,11 +174,17 @@ export class GroupCache implements Table {
   }
 
   /** Reports a row that failed its check, and returns the fault for the reader. */
-  reportDamage(
-    damage = new StateDamaged(this.group, 'a row does not match its hash')
-  ): StateDamaged {
+  reportDamage(damage = this.#badRow()): StateDamaged {
     this.#onDamage(damage)
     return damage
+  }
+
+  #badRow(key?: Uint8Array): StateDamaged {
+    return new StateDamaged(
+      this.group,
+      'a row does not match its hash',
+      key && { row: key.slice() }
+    )
   }
 
   abandon(): void {

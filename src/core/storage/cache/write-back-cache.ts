@@ -29,6 +29,7 @@ import {
   VERSION_KEY
 } from '../store-keys.ts'
 import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from '../values/separated-store.ts'
+import { FlushedRows } from './flushed-rows.ts'
 import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
 import { KeyFilterBudget } from './key-filter.ts'
 import { countFirstKeys, type FirstKeys, KeyOrderBudget } from './key-order-cache.ts'
@@ -116,6 +117,7 @@ const CACHE_BYTES = 16 * 1024 * 1024
  */
 export class WriteBackCache {
   readonly compactions: CompactionScheduler
+  readonly #rows: StateStore
   readonly #store: SeparatedStore
   readonly #queue: WriteQueue
   readonly #cleaner: StaleDataCleaner
@@ -141,6 +143,7 @@ export class WriteBackCache {
       onFault,
       onRowsWritten: (batch) => this.compactions.stale.onWritten(batch)
     })
+    this.#rows = rows
     this.#store = store
     this.#recordCache = new RecordCache(options.cacheBytes ?? CACHE_BYTES, hashSeed)
     // The key filters and the cleaner need only keys, so they read `rows` and no value file.
@@ -206,6 +209,17 @@ export class WriteBackCache {
   /** The table stays valid when a snapshot replaces the group's state. */
   table(group: GroupId): Table {
     return this.#group(group)
+  }
+
+  flushedRows(group: GroupId): FlushedRows {
+    const stores = { rows: this.#rows, values: this.#store, queue: this.#queue }
+    return new FlushedRows(this.#group(group), stores)
+  }
+
+  /** Forgets all that `groups` have in memory. They must have no flush in progress. */
+  revert(groups: readonly GroupId[]): void {
+    for (const target of groups.map((group) => this.#group(group)))
+      target.finishSwitch(target.generation, target.isStored)
   }
 
   isStored(group: GroupId): boolean {

@@ -1,3 +1,5 @@
+import fs from 'node:fs'
+import path from 'node:path'
 import type { DiskFault } from '../../../base/platform/disk.ts'
 import type { StateStore } from '../../../base/platform/state-store.ts'
 import {
@@ -9,7 +11,7 @@ import {
 } from '../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { StateDamaged } from '../../state/damage.ts'
+import { type BlockKeys, StateDamaged } from '../../state/damage.ts'
 import {
   currentGeneration,
   groupOfStateKey,
@@ -24,18 +26,21 @@ import { fixed32At } from '../workarounds/little-endian.ts'
 import { BlockReader } from '../workarounds/table-reader.ts'
 import {
   type ConfineDamage,
+  type DamagedBlock,
   KEY_SUFFIX_BYTES,
+  readManifest,
+  type TableFile,
   uncompressed,
   withoutSuffix
 } from './file-formats.ts'
-import { fileName } from './file-names.ts'
+import { currentManifest, fileName } from './file-names.ts'
 
 /**
  * Attributes a block with a wrong checksum to the groups whose keys it holds, so that only their
- * replicas need to be rebuilt. That is safe if LevelDB can still read the block and its keys are in
- * order. Otherwise a compaction would fail, or would misplace the keys of other groups.
+ * replicas need to be repaired. That requires a block that `isSafeToRead`.
  */
 export class BlockDamage {
+  readonly #directory: string
   #store: Pick<StateStore, 'get'> | undefined
   /** The blocks that were attributed, each of which is reported only once. */
   readonly #known = new Set<string>()
@@ -44,7 +49,8 @@ export class BlockDamage {
   /** The prefixes of the states that were reported during the latest `during`. */
   #latest: { readonly prefix: Uint8Array; readonly damage: StateDamaged }[] = []
 
-  constructor(store: Pick<StateStore, 'get'>) {
+  constructor(directory: string, store: Pick<StateStore, 'get'>) {
+    this.#directory = directory
     this.#store = store
   }
 
@@ -66,20 +72,22 @@ export class BlockDamage {
     return verify() ?? this.#latest.find(({ prefix }) => equalBytes(prefix, own))?.damage
   }
 
-  readonly confine: ConfineDamage = (table, { offset, bytes, after, upTo }) => {
-    const name = `${fileName(table.number, 'ldb')} at offset ${offset}`
+  readonly confine: ConfineDamage = (table, damaged) => {
+    const name = `${fileName(table.number, 'ldb')} at offset ${damaged.offset}`
     if (this.#known.has(name)) return true
-    const first = after ?? table.span.start
-    const largest = withoutSuffix(table.largest)
-    const last = compareBytes(upTo, largest) < 0 ? upTo : largest
+    const block = keysOf(table, damaged)
+    const { first, last } = block
     const store = this.#store
     const groups = store && (groupsOfRows(store, first, last) ?? groupsOfIndex(store, first, last))
     if (store === undefined || groups === undefined) return false
-    if (!isInOrder(bytes, first, last)) return false
+    if (!isSafeToRead(this.#directory, damaged.bytes, block)) return false
     this.#known.add(name)
     for (const group of groups) {
       const prefix = statePrefix(group, currentGeneration(store, group))
-      this.#report(prefix, new StateDamaged(group, `${name} does not match its checksum`))
+      this.#report(
+        prefix,
+        new StateDamaged(group, `${name} does not match its checksum`, { block })
+      )
     }
     return true
   }
@@ -92,6 +100,19 @@ export class BlockDamage {
     }
   }
 }
+
+export function keysOf(table: TableFile, { after, upTo }: DamagedBlock): BlockKeys {
+  const largest = withoutSuffix(table.largest)
+  const last = compareBytes(upTo, largest) < 0 ? upTo : largest
+  return { first: Uint8Array.from(after ?? table.span.start), last: Uint8Array.from(last) }
+}
+
+/** Whether the block has only rows, or only index records, and so none of the node's own. */
+export function holdsOnlyGroups({ first, last }: BlockKeys): boolean {
+  return [first, last].every((key) => groupAt(key) !== undefined) || [first, last].every(isIndexKey)
+}
+
+const isIndexKey = (key: Uint8Array): boolean => startsWith(key, VALUE_INDEX_PREFIX)
 
 /**
  * The groups that may have rows from `first` to `last`. Undefined if other records may be there.
@@ -112,14 +133,14 @@ function groupsOfRows(
 
 /**
  * The same for the index of the value files. Without its record, a value would be deleted with its
- * file. A rebuilt replica has new values with new records, and a false record is just dropped.
+ * file. A repair stores such a value again, and a false record is just dropped.
  */
 function groupsOfIndex(
   store: Pick<StateStore, 'get'>,
   first: Uint8Array,
   last: Uint8Array
 ): readonly GroupId[] | undefined {
-  if (![first, last].every((key) => startsWith(key, VALUE_INDEX_PREFIX))) return undefined
+  if (![first, last].every(isIndexKey)) return undefined
   const [from, to] = [keyOfValueIndexKey(first), keyOfValueIndexKey(last)]
   const isOneFile = from.length > 0 && startsWith(last, first.subarray(0, -from.length))
   const groups = isOneFile ? groupsOfRows(store, from, to) : undefined
@@ -136,12 +157,22 @@ function groupAt(key: Uint8Array): GroupId | undefined {
   return groupOfStateKey(padded)
 }
 
-/** Whether the block is well-formed, with ascending keys from `first` to `last`. */
-function isInOrder(block: Uint8Array, first: Uint8Array, last: Uint8Array): boolean {
+/**
+ * Whether the block is well-formed, with ascending keys within its bounds and no sequence number of
+ * a future write. Otherwise a compaction would fail, would misplace the keys of other groups, or
+ * would keep a row that later hides its repaired version.
+ */
+export function isSafeToRead(
+  directory: string,
+  block: Uint8Array,
+  { first, last }: BlockKeys
+): boolean {
+  const manifest = readManifest(fs.readFileSync(path.join(directory, currentManifest(directory))))
   try {
     const contents = uncompressed(block)
     const count = contents.length < 4 ? 0 : fixed32At(contents, contents.length - 4)
-    if (count === 0 || 4 * (count + 1) > contents.length) return false
+    if (4 * (count + 1) > contents.length) return false
+    if (count === 0) return true
     const restartAt = (i: number): number =>
       i < count ? fixed32At(contents, contents.length - 4 * (count - i + 1)) : -1
     const reader = new BlockReader().reset(contents)
@@ -155,8 +186,7 @@ function isInOrder(block: Uint8Array, first: Uint8Array, last: Uint8Array): bool
       if (sharedBytes > (isRestart ? 0 : keyBytes)) return false
       reader.next()
       const { key, value } = reader
-      // The suffix begins with the type of the write: 0 for a delete, 1 for a put.
-      if (key.length < KEY_SUFFIX_BYTES || (key.at(-KEY_SUFFIX_BYTES) as number) > 1) return false
+      if (!hasValidSuffix(key, manifest.lastSequence)) return false
       if (compareBytes(previous, withoutSuffix(key)) > 0) return false
       previous = withoutSuffix(key).slice()
       keyBytes = key.length
@@ -167,4 +197,11 @@ function isInOrder(block: Uint8Array, first: Uint8Array, last: Uint8Array): bool
     if (error instanceof Malformed) return false
     throw error
   }
+}
+
+/** The suffix is the type of the write (0 delete, 1 put), then its number in little endian. */
+function hasValidSuffix(key: Uint8Array, lastSequence: number): boolean {
+  if (key.length < KEY_SUFFIX_BYTES || (key.at(-KEY_SUFFIX_BYTES) as number) > 1) return false
+  const number = key.subarray(1 - KEY_SUFFIX_BYTES).reduceRight((sum, byte) => 256 * sum + byte, 0)
+  return number <= lastSequence
 }

@@ -2,6 +2,7 @@ import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault } from '../../../base/platform/disk.ts'
 import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
+import type { TableCheck } from '../../../base/platform/state-store.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { IntervalTree } from '../cache/interval-tree.ts'
 import { damagedFile } from './file-errors.ts'
@@ -163,30 +164,55 @@ export class TableVerifier {
  * Verifies the tables of an open store at once, except those that a compaction replaces meanwhile.
  */
 export function verifyAllTables(directory: string, confine: ConfineDamage): DiskFault | undefined {
+  const tables = tablesIn(directory)
+  if (tables instanceof DiskFault) return tables
+  for (const table of tables) {
+    const fault = verifyIfPresent(pathOf(directory, table), table, confine)
+    if (fault !== undefined) return fault
+  }
+  return undefined
+}
+
+/** The same, one table at a time and without blocking for its read. Throws DiskFault. */
+export function tableChecks(directory: string, confine: ConfineDamage): readonly TableCheck[] {
+  const tables = tablesIn(directory)
+  if (tables instanceof DiskFault) throw tables
+  return tables.map((table) => (done) => {
+    const file = pathOf(directory, table)
+    // After a read error, the file is read again, which reports the error.
+    fs.readFile(file, (_, contents) => done(verifyIfPresent(file, table, confine, contents)))
+  })
+}
+
+function tablesIn(directory: string): readonly TableFile[] | DiskFault {
   let file = directory
   try {
     file = path.join(directory, currentManifest(directory))
-    for (const table of readManifest(fs.readFileSync(file)).tables.values()) {
-      file = path.join(directory, fileName(table.number, 'ldb'))
-      const contents = readIfPresent(file)
-      if (contents !== undefined) checkTable(contents, table, confine)
-    }
-    return undefined
+    return [...readManifest(fs.readFileSync(file)).tables.values()]
   } catch (error) {
     return faultOf(file, error)
   }
 }
 
-function readIfPresent(file: string): Uint8Array | undefined {
+const pathOf = (directory: string, { number }: TableFile): string =>
+  path.join(directory, fileName(number, 'ldb'))
+
+function verifyIfPresent(
+  file: string,
+  table: TableFile,
+  confine: ConfineDamage,
+  contents?: Uint8Array
+): DiskFault | undefined {
   try {
-    return fs.readFileSync(file)
+    checkTable(contents ?? fs.readFileSync(file), table, confine)
+    return undefined
   } catch (error) {
-    if (errorCode(error) === 'ENOENT') return undefined
-    throw error
+    return errorCode(error) === 'ENOENT' ? undefined : faultOf(file, error)
   }
 }
 
 function faultOf(file: string, cause: unknown): DiskFault {
+  if (cause instanceof DiskFault) return cause
   if (cause instanceof Malformed) return damagedFile(file, cause)
   if (errorCode(cause) === '') throw cause
   return new DiskFault(`cannot verify ${file}: ${errorMessage(cause)}`, { cause })

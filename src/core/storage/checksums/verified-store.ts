@@ -7,19 +7,21 @@ import {
   type RowCheck,
   type StateStore,
   type StateView,
-  type StoreVerification
+  type StoreVerification,
+  type TableCheck
 } from '../../../base/platform/state-store.ts'
 import { realTimers } from '../../../base/platform/system.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { openSafeLevel, type SafeLevelOptions } from '../workarounds/safe-level.ts'
 import { BlockDamage } from './block-damage.ts'
+import { eraseUnsafeBlocks, needsErasure } from './block-erasure.ts'
 import { CompactionVerifier, verifyLeftovers } from './compaction-verifier.ts'
 import { ignoringFileErrors, isFileError } from './file-errors.ts'
 import { Manifest } from './file-formats.ts'
 import { currentManifest, LINK_PREFIX } from './file-names.ts'
 import { readMarker, removeMarker, writeMarker } from './marker.ts'
 import { removeLinks, TableLinks } from './table-links.ts'
-import { TableVerifier, verifyAllTables } from './table-verifier.ts'
+import { TableVerifier, tableChecks, verifyAllTables } from './table-verifier.ts'
 
 // This folder relies on LevelDB's file formats. In return, a node serves before it has verified all
 // rows, which takes several seconds per million keys. With 10,000,000 keys, a cluster serves reads
@@ -68,8 +70,10 @@ export async function openVerifiedLevel(
   }
   let tables: TableVerifier | undefined
   let store: StateStore
+  let hasDamage: boolean
   try {
     if (isLarge()) tables = inheritVerification(directory, prefix, links)
+    hasDamage = tables === undefined && (await eraseUnsafeBlocks(directory))
     await watching
     store = await openSafeLevel(directory, options)
   } catch (error) {
@@ -77,8 +81,8 @@ export async function openVerifiedLevel(
     throw error
   }
   removeLinks(directory, (name) => !name.startsWith(prefix))
-  const blocks = new BlockDamage(store)
-  const verification = new Verification(directory, { tables, links, blocks }, timers)
+  const blocks = new BlockDamage(directory, store)
+  const verification = new Verification(directory, { tables, links, blocks, hasDamage }, timers)
   const write: StateStore['write'] = (batch, done) => {
     if (!isLarge()) for (const { key, value } of batch) bytes += key.length + (value?.length ?? 0)
     if (isLarge()) void links.watch()
@@ -165,6 +169,8 @@ interface VerificationParts {
   readonly tables: TableVerifier | undefined
   readonly links: TableLinks
   readonly blocks: BlockDamage
+  /** Whether a damaged block was seen before the store was opened. */
+  readonly hasDamage: boolean
 }
 
 class Verification implements StoreVerification {
@@ -172,6 +178,7 @@ class Verification implements StoreVerification {
   readonly #directory: string
   readonly #tables: TableVerifier | undefined
   readonly #blocks: BlockDamage
+  readonly #hasDamage: boolean
   readonly #timers: Timers
   readonly #compactions: CompactionVerifier
   /**
@@ -186,7 +193,9 @@ class Verification implements StoreVerification {
   /** Set from the scheduling of a row check until its end, so that only one runs at a time. */
   #cancelRowCheck: Cancel | undefined
 
-  constructor(directory: string, { tables, links, blocks }: VerificationParts, timers: Timers) {
+  constructor(directory: string, parts: VerificationParts, timers: Timers) {
+    const { tables, links, blocks } = parts
+    this.#hasDamage = parts.hasDamage
     this.#blocks = blocks
     if (tables !== undefined) tables.confine = blocks.confine
     this.#timers = timers
@@ -229,11 +238,19 @@ class Verification implements StoreVerification {
     this.#confirmed = { onFault, verifyRows }
     this.#blocks.reportTo(onFault)
     this.#onProgress()
-    proceed()
+    proceed(this.#hasDamage ? this.verifyFiles() : undefined)
   }
 
   verifyFiles(): DiskFault | undefined {
     return verifyAllTables(this.#directory, this.#blocks.confine)
+  }
+
+  tableChecks(): readonly TableCheck[] {
+    return tableChecks(this.#directory, this.#blocks.confine)
+  }
+
+  isRepairedByRestart(): boolean {
+    return needsErasure(this.#directory)
   }
 
   revoke(): void {

@@ -78,6 +78,8 @@ export interface NodeLog {
    * durable.
    */
   entries(group: LogId, from: Index, to: Index, bytesMax: number): readonly Entry[]
+  /** The numbers of the oldest and the newest segment. */
+  segmentRange(): readonly [number, number]
   /** Reads all files again, a part in each step. A step throws LogCorrupt or DiskFault. */
   verify(): Iterator<undefined>
   close(done: () => void): void
@@ -285,6 +287,10 @@ class SegmentedLog implements NodeLog {
       assert(at === end, `entry ${at} is missing from the log record that should hold it`)
     }
     return out
+  }
+
+  segmentRange(): readonly [number, number] {
+    return [this.#segments.all[0]?.number ?? 0, this.#segments.newest?.number ?? 0]
   }
 
   verify(): Iterator<undefined> {

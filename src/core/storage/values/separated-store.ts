@@ -17,6 +17,7 @@ import { LiveBytes } from './live-bytes.ts'
 import {
   decodeReference,
   encodeReference,
+  headOf,
   isReference,
   REFERENCE_BYTES,
   type Reference
@@ -51,6 +52,15 @@ interface SeparatedStoreOptions {
 /** The last write of a batch to a key whose old or new value may be large. */
 interface LargeWrite extends StateWrite {
   readonly replaced: Reference | undefined
+}
+
+export interface SalvagedValue {
+  readonly value: Uint8Array
+  /**
+   * Of an `unreadable` value, only the head is left. An `unlisted` value is whole, but would be
+   * deleted with its file, whose index has lost it.
+   */
+  readonly condition: 'whole' | 'unreadable' | 'unlisted'
 }
 
 const NO_BYTES = new Uint8Array(0)
@@ -124,6 +134,21 @@ export class SeparatedStore implements StateStore {
       return readValue(this.#options.disk, key, row)
     } catch (error) {
       if (error instanceof StateDamaged) this.#options.onFault(error)
+      throw error
+    }
+  }
+
+  /** Like `get`, but returns what is left of a damaged value, and does not report it. */
+  salvage(key: Uint8Array): SalvagedValue | undefined {
+    const row = this.#rows.get(key)
+    if (row === undefined || !isReference(row)) return row && { value: row, condition: 'whole' }
+    const reference = decodeReference(key, row)
+    const isListed = reference && this.#rows.get(valueIndexKey(reference.file, key))
+    try {
+      const value = readValue(this.#options.disk, key, row)
+      return { value, condition: isListed ? 'whole' : 'unlisted' }
+    } catch (error) {
+      if (error instanceof StateDamaged) return { value: headOf(row), condition: 'unreadable' }
       throw error
     }
   }

@@ -7,7 +7,7 @@ import {
 } from '../../../base/platform/disk.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { StoreDamaged } from '../errors.ts'
-import { groupOfStateKey } from '../store-keys.ts'
+import { groupOfStateKey, subKeyOf } from '../store-keys.ts'
 import { decodeReference, type FileNumber, type Reference } from './reference.ts'
 
 type Done = (fault: DiskFault | undefined) => void
@@ -18,7 +18,8 @@ const BYTES_PER_SYNC_MAX = 4 * 1024 * 1024
 
 export const isValueFile = (name: string): boolean => NAME.test(name)
 
-const nameOf = (file: FileNumber): string => `value-${String(file).padStart(10, '0')}.data`
+export const valueFileName = (file: FileNumber): string =>
+  `value-${String(file).padStart(10, '0')}.data`
 
 /**
  * Append-only files that hold nothing but values. Each process begins a new file, so the bytes that
@@ -78,7 +79,7 @@ export class ValueFiles {
     const isNew = !this.#isLastOpen
     if (isNew) this.last++
     const file = this.last
-    const output = this.#disk.open(nameOf(file))
+    const output = this.#disk.open(valueFileName(file))
     let offset = this.sizes.get(file) ?? 0
     const end = Math.min(this.#fileBytes, offset + BYTES_PER_SYNC_MAX)
     try {
@@ -105,7 +106,7 @@ export class ValueFiles {
 
   /** Throws DiskFault. */
   remove(file: FileNumber): void {
-    if (this.#disk.size(nameOf(file)) >= 0) this.#disk.remove(nameOf(file))
+    if (this.#disk.size(valueFileName(file)) >= 0) this.#disk.remove(valueFileName(file))
     this.sizes.delete(file)
   }
 }
@@ -131,17 +132,17 @@ export function readValue(disk: Pick<Disk, 'read'>, key: Uint8Array, row: Uint8A
   const { file, offset, length, checksum } = reference
   let value: Uint8Array
   try {
-    value = disk.read(nameOf(file), offset, length)
+    value = disk.read(valueFileName(file), offset, length)
   } catch (error) {
     const isDamage = error instanceof DiskFault && !isTemporaryFault(error) && !isUnwritable(error)
     throw isDamage ? damageAt(key, (error as DiskFault).message) : error
   }
   if (value.length === length && crc32(value) === checksum) return value
-  throw damageAt(key, `${nameOf(file)} at offset ${offset} does not match its checksum`)
+  throw damageAt(key, `${valueFileName(file)} at offset ${offset} does not match its checksum`)
 }
 
 function damageAt(key: Uint8Array, reason: string): DiskFault {
   const group = groupOfStateKey(key)
   if (group === undefined) return new StoreDamaged(`the store is damaged: ${reason}`)
-  return new StateDamaged(group, reason)
+  return new StateDamaged(group, reason, { row: subKeyOf(key).slice() })
 }

@@ -15,7 +15,7 @@ const NO_WRITES = { writeBufferBytes: 0, sync: false }
  * start a compaction, and Node.js cannot lock files, so this opens an empty store with a link to
  * the same LOCK file. On a file system without links, it only checks that the store is not in use.
  */
-export async function withStoreLock(directory: string, work: () => Promise<void>): Promise<void> {
+export async function withStoreLock(directory: string, work: () => unknown): Promise<void> {
   await requireUnlocked(directory)
   // All versions ignore names with this prefix, in case a crash leaves the directory behind.
   const holder = fs.mkdtempSync(path.join(directory, `${LINK_PREFIX}lock-`))

@@ -53,13 +53,15 @@ export interface Identity {
   readonly bootCount: number
   /** Set once the log has durable records; from then on an empty log means data loss. */
   readonly logBorn: boolean
-  /** Groups whose local replica diverged from the others and must not serve again. */
+  /** The logs whose local replica is damaged, and must not serve until it is repaired. */
   readonly damaged: readonly GroupId[]
   /** The partitions of those logs in which the damage was found. Only from cluster version 3 on. */
   readonly damageFoundIn?: readonly (readonly [log: LogId, partition: GroupId])[] | undefined
+  /** Those of the logs that may serve again once their checksums match. From version 4 on. */
+  readonly repairable?: readonly LogId[] | undefined
 }
 
-export type DamageMarks = Pick<Identity, 'damaged' | 'damageFoundIn'>
+export type DamageMarks = Pick<Identity, 'damaged' | 'damageFoundIn' | 'repairable'>
 
 /** The node cannot run on this data directory until the operator acts. */
 export class UnusableData extends Error {
@@ -149,7 +151,7 @@ export function readIdentity(disk: Disk): Identity | undefined {
   const fields = identityFields(disk)
   if (fields === undefined) return undefined
   const { format, nodeId, storeId, clusterId, bootCount, logBorn, damaged, check } = fields
-  const { damageFoundIn } = fields
+  const { damageFoundIn, repairable } = fields
   if (typeof format === 'number' && format > PROTOCOL_VERSION) {
     throw new UnusableData(
       'the data directory was written by a newer version of KeyMesh. Update KeyMesh'
@@ -162,11 +164,16 @@ export function readIdentity(disk: Disk): Identity | undefined {
     typeof bootCount !== 'number' ||
     typeof logBorn !== 'boolean' ||
     !isNumbers(damaged) ||
+    (repairable !== undefined && !isNumbers(repairable)) ||
     (damageFoundIn !== undefined && !isPairs(damageFoundIn))
   ) {
     throw damagedIdentityError()
   }
-  const marks = { damaged, ...(damageFoundIn && { damageFoundIn }) }
+  const marks = {
+    damaged,
+    ...(damageFoundIn && { damageFoundIn }),
+    ...(repairable && { repairable })
+  }
   const identity = { nodeId, storeId, clusterId, bootCount, logBorn, ...marks }
   if (format !== 1 && (!hasChecksum(format) || check !== identityChecksum(identity, format)))
     throw damagedIdentityError()
@@ -176,7 +183,8 @@ export function readIdentity(disk: Disk): Identity | undefined {
 /** Without the checksum, a flipped bit could lower the boot count. */
 function identityChecksum(identity: Identity, format: number): number {
   const { nodeId, storeId, clusterId, bootCount, logBorn, damaged, damageFoundIn } = identity
-  const fields = [nodeId, storeId, clusterId, bootCount, logBorn, damaged, ...(damageFoundIn ?? [])]
+  const marks = [damaged, ...(damageFoundIn ?? []), ...(identity.repairable ?? [])]
+  const fields = [nodeId, storeId, clusterId, bootCount, logBorn, ...marks]
   return checksum(
     utf8(JSON.stringify(format < VERSIONED_FORMAT_MIN ? fields : [...fields, format]))
   )

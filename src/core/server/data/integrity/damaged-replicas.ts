@@ -1,19 +1,24 @@
 import { probe } from '../../../../base/platform/code-probe.ts'
 import type { Member } from '../../../../base/protocol/cluster-map.ts'
-import { REPAIR_IN_PLACE_SINCE, SHARED_LOGS_SINCE } from '../../../../base/protocol/formats.ts'
-import type { GroupId, NodeId } from '../../../../base/protocol/ids.ts'
+import { ROW_REPAIR_SINCE, SHARED_LOGS_SINCE } from '../../../../base/protocol/formats.ts'
+import {
+  type GroupId,
+  groupName,
+  type LogId,
+  type NodeId,
+  type ReplicaId
+} from '../../../../base/protocol/ids.ts'
+import type { Flusher } from '../../../replication/log/flusher.ts'
 import type { LogReplica } from '../../../replication/log/log-replica.ts'
 import type { ReplicaHost } from '../../../replication/replica-host.ts'
-import type { Snapshots } from '../../../replication/snapshots/snapshots.ts'
 import { StateDamaged } from '../../../state/damage.ts'
 import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
 import type { NodeDeps } from '../../ports.ts'
 import { type DamageMarks, UnusableData } from '../identity/identity.ts'
+import { Findings } from './repair/findings.ts'
 
 /** A damaged replica campaigns only after this many election timeouts without a leader. */
 const TIMEOUTS_BEFORE_CAMPAIGN = 5
-/** How often a leader looks for damaged followers. Their nodes report once a second. */
-const REPAIR_CHECK_MS = 1_000
 
 export interface DamageDeps {
   /** The logs whose replicas are recorded on disk as damaged. */
@@ -27,69 +32,109 @@ export interface DamageDeps {
   readonly fatal: (fault: Error) => void
 }
 
-interface DamagedReplicasDeps extends DamageDeps, Pick<NodeDeps, 'timers' | 'logger' | 'limits'> {
+interface DamagedReplicasDeps extends DamageDeps, Pick<NodeDeps, 'logger' | 'limits'> {
   readonly host: ReplicaHost
   readonly cache: WriteBackCache
-  readonly snapshots: () => Snapshots
+  readonly flusher: Flusher
+  readonly startRepairs: () => void
+}
+
+interface Mark {
+  readonly reason: string
+  readonly foundIn: readonly GroupId[]
+  /** Whether the replica is right again once its rows match their checksums. */
+  readonly isRepairable: boolean
 }
 
 /**
- * Takes replicas with a damaged state out of service, while the node serves its other groups. The
- * node's status tells the leaders, which send a snapshot. In a cluster of an older version, the
- * placement driver replaces each damaged replica with a new one on the same node instead.
+ * Takes replicas with a damaged state out of service, while the node serves its other groups.
+ * `Repairs` brings them back. Below cluster version 3, the placement driver replaces each with a
+ * new replica on the same node instead.
  */
 export class DamagedReplicas {
+  readonly counts = { marks: 0 }
+  readonly findings: Findings
   readonly #deps: DamagedReplicasDeps
-  #repairCheckAt = 0
+  readonly #repairable = new WeakSet<LogReplica>()
   /** Further damage in marked logs. One block can concern all partitions, and saving is slow. */
   readonly #unsaved = new Map<LogReplica, readonly GroupId[]>()
 
   constructor(deps: DamagedReplicasDeps) {
     this.#deps = deps
+    this.findings = new Findings(deps.cache)
   }
 
   isMarked(group: GroupId): boolean {
     return this.#deps.marks().damaged.includes(group)
   }
 
-  /** Confines the damage of one group to its replica. Any other fault stops the node. */
-  onFault(fault: Error): void {
-    if (fault instanceof StateDamaged) this.mark(fault.group, fault.message)
-    else this.#deps.fatal(fault)
+  /** Whether the log is marked for a reason that no checksum can refute. */
+  isDistrusted(log: LogId): boolean {
+    return this.isMarked(log) && !this.#deps.marks().repairable?.includes(log)
   }
 
   /**
-   * Marks the whole log of the partition, even in the middle of a read or entry. Stops the node if
-   * no other replica exists. `foundIn` is for a log whose damage has kept it from opening that
-   * partition.
+   * Whether the replica is damaged, and may return to its last flush. It may not if a split or a
+   * merge has followed that flush, because other logs on this node already build on it.
    */
+  isRepairable(replica: LogReplica): boolean {
+    const { host, flusher } = this.#deps
+    if (!this.#repairable.has(replica) || host.getLog(replica.group) !== replica) return false
+    const isLayoutFlushed = !replica.isDormant && flusher.durableIndex(replica) >= replica.changedAt
+    return isLayoutFlushed && replica.clusterVersion >= ROW_REPAIR_SINCE
+  }
+
+  /**
+   * Confines the damage of one group to its replica. Any other fault stops the node. `log` is for a
+   * log whose damage has kept it from opening that group.
+   */
+  onFault(fault: Error, log?: LogId): void {
+    if (!(fault instanceof StateDamaged)) return this.#deps.fatal(fault)
+    if (this.#deps.host.isStopped) return
+    const { group, message: reason } = fault
+    this.findings.add(fault)
+    this.#mark(log ?? group, { reason, foundIn: [group], isRepairable: true })
+  }
+
+  /** Marks the log of the partition as one that only a snapshot can repair. */
   mark(group: GroupId, reason: string, foundIn: readonly GroupId[] = [group]): void {
-    const { host, cache, logger, timers } = this.#deps
+    this.#mark(group, { reason, foundIn, isRepairable: false })
+  }
+
+  /** Call for a log that was opened without its state, because an earlier process has marked it. */
+  restoreMark(log: LogId): void {
+    const reason = `the replica of ${groupName(log)} on this node is marked as damaged`
+    this.#mark(log, { reason, foundIn: [], isRepairable: !this.isDistrusted(log) })
+  }
+
+  /** Marks the whole log of the partition, even in the middle of a read or entry. */
+  #mark(group: GroupId, { reason, foundIn, isRepairable }: Mark): void {
+    const { host, cache, logger } = this.#deps
     const replica = host.logOf(group)
     if (replica === undefined || host.isStopped) return
     if (replica.damage !== undefined) {
+      if (!isRepairable && this.#repairable.delete(replica)) this.#save(replica, foundIn)
       this.#unsaved.set(replica, [...new Set([...(this.#unsaved.get(replica) ?? []), ...foundIn])])
       return
     }
-    replica.markDamaged(reason)
+    replica.markDamaged(reason, this.#successorOf(replica))
+    if (isRepairable && !replica.isDormant) this.#repairable.add(replica)
     const groups = Array.from(replica.replicas(), (one) => one.group)
     for (const one of groups) cache.abandon(one)
-    if (isOnlyVoter(replica)) {
-      const advice =
-        'No other replica can repair it. If a restart fails too, restore a backup into a new ' +
-        'cluster; `keymesh recover --accept-data-loss` makes one that has the intact partitions ' +
-        'of this node'
-      this.#deps.fatal(new UnusableData(`${reason}. ${advice}`))
-      return
-    }
+    // The only voter saves no mark. For damage found at its start, a restart is the second check.
+    const isFoundAtStart = replica.states.applied.index === 0 && foundIn.length > 0
+    if (!isOnlyVoter(replica)) this.#save(replica, foundIn)
+    else if (isFoundAtStart || !this.isRepairable(replica)) return this.stopIfOnlyVoter(replica)
     probe('server: takes a damaged replica out of service')
     if (replica.isDiscarded) logger.log('warn', 'replica discarded', { log: replica.group })
-    else logger.log('error', 'replica damaged', { reason })
-    this.#save(replica, foundIn)
-    timers.soon(() => {
-      if (host.isStopped) return
+    else {
+      logger.log('error', 'replica damaged', { reason })
+      this.counts.marks++
+    }
+    host.afterTurn(() => {
       for (const one of groups) this.#deps.onMarked(one)
       replica.waits.failAll()
+      this.#deps.startRepairs()
     })
   }
 
@@ -100,55 +145,63 @@ export class DamagedReplicas {
     this.#save(replica, [])
   }
 
+  /** Call when the damage of `replica` is certain. */
+  stopIfOnlyVoter(replica: LogReplica): void {
+    if (!isOnlyVoter(replica)) return
+    const advice =
+      'No other replica can repair it. If a restart fails too, restore a backup into a new ' +
+      'cluster; `keymesh recover --accept-data-loss` makes one that has the intact partitions ' +
+      'of this node'
+    this.#deps.fatal(new UnusableData(`${replica.damage}. ${advice}`))
+  }
+
   /** `keymesh recover` trusts the other partitions of the log. */
-  #save({ group: log, clusterVersion }: LogReplica, partitions: readonly GroupId[]): void {
-    const { damaged, damageFoundIn: known = [] } = this.#deps.marks()
+  #save(replica: LogReplica, partitions: readonly GroupId[]): void {
+    const { group: log, clusterVersion } = replica
+    const { damaged, damageFoundIn: known = [], repairable = [] } = this.#deps.marks()
     const found = (clusterVersion < SHARED_LOGS_SINCE ? [] : partitions)
       .filter((group) => !known.some((pair) => pair[0] === log && pair[1] === group))
       .map((group) => [log, group] as const)
-    if (damaged.includes(log) && found.length === 0) return
-    this.#saveMarks([...new Set([...damaged, log])], [...known, ...found])
+    const isRepairable = this.isRepairable(replica)
+    const isKnown = damaged.includes(log) && repairable.includes(log) === isRepairable
+    if (isKnown && found.length === 0) return
+    this.#saveMarks({
+      damaged: [...new Set([...damaged, log])],
+      damageFoundIn: [...known, ...found],
+      repairable: [...repairable.filter((other) => other !== log), ...(isRepairable ? [log] : [])]
+    })
   }
 
-  #saveMarks(damaged: readonly GroupId[], found: DamageMarks['damageFoundIn'] = []): void {
-    const own = found.filter(([log]) => damaged.includes(log))
-    this.#deps.saveMarks({ damaged, damageFoundIn: own.length === 0 ? undefined : own })
+  /** Leaves out the details of logs that are not in `damaged`. */
+  #saveMarks({ damaged, damageFoundIn = [], repairable = [] }: DamageMarks): void {
+    const unlessEmpty = <T>(items: readonly T[]) => (items.length === 0 ? undefined : items)
+    this.#deps.saveMarks({
+      damaged,
+      damageFoundIn: unlessEmpty(damageFoundIn.filter(([log]) => damaged.includes(log))),
+      repairable: unlessEmpty(repairable.filter((log) => damaged.includes(log)))
+    })
   }
 
   /** Call when the group's replica has been repaired, or removed from this node. */
   unmark(group: GroupId): void {
     // Saving blocks the event loop for two syncs.
     if (!this.isMarked(group)) return
-    const { damaged, damageFoundIn } = this.#deps.marks()
-    this.#saveMarks(
-      damaged.filter((other) => other !== group),
-      damageFoundIn
-    )
+    const marks = this.#deps.marks()
+    this.#saveMarks({ ...marks, damaged: marks.damaged.filter((other) => other !== group) })
   }
 
-  tick(now: number): void {
-    for (const [replica, foundIn] of this.#unsaved) {
-      if (this.#deps.host.getLog(replica.group) === replica) this.#save(replica, foundIn)
-      this.#unsaved.delete(replica)
+  tick(): void {
+    const { host, marks } = this.#deps
+    for (const { damage } of this.findings.all()) {
+      if (host.get(damage.group)?.hasState) this.onFault(damage)
     }
-    for (const group of this.#deps.marks().damaged) {
-      const replica = this.#deps.host.getLog(group)
-      if (replica?.damage !== undefined) this.#handOverLog(replica)
+    for (const group of marks().damaged) {
+      const replica = host.getLog(group)
+      if (replica?.damage === undefined) continue
+      this.#save(replica, this.#unsaved.get(replica) ?? [])
+      this.#handOverLog(replica)
     }
-    if (now < this.#repairCheckAt) return
-    this.#repairCheckAt = now + REPAIR_CHECK_MS
-    for (const replica of this.#deps.host.logs()) {
-      if (replica.isLeader && replica.clusterVersion >= REPAIR_IN_PLACE_SINCE)
-        this.#repairFollowers(replica)
-    }
-  }
-
-  #repairFollowers(leader: LogReplica): void {
-    const snapshots = this.#deps.snapshots()
-    for (const { replica, node } of leader.raft.configuration.members) {
-      if (!this.#deps.isDamaged(node, leader.group)) continue
-      if (!snapshots.isRequested(leader, replica)) snapshots.request(leader, [replica])
-    }
+    this.#unsaved.clear()
   }
 
   /**
@@ -156,19 +209,24 @@ export class DamagedReplicas {
    * one then leads just long enough to copy those entries and transfer its leadership.
    */
   #handOverLog(replica: LogReplica): void {
-    const { raft, group, id } = replica
-    const { mayLead, limits } = this.#deps
-    // A follower that needs a snapshot cannot catch up with a damaged leader.
-    const matchOf = ({ replica: other }: Member): number => raft.progress(other)?.match ?? 0
-    const [successor] = raft.configuration.members
-      .filter((member) => member.voter && member.replica !== id && mayLead(member.node, group))
-      .sort((a, b) => matchOf(b) - matchOf(a))
+    const { raft } = replica
+    const successor = this.#successorOf(replica)
+    const ticksMax = TIMEOUTS_BEFORE_CAMPAIGN * this.#deps.limits.electionTicks
     if (raft.isLeader) {
       if (successor === undefined) replica.stepDown()
-      else if (!raft.transferring) replica.transfer(successor.replica)
-    } else if (successor && raft.silentTicks >= TIMEOUTS_BEFORE_CAMPAIGN * limits.electionTicks) {
+      else if (!raft.transferring) replica.transfer(successor)
+    } else if (successor !== undefined && raft.silentTicks >= ticksMax) {
       replica.campaign()
     }
+  }
+
+  #successorOf({ raft, group, id }: LogReplica): ReplicaId | undefined {
+    const { mayLead } = this.#deps
+    // A follower that needs a snapshot cannot catch up with a damaged leader.
+    const matchOf = ({ replica }: Member): number => raft.progress(replica)?.match ?? 0
+    return raft.configuration.members
+      .filter((member) => member.voter && member.replica !== id && mayLead(member.node, group))
+      .sort((a, b) => matchOf(b) - matchOf(a))[0]?.replica
   }
 }
 

@@ -57,7 +57,8 @@ export class ShrinkVerifier {
     const groups = Array.from(host.replicas(), ({ group }) => group)
     const isIntact = (group: GroupId): boolean => host.get(group)?.damage === undefined
     const intact = groups.filter(isIntact)
-    verifier.verifyWithLog(intact, host.log, () => {
+    // Damaged logs are read too, because a repair checks only the partitions in doubt.
+    verifier.verifyWithLog(groups, host.log, () => {
       this.#isRunning = false
       // After damage the check is repeated, so that the leaders learn of the damage first.
       period.isVerified = intact.every(isIntact)

@@ -40,6 +40,7 @@ export class StateVerifier {
    * opened.
    */
   #deferred: GroupId[] | undefined
+  readonly #repaired = new Set<GroupId>()
 
   constructor(deps: StateVerifierDeps) {
     this.#deps = deps
@@ -49,11 +50,18 @@ export class StateVerifier {
 
   /** Calls `done`, possibly synchronously, when the replica of `group` may be opened. */
   beforeOpen(group: GroupId, done: OnVerified, fatal: (fault: Error) => void): void {
-    if (this.#deferred === undefined) verifyState({ cache: this.#deps.cache, fatal }, group, done)
+    if (this.#repaired.delete(group)) done(undefined)
+    else if (this.#deferred === undefined)
+      verifyState({ cache: this.#deps.cache, fatal }, group, done)
     else {
       this.#deferred.push(group)
       done(undefined)
     }
+  }
+
+  /** Lets `groups` open once without a check, because a repair has verified what was in doubt. */
+  onRepaired(groups: readonly GroupId[]): void {
+    for (const group of groups) this.#repaired.add(group)
   }
 
   /** Call once, when all replicas that the node had at its start are open. */
@@ -77,12 +85,23 @@ export class StateVerifier {
     const steps = log.verify()
     const next = (): void => {
       if (steps.next().done) this.#verifyInBackground(groups, done)
-      else this.#schedule(next)
+      else this.pause(next)
     }
-    this.#schedule(next)
+    this.pause(next)
   }
 
-  readonly #schedule = (read: () => void): void => {
+  /** Verifies the rows of `group` in the background. */
+  verify(group: GroupId, done: () => void): void {
+    const { cache, fatal, onFault } = this.#deps
+    const rows = cache.flushedRows(group)
+    verifyState({ cache, fatal, schedule: this.pause }, group, (damage) => {
+      if (damage !== undefined && rows.isCurrent) onFault(damage)
+      done()
+    })
+  }
+
+  /** Calls `read` when the next background read is due. */
+  readonly pause = (read: () => void): void => {
     this.#deps.timers.after(PAUSE_MS, () => {
       if (!this.#deps.isClosed()) read()
     })
@@ -103,17 +122,14 @@ export class StateVerifier {
   }
 
   #verifyInBackground([group, ...rest]: readonly GroupId[], done?: () => void): void {
-    const { cache, fatal, logger, isClosed } = this.#deps
+    const { logger, isClosed } = this.#deps
     if (isClosed()) return
     if (group === undefined) {
       logger.log('info', 'data verified', {})
       done?.()
       return
     }
-    verifyState({ cache, fatal, schedule: this.#schedule }, group, (damage) => {
-      if (damage !== undefined) this.#deps.onFault(damage)
-      this.#verifyInBackground(rest, done)
-    })
+    this.verify(group, () => this.#verifyInBackground(rest, done))
   }
 }
 

@@ -139,7 +139,8 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   }
 
   tick(now: number): void {
-    for (const replica of this.#deps.services.incoming.takeRepaired()) this.#reopen(replica)
+    const { incoming, repairs } = this.#deps.services
+    for (const log of [...incoming.takeRepaired(), ...repairs.takeRepaired()]) this.#reopen(log)
     this.settle()
     if (now < this.#queryAt) return
     this.#queryAt = now + REMOVAL_QUERY_MS
@@ -374,7 +375,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     this.#release(group, (done) => cache.drop(groups, done))
   }
 
-  /** Opens a damaged replica again, from its log and the snapshot that it has received. */
+  /** Opens a damaged replica again, from its log and its repaired state. */
   #reopen(replica: LogReplica): void {
     probe('server: reopens a repaired replica')
     this.#close(replica, 'the replica was repaired')

@@ -147,13 +147,10 @@ function addReplica(
     }
     done()
   }
-  const openDamaged = (
-    known: RecoveredGroup,
-    reason: string,
-    foundIn: readonly GroupId[] = []
-  ): void => {
+  const openDamaged = (known: RecoveredGroup, damage?: StateDamaged): void => {
     host.add(replicaWithoutState(deps, spec, known))
-    damaged.mark(group, reason, foundIn)
+    if (damage === undefined) damaged.restoreMark(group)
+    else damaged.onFault(damage, group)
     if (!isClosed()) done()
   }
   let hasFailed = false
@@ -161,13 +158,11 @@ function addReplica(
     if (hasFailed) return
     hasFailed = true
     if (!(fault instanceof StateDamaged)) fatal(fault)
-    else if (spec.origin === 'log') openDamaged(spec.known, fault.message, [fault.group])
+    else if (spec.origin === 'log') openDamaged(spec.known, fault)
     else fatal(new UnusableData(`${fault.message}, and its log is missing. ${REPLACE_NODE}`))
   }
-  if (spec.origin === 'log' && damaged.isMarked(group)) {
-    openDamaged(spec.known, `the replica of ${groupName(group)} on this node is marked as damaged`)
-  } else
-    openVerified({ ...deps, fatal: onFault, isClosed: () => hasFailed || isClosed() }, spec, add)
+  if (spec.origin === 'log' && damaged.isMarked(group)) openDamaged(spec.known)
+  else openVerified({ ...deps, fatal: onFault, isClosed: () => hasFailed || isClosed() }, spec, add)
 }
 
 function openVerified(

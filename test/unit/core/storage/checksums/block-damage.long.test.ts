@@ -60,15 +60,24 @@ beforeAll(async () => {
 })
 afterAll(() => fs.rmSync(root, { recursive: true }))
 
-/** Opens a copy of the store whose table was passed through `change`. */
-function openDamaged(change: (table: Buffer) => void, isVerified = true, source = original) {
+function copyOf(source: string, isVerified: boolean): string {
   const directory = fs.mkdtempSync(path.join(root, 'copy-'))
   fs.cpSync(source, directory, { recursive: true })
+  if (!isVerified) fs.rmSync(path.join(directory, 'VERIFIED'), { force: true })
+  return directory
+}
+
+function changeTable(directory: string, change: (table: Buffer) => void): void {
   const [name = ''] = fs.readdirSync(directory).filter((one) => one.endsWith('.ldb'))
   const table = fs.readFileSync(path.join(directory, name))
   change(table)
-  fs.writeFileSync(path.join(directory, name), table)
-  if (!isVerified) fs.rmSync(path.join(directory, 'VERIFIED'), { force: true })
+  fs.writeFileSync(path.join(directory, name), table, { flag: 'r+' })
+}
+
+/** Opens a copy of the store whose table was passed through `change`. */
+function openDamaged(change: (table: Buffer) => void, isVerified = true, source = original) {
+  const directory = copyOf(source, isVerified)
+  changeTable(directory, change)
   return open(directory)
 }
 
@@ -107,11 +116,10 @@ test('damage in a state that was replaced is not reported', async () => {
 })
 
 test('a page for a backup shows a row that was lost after the store was verified', async () => {
+  const directory = copyOf(original, false)
+  const store = await open(directory)
   // The byte after a key says whether the row is a put or a delete.
-  const store = await openDamaged(
-    (table) => table.writeUint8(0, table.indexOf(valueAt(2, 'row130')) - 8),
-    false
-  )
+  changeTable(directory, (table) => table.writeUint8(0, table.indexOf(valueAt(2, 'row130')) - 8))
   const faults: DiskFault[] = []
   store.verification.confirm((fault) => faults.push(fault))
   const range = prefixRange(statePrefix(2, 0))
@@ -131,12 +139,31 @@ test('a page for a backup shows a row that was lost after the store was verified
 test('the files of an unverified store show whether its damage is confined', async () => {
   const confined = await openDamaged(flipValue, false)
   expect(confined.verification.verifyFiles()).toBeUndefined()
-  const unordered = await openDamaged(
-    (table) => table.write('9', table.indexOf('row116') + 3),
-    false
-  )
-  expect(unordered.verification.verifyFiles()?.message).toMatch(/ldb is damaged.*empty data/)
-  await Promise.all([confined, unordered].map(closeStore))
+  const badIndex = await openDamaged((table) => table.write('bad', table.length - 80), false)
+  expect(badIndex.verification.verifyFiles()?.message).toMatch(/ldb is damaged.*empty data/)
+  expect(badIndex.verification.isRepairedByRestart()).toBe(false)
+  await Promise.all([confined, badIndex].map(closeStore))
+})
+
+test.each<[string, (table: Buffer, valueAt: number) => void]>([
+  ['keys out of order', (table, at) => table.write('z', at - 9)],
+  ['the sequence number of a future write', (table, at) => table.writeUint8(1, at - 4)],
+  ['a lost sector', (table, at) => table.fill(0xff, at, at + 4_096)]
+])('a block with %s is erased by a restart, and costs only its own rows', async (_, change) => {
+  const damage = (table: Buffer): void => change(table, table.indexOf(valueAt(2, 'row133')))
+  const running = await openDamaged(damage)
+  expect(running.verification.verifyFiles()?.message).toMatch(/ldb is damaged/)
+  expect(running.verification.isRepairedByRestart()).toBe(true)
+  const store = await openDamaged(damage, false)
+  const found = new Set<number | string>()
+  store.verification.confirm((fault) => found.add(describe(fault)))
+  expect([...found]).toEqual([2])
+  await expectIntact(store, [2])
+  expect(['row133', 'row159'].map((name) => store.get(keyOf(2, name))?.length)).toEqual([
+    undefined,
+    400
+  ])
+  await Promise.all([running, store].map(closeStore))
 })
 
 test.each([

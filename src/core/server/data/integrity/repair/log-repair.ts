@@ -1,0 +1,139 @@
+import { type Coroutine, suspend } from '../../../../../base/platform/coroutine.ts'
+import type { ClusterMap } from '../../../../../base/protocol/cluster-map.ts'
+import type { GroupId, NodeId } from '../../../../../base/protocol/ids.ts'
+import type { Index } from '../../../../raft/types.ts'
+import type { Flusher } from '../../../../replication/log/flusher.ts'
+import type { LogReplica } from '../../../../replication/log/log-replica.ts'
+import type { ReplicaHost } from '../../../../replication/replica-host.ts'
+import type { BlockKeys } from '../../../../state/damage.ts'
+import { latestCopy } from '../../../../state/log-layout.ts'
+import { logPositionOf } from '../../../../state/meta.ts'
+import type { FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
+import type { WriteBackCache } from '../../../../storage/cache/write-back-cache.ts'
+import type { Findings } from './findings.ts'
+import { flushedMeta, guestRule, hostRule, type MetaRule } from './meta-rules.ts'
+import { PartitionRepair } from './partition-repair.ts'
+import type { Peer } from './peer.ts'
+import type { RowExchange } from './row-exchange.ts'
+
+export interface LogRepairDeps {
+  readonly host: ReplicaHost
+  readonly cache: WriteBackCache
+  readonly flusher: Flusher
+  readonly exchange: RowExchange
+  readonly findings: Findings
+  readonly map: () => ClusterMap | undefined
+  /** The partitions of the snapshots that are arriving. */
+  readonly arriving: () => ReadonlySet<GroupId>
+}
+
+/** Brings the stored partitions of a damaged replica back to its last flush. */
+export class LogRepair {
+  writtenRows = 0
+  readonly #replica: LogReplica
+  readonly #deps: LogRepairDeps
+  /** The partitions that are read only if damage is reported in them. */
+  readonly #trusted: Set<GroupId>
+  readonly #partitions = new Map<GroupId, FlushedRows>()
+  readonly #rewritten = new Set<BlockKeys>()
+  /** The nodes that have failed a query in this attempt. */
+  readonly #unavailable = new Set<NodeId>()
+  /** The log index of the stored state, once the host is intact. */
+  #index: Index = Infinity
+
+  constructor(replica: LogReplica, trusted: readonly GroupId[], deps: LogRepairDeps) {
+    this.#replica = replica
+    this.#trusted = new Set(trusted)
+    this.#deps = deps
+    this.#partitions.set(replica.group, deps.cache.flushedRows(replica.group))
+  }
+
+  /** The partitions of the stored state. A replica that was opened as damaged holds only one. */
+  get groups(): readonly GroupId[] {
+    return [...this.#partitions.keys()]
+  }
+
+  get hasFoundDamage(): boolean {
+    return this.writtenRows + this.#rewritten.size > 0
+  }
+
+  /** Whether the stored state belongs to the replica alone, and its log still continues it. */
+  get isPossible(): boolean {
+    const { host, arriving } = this.#deps
+    const replica = this.#replica
+    if (replica.installing || this.#index + 1 < replica.raft.status.firstIndex) return false
+    const taken = arriving()
+    return [...this.#partitions].every(
+      ([group, { isCurrent }]) =>
+        isCurrent && !taken.has(group) && (host.logOf(group) ?? replica) === replica
+    )
+  }
+
+  /**
+   * Returns whether all partitions are intact. Must be resumed only while `isPossible`. A later
+   * attempt skips the partitions that this one has finished. Throws StateDamaged.
+   */
+  *attempt(): Coroutine<boolean> {
+    const { cache, flusher, findings, map } = this.#deps
+    const { group: log, raft, states } = this.#replica
+    this.#unavailable.clear()
+    if (flusher.busy) yield* suspend((done) => flusher.flush(done))
+    // If an entry has met the damage, the peers have that row only until their next flush.
+    for (const group of states.groups) {
+      const { rows, damage } = findings.get(group) ?? {}
+      if (rows && damage?.place.row) yield* this.#repairOf(rows).repairRow(damage.place.row)
+    }
+    const metaOf = (group: GroupId) => flushedMeta(cache.flushedRows(group))
+    const copies = (map()?.placements ?? []).map(({ group }) => metaOf(group)?.copy)
+    let isIntact = yield* this.#repair(log, hostRule(raft, latestCopy(log, copies)))
+    const meta = metaOf(log)
+    if (!isIntact || meta === undefined) return false
+    this.#index = logPositionOf(meta).index
+    const { role } = meta
+    if (typeof role !== 'object') return true
+    for (const { group } of role.guests) {
+      if (!this.#partitions.has(group)) this.#partitions.set(group, cache.flushedRows(group))
+    }
+    if (!this.isPossible) return false
+    for (const guest of role.guests) {
+      if (!(yield* this.#repair(guest.group, guestRule(log, role, guest)))) isIntact = false
+    }
+    return isIntact
+  }
+
+  *#repair(group: GroupId, rule: MetaRule): Coroutine<boolean> {
+    const { findings } = this.#deps
+    const rows = this.#partitions.get(group) as FlushedRows
+    const finding = findings.get(group)
+    const meta = flushedMeta(rows)
+    if (finding === undefined && this.#trusted.has(group) && meta && rule.accepts(meta)) return true
+    this.#trusted.delete(group)
+    for (const block of finding?.blocks ?? []) {
+      if (!this.#rewritten.has(block)) yield* rows.rewriteBlock(block)
+      this.#rewritten.add(block)
+    }
+    if (!(yield* this.#repairOf(rows).run(rule))) return false
+    this.#trusted.add(group)
+    if (finding !== undefined) findings.resolve(finding)
+    return true
+  }
+
+  #repairOf(rows: FlushedRows): PartitionRepair {
+    const { raft, id } = this.#replica
+    const others = raft.configuration.members.filter(({ replica }) => replica !== id)
+    const peers = others.map(({ node }) => this.#peer(node, rows.group))
+    return new PartitionRepair(rows, peers, (count) => {
+      this.writtenRows += count
+    })
+  }
+
+  #peer(node: NodeId, group: GroupId): Peer {
+    const [unavailable, { exchange }, log] = [this.#unavailable, this.#deps, this.#replica.group]
+    return function* (type, keys) {
+      if (unavailable.has(node)) return undefined
+      const reply = yield* exchange.ask(node, { type, log, group, keys })
+      if (reply === undefined) unavailable.add(node)
+      return reply
+    }
+  }
+}

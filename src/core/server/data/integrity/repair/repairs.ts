@@ -1,0 +1,202 @@
+import { probe } from '../../../../../base/platform/code-probe.ts'
+import { type Coroutine, runCoroutine } from '../../../../../base/platform/coroutine.ts'
+import { REPAIR_IN_PLACE_SINCE, ROW_REPAIR_SINCE } from '../../../../../base/protocol/formats.ts'
+import { FRAME, type Frame } from '../../../../../base/protocol/frame.ts'
+import { groupName, type LogId, type NodeId } from '../../../../../base/protocol/ids.ts'
+import {
+  decodeSnapshotRequest,
+  encodeSnapshotRequest
+} from '../../../../../base/protocol/repair-frames.ts'
+import type { LogReplica } from '../../../../replication/log/log-replica.ts'
+import type { Snapshots } from '../../../../replication/snapshots/snapshots.ts'
+import { unlessDamaged } from '../../../../state/damage.ts'
+import type { Relays } from '../../../cluster/relays.ts'
+import type { NodeDeps } from '../../../ports.ts'
+import type { DamagedReplicas } from '../damaged-replicas.ts'
+import type { StateVerifier } from '../state-verifier.ts'
+import { LogRepair, type LogRepairDeps } from './log-repair.ts'
+import { RowExchange } from './row-exchange.ts'
+
+/** Each repair holds a few pages of rows in memory. */
+const CONCURRENT_REPAIRS_MAX = 4
+const SNAPSHOT_REQUEST_MS = 1_000
+/** The pause after a failed attempt doubles within these bounds. */
+const RETRY_MS = { min: 250, max: 8_000 }
+/** Damage recurs if it is reported this soon after a check that found nothing. */
+const RECURRENCE_MS = 60_000
+
+interface RepairsDeps
+  extends Omit<LogRepairDeps, 'exchange' | 'findings'>,
+    Pick<NodeDeps, 'timers' | 'logger'> {
+  readonly damaged: DamagedReplicas
+  readonly verifier: StateVerifier
+  readonly snapshots: Snapshots
+  readonly relays: Relays
+  readonly bootNonce: number
+  readonly isDamaged: (peer: NodeId, group: LogId) => boolean
+  /** Whether logs are being opened or closed, so that a partition may only seem to have none. */
+  readonly isBusy: () => boolean
+}
+
+interface Job {
+  readonly repair: LogRepair
+  /** The number of checks in a row that have found nothing in this log. */
+  readonly falseAlarms: number
+  phase: 'waiting' | 'running' | 'repaired'
+  failures: number
+  retryAt: number
+  /** Set once an attempt has failed although the log had a leader. */
+  needsSnapshot: boolean
+}
+
+/**
+ * Repairs the damaged replicas of this node. It checks each again, and fetches the bad rows from
+ * any peer, which needs no leader. If that fails, it also asks the leader for a snapshot.
+ */
+export class Repairs {
+  readonly counts = { rows: 0 }
+  readonly #deps: RepairsDeps
+  readonly #exchange: RowExchange
+  readonly #jobs = new Map<LogReplica, Job>()
+  readonly #falseAlarms = new Map<LogId, { readonly count: number; readonly at: number }>()
+  #snapshotsAt = 0
+
+  constructor(deps: RepairsDeps) {
+    const { damaged } = deps
+    this.#deps = deps
+    this.#exchange = new RowExchange({ ...deps, isDistrusted: (log) => damaged.isDistrusted(log) })
+  }
+
+  tick(now: number): void {
+    const { host } = this.#deps
+    this.start()
+    if (now < this.#snapshotsAt) return
+    this.#snapshotsAt = now + SNAPSHOT_REQUEST_MS
+    const version = host.clusterVersion()
+    for (const replica of host.logs()) {
+      if (version >= ROW_REPAIR_SINCE) this.#requestSnapshot(replica)
+      else if (version >= REPAIR_IN_PLACE_SINCE)
+        this.#sendSnapshots(replica, (node) => this.#deps.isDamaged(node, replica.group))
+    }
+  }
+
+  /** Starts the attempts that are due. */
+  start(): void {
+    const { host, damaged, isBusy } = this.#deps
+    for (const replica of this.#jobs.keys())
+      if (!damaged.isRepairable(replica)) this.#jobs.delete(replica)
+    for (const replica of host.logs()) {
+      if (!damaged.isRepairable(replica)) continue
+      const job = this.#jobs.get(replica) ?? this.#addJob(replica)
+      const hasNewLeader = !job.needsSnapshot && replica.leaderNode !== undefined
+      const isDue = hasNewLeader || host.clock.monotonic() >= job.retryAt
+      if (job.phase !== 'waiting' || !isDue || isBusy()) continue
+      const running = [...this.#jobs.values()].filter(({ phase }) => phase === 'running')
+      if (running.length < CONCURRENT_REPAIRS_MAX && host.diskSpace.level !== 'full')
+        runCoroutine(this.#attempt(replica, job), () => this.#endIfImpossible(replica, job))
+    }
+  }
+
+  /**
+   * Returns the replicas whose stored state is intact again. The caller must close them at once,
+   * and open them again as after a restart.
+   */
+  takeRepaired(): readonly LogReplica[] {
+    const { damaged, isBusy } = this.#deps
+    const repaired: LogReplica[] = []
+    for (const [replica, job] of this.#jobs) {
+      if (job.phase !== 'repaired' || isBusy() || this.#endIfImpossible(replica, job)) continue
+      if (job.repair.groups.some((group) => damaged.findings.get(group))) job.phase = 'waiting'
+      else {
+        this.#finish(replica, job)
+        repaired.push(replica)
+      }
+    }
+    return repaired
+  }
+
+  /** Throws Malformed. */
+  onFrame(peer: NodeId, frame: Frame): void {
+    if (frame.kind !== FRAME.snapshotRequest) return this.#exchange.onFrame(peer, frame)
+    const replica = this.#deps.host.getLog(decodeSnapshotRequest(frame))
+    if (replica !== undefined) this.#sendSnapshots(replica, (node) => node === peer)
+  }
+
+  /**
+   * If damage recurs, the next check reads all partitions of the log. If it recurs again, its cause
+   * is not in the rows, and a snapshot gets the first chance.
+   */
+  #addJob(replica: LogReplica): Job {
+    const { host, damaged } = this.#deps
+    const { states, group } = replica
+    const now = host.clock.monotonic()
+    const last = this.#falseAlarms.get(group)
+    const falseAlarms = last !== undefined && now - last.at < RECURRENCE_MS ? last.count : 0
+    const trusted = falseAlarms === 0 && states.applied.index > 0 ? states.groups : []
+    const deps = { ...this.#deps, exchange: this.#exchange, findings: damaged.findings }
+    const repair = new LogRepair(replica, trusted, deps)
+    const needsSnapshot = falseAlarms > 1
+    const retryAt = needsSnapshot ? now + RETRY_MS.max : now
+    const job: Job = { repair, falseAlarms, phase: 'waiting', failures: 0, retryAt, needsSnapshot }
+    this.#jobs.set(replica, job)
+    return job
+  }
+
+  *#attempt(replica: LogReplica, job: Job): Coroutine {
+    const hadLeader = replica.leaderNode !== undefined
+    job.phase = 'running'
+    const isIntact = yield* unlessDamaged(job.repair.attempt())
+    if (isIntact === false) this.#onFailed(replica, job, hadLeader)
+    // Without a result, the store has reported another block, which the next attempt includes.
+    else job.phase = isIntact ? 'repaired' : 'waiting'
+  }
+
+  #endIfImpossible(replica: LogReplica, job: Job): boolean {
+    const { host, damaged } = this.#deps
+    if (host.isStopped || !damaged.isRepairable(replica)) return true
+    if (job.repair.isPossible) return false
+    this.#onFailed(replica, job, true)
+    return true
+  }
+
+  #onFailed(replica: LogReplica, job: Job, needsSnapshot: boolean): void {
+    const { host, damaged, logger } = this.#deps
+    const pauseMs = RETRY_MS.min * 2 ** job.failures++
+    job.phase = 'waiting'
+    job.needsSnapshot ||= needsSnapshot
+    job.retryAt = host.clock.monotonic() + Math.min(pauseMs, RETRY_MS.max)
+    if (pauseMs === RETRY_MS.max && replica.leaderNode === undefined)
+      logger.log('error', 'no intact copy is reachable', { reason: replica.damage ?? '' })
+    damaged.stopIfOnlyVoter(replica)
+  }
+
+  #finish(replica: LogReplica, { repair, falseAlarms }: Job): void {
+    const { host, cache, verifier, logger } = this.#deps
+    const { groups, writtenRows: rows } = repair
+    probe('server: repairs a replica by its rows')
+    logger.log('info', 'replica repaired', { log: groupName(replica.group), rows })
+    this.#jobs.delete(replica)
+    this.counts.rows += rows
+    const count = repair.hasFoundDamage ? 0 : falseAlarms + 1
+    this.#falseAlarms.set(replica.group, { count, at: host.clock.monotonic() })
+    cache.revert(groups)
+    verifier.onRepaired(groups)
+  }
+
+  #requestSnapshot(replica: LogReplica): void {
+    const { damage, leaderNode, installing, group } = replica
+    if (damage === undefined || leaderNode === undefined || installing) return
+    const job = this.#jobs.get(replica)
+    if (job === undefined || (job.needsSnapshot && job.phase !== 'repaired'))
+      this.#deps.relays.send(leaderNode, encodeSnapshotRequest(group))
+  }
+
+  #sendSnapshots(leader: LogReplica, isDamaged: (node: NodeId) => boolean): void {
+    const { snapshots } = this.#deps
+    if (!leader.isLeader) return
+    for (const { replica, node } of leader.raft.configuration.members) {
+      if (isDamaged(node) && !snapshots.isRequested(leader, replica))
+        snapshots.request(leader, [replica])
+    }
+  }
+}

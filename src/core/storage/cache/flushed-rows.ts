@@ -1,0 +1,118 @@
+import { type Coroutine, suspend } from '../../../base/platform/coroutine.ts'
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import {
+  PAGE_BYTES,
+  type PageEntry,
+  readLatestPage,
+  type StateStore,
+  type StateWrite
+} from '../../../base/platform/state-store.ts'
+import { concatBytes } from '../../../base/protocol/bytes.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import type { BlockKeys } from '../../state/damage.ts'
+import { prefixRange, subKeyOf } from '../store-keys.ts'
+import { decodeReference, headOf, isReference } from '../values/reference.ts'
+import type { SalvagedValue, SeparatedStore } from '../values/separated-store.ts'
+import type { GroupCache } from './group-cache.ts'
+import type { WriteQueue } from './write-queue.ts'
+
+export interface FlushedRow {
+  readonly key: Uint8Array
+  readonly value: Uint8Array
+  /** With `head`, the reference to a large value is intact, and the value was not read. */
+  readonly condition: SalvagedValue['condition'] | 'head'
+}
+
+interface Stores {
+  readonly rows: StateStore
+  readonly values: SeparatedStore
+  readonly queue: WriteQueue
+}
+
+const PAGE_ROWS = 1_024
+/** Makes a key longer than any that is in use. */
+const UNUSED_KEY_SUFFIX = new Uint8Array(2 * KEY_BYTES_MAX)
+
+/**
+ * One group's rows in the store, for repairs. Reads bypass the caches, and return damaged values
+ * too. All methods throw DiskFault, and StateDamaged if they are the first to meet a damaged block.
+ */
+export class FlushedRows {
+  readonly group: GroupId
+  readonly #cache: GroupCache
+  readonly #prefix: Uint8Array
+  readonly #generation: number
+  readonly #stores: Stores
+
+  constructor(cache: GroupCache, stores: Stores) {
+    this.group = cache.group
+    this.#cache = cache
+    this.#prefix = cache.prefix
+    this.#generation = cache.generation
+    this.#stores = stores
+  }
+
+  /** False if the group has no stored state, or if that was replaced after this object was made. */
+  get isCurrent(): boolean {
+    return this.#cache.isStored && this.#cache.generation === this.#generation
+  }
+
+  get(key: Uint8Array): FlushedRow | undefined {
+    const found = this.#stores.values.salvage(this.#storeKey(key))
+    return found && { key, ...found }
+  }
+
+  /**
+   * The first rows from the key `from` on; none at the end. A large value is not read if its key
+   * satisfies `isHeadEnough`.
+   */
+  *page(from: Uint8Array, isHeadEnough?: (key: Uint8Array) => boolean): Coroutine<FlushedRow[]> {
+    const range = { gte: this.#storeKey(from), lt: prefixRange(this.#prefix).lt }
+    const [fault, entries] = yield* suspend<[DiskFault | undefined, readonly PageEntry[]]>((done) =>
+      readLatestPage(this.#stores.rows, range, PAGE_ROWS, (...result) => done(result))
+    )
+    if (fault !== undefined) throw fault
+    const rows: FlushedRow[] = []
+    let bytes = 0
+    for (const [storeKey, value] of entries) {
+      const key = subKeyOf(storeKey)
+      let row: FlushedRow | undefined
+      if (!isReference(value)) row = { key, value, condition: 'whole' }
+      else if (isHeadEnough?.(key) && decodeReference(storeKey, value))
+        row = { key, value: headOf(value), condition: 'head' }
+      // The reference is read again, because the value may have moved to another file.
+      else row = this.get(key)
+      if (row !== undefined) rows.push(row)
+      bytes += row?.value.length ?? 0
+      if (bytes >= PAGE_BYTES) break
+    }
+    return rows
+  }
+
+  /** The group must be out of service, and its cache must be reverted before it serves again. */
+  *write(writes: readonly StateWrite[]): Coroutine {
+    const batch = writes.map(({ key, value }) => ({ key: this.#storeKey(key), value }))
+    if (batch.length > 0) yield* unlessFailed((done) => this.#stores.queue.write(batch, done))
+  }
+
+  /**
+   * Replaces the table that has a damaged block. Until then, its rows depend on whether LevelDB has
+   * the block cached. A table of the deepest level is compacted only if a write overlaps it.
+   */
+  *rewriteBlock({ first, last }: BlockKeys): Coroutine {
+    const { queue, rows } = this.#stores
+    const key = concatBytes([first, UNUSED_KEY_SUFFIX])
+    yield* unlessFailed((done) => queue.write([{ key, value: undefined }], done))
+    yield* unlessFailed((done) => rows.compact(first, last, done))
+  }
+
+  #storeKey(key: Uint8Array): Uint8Array {
+    return concatBytes([this.#prefix, key])
+  }
+}
+
+function* unlessFailed(start: (done: (fault: DiskFault | undefined) => void) => void): Coroutine {
+  const fault = yield* suspend(start)
+  if (fault !== undefined) throw fault
+}
