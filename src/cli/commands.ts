@@ -92,13 +92,14 @@ const recover: LocalCommand = {
   name: 'recover',
   args: [],
   summary: 'rebuild a cluster that has lost its majority',
-  description: `Turns the data directory of a stopped node into a new single-node cluster.
-Writes that did not reach this node are lost, so use it only if the majority of
-the nodes cannot come back. The old data is kept in DIR/before-recovery-N. If
+  description: `Makes a new single-node cluster from the data directories of stopped nodes. Give
+one --data for each surviving disk: the first becomes the new node, and the others
+are only read. Writes that reached none of them are lost, so use it only if the
+missing nodes cannot come back. The old data is kept in DIR/before-recovery-N. If
 partitions are missing or damaged, it changes nothing and exits with 1, unless
 you pass --accept-data-loss.`,
   options: {
-    settings: [DATA, JSON_OUTPUT],
+    settings: [{ ...DATA, kind: 'texts', help: `${DATA.help}; repeatable` }, JSON_OUTPUT],
     flags: [
       flag('dryRun', 'print the report without changing anything'),
       flag('acceptDataLoss', 'recover even if some partitions are missing or damaged')
@@ -106,8 +107,8 @@ you pass --accept-data-loss.`,
     fileSettings: CONFIG_FILE_SETTINGS
   },
   examples: [
-    'keymesh recover --data /var/lib/keymesh --dry-run  # show what would be lost',
-    'keymesh recover --data /var/lib/keymesh'
+    'keymesh recover --data /var/lib/keymesh --dry-run  # show which disks are needed',
+    'keymesh recover --data /var/lib/keymesh --data ./node2 --data ./node3'
   ],
   run: async (values) => (await import('./node/recover.ts')).recover(values)
 }

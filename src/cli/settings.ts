@@ -73,12 +73,10 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
           ? [variable, variableOf(name)]
           : [fromFile.get(name), `${name} in ${path}`]
     // Do not trim flag-only options such as --prefix, because the spaces may be part of a key.
-    const isText = typeof value === 'string' && !isFlagOnly
-    const parsed = parseValue(
-      setting,
-      isText ? trimSetting(setting, value, warn, source) : value,
-      source
-    )
+    const trim = (item: unknown): unknown =>
+      typeof item === 'string' && !isFlagOnly ? trimSetting(setting, item, warn, source) : item
+    const isPaths = setting.isPath && Array.isArray(value)
+    const parsed = parseValue(setting, isPaths ? value.map(trim) : trim(value), source)
     if (parsed !== undefined) values.set(name, parsed)
   }
   return values

@@ -2,7 +2,12 @@ import { DiskFault, isDiskDamage } from '../../base/platform/disk.ts'
 import { isError } from '../../base/platform/errors.ts'
 import { formatRoundedDuration } from '../../base/platform/units.ts'
 import { UnusableData } from '../../core/server/data/identity/identity.ts'
-import type { RecoveredPartition, Recovery } from '../../core/server/data/recovery/recovery.ts'
+import type { AbsentNode } from '../../core/server/data/recovery/absent-nodes.ts'
+import type {
+  GivenDisk,
+  RecoveredPartition,
+  Recovery
+} from '../../core/server/data/recovery/recovery.ts'
 import { NODE_DEFAULTS } from '../../core/server/limits.ts'
 import { LogCorrupt, StoreDamaged, StoreNewer } from '../../core/storage/errors.ts'
 import { InvalidOptions } from '../../node/options.ts'
@@ -24,6 +29,9 @@ export interface Report {
   readonly replicas: number
   readonly partitions: readonly ReportedPartition[]
   readonly transactions: Recovery['transactions']
+  /** These two are missing if an older version began the recovery. */
+  readonly disks?: Recovery['disks']
+  readonly absent?: Recovery['absent']
 }
 
 interface ReportedPartition {
@@ -40,10 +48,11 @@ interface ReportedPartition {
 
 const DIFFERED = 'Inconsistent with other replicas, so values may be wrong'
 const OUTDATED = 'The log could not be applied, so the latest writes may be missing'
+const ABSENT = 'Partitions on other nodes. Give each disk that has survived with another --data:'
 
-/** `keymesh recover`: builds a new single-node cluster from one data directory. */
+/** `keymesh recover`: builds a new single-node cluster in the first data directory. */
 export async function recover(values: SettingValues): Promise<CommandResult> {
-  const data = (values.get('data') as string | undefined) ?? NODE_DEFAULTS.data
+  const [data = NODE_DEFAULTS.data, ...others] = [values.get('data') ?? []].flat() as string[]
   const isDryRun = values.get('dryRun') === true
   const acceptsLoss = values.get('acceptDataLoss') === true
   try {
@@ -55,7 +64,7 @@ export async function recover(values: SettingValues): Promise<CommandResult> {
         ...(isDryRun ? { recovered: false } : { kept: await resumeRecovery(data) })
       })
     }
-    const draft = await stageRecovery(data)
+    const draft = await stageRecovery(data, others)
     const report = buildReport(data, draft.recovery)
     if (isDryRun || (needsConsent(report) && !acceptsLoss)) {
       await draft.discard()
@@ -86,7 +95,7 @@ function toRecoveryError(data: string, error: unknown): unknown {
 
 export function buildReport(
   data: string,
-  { before, map, partitions, transactions }: Recovery
+  { before, map, partitions, transactions, disks, absent }: Recovery
 ): Report {
   return {
     recovered: true,
@@ -96,7 +105,9 @@ export function buildReport(
     oldClusterId: before,
     replicas: map.settings.replicas,
     partitions: partitions.map(reportedPartition),
-    transactions
+    transactions,
+    disks,
+    absent
   }
 }
 
@@ -126,7 +137,8 @@ export function recoveryResult(
 }
 
 function formatReport(report: Report, now: number): readonly string[] {
-  const { partitions, transactions, oldClusterId } = report
+  const { partitions, transactions, oldClusterId, disks = [] } = report
+  const place = disks.length > 1 ? 'these disks' : 'this disk'
   const age = (at: number | null): string =>
     at === null ? '' : formatRoundedDuration(Math.max(0, now - at))
   const columns = [
@@ -147,15 +159,42 @@ function formatReport(report: Report, now: number): readonly string[] {
     formatTable(columns, partitions),
     '',
     newest === 0
-      ? `This disk has no log entry of cluster ${oldClusterId}.`
-      : `Lost: all writes to cluster ${oldClusterId} made after the last log entry on this ` +
-        `disk. That entry is ${age(newest)} old.`,
+      ? `There is no log entry of cluster ${oldClusterId} on ${place}.`
+      : `Lost: all writes to cluster ${oldClusterId} made after the last log entry on ` +
+        `${place}. That entry is ${age(newest)} old.`,
     `Log entries that were applied but may not have been committed: ${uncommitted}.`,
     `Open transactions resolved by the recovery: ${committed} committed, ${aborted} aborted.`,
     ...(incomplete === 0
       ? []
       : [`Committed transactions that lost some of their writes: ${incomplete}.`]),
-    ...formatLosses(partitions)
+    ...formatLosses(partitions),
+    ...formatDisks(report)
+  ]
+}
+
+/** Says which of the given disks are needed, and which others would help. */
+function formatDisks({ disks = [], absent = [] }: Report): readonly string[] {
+  const given = formatTable<GivenDisk>(
+    [
+      { header: 'DIRECTORY', cell: ({ data }) => data },
+      { header: 'NEEDED', cell: ({ isNeeded }) => (isNeeded ? 'yes' : 'no') },
+      { header: 'PARTITIONS', cell: ({ partitions }) => partitions.length }
+    ],
+    disks
+  )
+  const others = formatTable<AbsentNode>(
+    [
+      { header: 'NODE', cell: ({ node }) => node },
+      { header: 'ADDRESS', cell: ({ addresses }) => addresses[0]?.split('/p2p/')[0] ?? '' },
+      { header: 'MISSING HERE', cell: ({ missing }) => missing.length },
+      { header: 'MAY BE NEWER', cell: ({ mayBeNewer }) => mayBeNewer.length }
+    ],
+    absent
+  )
+  return [
+    ...(disks.length > 1 ? ['', given] : []),
+    ...(absent.length > 0 ? ['', ABSENT, others] : []),
+    ''
   ]
 }
 
@@ -177,10 +216,9 @@ function nextSteps(report: Report, isRefused: boolean): readonly string[] {
   }
   if (!recovered) return ['Nothing was changed.']
   return [
-    '',
     `${data} is now cluster ${clusterId}, with one node. The old data is in ${kept}.`,
     'Stop all other nodes of the old cluster. To rejoin, each needs an empty data directory.',
-    'Do not recover a second disk: the two clusters would issue the same revisions and ' +
+    'Do not run a second recovery: the two clusters would issue the same revisions and ' +
       'fencing tokens.',
     '  keymesh start --data DIR …                    starts this node',
     '  keymesh start --data DIR --seed ADDRESS …     adds a node, with this one as seed',

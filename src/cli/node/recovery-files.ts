@@ -9,6 +9,7 @@ import { loadHash } from '../../base/protocol/partitioning.ts'
 import { readIdentity } from '../../core/server/data/identity/identity.ts'
 import { type Recovery, recoverCluster } from '../../core/server/data/recovery/recovery.ts'
 import type { SurvivingNode } from '../../core/server/data/recovery/recovery-source.ts'
+import { eraseUnsafeBlocks } from '../../core/storage/checksums/block-erasure.ts'
 import { LINK_PREFIX } from '../../core/storage/checksums/file-names.ts'
 import { syncDirectoryNow } from '../../core/storage/directory-sync.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
@@ -45,10 +46,18 @@ interface StagedRecovery {
   discard(): Promise<void>
 }
 
-/** Builds the new cluster without changing the existing data. Throws InvalidOptions. */
-export async function stageRecovery(data: string): Promise<StagedRecovery> {
-  checkData(data)
-  const siblings = siblingsIn(data)
+/**
+ * Builds the new cluster in `data`, from that directory and `others`, without changing their
+ * existing data. Throws InvalidOptions.
+ */
+export async function stageRecovery(
+  data: string,
+  others: readonly string[]
+): Promise<StagedRecovery> {
+  checkData(data, true)
+  for (const directory of others) checkData(directory, false)
+  const nodes = [data, ...others].flatMap(nodesIn)
+  requireDistinct(nodes)
   await loadHash()
   const work = fs.mkdtempSync(path.join(data, WORK_PREFIX))
   const locks: StateStore[] = []
@@ -57,15 +66,13 @@ export async function stageRecovery(data: string): Promise<StagedRecovery> {
     removeTemporary(work)
   }
   try {
-    for (const number of [1, ...siblings]) {
-      const state = path.join(directoryOf(data, number), 'state')
-      locks.push(await lockStateStore(state, directoryOf(work, number), data))
-    }
+    for (const [i, node] of nodes.entries())
+      locks.push(await lockStateStore(path.join(node, 'state'), directoryOf(work, i + 1), node))
     for (const name of fs.readdirSync(data)) {
       const leftover = path.join(data, name)
       if (name.startsWith(WORK_PREFIX) && leftover !== work) removeTemporary(leftover)
     }
-    const recovery = await buildCluster(data, work, siblings)
+    const recovery = await buildCluster(nodes, work)
     return {
       recovery,
       commit: async (report) => {
@@ -102,22 +109,24 @@ function processNames(data: string): string[] {
   return processNumbers(data, 0).map((number) => directoryOf('', number))
 }
 
-/** The numbers of the other processes that have joined the cluster of process 1. */
-function siblingsIn(data: string): number[] {
+/** The directories of process 1, and of the other processes that have joined its cluster. */
+function nodesIn(data: string): string[] {
   const clusterOf = (number: number): string | undefined => {
     const directory = directoryOf(data, number)
     checkDataDirectory(directory)
     const log = path.join(directory, 'log')
     return fs.existsSync(log) ? readIdentity(openFiles(log))?.clusterId : undefined
   }
-  return processNumbers(data, 0).filter((number) => clusterOf(number) === clusterOf(1))
+  const others = processNumbers(data, 0).filter((number) => clusterOf(number) === clusterOf(1))
+  return [data, ...others.map((number) => directoryOf(data, number))]
 }
 
-/** Throws InvalidOptions unless `data` is a node's data directory on a single file system. */
-function checkData(data: string): void {
-  const refuse = (reason: string): never => {
-    throw new InvalidOptions(`data: ${reason}`)
-  }
+function refuse(reason: string): never {
+  throw new InvalidOptions(`data: ${reason}`)
+}
+
+/** The parts of a directory that `isReplaced` are renamed, and so must be on one file system. */
+function checkData(data: string, isReplaced: boolean): void {
   const directory = fs.statSync(data, { throwIfNoEntry: false })
   if (directory?.isDirectory() !== true) refuse(`there is no directory ${data}`)
   for (const name of ['log', 'state', ...processNames(data)]) {
@@ -125,7 +134,7 @@ function checkData(data: string): void {
     const stats = fs.lstatSync(part, { throwIfNoEntry: false })
     if (stats === undefined)
       refuse(`${data} is not the data directory of a node: it has no ${name}`)
-    else if (!stats.isDirectory() || stats.dev !== directory?.dev) {
+    else if (isReplaced && (!stats.isDirectory() || stats.dev !== directory.dev)) {
       refuse(
         `${part} is a link or a mount point: copy all of ${data} to a single file ` +
           'system, and recover the copy'
@@ -133,6 +142,12 @@ function checkData(data: string): void {
     }
   }
   checkDataDirectory(data)
+}
+
+function requireDistinct(directories: readonly string[]): void {
+  const paths = directories.map((directory) => fs.realpathSync(directory))
+  const repeated = directories.find((_, i) => paths.indexOf(paths[i] as string) < i)
+  if (repeated !== undefined) refuse(`${repeated} is given twice`)
 }
 
 /**
@@ -157,9 +172,9 @@ async function lockStateStore(state: string, work: string, data: string): Promis
 
 /**
  * Copies a LevelDB directory. Its tables and value files never change, so they are hard-linked
- * instead.
+ * instead. A temporary copy uses symbolic links, which also reach other file systems.
  */
-function copyState(from: string, to: string): void {
+function copyState(from: string, to: string, isTemporary: boolean): void {
   fs.mkdirSync(to)
   for (const name of fs.readdirSync(from)) {
     if (name === 'LOCK' || name.startsWith('LOG') || name.startsWith(LINK_PREFIX)) continue
@@ -168,7 +183,8 @@ function copyState(from: string, to: string): void {
     if (!/\.(ldb|sst)$/.test(name) && !isValueFile(name)) fs.copyFileSync(original, copy)
     else {
       try {
-        fs.linkSync(original, copy)
+        if (isTemporary) fs.symlinkSync(path.resolve(original), copy)
+        else fs.linkSync(original, copy)
       } catch {
         fs.copyFileSync(original, copy)
       }
@@ -176,29 +192,28 @@ function copyState(from: string, to: string): void {
   }
 }
 
-async function buildCluster(
-  data: string,
-  work: string,
-  siblingNumbers: readonly number[]
-): Promise<Recovery> {
+/** The copy of the first node's store becomes that of the new cluster. */
+async function buildCluster(nodes: readonly string[], work: string): Promise<Recovery> {
   const stores: StateStore[] = []
-  const open = async (number: number): Promise<SurvivingNode> => {
-    const directory = directoryOf(data, number)
-    const copy = path.join(directoryOf(work, number), 'state')
-    copyState(path.join(directory, 'state'), copy)
+  const copyOf = (i: number): string => path.join(directoryOf(work, i + 1), 'state')
+  const open = async (i: number): Promise<SurvivingNode> => {
+    const [name, copy] = [nodes[i] as string, copyOf(i)]
+    copyState(path.join(name, 'state'), copy, i > 0)
+    await eraseUnsafeBlocks(copy)
     const store = await openSafeLevel(copy)
     stores.push(store)
-    return { disk: openFiles(path.join(directory, 'log')), store, valueDisk: openFiles(copy) }
+    return { name, disk: openFiles(path.join(name, 'log')), store, valueDisk: openFiles(copy) }
   }
   try {
-    const own = await open(1)
+    const own = await open(0)
     const siblings: SurvivingNode[] = []
-    for (const number of siblingNumbers) siblings.push(await open(number))
+    for (let i = 1; i < nodes.length; i++) siblings.push(await open(i))
     const target = openFiles(path.join(work, 'log'))
     const result = await new Promise<Recovery | Error>((resolve) => {
       recoverCluster({ ...own, siblings, target, random: systemRandom() }, resolve)
     })
     if (isError(result)) throw result
+    for (let i = 1; i < nodes.length; i++) removeTemporary(copyOf(i))
     return result
   } catch (error) {
     await Promise.all(stores.map(closeStore))

@@ -139,7 +139,7 @@ export class LogState {
     this.#isHostLost = true
   }
 
-  #writes(group: GroupId): boolean {
+  writes(group: GroupId): boolean {
     return this.#partitions.has(group) && !(this.#isHostLost && group === this.group)
   }
 
@@ -237,7 +237,7 @@ export class LogState {
   /** Whether one entry can commit a transaction. Ranges are verified between two phases. */
   canCommit(anchor: GroupId, parts: readonly Part[]): boolean {
     const isLocal = ({ group, checks }: Part): boolean =>
-      this.#writes(group) && !checks.some(isRangeCheck)
+      this.writes(group) && !checks.some(isRangeCheck)
     return parts[0]?.group === anchor && parts.every(isLocal)
   }
 
@@ -330,7 +330,7 @@ export class LogState {
       throw new StateDamaged(this.group, `${groupName(group)} is missing for a merge`)
     source.host.setConfiguration(NO_CONFIGURATION, 0)
     for (const { state, termOffset } of source.#partitions.values()) {
-      if (!source.#writes(state.group)) continue
+      if (!source.writes(state.group)) continue
       state.role = 'guest'
       this.#add(state, Math.max(0, source.release.term + termOffset + 1 - this.#applied.term))
     }

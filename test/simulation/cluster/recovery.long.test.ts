@@ -9,7 +9,7 @@ import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
 import { saveMap } from '../../../src/core/server/data/identity/identity.ts'
 import type { Recovery } from '../../../src/core/server/data/recovery/recovery.ts'
-import { DATA_PREFIX, META_KEY } from '../../../src/core/state/row-keys.ts'
+import { DATA_PREFIX, dataKey, META_KEY } from '../../../src/core/state/row-keys.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -17,6 +17,7 @@ import { IS_LONG } from '../../scale.ts'
 import { PARTITIONS, RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { runTrial } from '../harness/recovery-trial.ts'
 import { logsOn } from '../logs/fixture.ts'
+import { damageRow, storeKeyOf } from '../storage/row-damage.ts'
 
 // Goal: a new cluster can be recovered from one disk. Tokens, revisions and positions that the old
 // cluster issued after the last entry on that disk are invalid in the new one.
@@ -77,6 +78,41 @@ test.each([
   expect(keys.map((key) => fixture.get(client, key))).toEqual(
     keys.map((_, i) => (i < 10 ? large : 'new'))
   )
+})
+
+test('the report names the disks that are needed, and the absent nodes that would help', () => {
+  const fixture = new RecoveryFixture('absent nodes', 1)
+  fixture.boot(1, 2, 3)
+  fixture.run(2_000)
+  for (const node of fixture.nodes) node.kill()
+  const { disks, absent, partitions } = recover(fixture, 1, 2)
+  const lost = partitions.filter((one) => one.lost).map(({ partition }) => partition)
+  expect(absent).toMatchObject([{ node: 'node3', missing: lost, mayBeNewer: [] }])
+  expect(disks.map(({ isNeeded }) => isNeeded)).toEqual([true, true])
+  expect([...disks.flatMap((disk) => disk.partitions), ...lost].sort()).toEqual([0, 1, 2, 3])
+})
+
+test.each([
+  ['repairs the latest disk with a row of an earlier one', 'k0', 'new', false],
+  ['reports a partition that only an earlier disk has intact', 'k1', 'old', true]
+])('a recovery %s', (seed, damagedKey, value, isOutdated) => {
+  const fixture = new RecoveryFixture(seed, 3, 1)
+  fixture.boot(1, 2, 3)
+  const old = fixture.client(1, 2, 3)
+  for (const key of ['k0', 'k1']) fixture.put(old, key, 'old')
+  fixture.run(2_000)
+  fixture.node(1).kill()
+  fixture.put(old, 'k1', 'new')
+  fixture.run(2_000)
+  for (const node of fixture.nodes) node.kill()
+  const [node, key] = [fixture.node(2), utf8(damagedKey)]
+  const partition = partitionOf(key, PARTITIONS)
+  damageRow(node, storeKeyOf(node, groupOfPartition(partition), dataKey(key)), 'value')
+  const { partitions } = recover(fixture, 1, 2)
+  expect(partitions[partition]).toMatchObject({ lost: undefined, isOutdated })
+  fixture.boot(1)
+  const client = fixture.client(1)
+  expect([fixture.get(client, 'k0'), fixture.get(client, 'k1')]).toEqual(['old', value])
 })
 
 test('counters keep their type even if the stored map predates the upgrade', () => {

@@ -113,14 +113,18 @@ export class RecoveryFixture {
     const siblings = siblingNumbers.map((sibling) => {
       const node = this.node(sibling)
       node.store.attach(process)
-      return { disk: node.disk, store: node.store, valueDisk: node.disk }
+      node.disk.attach(process)
+      return { name: node.name, disk: node.disk, store: node.store, valueDisk: node.disk }
     })
     let result: Recovery | Error | undefined
     runInProcess(() => {
       const { random } = process
-      recoverCluster({ disk, store, valueDisk: disk, siblings, target, random }, (outcome) => {
-        result = outcome
-      })
+      recoverCluster(
+        { name, disk, store, valueDisk: disk, siblings, target, random },
+        (outcome) => {
+          result = outcome
+        }
+      )
     })
     this.runTo(60_000, () => result !== undefined)
     process.end()

@@ -66,7 +66,14 @@ const EMPTY: RecoveredPartition = { ...WHOLE, ...NONE, partition: 1, lost: 'this
 function report(...partitions: readonly RecoveredPartition[]): Report {
   const map = clusterMap([nodeRecord('n1')], [['n1'], ['n1']])
   const transactions = { committed: 2, aborted: 1, incomplete: 0 }
-  return buildReport('/data', { before: 'old', map, partitions, transactions })
+  return buildReport('/data', {
+    before: 'old',
+    map,
+    partitions,
+    transactions,
+    disks: [],
+    absent: []
+  })
 }
 
 test('a complete directory needs no consent, and the report shows its age', () => {

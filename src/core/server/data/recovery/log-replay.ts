@@ -36,8 +36,8 @@ interface OpenLog {
 }
 
 /**
- * Applies the rest of the logs of a surviving machine, for `recoverCluster`. A command is skipped
- * if one of its partitions is lost, or was taken from another node of the machine.
+ * Applies the rest of the logs of the surviving disks, for `recoverCluster`. A command is skipped
+ * if one of its partitions is lost, or was taken from another disk.
  */
 export class LogReplay {
   readonly states: SurvivingGroups
@@ -97,7 +97,7 @@ export class LogReplay {
       for (const [group, commands] of entry.kind === 'command'
         ? commandsByGroup(states.group, entry.data)
         : []) {
-        this.#countSkipped(commands)
+        this.#countSkipped(commands, states)
         const state = states.get(group)
         if (state === undefined && log.hasMissedMerge && !log.own.has(group))
           this.outdated.add(group)
@@ -119,12 +119,16 @@ export class LogReplay {
     }
   }
 
-  #countSkipped(commands: readonly Uint8Array[]): void {
+  #countSkipped(commands: readonly Uint8Array[], log: LogState): void {
     for (const bytes of commands.filter((one) => operationTypeOf(one) === 'transact')) {
       const { operation } = decodeCommand(bytes)
       const parts = operation.type === 'transact' ? operation.parts : []
       const kept = parts.filter(({ group }) => this.states.has(group)).length
       if (kept > 0 && kept < parts.length) this.skippedTransactions++
+      else if (parts.some(({ group }) => !log.writes(group))) {
+        // The other partitions come from another disk, which may have applied the transaction.
+        for (const { group } of parts) if (log.writes(group)) this.outdated.add(group)
+      }
     }
   }
 }

@@ -1,11 +1,13 @@
+import type { Coroutine } from '../../../../base/platform/coroutine.ts'
 import type { Disk, DiskFault } from '../../../../base/platform/disk.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
 import type { ClusterMap } from '../../../../base/protocol/cluster-map.ts'
 import type { GroupId, LogId } from '../../../../base/protocol/ids.ts'
 import { isIntactRow } from '../../../state/keys.ts'
-import type { LogLayout } from '../../../state/log-layout.ts'
+import { type LogLayout, latestCopy } from '../../../state/log-layout.ts'
 import type { Meta } from '../../../state/meta.ts'
 import { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
+import { LogCorrupt } from '../../../storage/errors.ts'
 import type { RecoveredGroup } from '../../../storage/log/log.ts'
 import { readOnlyDisk } from '../../../storage/log/log-recovery.ts'
 import { NODE_LIMITS } from '../../limits.ts'
@@ -16,11 +18,15 @@ import {
   readMap,
   UnusableData
 } from '../identity/identity.ts'
+import { PartitionRepair } from '../integrity/repair/partition-repair.ts'
+import { localPeer, type Peer } from '../integrity/repair/peer.ts'
 import { openVerifiedLog } from '../replica-services.ts'
 import { termAt } from '../replicas/open-replicas.ts'
 import { INITIAL_POSITION, initialGuests, storedMeta } from '../replicas/stored-states.ts'
 
 export interface SurvivingNode {
+  /** Names the directory in messages and in the report. */
+  readonly name: string
   /** The log, identity and maps. They are only read. */
   readonly disk: Disk
   /** A copy of the node's store. The recovery modifies and closes this copy. */
@@ -31,6 +37,7 @@ export interface SurvivingNode {
 
 /** The opened data of a surviving node. */
 export interface RecoverySource {
+  readonly name: string
   readonly disk: Disk
   readonly identity: Identity
   readonly map: ClusterMap
@@ -39,7 +46,7 @@ export interface RecoverySource {
 }
 
 /** A partition on a surviving disk. */
-export interface StoredReplica extends Pick<RecoverySource, 'disk' | 'cache'> {
+export interface StoredReplica extends Pick<RecoverySource, 'name' | 'disk' | 'cache'> {
   readonly group: GroupId
   /** The log that holds it. One that a split has just created has no record, and so no entries. */
   readonly log: RecoveredGroup | undefined
@@ -55,7 +62,7 @@ const COPIED_ROWS_MAX = 8_192
 
 /** Throws UnusableData, LogCorrupt, StoreNewer or DiskFault. */
 export function openSource(
-  { disk, store, valueDisk }: SurvivingNode,
+  { name, disk, store, valueDisk }: SurvivingNode,
   onFault: (fault: Error) => void
 ): RecoverySource {
   const identity = readMemberIdentity(disk)
@@ -65,7 +72,27 @@ export function openSource(
   const log = openVerifiedLog({ disk: readOnlyDisk(disk), store, limits: NODE_LIMITS }, identity)
   const logs = new Map(log.groups().map((known) => [known.group, known]))
   const cache = new WriteBackCache(store, { valueDisk, onFault, isIntact: isIntactRow })
-  return { disk, identity, map, logs, cache }
+  return { name, disk, identity, map, logs, cache }
+}
+
+/** Opens the nodes besides `first`. Throws UnusableData that names the node, or DiskFault. */
+export function openOtherSources(
+  first: RecoverySource,
+  nodes: readonly SurvivingNode[],
+  onFault: (fault: Error) => void
+): readonly RecoverySource[] {
+  return nodes.map((node) => {
+    try {
+      const source = openSource(node, onFault)
+      const [own, wanted] = [source.identity.clusterId, first.identity.clusterId]
+      if (own !== wanted) throw new UnusableData(`it belongs to cluster ${own}, not to ${wanted}`)
+      return source
+    } catch (cause) {
+      if (!(cause instanceof UnusableData || cause instanceof LogCorrupt)) throw cause
+      const problem = cause instanceof LogCorrupt ? cause.problem : cause.message
+      throw new UnusableData(`${node.name} cannot be used: ${problem}`, { cause })
+    }
+  })
 }
 
 function readMemberIdentity(disk: Disk): Identity {
@@ -94,22 +121,25 @@ export function replicasOf(
   )
   const held = new Set(replicas.map(({ group }) => group))
   // A guest that no readable layout lists is recovered as it was flushed.
-  for (const { disk, cache, identity } of sources) {
+  for (const { name, disk, cache, identity } of sources) {
     for (const { group } of map.placements) {
       if (held.has(group) || metaOf(cache, group)?.role !== 'guest') continue
       const differed = identity.damageFoundIn?.some(([, found]) => found === group) ?? false
-      replicas.push({ disk, cache, group, log: undefined, rank: [], differed })
+      replicas.push({ name, disk, cache, group, log: undefined, rank: [], differed })
     }
   }
   const compare = (a: StoredReplica, b: StoredReplica): number =>
-    Number(a.differed) - Number(b.differed) ||
-    (a.rank.map((own, i) => (b.rank[i] ?? 0) - own).find((one) => one !== 0) ?? 0)
+    Number(a.differed) - Number(b.differed) || compareRanks(b, a)
   return Map.groupBy(replicas.sort(compare), ({ group }) => group)
 }
 
+/** Positive if `a` has more than `b`. */
+export const compareRanks = (a: StoredReplica, b: StoredReplica): number =>
+  a.rank.map((own, i) => own - (b.rank[i] ?? 0)).find((one) => one !== 0) ?? 0
+
 /** The partitions of the log `host`, if the node has it. */
 function hostedBy(host: GroupId, source: RecoverySource, map: ClusterMap): StoredReplica[] {
-  const { disk, cache, logs, identity } = source
+  const { name, disk, cache, logs, identity } = source
   const known = logs.get(host)
   const meta = metaOf(cache, host)
   const role =
@@ -126,29 +156,38 @@ function hostedBy(host: GroupId, source: RecoverySource, map: ClusterMap): Store
   const guests = isInitial
     ? initialGuests(bootstrapMapOn(disk), host)
     : (role?.guests.map(({ group }) => group) ?? [])
-  const last = log?.start.lastIndex ?? 0
-  const rank = [role?.epoch ?? 0, log === undefined ? 0 : termAt(log.start, last), last]
+  const rank = rankOf(log, role)
   return [host, ...guests].map((group) => {
-    return { disk, cache, group, log, layout: role, rank, differed: differs(identity, host, group) }
+    const differed = differs(identity, host, group)
+    return { name, disk, cache, group, log, layout: role, rank, differed }
   })
+}
+
+function rankOf(log: RecoveredGroup | undefined, layout: LogLayout | undefined): number[] {
+  const { epoch = 0, applied } = layout ?? {}
+  if (log === undefined) return [epoch, 0, 0]
+  const { snapshot, lastIndex } = log.start
+  // A damaged replica may have dropped entries that it has not applied.
+  if (applied && applied.index < snapshot.index) return [epoch, applied.term, applied.index]
+  return [epoch, termAt(log.start, lastIndex), lastIndex]
 }
 
 const metaOf = (cache: WriteBackCache, group: GroupId): Meta | undefined =>
   cache.isStored(group) ? storedMeta(cache, group) : undefined
 
-/** A guest that an earlier replica has left behind may have an older copy. */
 function copiedLayout(
   host: GroupId,
   cache: WriteBackCache,
   map: ClusterMap
 ): LogLayout | undefined {
-  return map.placements
-    .flatMap(({ group }) => metaOf(cache, group)?.copy ?? [])
-    .flatMap(({ log, layout }) => (log === host ? [layout] : []))
-    .sort((a, b) => b.epoch - a.epoch || b.applied.index - a.applied.index)[0]
+  const copies = map.placements.map(({ group }) => metaOf(cache, group)?.copy)
+  return latestCopy(host, copies)
 }
 
-function differs({ damaged, damageFoundIn = [] }: Identity, log: LogId, group: GroupId): boolean {
+/** The recovery verifies checksums itself, so only the other marks count. */
+function differs(identity: Identity, log: LogId, group: GroupId): boolean {
+  const { damaged, damageFoundIn = [], repairable = [] } = identity
+  if (repairable.includes(log)) return false
   const found = damageFoundIn.filter(([one]) => one === log)
   return found.length === 0 ? damaged.includes(log) : found.some(([, one]) => one === group)
 }
@@ -158,6 +197,24 @@ export function bootstrapMapOn(disk: Disk): ClusterMap {
   if (map === undefined)
     throw new UnusableData('log/founding-map is missing from the data directory')
   return map
+}
+
+/** Repairs `replica` with rows of `others`. Returns those that it has asked, if it succeeds. */
+export function* repairFrom(
+  { cache, group }: StoredReplica,
+  others: readonly StoredReplica[]
+): Coroutine<ReadonlySet<StoredReplica> | undefined> {
+  const asked = new Set<StoredReplica>()
+  const peers = others.map(
+    (other): Peer =>
+      (type, keys) => {
+        asked.add(other)
+        return localPeer(other.cache.flushedRows(group))(type, keys)
+      }
+  )
+  const repair = new PartitionRepair(cache.flushedRows(group), peers, () => {})
+  const isIntact = yield* repair.run({ accepts: () => true, adopt: () => undefined })
+  return isIntact ? asked : undefined
 }
 
 /** Copies the replica's rows into `target`, replacing any rows of that group. */

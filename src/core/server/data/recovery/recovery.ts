@@ -1,5 +1,7 @@
 import { assert } from '../../../../base/platform/assert.ts'
+import { type Coroutine, runCoroutine, suspend } from '../../../../base/platform/coroutine.ts'
 import type { Disk, DiskFault } from '../../../../base/platform/disk.ts'
+import { isError } from '../../../../base/platform/errors.ts'
 import type { Random } from '../../../../base/platform/random.ts'
 import type { StateWrite } from '../../../../base/platform/state-store.ts'
 import type { ClusterMap, NodeRecord } from '../../../../base/protocol/cluster-map.ts'
@@ -8,6 +10,7 @@ import {
   type GroupId,
   groupName,
   hex,
+  type NodeId,
   partitionOfGroup,
   SYSTEM_GROUP
 } from '../../../../base/protocol/ids.ts'
@@ -31,11 +34,15 @@ import {
 import { verifyState } from '../integrity/state-verifier.ts'
 import { incarnationKey, LOG_END_KEY, recordWrite } from '../records/node-records.ts'
 import { INITIAL_POSITION, openState } from '../replicas/stored-states.ts'
+import { type AbsentNode, absentNodes } from './absent-nodes.ts'
 import { LogReplay } from './log-replay.ts'
 import {
+  compareRanks,
   copyRows,
+  openOtherSources,
   openSource,
   type RecoverySource,
+  repairFrom,
   replicasOf,
   type StoredReplica,
   type SurvivingNode
@@ -43,7 +50,7 @@ import {
 
 /** The new cluster reuses the surviving node's store. */
 interface RecoveryDeps extends SurvivingNode {
-  /** The other nodes of the same cluster that `--processes` ran on this machine. */
+  /** The other surviving nodes. Of equally good replicas, that of the earlier node is taken. */
   readonly siblings?: readonly SurvivingNode[]
   /** An empty disk that receives the log, identity and map of the new cluster. */
   readonly target: Disk
@@ -57,7 +64,7 @@ export interface RecoveredPartition {
   readonly lost: string | undefined
   /** A consistency check had found that this replica differs from the others. */
   readonly differed: boolean
-  /** Its log could not be applied, so it may lack the writes since its last flush. */
+  /** Entries that the disks have for it could not be applied, so it may lack their writes. */
   readonly isOutdated: boolean
   readonly keys: number
   /** The last entry known to be committed. */
@@ -67,7 +74,18 @@ export interface RecoveredPartition {
   readonly time: number
 }
 
+export interface GivenDisk {
+  readonly data: string
+  readonly node: NodeId
+  /** Whether the result has anything from it, which may be just the users and settings. */
+  readonly isNeeded: boolean
+  /** The partitions that were taken from it, or repaired with its rows. */
+  readonly partitions: readonly number[]
+}
+
 export interface Recovery {
+  readonly disks: readonly GivenDisk[]
+  readonly absent: readonly AbsentNode[]
   readonly before: ClusterId
   readonly map: ClusterMap
   readonly partitions: readonly RecoveredPartition[]
@@ -77,18 +95,23 @@ export interface Recovery {
 const UNFLUSHED_BYTES_MAX = 32 * 1024 * 1024
 
 const NO_REPLICA = 'this disk has no replica of the partition'
+const NO_REPLICAS = 'these disks have no replica of the partition'
 const NO_STATE = 'its replica on this disk had not received its state yet'
 const STATE_TOO_OLD = 'its state on this disk is older than its log'
 
 interface Survivor extends StoredReplica {
   readonly state: StateMachine
   readonly committed: Index
+  /** Whether an unusable replica has later entries. */
+  readonly isBehind: boolean
+  /** The names of the disks that it needs. */
+  readonly origins: readonly string[]
 }
 
 type Done = (result: Recovery | Error) => void
 
 /**
- * Builds a single-node cluster from one machine of a cluster that has permanently lost its
+ * Builds a single-node cluster from the surviving disks of a cluster that has permanently lost its
  * majority. Calls `done` once the result is durable, or with UnusableData, LogCorrupt or DiskFault.
  * Throws StoreNewer.
  *
@@ -102,16 +125,18 @@ export function recoverCluster(deps: RecoveryDeps, done: Done): void {
       throw fault
     })
   }
-  const guarded = ({ disk, store, valueDisk }: SurvivingNode): SurvivingNode => ({
+  const guarded = ({ name, disk, store, valueDisk }: SurvivingNode): SurvivingNode => ({
+    name,
     disk,
     store: guard.store(store),
     valueDisk: guard.disk(valueDisk)
   })
   const target = guard.disk(deps.target)
   const siblings = (deps.siblings ?? []).map(guarded)
-  guard.run(() =>
-    new ClusterRecovery({ ...deps, ...guarded(deps), siblings, target }, fatal).run(done)
-  )
+  guard.run(() => {
+    const recovery = new ClusterRecovery({ ...deps, ...guarded(deps), siblings, target }, fatal)
+    runCoroutine(recovery.run(done))
+  })
 }
 
 class ClusterRecovery {
@@ -132,82 +157,73 @@ class ClusterRecovery {
     this.#fatal = fatal
     this.#identity = own.identity
     this.#cache = own.cache
-    this.#sources = [own, ...(deps.siblings ?? []).map((node) => openSource(node, fatal))]
+    this.#sources = [own, ...openOtherSources(own, deps.siblings ?? [], fatal)]
     this.#map = this.#sources.map(({ map }) => map).reduce((a, b) => (b.epoch > a.epoch ? b : a))
     this.#replicas = replicasOf(this.#map, this.#sources)
   }
 
-  run(done: Done): void {
-    const groups = this.#map.placements.map(({ group }) => group)
-    this.#cache.storedGroups((fault, stored) => {
-      if (fault !== undefined) this.#fatal(fault)
-      else this.#openAll(groups, new Set(stored), () => this.#replay(done))
-    })
+  *run(done: Done): Coroutine {
+    for (const { group } of this.#map.placements) {
+      const lost = yield* this.#takeBestReplica(group)
+      if (lost !== undefined) yield* suspend((next) => this.#resetGroup(group, lost, next))
+    }
+    this.#replay(done)
   }
 
-  #openAll(groups: readonly GroupId[], stored: ReadonlySet<GroupId>, done: () => void): void {
-    const [group, ...rest] = groups
-    if (group === undefined) {
-      done()
-      return
-    }
-    const next = (): void => this.#openAll(rest, stored, done)
-    const tryEach = ([replica, ...others]: readonly StoredReplica[], reason: string): void => {
-      if (replica === undefined) this.#resetGroup(group, reason, stored.has(group), next)
-      else this.#adopt(replica, (problem) => tryEach(others, problem), next)
-    }
-    tryEach(this.#replicas.get(group) ?? [], NO_REPLICA)
-  }
-
-  /**
-   * Recovers the group from `replica`, or calls `onLost` if it is unusable. A replica from another
-   * node of this machine is first copied into the new store.
-   */
-  #adopt(replica: StoredReplica, onLost: (reason: string) => void, done: () => void): void {
-    const cache = this.#cache
-    const onBadCopy = (reason: string): void =>
-      this.#fatal(new UnusableData(`cannot copy ${groupName(replica.group)}: ${reason}`))
-    this.#open(replica, onLost, (state) => {
-      if (replica.cache === cache) {
-        this.#survivors.set(replica.group, {
-          ...replica,
-          state,
-          committed: Math.max(1, state.applied.index)
-        })
-        done()
-        return
+  /** Returns the reason if no replica of the group is usable. */
+  *#takeBestReplica(group: GroupId): Coroutine<string | undefined> {
+    const replicas = this.#replicas.get(group) ?? []
+    let reason = this.#sources.length === 1 ? NO_REPLICA : NO_REPLICAS
+    for (const replica of replicas) {
+      const others = replicas.filter(({ cache }) => cache !== replica.cache)
+      let state = yield* this.#open(replica)
+      const mayRepair = typeof state === 'string' && others.length > 0
+      const donors = mayRepair ? yield* repairFrom(replica, others) : undefined
+      if (donors !== undefined) state = yield* this.#open(replica)
+      if (typeof state === 'string') {
+        reason = state
+        continue
       }
-      copyRows(replica, cache, (fault) => {
-        if (fault === undefined) this.#adopt({ ...replica, cache }, onBadCopy, done)
-        else this.#fatal(fault)
+      if (replica.cache !== this.#cache) state = yield* this.#copy(replica)
+      this.#survivors.set(group, {
+        ...replica,
+        cache: this.#cache,
+        state,
+        committed: Math.max(1, state.applied.index),
+        isBehind: others.some((other) => compareRanks(other, replica) > 0),
+        origins: [replica, ...(donors ?? [])].map(({ name }) => name)
       })
-    })
+      return undefined
+    }
+    return reason
   }
 
-  #open(
-    { group, log, cache }: StoredReplica,
-    onLost: (reason: string) => void,
-    done: (state: StateMachine) => void
-  ): void {
-    // If the state is damaged, only this group is lost. A read error aborts the whole recovery.
-    const onFault = (fault: Error): void => {
-      if (fault instanceof StateDamaged)
-        onLost(`its state on this disk is damaged (${fault.reason})`)
-      else this.#fatal(fault)
-    }
-    const onOpened = (state: StateMachine): void => {
-      const { index } = state.applied
-      const from = log?.start.snapshot.index ?? 0
-      const position = typeof state.role === 'object' ? state.role.applied.index : index
-      if (index === 0 && from === 0) onLost(NO_STATE)
-      else if (index === 0 && from === INITIAL_POSITION.index) done(state)
-      else if (state.role !== 'guest' && position < from) onLost(STATE_TOO_OLD)
-      else done(state)
-    }
-    const deps = { cache, fatal: onFault }
-    verifyState(deps, group, (damage) =>
-      damage === undefined ? this.#openState(group, onOpened, deps) : onFault(damage)
-    )
+  /** Copies the replica of another node into the new store. */
+  *#copy(replica: StoredReplica): Coroutine<StateMachine> {
+    const cache = this.#cache
+    const fault = yield* suspend<DiskFault | undefined>((done) => copyRows(replica, cache, done))
+    if (fault !== undefined) throw fault
+    const state = yield* this.#open({ ...replica, cache })
+    if (typeof state !== 'string') return state
+    throw new UnusableData(`cannot copy ${groupName(replica.group)}: ${state}`)
+  }
+
+  /** Returns the reason if the replica is unusable. A read error aborts the whole recovery. */
+  *#open({ group, log, cache }: StoredReplica): Coroutine<StateMachine | string> {
+    const state = yield* suspend<StateMachine | Error>((done) => {
+      const deps = { cache, fatal: done }
+      verifyState(deps, group, (damage) =>
+        damage === undefined ? this.#openState(group, done, deps) : done(damage)
+      )
+    })
+    if (state instanceof StateDamaged) return `its state on this disk is damaged (${state.reason})`
+    if (isError(state)) throw state
+    const { index } = state.applied
+    const from = log?.start.snapshot.index ?? 0
+    const position = typeof state.role === 'object' ? state.role.applied.index : index
+    if (index === 0 && from === 0) return NO_STATE
+    if (index === 0 && from === INITIAL_POSITION.index) return state
+    return state.role !== 'guest' && position < from ? STATE_TOO_OLD : state
   }
 
   #openState(
@@ -219,7 +235,7 @@ class ClusterRecovery {
     openState({ ...deps, stateLimits, isClosed: () => false }, group, onOpened)
   }
 
-  #resetGroup(group: GroupId, reason: string, isStored: boolean, done: () => void): void {
+  #resetGroup(group: GroupId, reason: string, done: () => void): void {
     const open = (): void => {
       this.#openState(group, (state) => {
         this.#empty.set(group, state)
@@ -234,7 +250,7 @@ class ClusterRecovery {
         done()
       })
     }
-    if (!isStored) open()
+    if (!this.#cache.isStored(group)) open()
     else this.#cache.drop([group], (fault) => (fault === undefined ? open() : this.#fatal(fault)))
   }
 
@@ -256,11 +272,11 @@ class ClusterRecovery {
   }
 
   #resolve(replay: LogReplay, done: Done): void {
-    for (const [group, { state, committed }] of this.#survivors) {
+    for (const [group, { state, committed, isBehind }] of this.#survivors) {
       // The keys of a chunked write must be counted.
       state.completeChunks()
       const { keyCount: keys, time, applied } = state
-      const isOutdated = replay.outdated.has(group)
+      const isOutdated = isBehind || replay.outdated.has(group)
       this.#addResult(group, {
         lost: undefined,
         isOutdated,
@@ -283,8 +299,24 @@ class ClusterRecovery {
     const map = singleNodeMap(latest, node, hex(this.#deps.random.bytes(16)))
     this.#partitions.sort((a, b) => a.partition - b.partition)
     this.#restart(map, node, () =>
-      done({ before, map, partitions: this.#partitions, transactions })
+      done({ ...this.#describeDisks(), before, map, partitions: this.#partitions, transactions })
     )
+  }
+
+  #describeDisks(): Pick<Recovery, 'disks' | 'absent'> {
+    const disks = this.#sources.map(({ name, identity }, i): GivenDisk => {
+      const groups = [...this.#survivors.values()]
+        .filter(({ origins }) => origins.includes(name))
+        .map(({ group }) => group)
+      const partitions = groups.filter((group) => group !== SYSTEM_GROUP).map(partitionOfGroup)
+      const isNeeded = i === 0 || groups.length > 0
+      return { data: name, node: identity.nodeId, isNeeded, partitions }
+    })
+    const results = this.#partitions.map(({ partition, lost, differed, isOutdated }) => {
+      return { partition, isIntact: lost === undefined && !differed && !isOutdated }
+    })
+    const given = disks.map(({ node }) => node)
+    return { disks, absent: absentNodes(this.#map, given, results) }
   }
 
   /** Returns this node's record with a new store id, so that copies of the old disk are refused. */
