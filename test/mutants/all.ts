@@ -15,6 +15,7 @@ import { RAFT_MUTANTS } from './raft.ts'
 import { RANGE_MUTANTS } from './ranges.ts'
 import { READ_MUTANTS } from './reads.ts'
 import { REDIS_MUTANTS } from './redis.ts'
+import { REPAIR_MUTANTS } from './repairs.ts'
 import { ROUND_MUTANTS } from './rounds.ts'
 import { ROUTING_MUTANTS } from './routing.ts'
 import { SCAN_MUTANTS } from './scans.ts'
@@ -34,6 +35,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...STORAGE_MUTANTS,
   ...VALUE_MUTANTS,
   ...SPACE_MUTANTS,
+  ...REPAIR_MUTANTS,
   ...STATE_MUTANTS,
   ...SCAN_MUTANTS,
   ...BACKUP_MUTANTS,

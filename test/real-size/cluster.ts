@@ -19,13 +19,20 @@ export interface ClusterOptions extends Topology {
 /** The exit code of a removed node. */
 const REMOVED = 2
 const SMALL_BUFFERS = new URL('small-buffers.ts', import.meta.url).href
+const SMALL_DISK = new URL('small-disk.ts', import.meta.url).href
 /** A node that repairs itself hides the damage from readers, so its log must be checked. */
-const LOGGED_PROBLEM = /damaged|rebuil[dt]|repairing split keys|(request|command) failed"/i
+const LOGGED_PROBLEM =
+  /damaged|rebuil[dt]|repairing split keys|overflowed|(request|command) failed"/i
+/** Does not match a replica that differs from the others. */
+const FAILED_CHECK = /is damaged \(|damaged table skipped/
 
 /** The operator's side of the test: nodes on loopback ports, their membership and their logs. */
 export class Cluster {
   readonly nodes: TortureCluster<Endpoints>
   readonly #options: ClusterOptions
+  /** The log lines about damage that the test has caused. */
+  readonly #expectedLines = new Set<string>()
+  #expectsDamage = false
 
   private constructor(nodes: TortureCluster<Endpoints>, options: ClusterOptions) {
     this.nodes = nodes
@@ -36,7 +43,7 @@ export class Cluster {
     const { program, hasSmallBuffers, ...topology } = options
     const environment: Record<string, string> = hasSmallBuffers
       ? { MEMBER_PROGRAM: SMALL_BUFFERS, SMALL_BUFFERS_PROGRAM: program }
-      : { MEMBER_PROGRAM: program }
+      : { MEMBER_PROGRAM: SMALL_DISK, SMALL_DISK_PROGRAM: program, KEYMESH_SCRUB_INTERVAL: '15s' }
     const network = await loopback(topology.nodes + 1)
     const { directory } = sandbox
     const nodes = new TortureCluster({ sandbox, directory, network, environment, ...topology })
@@ -69,8 +76,36 @@ export class Cluster {
   /** Throws if a node has exited unexpectedly, or has logged damage or a bug. */
   checkProcesses(): void {
     const logged = this.nodes.logLines((line) => LOGGED_PROBLEM.test(line))
-    const problems = [...this.nodes.unexpectedExits(), ...logged]
+    for (const line of logged) {
+      if (this.#expectsDamage && FAILED_CHECK.test(line)) this.#expectedLines.add(line)
+    }
+    const unexpected = logged.filter((line) => !this.#expectedLines.has(line))
+    const problems = [...this.nodes.unexpectedExits(), ...unexpected]
     if (problems.length > 0) throw anomaly('a node has failed', problems)
+  }
+
+  /** Runs `damage`, and waits until all nodes have scrubbed and repaired their data. */
+  async expectRepairs(damage: () => Promise<void>): Promise<string> {
+    const read = async (name: string) => (await this.#readMetric(`keymesh_${name}`)).map(Number)
+    this.#expectsDamage = true
+    await damage()
+    const before = await read('scrubs_total')
+    await waitUntil(async () => {
+      const [scrubs, damaged] = [await read('scrubs_total'), await read('groups_damaged')]
+      const isDone = before.every((count, i) => (scrubs[i] ?? 0) >= count + 2 && damaged[i] === 0)
+      return isDone ? undefined : `after ${scrubs} scrubs, ${damaged} replicas are damaged`
+    })
+    this.checkProcesses()
+    this.#expectsDamage = false
+    const reports = await read('damage_reports_total')
+    if (reports.every((count) => count === 0)) throw new Anomaly('no node has found its damage')
+    const rows = await read('rows_repaired_total')
+    return `the nodes found damage ${reports} times, and fetched ${rows} rows`
+  }
+
+  /** False for the build of an older checkout. */
+  async hasScrubs(): Promise<boolean> {
+    return (await this.#readMetric('keymesh_scrubs_total')).some((count) => count !== undefined)
   }
 
   async setMoveRate(moveBytesPerSecond: number): Promise<void> {

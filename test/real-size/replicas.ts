@@ -18,16 +18,18 @@ import { Anomaly } from './model.ts'
 type Level = ClassicLevel<Uint8Array, Uint8Array>
 type Row = readonly [key: Uint8Array, value: Uint8Array]
 
+export function openStore(data: string): Level {
+  const options = { keyEncoding: 'view', valueEncoding: 'view', createIfMissing: false }
+  return new ClassicLevel(join(data, 'state'), options)
+}
+
 /**
  * Compares the replicas of each partition byte by byte, directly in the files of stopped
  * nodes. `placement` has the data directories of each partition. Returns the number of rows.
  */
 export async function compareReplicas(placement: readonly (readonly string[])[]): Promise<number> {
-  const options = { keyEncoding: 'view', valueEncoding: 'view', createIfMissing: false }
   const stores = new Map<string, Level>()
-  for (const data of new Set(placement.flat())) {
-    stores.set(data, new ClassicLevel(join(data, 'state'), options))
-  }
+  for (const data of new Set(placement.flat())) stores.set(data, openStore(data))
   try {
     let count = 0
     for (const [partition, directories] of placement.entries()) {

@@ -1,8 +1,11 @@
 import type { Random } from '../../src/base/platform/random.ts'
+import { groupOfPartition } from '../../src/base/protocol/ids.ts'
 import { pick, shuffled } from '../../src/testing/simulation/draws.ts'
 import type { Backups } from './backups.ts'
 import type { Cluster } from './cluster.ts'
+import { damageGroups } from './damage.ts'
 import type { Load, Progress } from './load.ts'
+import { fillDisk, removeQuota } from './quotas.ts'
 import { waitUntil } from './wait-until.ts'
 
 export interface StepContext {
@@ -27,6 +30,9 @@ const FAST_BYTES_PER_SECOND = 1024 ** 3
 const RESTORED_BYTES_AT_KILL = 1_000_000
 /** A cycle ends with a restore, which also bounds the history in the model. */
 const CYCLE_MEGABYTES = 2_500
+const USED_DISK_SHARE = 0.7
+/** The share of a disk that is written while it is that full. */
+const WRITTEN_DISK_SHARE = 0.05
 
 const fill: Step = {
   name: 'write without faults',
@@ -85,6 +91,32 @@ const killAll: Step = {
     })
 }
 
+const damage: Step = {
+  name: 'bytes flip on all nodes, whose disks are 70 % full',
+  weight: 0.25,
+  run: async (context, bytes) => {
+    const { cluster, load, log } = context
+    const { all } = cluster.nodes
+    const directories = all.map((node) => cluster.nodes.data(node))
+    const fillDisks = () => Math.min(...directories.map((data) => fillDisk(data, USED_DISK_SHARE)))
+    if (!(await cluster.hasScrubs())) return log('skipped, because this build does not scrub')
+    const summary = await cluster.expectRepairs(async () => {
+      const flips = await stopAndDamage(context)
+      fillDisks()
+      await cluster.start(...all)
+      await load.checkAll()
+      // The logs have shrunk to fit the disks.
+      const diskBytes = fillDisks()
+      for (const flip of flips) flip()
+      await load.during(Math.min(bytes, WRITTEN_DISK_SHARE * diskBytes), (progress) => progress(1))
+    })
+    log(summary)
+    await cluster.stop(...all)
+    for (const data of directories) removeQuota(data)
+    await cluster.start(...all)
+  }
+}
+
 const restore: Step = {
   name: 'restore the last backup',
   weight: 0,
@@ -112,7 +144,11 @@ const restoreAndKill: Step = {
 export const SHORT_STEPS: readonly Step[] = [fill, join, restore]
 
 export function longSteps(random: Random, megabytes: number): Step[] {
-  const cycle = (): Step[] => [...shuffled(random, [drain, restart, killAll]), restoreAndKill, fill]
+  const cycle = (): Step[] => [
+    ...shuffled(random, [drain, restart, killAll, damage]),
+    restoreAndKill,
+    fill
+  ]
   const cycles = Array.from({ length: Math.ceil(megabytes / CYCLE_MEGABYTES) }, cycle)
   return [fill, join, ...cycles.flat()]
 }
@@ -142,6 +178,23 @@ async function moveSlowly(context: StepContext, bytes: number, begin: () => Prom
   await cluster.setMoveRate(FAST_BYTES_PER_SECOND)
   await load.during(0.1 * bytes, () => cluster.waitForMoves())
   log('the moves are done')
+}
+
+/** Damages each partition on one of its nodes, and returns the functions that damage it further. */
+async function stopAndDamage({ cluster, random }: StepContext): Promise<(() => void)[]> {
+  const { partitions } = await cluster.waitForMoves()
+  const ids = await cluster.nodes.ids()
+  await cluster.stop(...cluster.nodes.all)
+  const victims = partitions.map(({ replicas }, partition) => {
+    const holders = replicas.map(({ node }) => ids.indexOf(node)).sort()
+    return { node: holders[partition % holders.length] as number, partition }
+  })
+  const flips: (() => void)[] = []
+  for (const [node, own] of Map.groupBy(victims, (one) => one.node)) {
+    const groups = own.map(({ partition }) => groupOfPartition(partition))
+    flips.push(await damageGroups(cluster.nodes.data(node), groups, random))
+  }
+  return flips
 }
 
 async function killAndStart({ cluster, log }: StepContext, nodes: readonly number[]) {

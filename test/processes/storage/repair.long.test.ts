@@ -1,0 +1,131 @@
+import { randomBytes } from 'node:crypto'
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { fixedPorts, type ProcessCluster } from '../../../cluster/process-cluster.ts'
+import { runCommand } from '../command.ts'
+import { metric, NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { blocksOf, changeBytes, type FilePart, flipByte, locate } from './file-damage.ts'
+
+// Goal: a cluster in which every node has damaged files repairs itself, and loses no key.
+
+const PARTITIONS = 16
+const GROUPS = Array.from({ length: PARTITIONS }, (_, i) => i + 1)
+/** These go to value files, and make each store large enough to be verified after its start. */
+const LARGE_COUNT = 120
+const VALUES = Array.from({ length: 600 }, (_, i) => randomBytes(i < LARGE_COUNT ? 100_000 : 1_000))
+
+async function forEachKey(url: string, use: (url: string, value: Buffer) => Promise<void>) {
+  const left = VALUES.entries()
+  const useLeft = async (): Promise<void> => {
+    for (const [key, value] of left)
+      await use(`${url}/v1/kv/key${key}?timeout=${READY_MS_MAX}`, value)
+  }
+  await Promise.all(Array.from({ length: 32 }, useLeft))
+}
+
+const putAll = (node = '') =>
+  forEachKey(node, async (url, value) => {
+    expect((await fetch(url, { method: 'PUT', body: new Uint8Array(value) })).status).toBe(200)
+  })
+
+const expectAll = (node = '') =>
+  forEachKey(node, async (url, value) => {
+    expect(value.equals(Buffer.from(await (await fetch(url)).arrayBuffer())), url).toBe(true)
+  })
+
+describe.each([3, 6])('%i nodes', (nodes) => {
+  const sandbox = new NodeSandbox()
+  const all = Array.from({ length: nodes }, (_, i) => i)
+  let cluster: ProcessCluster
+  const stateOf = (node: number): string => join(cluster.directoryOf(node), 'state')
+  const metrics = (name: string) => Promise.all(cluster.urls.map((url) => metric(url, name)))
+  const startAll = () => Promise.all(all.map((node) => cluster.restart(node)))
+
+  /** Gives each node the first of `items` that it stores, and that no other node has got. */
+  function onePerNode<T>(
+    items: readonly T[],
+    find: (state: string, item: T) => FilePart | undefined
+  ) {
+    const left = new Set(items)
+    return all.map((node) => {
+      const item = [...left].find((one) => find(stateOf(node), one)) as T
+      left.delete(item)
+      return find(stateOf(node), item) as FilePart
+    })
+  }
+
+  const blocks = (nth: number) =>
+    onePerNode(GROUPS, (state, group) => [...blocksOf(state, group)][nth])
+
+  /** Expects that each node reports damage during `run` or soon after, and repairs it. */
+  async function expectRepairs(run: () => unknown): Promise<void> {
+    const before = await metrics('keymesh_damage_reports_total')
+    await run()
+    await expectIntact(before)
+  }
+
+  async function expectIntact(reportsBefore: readonly number[] = []): Promise<void> {
+    const unaware = async () =>
+      (await metrics('keymesh_damage_reports_total')).filter((n, i) => n <= (reportsBefore[i] ?? 0))
+    await expect.poll(unaware).toEqual([])
+    await expect.poll(() => metrics('keymesh_groups_damaged')).toEqual(all.map(() => 0))
+    await expectAll(cluster.urls[0])
+  }
+
+  beforeAll(async () => {
+    const environment = { KEYMESH_SCRUB_INTERVAL: '3s' }
+    const portsOf = await fixedPorts(nodes)
+    cluster = await sandbox.cluster({ nodes, partitions: PARTITIONS, portsOf, environment }).start()
+    await putAll(cluster.urls[0])
+    // A start moves the rows from LevelDB's log to a table.
+    await cluster.stop()
+    await startAll()
+  }, 2 * READY_MS_MAX)
+  afterAll(() => sandbox[Symbol.asyncDispose]())
+
+  test('scrubs repair a large value on each node', async () => {
+    await expectRepairs(() => onePerNode(VALUES, locate).map((part) => flipByte(part)))
+    expect(await metrics('keymesh_rows_repaired_total')).toEqual(all.map(() => 1))
+  })
+
+  test('scrubs repair a block on each node', async () => {
+    const small = VALUES.slice(LARGE_COUNT).map((value) => value.subarray(100, 200))
+    const inOwnBlock = (state: string, value: Buffer): FilePart | undefined => {
+      const part = locate(state, value)
+      const holds = ({ file, offset, length }: FilePart): boolean =>
+        file === part?.file && offset < part.offset && part.offset < offset + length
+      return GROUPS.some((group) => [...blocksOf(state, group)].some(holds)) ? part : undefined
+    }
+    await expectRepairs(() => onePerNode(small, inOwnBlock).map((part) => flipByte(part)))
+  })
+
+  test('nodes with an unreadable block exit with 1, and repair it after a restart', async () => {
+    for (const block of blocks(2)) changeBytes(block, () => 0xff)
+    for (const node of cluster.nodes)
+      expect([await node.exited(), node.log]).toEqual([
+        1,
+        expect.stringContaining('Start the node')
+      ])
+    await startAll()
+    await expectIntact()
+  })
+
+  test('writes succeed although they meet a damaged value on each node', async () => {
+    const parts = onePerNode(VALUES.slice(LARGE_COUNT / 2), locate)
+    await expectRepairs(() => {
+      for (const part of parts) flipByte(part)
+      return putAll(cluster.urls[0])
+    })
+  })
+
+  test('`recover` gets every key from the damaged disks of all nodes but one', async () => {
+    await cluster.stop()
+    await startAll()
+    await cluster.stop()
+    for (const block of blocks(0)) changeBytes(block, () => 0xff)
+    const flags = all.slice(1).flatMap((node) => ['--data', cluster.directoryOf(node)])
+    const { code, stdout } = await runCommand(['recover', ...flags])
+    expect([code, `${stdout}`]).toEqual([0, expect.stringMatching(/node-2 +yes/)])
+    await expectAll(await sandbox.start('node-2', []).ready(READY_MS_MAX))
+  })
+})
