@@ -128,6 +128,24 @@ test.each([1, 3])('setting the clocks of %i stopped nodes does not affect TTLs',
   expect(has(cluster, 'session')).toBe(false)
 })
 
+test.each([
+  [1, HOUR_MS],
+  [1, -HOUR_MS],
+  [3, HOUR_MS],
+  [3, -HOUR_MS]
+])('%i new nodes keep their time if they crash and their clocks jump by %i ms', (nodes, ms) => {
+  const options = { nodes, replicas: nodes, partitions: 1, clients: 1, limits: { flushMs: 60_000 } }
+  const sim = new Simulator('early crash')
+  const cluster = new SimulatedCluster(sim, options)
+  cluster.boot()
+  put(cluster, 'session', SESSION_TTL_MS)
+  shiftAll(cluster, ms)
+  restart(cluster)
+  expect(has(cluster, 'session')).toBe(true)
+  const errorMs = (leader(cluster).server?.time.now() ?? 0) - UNIX_START - sim.now
+  expect(Math.abs(errorMs)).toBeLessThan(100)
+})
+
 test('a machine that boots with a wrong clock adopts the cluster time', () => {
   const cluster = startCluster('one machine')
   put(cluster, 'session', SESSION_TTL_MS)

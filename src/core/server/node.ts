@@ -12,6 +12,7 @@ import type { ReplicaHost } from '../replication/replica-host.ts'
 import { TransactionService } from '../two-phase-commit/transaction-service.ts'
 import { ClientLinks, createAccessControl } from './access/client-links.ts'
 import type { BootChecks } from './cluster/boot-checks.ts'
+import { Bootstrap } from './cluster/bootstrap.ts'
 import { ClusterClock } from './cluster/cluster-clock.ts'
 import { checkSuperseded } from './cluster/duplicate-cluster.ts'
 import { Formation } from './cluster/formation.ts'
@@ -20,7 +21,6 @@ import { LeaderBalancer, LeaderEvictor } from './cluster/leadership-transfer.ts'
 import { LinkLog } from './cluster/link-log.ts'
 import { MapManager } from './cluster/map-manager.ts'
 import {
-  createBootstrapMap,
   type LinkRefusal,
   locationOf,
   Membership,
@@ -116,6 +116,7 @@ export class NodeServer implements NodeComponents {
   readonly #evictor: LeaderEvictor
   readonly #balancer: LeaderBalancer
   readonly placementLoop: PlacementLoop
+  readonly #bootstrap = new Bootstrap(this)
   readonly #bootNonce: number
   #wasReady = false
   #stopping = false
@@ -545,14 +546,10 @@ export class NodeServer implements NodeComponents {
   }
 
   #maybeForm(location: NodeLocation): void {
-    const nodes = this.formation.tick(location)
-    const { formation, random, clock, transport } = this.deps
-    if (nodes === undefined || !this.time.bootstrap(nodes, transport.self)) return
-    const supported = Math.min(...nodes.map(({ id }) => this.versions.of(id) ?? 1))
-    const version = this.deps.initialClusterVersion ?? supported
-    const inputs = { random: random.fork('cluster'), wallMs: clock.wall(), version }
+    const map = this.#bootstrap.tick(location)
+    if (map === undefined) return
     this.maps.onClusterFormed()
-    this.#publish(createBootstrapMap(nodes, formation, inputs))
+    this.#publish(map)
   }
 
   #learnFromSystemGroup(): void {
