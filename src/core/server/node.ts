@@ -212,6 +212,7 @@ export class NodeServer implements NodeComponents {
       links: this.links,
       broadcastDigests: (claims) => this.#messages.broadcastDigests(claims),
       isDamaged: (peer, group) => this.peerLinks.isDamaged(peer, group),
+      copyOn: (peer, log) => this.health.copyOn(peer, log),
       marks: () => this.membership.identity,
       saveMarks: (marks) => this.maps.updateIdentity(() => marks),
       onMarked: (group) => {

@@ -46,7 +46,7 @@ export interface PartitionOwners {
   settle(): void
 }
 
-interface IncomingDeps {
+interface IncomingDeps extends SnapshotSpaceDeps {
   readonly host: ReplicaHost
   readonly cache: WriteBackCache
   readonly flusher: Flusher
@@ -66,8 +66,6 @@ interface IncomingDeps {
 export class IncomingSnapshots {
   /** `received` counts finished transfers. */
   readonly counts = { received: 0, receivedBytes: 0 }
-  /** NodeHealth sets this, because it is created later. */
-  copyOn: SnapshotSpaceDeps['copyOn'] = () => 'unknown'
   readonly #deps: IncomingDeps
   readonly #host: ReplicaHost
   readonly #receiving = new Map<LogId, Transfer>()
@@ -229,8 +227,7 @@ export class IncomingSnapshots {
     }
     if (chunk.sequence !== 0) probe('replication: a snapshot arrives without its first chunk')
     const offer = { node, log, manifest }
-    const deps = { ...this.#deps, copyOn: this.copyOn }
-    const space = new SnapshotSpace(deps, offer, this.#findings.get(log.group))
+    const space = new SnapshotSpace(this.#deps, offer, this.#findings.get(log.group))
     if (
       chunk.sequence !== 0 ||
       !space.isWorthTrying ||

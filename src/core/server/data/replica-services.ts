@@ -22,6 +22,7 @@ import {
 } from '../../replication/replica-host.ts'
 import type { PartitionOwners } from '../../replication/snapshots/incoming-snapshots.ts'
 import { IncomingSnapshots } from '../../replication/snapshots/incoming-snapshots.ts'
+import type { SnapshotSpaceDeps } from '../../replication/snapshots/snapshot-space.ts'
 import { Snapshots } from '../../replication/snapshots/snapshots.ts'
 import { ENDED_BACKUPS } from '../../replication/sweeping/ended-backups.ts'
 import { EXPIRED_KEYS } from '../../replication/sweeping/expired-keys.ts'
@@ -72,7 +73,7 @@ export interface ReplicaServices {
   readonly tick: (now: number) => void
 }
 
-interface ReplicaServicesDeps extends DamageDeps {
+interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyOn'> {
   readonly bootNonce: number
   readonly time: ClusterClock
   readonly clockRecord: ClockRecord
@@ -251,13 +252,14 @@ function createSnapshots(
     damaged
   }: Pick<ReplicaServices, 'host' | 'cache' | 'flusher' | 'damaged'>,
   { clock, timers, limits, stateLimits }: NodeDeps,
-  { fatal, relays, map, isClosed, localReplicas }: ReplicaServicesDeps
+  { fatal, relays, map, isClosed, localReplicas, copyOn }: ReplicaServicesDeps
 ): Pick<ReplicaServices, 'snapshots' | 'incoming'> {
   const incoming = new IncomingSnapshots({
     host,
     cache,
     flusher,
     owners: localReplicas,
+    copyOn,
     markDiscarded: (log) => damaged.markDiscarded(log),
     sendReply: (node, parts) => relays.send(node, parts),
     openStates: (group, done) => {

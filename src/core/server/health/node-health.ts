@@ -76,7 +76,6 @@ export class NodeHealth {
   #withSingleLink: ReadonlySet<NodeId> = new Set()
 
   constructor(node: Node, deps: NodeDeps) {
-    node.services.incoming.copyOn = (peer, log) => this.copyOn(peer, log)
     this.#node = node
     this.#deps = deps
     this.initialLinks = new InitialLinks(node)
