@@ -116,7 +116,7 @@ export class NodeServer implements NodeComponents {
   readonly #evictor: LeaderEvictor
   readonly #balancer: LeaderBalancer
   readonly placementLoop: PlacementLoop
-  readonly #bootstrap = new Bootstrap(this)
+  readonly #bootstrap = new Bootstrap(this, (map) => this.#onFormed(map))
   readonly #bootNonce: number
   #wasReady = false
   #stopping = false
@@ -510,7 +510,7 @@ export class NodeServer implements NodeComponents {
     if (this.#isClosed) return
     this.#tickLocation ??= this.#location()
     const location = this.#tickLocation
-    this.#maybeForm(location)
+    this.#bootstrap.tick(location)
     if (this.maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
     this.#wasReady ||= this.notReadyReasons.length === 0
     if (this.diskMonitor.level !== 'ok' && !this.#stopping) this.#evictor.transferAll()
@@ -546,9 +546,7 @@ export class NodeServer implements NodeComponents {
     return locationOf(this.deps)
   }
 
-  #maybeForm(location: NodeLocation): void {
-    const map = this.#bootstrap.tick(location)
-    if (map === undefined) return
+  #onFormed(map: ClusterMap): void {
     this.maps.onClusterFormed()
     this.#publish(map)
   }

@@ -14,6 +14,7 @@ import {
   newestMap,
   placementProblem
 } from '../../../src/testing/simulation/invariants/placement.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
 import { seeds } from '../../scale.ts'
 import { awaitResult, fill, missingKeys, requestChange, startCluster } from '../harness/cluster.ts'
@@ -109,13 +110,18 @@ test('the parts of a large log gather at one leader after a failover', () => {
   const leaders = () => cluster.nodes.filter((node) => logsOn(node).some((log) => log.isLeader))
   const [preferred] = leaders()
   expect([logsOf(mapOf(cluster)).length, leaders().length]).toEqual([4, 1])
-  // Without a sign of the exit, the logs time out separately and elect different nodes.
-  const heal = cluster.network.partition([preferred?.name ?? ''], ['node1', 'node2', 'node3'])
   preferred?.kill()
+  cluster.run(5_000)
+  // Elections scatter the leaders only by chance.
+  const other = cluster.nodes.find((node) => node !== preferred && !leaders().includes(node))
+  const [follower] = logsOn(other as SimulatedNode)
+  const [leader] = leaders()
+    .flatMap(logsOn)
+    .filter(({ group }) => group === follower?.group)
+  leader?.transfer(follower?.id ?? 0)
   expect(cluster.runTo(5_000, () => leaders().length === 2)).toBe(true)
   cluster.run(5_000)
   expect(leaders()).toHaveLength(1)
-  heal()
   preferred?.boot()
   cluster.run(10_000)
   expect(leaders().map(({ name }) => name)).toEqual([preferred?.name])

@@ -1,5 +1,5 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { Flusher } from '../../replication/log/flusher.ts'
+import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster-map.ts'
+import type { ReplicaServices } from '../data/replica-services.ts'
 import type { NodeDeps } from '../ports.ts'
 import type { ClusterClock } from './cluster-clock.ts'
 import type { Formation } from './formation.ts'
@@ -11,7 +11,7 @@ interface BootstrappingNode {
   readonly formation: Formation
   readonly time: ClusterClock
   readonly versions: Versions
-  readonly services: { readonly flusher: Flusher }
+  readonly services: Pick<ReplicaServices, 'flusher' | 'host'>
 }
 
 /**
@@ -21,31 +21,36 @@ interface BootstrappingNode {
  */
 export class Bootstrap {
   readonly #node: BootstrappingNode
+  readonly #onFormed: (map: ClusterMap) => void
   #time: 'unset' | 'storing' | 'stored' = 'unset'
 
-  constructor(node: BootstrappingNode) {
+  constructor(node: BootstrappingNode, onFormed: (map: ClusterMap) => void) {
     this.#node = node
+    this.#onFormed = onFormed
   }
 
-  /** Returns the first map if this node forms a cluster now. */
-  tick(location: NodeLocation): ClusterMap | undefined {
-    const { deps, formation, time, versions } = this.#node
+  tick(location: NodeLocation): void {
+    const { deps, formation, time, services } = this.#node
     const nodes = formation.tick(location)
-    if (nodes === undefined) return undefined
-    if (this.#time === 'unset' && time.bootstrap(nodes, deps.transport.self)) this.#storeTime()
-    if (this.#time !== 'stored') return undefined
+    if (nodes === undefined || this.#time === 'storing') return
+    if (this.#time === 'stored') this.#onFormed(this.#mapOf(nodes))
+    else if (time.bootstrap(nodes, deps.transport.self)) {
+      this.#time = 'storing'
+      services.flusher.flush(() => {
+        this.#time = 'stored'
+        // Formation decides again, because a cluster may have found this node meanwhile.
+        if (!services.host.isStopped) this.tick(location)
+      })
+    }
+  }
+
+  #mapOf(nodes: readonly NodeRecord[]): ClusterMap {
+    const { deps, versions } = this.#node
     const supported = Math.min(...nodes.map(({ id }) => versions.of(id) ?? 1))
     return createBootstrapMap(nodes, deps.formation, {
       random: deps.random.fork('cluster'),
       wallMs: deps.clock.wall(),
       version: deps.initialClusterVersion ?? supported
-    })
-  }
-
-  #storeTime(): void {
-    this.#time = 'storing'
-    this.#node.services.flusher.flush(() => {
-      this.#time = 'stored'
     })
   }
 }
