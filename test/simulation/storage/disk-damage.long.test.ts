@@ -3,7 +3,7 @@ import { seededRandom } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
 import { RecordReader } from '../../../src/core/storage/log/log-records.ts'
-import { subKeyOf } from '../../../src/core/storage/store-keys.ts'
+import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -191,8 +191,8 @@ const isRecordOfKey = (key: Uint8Array): boolean =>
   key[0] === 1 && subKeyOf(key)[0] === DATA_PREFIX[0]
 
 test('a running node exits if it cannot read a block of its store', () => {
-  let ended = 0
-  for (let seed = 0; seed < 8 && (IS_LONG || ended <= 2); seed++) {
+  const isRead = (key: Uint8Array): boolean => isRecordOfKey(key) && groupOfStateKey(key) === 1
+  for (let seed = 0; seed < (IS_LONG ? 8 : 3); seed++) {
     const { cluster } = startCluster(`rot ${seed}`)
     for (let i = 0; i < 6; i++) expect(put(cluster, `key${i}`, `value${i}`)).toBe(true)
     cluster.run(3_000)
@@ -204,11 +204,10 @@ test('a running node exits if it cannot read a block of its store', () => {
     const random = seededRandom(`rot ${seed}`)
     const leader = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
     leader?.markDiskLost('rot')
-    expect(leader?.store.damageTable(random, ['unreadable'], isRecordOfKey)).toBe(true)
+    expect(leader?.store.damageTable(random, ['unreadable'], isRead)).toBe(true)
     for (let i = 0; i < 6; i++) expect(get(cluster, `key${i}`)).toBe(`value${i}`)
-    if (leader?.server === undefined) ended++
+    expect(leader?.server === undefined, `seed ${seed}`).toBe(true)
   }
-  expect(ended).toBeGreaterThan(2)
 })
 
 test('a failed sync at any point of the startup stops the node', () => {
