@@ -16,6 +16,7 @@ const QUIET_WAITS_MAX = 5
 const TIMEOUT_MS = 30_000
 /** Takes longer than an election timeout on the thinner links. */
 const VALUE_BYTES = 300_000
+export const LARGE_KEY: Uint8Array = utf8('large')
 
 /**
  * Makes all links of an idle cluster long or thin. A large put, and a strong get on each node, must
@@ -35,7 +36,7 @@ export function checkProgressOnPoorLinks(cluster: SimulatedCluster, random: Rand
       if (!outcome.ok) problems.push(`a ${operation.kind} failed: ${outcome.failure.message}`)
     })
   }
-  const put = { type: 'put', key: utf8('large'), value: new Uint8Array(VALUE_BYTES) } as const
+  const put = { type: 'put', key: LARGE_KEY, value: new Uint8Array(VALUE_BYTES) } as const
   call(pick(random, servers), { kind: 'mutate', operation: put })
   for (const server of servers)
     call(server, { kind: 'get', key: utf8('small'), consistency: 'strong' })

@@ -15,6 +15,7 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { settle } from '../harness/liveness.ts'
 import type { Shape } from '../harness/shape.ts'
+import { LARGE_KEY } from '../links/progress.ts'
 
 const LOW_BYTES = 0.9 * NODE_LIMITS.diskLowBytes
 const TIMEOUT_MS = 30_000
@@ -61,6 +62,8 @@ function checkCatchUp(cluster: SimulatedCluster, node: SimulatedNode): void {
     for (const key of KEYS) write(cluster, { type: 'put', key, value: utf8('v') })
     cluster.run(DOWNTIME_MS)
   }
+  // The limit follows the size of the store, without value files. This value alone would exceed it.
+  write(cluster, { type: 'delete', key: LARGE_KEY })
   writeAll()
   const { catchUpBytesMin = 0 } = node.server?.diskMonitor ?? {}
   node.kill()
