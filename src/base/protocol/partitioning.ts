@@ -1,7 +1,7 @@
 import xxhash, { type XXHashAPI } from 'xxhash-wasm'
 import { assert } from '../platform/assert.ts'
 
-let h64Raw: XXHashAPI['h64Raw'] | undefined
+let hashes: XXHashAPI | undefined
 let loading: Promise<void> | undefined
 
 /**
@@ -10,21 +10,35 @@ let loading: Promise<void> | undefined
  */
 export function loadHash(): Promise<void> {
   loading ??= xxhash().then((api) => {
-    h64Raw = api.h64Raw
+    hashes = api
   })
   return loading
 }
 
-export const isHashLoaded = (): boolean => h64Raw !== undefined
+export const isHashLoaded = (): boolean => hashes !== undefined
 
 const SEED = 0n
+/** Fits into the initial 64 KiB of WebAssembly memory, beside the state of the hash. */
+const PIECE_BYTES = 63 * 1024
 const OPEN = 0x7b
 const CLOSE = 0x7d
 
 /** xxh64 with seed 0 (`xxh64-0` in the settings of a cluster): an unsigned 64-bit number. */
 export function hash64(bytes: Uint8Array): bigint {
-  assert(h64Raw !== undefined, 'hash64 was called before loadHash finished')
-  return h64Raw(bytes, SEED)
+  assert(hashes !== undefined, 'hash64 was called before loadHash finished')
+  return hashes.h64Raw(bytes, SEED)
+}
+
+/**
+ * Equals `hash64`, but never enlarges the WebAssembly memory. That memory cannot shrink, and near
+ * the limit of a process it fails to grow even if a garbage collection would make room.
+ */
+export function hash64InPieces(bytes: Uint8Array): bigint {
+  if (hashes === undefined || bytes.length <= PIECE_BYTES) return hash64(bytes)
+  const hash = hashes.create64(SEED)
+  for (let at = 0; at < bytes.length; at += PIECE_BYTES)
+    hash.update(bytes.subarray(at, at + PIECE_BYTES))
+  return hash.digest()
 }
 
 /**

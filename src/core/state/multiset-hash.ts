@@ -1,5 +1,5 @@
 import type { ByteReader, ByteWriter } from '../../base/protocol/bytes.ts'
-import { hash64 } from '../../base/protocol/partitioning.ts'
+import { hash64InPieces } from '../../base/protocol/partitioning.ts'
 
 const { imul } = Math
 
@@ -69,7 +69,7 @@ const SHORT_BYTES_MAX = 192
 export function hashItem(key: Uint8Array, record: Uint8Array, from: number): ItemHash {
   const seeds = murmur(SEEDS, key, 0)
   if (record.length - from <= SHORT_BYTES_MAX) return murmur(seeds, record, from)
-  const wide = hash64(record.subarray(from))
+  const wide = hash64InPieces(record.subarray(from))
   const low = Number(wide & 0xffff_ffffn) | 0
   return [finish(seeds[0] ^ low), finish(seeds[1] ^ Number(wide >> 32n))]
 }

@@ -1,8 +1,14 @@
+import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
-import { hash64, hashedPart, partitionOf } from '../../../../src/base/protocol/partitioning.ts'
+import {
+  hash64,
+  hash64InPieces,
+  hashedPart,
+  partitionOf
+} from '../../../../src/base/protocol/partitioning.ts'
 
 // Clients of every version and language must agree with the documented test vectors.
 
@@ -56,4 +62,15 @@ test('the number of partitions must be a power of two', () => {
   for (const partitions of [0, 3, 63, -1]) {
     expect(() => partitionOf(utf8('a'), partitions)).toThrow(/power of two/)
   }
+})
+
+test('hashing in pieces gives the same result without more WebAssembly memory', () => {
+  const bytes = randomBytes(7_000_000)
+  const inputs = [0, 64_511, 64_512, 64_513, 129_024, bytes.length].map((length) =>
+    bytes.subarray(0, length)
+  )
+  using grow = vi.spyOn(WebAssembly.Memory.prototype, 'grow')
+  const hashes = inputs.map(hash64InPieces)
+  expect(grow).not.toHaveBeenCalled()
+  expect(hashes).toEqual(inputs.map(hash64))
 })
