@@ -4,6 +4,7 @@ const LEADERS = 'test/simulation/links/leaders.test.ts'
 const RELAYS = 'test/simulation/links/relays.test.ts'
 const CLIENTS = 'test/simulation/links/clients.test.ts'
 const FEATURES = 'test/simulation/links/features.long.test.ts'
+const TRANSFERS = 'test/simulation/links/transfers.long.test.ts'
 
 export const LINK_MUTANTS: readonly Mutant[] = [
   {
@@ -12,7 +13,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/raft/election.ts',
-        from: 'lacksHeartbeat && mayBeDelayed(core, core.leader)',
+        from: 'lacksHeartbeat && mayBeDelayed(core, leader)',
         to: 'false'
       }
     ]
@@ -22,7 +23,11 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     detectedBy: LEADERS,
     description: 'a follower stays silent while it receives a large frame',
     edits: [
-      { file: 'src/core/raft/election.ts', from: '    answerDelayedHeartbeat(core)\n', to: '' }
+      {
+        file: 'src/core/raft/election.ts',
+        from: '    answerDelayedHeartbeat(core, leader)\n',
+        to: ''
+      }
     ]
   },
   {
@@ -367,6 +372,46 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'a node forms a cluster during a handshake',
     edits: [
       { file: 'src/core/server/cluster/formation.ts', from: 'listenMs > 0 &&', to: 'false &&' }
+    ]
+  },
+  {
+    id: 'M2750',
+    detectedBy: TRANSFERS,
+    description: 'a transferee gives up on delayed votes',
+    edits: [
+      {
+        file: 'src/core/raft/election.ts',
+        from: 'core.isTransferee = transfer',
+        to: 'core.isTransferee = false'
+      }
+    ]
+  },
+  {
+    id: 'M2751',
+    detectedBy: TRANSFERS,
+    description: 'a voter does not wait for the first heartbeat',
+    edits: [
+      { file: 'src/core/raft/election.ts', from: '= expectedLeader(core)', to: '= core.leader' }
+    ]
+  },
+  {
+    id: 'M2752',
+    detectedBy: TRANSFERS,
+    description: 'a leader aborts a transfer while the vote request is delayed',
+    edits: [
+      { file: 'src/core/raft/leader.ts', from: 'if (hasSentTimeoutNow && ', to: 'if (false && ' }
+    ]
+  },
+  {
+    id: 'M2753',
+    detectedBy: TRANSFERS,
+    description: 'catching up uses the time that a transfer has for its election',
+    edits: [
+      {
+        file: 'src/core/raft/leader.ts',
+        from: 'if (!leaderState.hasSentTimeoutNow)',
+        to: 'if (false)'
+      }
     ]
   }
 ]

@@ -34,6 +34,7 @@ export interface LeaderState {
   /** The target of a leadership transfer in progress, or 0. */
   transferTo: ReplicaId
   transferElapsed: number
+  hasSentTimeoutNow: boolean
   /**
    * `busy`: entries were appended during the current tick. `wasBusy`: entries were appended during
    * the previous tick.
@@ -76,6 +77,8 @@ export interface Core {
    * The last `electionElapsed` at which other data may have held up the leader's messages, or 0.
    */
   delayedAt: number
+  /** Whether this candidate campaigns because the leader has asked it to. */
+  isTransferee: boolean
   /** The number of remaining campaigns that use a short timeout; see `handleLeaderGone`. */
   fastCampaignsLeft: number
   readonly votes: Map<ReplicaId, boolean>
@@ -108,6 +111,7 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
     electionElapsed: 0,
     electionTimeout: 0,
     delayedAt: 0,
+    isTransferee: false,
     fastCampaignsLeft: 0,
     votes: new Map(),
     leaderState: undefined,
@@ -158,6 +162,7 @@ export function changeRole(core: Core, role: Role, term: Term): void {
   if (role === 'leader') core.fastCampaignsLeft = 0
   core.leaderState = undefined
   core.votes.clear()
+  core.isTransferee = false
   core.electionElapsed = 0
   randomizeTimeout(core)
 }

@@ -10,20 +10,46 @@ import {
   send
 } from './core.ts'
 import { becomeLeader } from './leader.ts'
-import { voteOutcome } from './quorum.ts'
+import { isQuorum, voteOutcome } from './quorum.ts'
 import type { HardState, Message } from './types.ts'
 
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>
 type VoteReply = Extract<Message, { type: 'vote-reply' | 'pre-vote-reply' }>
 
+/** A transferee waits for delayed votes for at most this many election timeouts. */
+const TRANSFER_TIMEOUTS_MAX = 15
+
 export function tickElection(core: Core): void {
   const elapsed = ++core.electionElapsed
   if (elapsed === 1) core.delayedAt = 0
-  const lacksHeartbeat = core.leader !== 0 && elapsed >= 2 * core.options.heartbeatTicks
-  if (lacksHeartbeat && mayBeDelayed(core, core.leader)) {
+  const leader = expectedLeader(core)
+  const lacksHeartbeat = leader !== 0 && elapsed >= 2 * core.options.heartbeatTicks
+  if (lacksHeartbeat && mayBeDelayed(core, leader)) {
     core.delayedAt = elapsed
-    answerDelayedHeartbeat(core)
+    answerDelayedHeartbeat(core, leader)
+  } else if (awaitsTransferVotes(core)) {
+    if (elapsed % (2 * core.options.heartbeatTicks) === 0) requestVotes(core, 'vote', true)
   } else if (!core.isPassive && hasTimedOut(core)) campaign(core)
+}
+
+/** The first heartbeat of the candidate that a follower has voted for can be delayed too. */
+function expectedLeader({ leader, role, vote, self, fastCampaignsLeft }: Core): ReplicaId {
+  const awaitsResult = leader === 0 && role === 'follower' && fastCampaignsLeft === 0
+  return awaitsResult && vote !== self ? vote : leader
+}
+
+/**
+ * A transferee has no rival, so votes that reachable replicas still owe it are only delayed or
+ * lost. It repeats its requests instead of starting over, which also keeps its voters from
+ * campaigning.
+ */
+function awaitsTransferVotes(core: Core): boolean {
+  const { isTransferee, electionElapsed, options, votes, links, log, self } = core
+  if (!isTransferee || electionElapsed >= TRANSFER_TIMEOUTS_MAX * options.electionTicks)
+    return false
+  const mayGrant = (voter: ReplicaId): boolean =>
+    votes.get(voter) ?? (voter === self || links?.slowdownOf(voter) !== undefined)
+  return isQuorum(log.configurations.voterSets, mayGrant)
 }
 
 /** After a long delay, the random part of the timeout is still left, or the vote would split. */
@@ -39,10 +65,10 @@ function hasTimedOut(core: Core): boolean {
  * The leader cannot see that its heartbeats wait behind its other data, and would fail its quorum
  * check. A heartbeat reply confirms neither entries nor reads, so it is safe to send one unasked.
  */
-function answerDelayedHeartbeat(core: Core): void {
+function answerDelayedHeartbeat(core: Core, leader: ReplicaId): void {
   if (core.electionElapsed % core.options.heartbeatTicks !== 0) return
   probe('raft: a follower waits for heartbeats behind other data')
-  send(core, { type: 'heartbeat-reply', from: core.self, to: core.leader, term: core.term })
+  send(core, { type: 'heartbeat-reply', from: core.self, to: leader, term: core.term })
 }
 
 /**
@@ -66,6 +92,7 @@ export function startElection(core: Core, transfer: boolean): void {
   if (!mayCampaign(core)) return
   changeRole(core, 'candidate', core.term + 1)
   core.vote = core.self
+  core.isTransferee = transfer
   // The candidate's own vote counts only once it is durable; see `countOwnVote`.
   requestVotes(core, 'vote', transfer)
 }

@@ -39,6 +39,7 @@ export function becomeLeader(core: Core): void {
     uncommittedBytes: 0,
     transferTo: 0,
     transferElapsed: 0,
+    hasSentTimeoutNow: false,
     busy: false,
     wasBusy: false,
     commitAnnounced: false,
@@ -229,6 +230,7 @@ export function transferLeadership(core: Core, to: ReplicaId): void {
   if (to === core.self || leaderState.transferTo === to) return
   if (!core.log.configurations.isVoter(to) || !leaderState.progress.has(to)) return
   leaderState.transferTo = to
+  leaderState.hasSentTimeoutNow = false
   leaderState.transferElapsed = 0
   maybeSendTimeoutNow(core, leaderState, to)
 }
@@ -239,6 +241,10 @@ function tickTransfer(core: Core, leaderState: LeaderState): void {
   // Abort the transfer after an election timeout, so that proposals are accepted again.
   const slowdown = core.links?.slowdownOf(leaderState.transferTo) ?? 1
   if (leaderState.transferElapsed < core.options.electionTicks * slowdown) return
+  // The transferee may be campaigning already. Another entry would cost it this
+  // vote, and the log its leader.
+  const { transferTo, transferElapsed, hasSentTimeoutNow } = leaderState
+  if (hasSentTimeoutNow && core.links?.mayBeDelayed(transferTo, transferElapsed)) return
   probe('raft: a leadership transfer times out')
   leaderState.transferTo = 0
 }
@@ -246,6 +252,9 @@ function tickTransfer(core: Core, leaderState: LeaderState): void {
 function maybeSendTimeoutNow(core: Core, leaderState: LeaderState, from: ReplicaId): void {
   if (leaderState.transferTo !== from) return
   if (leaderState.progress.get(from)?.match !== core.log.last) return
+  // The election gets a timeout of its own, however long the transferee took to catch up.
+  if (!leaderState.hasSentTimeoutNow) leaderState.transferElapsed = 0
+  leaderState.hasSentTimeoutNow = true
   send(core, { type: 'timeout-now', from: core.self, to: from, term: core.term })
 }
 

@@ -35,6 +35,8 @@ export interface ReplicaObserver {
 /** Counters since the node started. They survive the replacement of a replica or its state. */
 export class HostCounts {
   elections = 0
+  /** The elections that a leader asked for, to transfer its leadership. */
+  plannedElections = 0
   leadershipsWon = 0
   leadershipsLost = 0
   readonly entryCommands = new Histogram(BATCH_SIZES)
@@ -47,6 +49,11 @@ export class HostCounts {
   readonly persist = new Histogram()
   readonly persistSpans = new RecentSpans()
   readonly leaderSince = new Map<GroupId, number>()
+
+  onElection(messages: readonly Message[]): void {
+    this.elections++
+    if (messages.some((one) => one.type === 'vote' && one.transfer)) this.plannedElections++
+  }
 
   onPersisted(startedAt: number, now: number): void {
     this.persist.observe(now - startedAt)

@@ -129,6 +129,11 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'Elections that replicas on this node started.',
     ({ server }) => server.host.counts.elections
   ),
+  counter(
+    'keymesh_raft_planned_elections_total',
+    'Elections that replicas on this node started because a leader handed over to them.',
+    ({ server }) => server.host.counts.plannedElections
+  ),
   labelled(
     'counter',
     {

@@ -17,7 +17,7 @@ import {
 import { checkLinearizable, type Operation } from '../checkers/register/linearizable.ts'
 import type { Call } from '../checkers/register/register.ts'
 import {
-  awaitGoodDisks,
+  checkDisksRecover,
   checkProgressOnSlowDisks,
   drawSyncMs,
   setSyncMs
@@ -288,9 +288,9 @@ class SeedScenario {
     const wide = this.#sim.random.fork('wide')
     if (wide.below(4) === 0 && hasDefaultLimits(this.#shape)) checkNobodyStarves(cluster, wide)
     const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
-    awaitGoodDisks(cluster)
     awaitQuiescence(cluster, logBytesMax + segmentBytes)
     if (links.below(2) === 0) checkProgressOnPoorLinks(cluster, links)
+    checkDisksRecover(cluster)
     const disks = this.#sim.random.fork('slow disks')
     if (disks.below(4) === 0) checkProgressOnSlowDisks(cluster, disks, drawSyncMs(disks, limits))
     // With broken links, the cluster may need the node that this check stops or drains as a relay.

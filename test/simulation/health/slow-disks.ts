@@ -35,8 +35,8 @@ export const slowNodes = ({ intactNodes }: SimulatedCluster): readonly string[] 
 export const drawSyncMs = (random: Random, limits: Partial<NodeLimits>): number =>
   between(random, [60, 0.4 * (limits.syncStallMs ?? NODE_LIMITS.syncStallMs)])
 
-/** After the faults, no disk may go on counting as slow. Leaders return only then. */
-export function awaitGoodDisks(cluster: SimulatedCluster): void {
+/** After the faults, no disk may go on counting as slow. */
+export function checkDisksRecover(cluster: SimulatedCluster): void {
   settle(cluster, RECOVERED_MS_MAX, () =>
     slowNodes(cluster)
       .map((name) => `the good disk of ${name} counts as slow`)
@@ -70,7 +70,7 @@ export function checkProgressOnSlowDisks(
   }
   timePut(cluster, pick(random, cluster.intactNodes), 'slow disks')
   setSyncMs(cluster.nodes, 0)
-  awaitGoodDisks(cluster)
+  checkDisksRecover(cluster)
 }
 
 function canHandOver({ intactNodes }: SimulatedCluster, node: SimulatedNode): boolean {

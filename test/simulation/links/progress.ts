@@ -6,9 +6,10 @@ import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.t
 import { pick } from '../../../src/testing/simulation/draws.ts'
 import { drawLinkShape } from '../../../src/testing/simulation/faults/network.ts'
 import type { LinkShape } from '../../../src/testing/simulation/network-bottleneck.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { settle } from '../harness/liveness.ts'
-import { countLeaderChanges, shapeNodes } from './shapes.ts'
+import { countLeaderChanges, countUnplannedElections, shapeNodes } from './shapes.ts'
 
 /** Longer than a leader waits before it hands over to the preferred one. */
 const QUIET_MS = 7_000
@@ -20,30 +21,45 @@ export const LARGE_KEY: Uint8Array = utf8('large')
 
 /**
  * Makes all links of an idle cluster long or thin. A large put, and a strong get on each node, must
- * then succeed without a change of leaders.
+ * then succeed without a change of leaders, unless leadership returns to a disk that was slow.
  */
 export function checkProgressOnPoorLinks(cluster: SimulatedCluster, random: Random): void {
+  const mayReturn = cluster.nodes.some(({ name, server }) => server?.health.hasSlowDisk(name))
   const leaderChanges = awaitStableLeaders(cluster)
-  const servers = cluster.intactNodes.flatMap(({ server }) => server ?? [])
-  const shape = scaledToTicks(drawLinkShape(random), servers[0]?.deps.limits.tickMs)
+  const tickMs = cluster.intactNodes[0]?.server?.deps.limits.tickMs
+  const shape = scaledToTicks(drawLinkShape(random), tickMs)
+  checkCallsOnLinks(cluster, shape, pick(random, cluster.intactNodes))
+  if (!mayReturn && leaderChanges() > 0) throw violationOn(shape, 'leaders changed')
+}
+
+const violationOn = (shape: LinkShape, problem: string): Violation =>
+  new Violation(`on links of ${JSON.stringify(shape)}, ${problem}`)
+
+/** No call may fail, and leaders may change only by transfers that succeed. */
+export function checkCallsOnLinks(
+  cluster: SimulatedCluster,
+  shape: LinkShape,
+  writer: SimulatedNode
+): void {
+  const unplannedElections = countUnplannedElections(cluster)
   const restore = shapeNodes(cluster, shape)
   const problems: string[] = []
   let unanswered = 0
-  const call = (server: (typeof servers)[number], operation: CallOperation): void => {
+  const call = ({ server }: SimulatedNode, operation: CallOperation): void => {
     unanswered++
-    server.call(operation, { timeoutMs: TIMEOUT_MS }, (outcome) => {
+    server?.call(operation, { timeoutMs: TIMEOUT_MS }, (outcome) => {
       unanswered--
       if (!outcome.ok) problems.push(`a ${operation.kind} failed: ${outcome.failure.message}`)
     })
   }
   const put = { type: 'put', key: LARGE_KEY, value: new Uint8Array(VALUE_BYTES) } as const
-  call(pick(random, servers), { kind: 'mutate', operation: put })
-  for (const server of servers)
-    call(server, { kind: 'get', key: utf8('small'), consistency: 'strong' })
+  call(writer, { kind: 'mutate', operation: put })
+  for (const node of cluster.intactNodes)
+    call(node, { kind: 'get', key: utf8('small'), consistency: 'strong' })
   settle(cluster, 2 * TIMEOUT_MS, () => (unanswered > 0 ? 'calls have no answer' : undefined))
-  if (leaderChanges() > 0) problems.push('leaders changed')
-  if (problems.length > 0)
-    throw new Violation(`on links of ${JSON.stringify(shape)}, ${problems[0]}`)
+  settle(cluster, TIMEOUT_MS, () => cluster.leadershipProblem)
+  if (unplannedElections() > 0) problems.push('an election was not planned')
+  if (problems[0] !== undefined) throw violationOn(shape, problems[0])
   restore()
 }
 

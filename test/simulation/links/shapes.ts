@@ -1,3 +1,4 @@
+import type { HostCounts } from '../../../src/core/replication/ports.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { LinkShape } from '../../../src/testing/simulation/network-bottleneck.ts'
 
@@ -15,9 +16,16 @@ export function shapeNodes({ network, nodes }: SimulatedCluster, shape: LinkShap
 }
 
 /** Returns a function that counts the elections and the lost leaderships since this call. */
-export function countLeaderChanges({ nodes }: SimulatedCluster): () => number {
+export const countLeaderChanges = (cluster: SimulatedCluster): (() => number) =>
+  countFromNow(cluster, (it) => it.elections + it.leadershipsLost)
+
+/** Like `countLeaderChanges`, for the elections that are not part of a leadership transfer. */
+export const countUnplannedElections = (cluster: SimulatedCluster): (() => number) =>
+  countFromNow(cluster, (it) => it.elections - it.plannedElections)
+
+function countFromNow({ nodes }: SimulatedCluster, of: (counts: HostCounts) => number) {
   const counts = nodes.flatMap(({ server }) => server?.host.counts ?? [])
-  const total = () => counts.reduce((sum, it) => sum + it.elections + it.leadershipsLost, 0)
+  const total = () => counts.reduce((sum, it) => sum + of(it), 0)
   const before = total()
   return () => total() - before
 }
