@@ -45,6 +45,8 @@ export interface Scenario {
   readonly changes: number
   /** A refused merge is not begun again. This shrinks the state space. */
   readonly noRetry?: boolean
+  /** The source may cancel a merge instead of releasing its partition. */
+  readonly cancels?: boolean
   readonly writes: number
   /** The main log gets one entry for its other partitions. */
   readonly otherEntry?: boolean

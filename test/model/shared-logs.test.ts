@@ -56,7 +56,7 @@ test.each<Search>([
     },
     ['split in epoch 1', 'empty replica', 'a write moves', 'a read waits in the old log']
   ],
-  ['a merge', { ...MERGE, ...FAULTS }, MERGE_ENDS],
+  ['a merge', { ...MERGE, ...FAULTS, cancels: true }, MERGE_ENDS],
   [
     'a split and a merge',
     { ...SPLIT, ...scaled(FAULTS, ALL_FAULTS), changes: 2 },

@@ -282,7 +282,9 @@ class SharedLogsModel implements Model<State> {
     const { checksEpoch, resumeNeedsRefusal } = this.#rules
     if (!before.isReleased) {
       const isNew = epoch > before.epoch || !checksEpoch
-      return isNew ? [{ ...before, entry: 'release', epoch, isReleased: true }] : []
+      if (!isNew) return []
+      const released: LogState = { ...before, entry: 'release', epoch, isReleased: true }
+      return this.#scenario.cancels ? [released, { ...before, entry: 'refuse', epoch }] : [released]
     }
     const isRefused = logs[MAIN]?.some((one) => one.entry === 'refuse' && one.epoch === epoch)
     if ((epoch !== before.epoch && checksEpoch) || (!isRefused && resumeNeedsRefusal)) return []

@@ -2,6 +2,7 @@ import type { Mutant } from './mutant.ts'
 
 const DISKS = 'test/simulation/health/slow-disks.long.test.ts'
 const DELAYS = 'test/simulation/health/delays.long.test.ts'
+const MERGES = 'test/simulation/health/merges.long.test.ts'
 const STATUS = 'test/unit/cli/cluster/status.test.ts'
 const TIMER = 'test/unit/core/server/health/sync-timer.test.ts'
 
@@ -137,5 +138,97 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     edits: [
       { file: 'src/core/state/cluster.ts', from: 'Math.min(change.time, now)', to: 'change.time' }
     ]
+  },
+  {
+    id: 'M2740',
+    detectedBy: MERGES,
+    description: 'a merge pauses writes without a trial',
+    edits: [{ file: 'src/core/placement/log-changer.ts', from: "outcome === 'passed'", to: 'true' }]
+  },
+  {
+    id: 'M2741',
+    detectedBy: MERGES,
+    description: 'a trial ignores slow flushes',
+    edits: [
+      {
+        file: 'src/core/placement/merge-trial.ts',
+        from: ', ...slowToFlush(nodes, this.#deps.flushMsOf)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2742',
+    detectedBy: MERGES,
+    description: 'a trial takes a distant member for a slow one',
+    edits: [
+      {
+        file: 'src/core/placement/merge-trial.ts',
+        from: ' + (host.links.roundTripMs(node) ?? 0)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2743',
+    detectedBy: MERGES,
+    description: 'a merge does not wait for a distant member',
+    edits: [
+      {
+        file: 'src/core/placement/log-changer.ts',
+        from: ' + MERGE_ROUND_TRIPS_MAX * farthestMs',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2744',
+    detectedBy: DELAYS,
+    description: 'a snapshot that keeps starting over goes unreported',
+    edits: [
+      { file: 'src/core/placement/snapshot-restarts.ts', from: 'count > RESTARTS_MIN', to: 'false' }
+    ]
+  },
+  {
+    id: 'M2745',
+    detectedBy: DELAYS,
+    description: 'leader zones wait for blocked merges',
+    edits: [
+      {
+        file: 'src/core/placement/log-planner.ts',
+        from: ' || entersLeaderZones(map, move)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2746',
+    detectedBy: DISKS,
+    description: 'a restart makes the others forget a slow disk',
+    edits: [
+      {
+        file: 'src/core/server/health/node-health.ts',
+        from: ' || this.#knownAsSlow.has(node)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2747',
+    detectedBy: DISKS,
+    description: 'a disk that hangs counts as fast',
+    edits: [
+      {
+        file: 'src/core/server/health/node-health.ts',
+        from: 'report?.isStalled ? undefined : ',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2748',
+    detectedBy: 'test/unit/core/placement/delay-tracker.test.ts',
+    description: 'alternating faults of a node block nothing',
+    edits: [{ file: 'src/core/placement/delay-tracker.ts', from: 'node ?? cause', to: 'cause' }]
   }
 ]

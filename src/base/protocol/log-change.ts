@@ -21,7 +21,10 @@ export type LogChange = { readonly epoch: number } & (
   | { readonly step: 'release'; readonly target: LogId }
   /** In the target: `node` has flushed the release. The last member's offer adopts the source. */
   | { readonly step: 'offer'; readonly source: LogId; readonly node: NodeId }
-  /** In the target: makes sure that `source` is never adopted, unless it already is. */
+  /**
+   * In the target: makes sure that `source` is never adopted, unless it already is. In the source,
+   * where it names the target: uses up the epoch, so that no release can follow.
+   */
   | { readonly step: 'refuse'; readonly source: LogId }
   /** In the source, after the target has refused it. */
   | { readonly step: 'resume' }

@@ -95,10 +95,8 @@ function hasTakenEffect(change: OperatorChange, placement: PlacementStatus): boo
     if ((logs ?? splitBytes) !== undefined) return !hasLogChanges(view.map)
     if ((replaceAfterMs ?? movesMax ?? moveBytesPerSecond) !== undefined) return true
   }
-  // The planner chooses leaders only after the merges.
-  const choosesLeaders =
-    change.type === 'weight' || (change.type === 'set' && 'leaderZones' in change.settings)
-  if (choosesLeaders && hasLogChanges(view.map)) return false
+  // The planner spreads leaders only after the merges.
+  if (change.type === 'weight' && hasLogChanges(view.map)) return false
   return isConfirmed && view.moving.length + waiting.length === 0
 }
 

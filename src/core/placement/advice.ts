@@ -30,6 +30,11 @@ const ADVICE: Readonly<Record<DelayCause, readonly [reason: string, remedy: stri
   'no-progress': [
     'nothing has been copied for a minute',
     'check the links, disks and log messages of the receiving nodes'
+  ],
+  'lagging-replica': ['has a lagging replica', 'check its disk and links if it does not catch up'],
+  'snapshot-restarts': [
+    'needs a snapshot that keeps starting over',
+    'look for restarts, elections and broken links; under heavy writes, raise the setting move-rate'
   ]
 }
 

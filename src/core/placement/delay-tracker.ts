@@ -2,15 +2,20 @@ import type { Merge, PlacementTarget } from '../../base/protocol/cluster-operati
 import type { GroupMove } from '../../base/protocol/cluster-view.ts'
 import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/health/delays.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import { logOf, placementOf } from '../../base/protocol/log-placement.ts'
+import { placementOf } from '../../base/protocol/log-placement.ts'
 import type { ClusterHealth } from './cluster-health.ts'
+import { type MergeTrialDeps, slowToFlush } from './merge-trial.ts'
+import { type Receiver, type SnapshotHealth, SnapshotRestarts } from './snapshot-restarts.ts'
 
 /** A fault is reported once it has lasted longer than an election. */
 const BLOCKED_AFTER_MS = 3_000
 /** Long enough for a replica to install a large snapshot, during which nothing is sent. */
 const NO_PROGRESS_MS = 60_000
 
-export interface DelayHealth extends ClusterHealth {
+export interface DelayHealth
+  extends ClusterHealth,
+    SnapshotHealth,
+    Pick<MergeTrialDeps, 'flushMsOf'> {
   /** Why the node is not working, if it is not. */
   readonly failureOf: (node: NodeId) => DelayCause | undefined
   readonly isVerified: (node: NodeId) => boolean
@@ -33,9 +38,12 @@ const QUEUED: Reason = { cause: 'queued' }
 const NO_LEADER: Reason = { cause: 'no-leader' }
 
 const keyOf = ({ work, cause, node }: Item): string => `${work} ${cause} ${node}`
+/** A node may alternate between faults, as a very slow disk does between slow and stalled. */
+const blockerOf = ({ work, cause, node }: Item): string => `${work} ${node ?? cause}`
 
-/** Runs beside the placement driver, and finds out why moves, merges and removals wait. */
+/** Runs beside the placement driver, and finds out why work waits. */
 export class DelayTracker {
+  readonly #restarts = new SnapshotRestarts()
   #latest: readonly Delay[] = []
   #seenSince = new Map<string, number>()
   #progress = { summary: '', at: 0 }
@@ -49,24 +57,30 @@ export class DelayTracker {
   update(health: DelayHealth, { running, waiting, merges }: PendingWork): void {
     const { now } = health
     const standstill = this.#standstill(running, now)
+    const restarting = this.#restarts.update(health).filter(({ node }) => health.isWorking(node))
+    const restartIn = ({ group }: GroupMove): Reason | undefined =>
+      restarting.filter(({ log }) => log === logIdOf(health, group)).map(reasonOfRestart)[0]
     const itemsOf = (work: Item['work'], reasons: readonly (Reason | undefined)[]): Item[] =>
       reasons.flatMap((reason) => (reason === undefined ? [] : [{ work, ...reason }]))
     const ofMoves = [
-      ...running.map((move) => reasonOfRunning(health, move) ?? standstill),
+      ...running.map((move) => reasonOfRunning(health, move) ?? restartIn(move) ?? standstill),
       ...waiting.map((move) => reasonOfWaiting(health, move))
     ]
     const ofMerges = merges.map((merge) => reasonOfMerge(health, merge))
+    const ofCatchUps = restarting.filter(({ log }) => !health.isMoving(log)).map(reasonOfRestart)
     const items = [
       ...itemsOf('move', ofMoves),
       ...itemsOf('merge', ofMerges),
-      ...itemsOf('removal', reasonsOfRemovals(health))
+      ...itemsOf('removal', reasonsOfRemovals(health)),
+      ...itemsOf('catch-up', ofCatchUps)
     ]
-    this.#seenSince = new Map(items.map(keyOf).map((key) => [key, this.#seenSince.get(key) ?? now]))
+    const blockers = items.filter(isBlocked).map(blockerOf)
+    this.#seenSince = new Map(blockers.map((key) => [key, this.#seenSince.get(key) ?? now]))
     const isLasting = (key: string): boolean =>
       now - (this.#seenSince.get(key) ?? now) >= BLOCKED_AFTER_MS
     this.#latest = [...Map.groupBy(items, keyOf)]
       .map(([, same]) => ({ ...(same[0] as Item), count: same.length }))
-      .filter((delay) => !isBlocked(delay) || isLasting(keyOf(delay)))
+      .filter((delay) => !isBlocked(delay) || isLasting(blockerOf(delay)))
       .sort((a, b) => Number(isBlocked(b)) - Number(isBlocked(a)))
   }
 
@@ -90,6 +104,8 @@ function reasonOfRunning(health: DelayHealth, { group, members }: GroupMove): Re
   return firstOf(unverified, (node) => faultAt(node) ?? 'verifying')
 }
 
+const reasonOfRestart = ({ node }: Receiver): Reason => ({ cause: 'snapshot-restarts', node })
+
 function reasonOfWaiting(health: DelayHealth, { group, nodes }: PlacementTarget): Reason {
   if (health.isSettled(group) === undefined) return NO_LEADER
   const held = nodesOf(health, group)
@@ -104,8 +120,16 @@ function reasonOfMerge(health: DelayHealth, { log, into, keepsTimingOut }: Pendi
     (health.isTooSlowToMerge(node) ? 'slow-disk' : undefined)
   const fault = firstOf(nodesOf(health, log), causeAt)
   if (fault !== undefined) return fault
-  if (keepsTimingOut) return { cause: 'timed-out' }
+  if (keepsTimingOut) return reasonOfTimeouts(health, log)
   return [log, into].some((group) => health.isSettled(group) === undefined) ? NO_LEADER : QUEUED
+}
+
+function reasonOfTimeouts(health: DelayHealth, log: GroupId): Reason {
+  const nodes = nodesOf(health, log)
+  return (
+    firstOf(nodes, (node) => (health.isCurrent(node, log) ? undefined : 'lagging-replica')) ??
+    firstOf(slowToFlush(nodes, health.flushMsOf), () => 'slow-disk') ?? { cause: 'timed-out' }
+  )
 }
 
 /** A removal also waits for all moves, which have reasons of their own. */
@@ -120,8 +144,7 @@ function reasonsOfRemovals({ map, isSettled, isLastRelay }: DelayHealth): readon
 function faultOf(health: DelayHealth, node: NodeId, group: GroupId): DelayCause | undefined {
   if (!health.isWorking(node)) return health.failureOf(node)
   if (group !== SYSTEM_GROUP && !health.hasDiskSpace(node)) return 'low-disk'
-  const placement = placementOf(health.map, group)
-  return placement && health.isDamaged(node, logOf(placement)) ? 'damaged-replica' : undefined
+  return health.isDamaged(node, logIdOf(health, group)) ? 'damaged-replica' : undefined
 }
 
 function firstOf(
@@ -137,3 +160,6 @@ function firstOf(
 
 const nodesOf = ({ map }: ClusterHealth, group: GroupId): readonly NodeId[] =>
   placementOf(map, group)?.members.map(({ node }) => node) ?? []
+
+const logIdOf = ({ map }: ClusterHealth, group: GroupId): GroupId =>
+  placementOf(map, group)?.log ?? group

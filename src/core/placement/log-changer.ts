@@ -9,20 +9,19 @@ import { groupsByLog } from '../../base/protocol/log-placement.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import type { Flusher } from '../replication/log/flusher.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
-import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { Release } from '../state/log-layout.ts'
+import { MergeTrial, type MergeTrialDeps } from './merge-trial.ts'
 
-/** A merge is refused after this time, plus a few commits, so that the source serves again. */
+/**
+ * A merge is refused after this time, plus a few commits and round trips to the farthest member, so
+ * that the source serves again.
+ */
 const MERGE_MS_MAX = 500
 const MERGE_COMMITS_MAX = 4
-/**
- * Each member must sync about five times within MERGE_MS_MAX: for the map, the log and the flush.
- */
-export const MERGE_SYNC_MS_MAX = MERGE_MS_MAX / 5
+const MERGE_ROUND_TRIPS_MAX = 2
 
-export interface LogChangerDeps {
+export interface LogChangerDeps extends MergeTrialDeps {
   readonly self: NodeId
-  readonly host: ReplicaHost
   readonly flusher: Pick<Flusher, 'durableIndex'>
   /** Sends a command to the leader of `group`. `done` gets its result, if it has one. */
   readonly send: (group: LogId, operation: Operation, done: (result?: Result) => void) => void
@@ -41,6 +40,7 @@ interface ReleaseProgress {
  */
 export class LogChanger {
   readonly #deps: LogChangerDeps
+  readonly #trials = new WeakMap<LogReplica, MergeTrial>()
   readonly #releases = new WeakMap<Release, ReleaseProgress>()
   /** The kinds of command that are in flight for each log. */
   readonly #sending = new WeakMap<LogReplica, Set<string>>()
@@ -96,10 +96,22 @@ export class LogChanger {
     const { states, group } = log
     if (states.release !== undefined) return
     // A new log has ended its split once it has committed an entry, because a majority then has its
-    // data. A source that has seen the merge and is not released has resumed.
+    // data. A source that has seen the merge and is not released has cancelled it or resumed.
     if (states.epoch === epoch) this.#report(log, { epoch, logs: [group], isMerged: false })
-    else if (type === 'merge' && states.epoch < epoch)
-      this.#change(log, group, { step: 'release', epoch, target })
+    else if (type === 'merge' && states.epoch < epoch) this.#advanceTrial(log, epoch, target)
+  }
+
+  #advanceTrial(log: LogReplica, epoch: number, target: LogId): void {
+    const known = this.#trials.get(log)
+    const trial = known?.isFor(epoch) ? known : new MergeTrial(log, epoch, this.#deps)
+    this.#trials.set(log, trial)
+    const outcome = trial.advance()
+    if (outcome === 'passed') this.#change(log, log.group, { step: 'release', epoch, target })
+    else if (outcome === 'failed') {
+      probe('placement: a merge is cancelled before its release')
+      // The log must decide this, or a later leader with an outdated map could still release.
+      this.#change(log, log.group, { step: 'refuse', epoch, source: target })
+    }
   }
 
   #advanceRelease(log: LogReplica, release: Release): void {
@@ -117,8 +129,7 @@ export class LogChanger {
         progress.isOffered = result !== undefined
       })
     }
-    if (!log.isLeader || now - progress.seenAt < MERGE_MS_MAX + MERGE_COMMITS_MAX * log.commitMs)
-      return
+    if (!log.isLeader || now - progress.seenAt < this.#pauseMsMax(log)) return
     if (progress.isRefused) this.#resume(log, merge.epoch)
     else {
       this.#change(log, release.target, { step: 'refuse', ...merge }, (result) => {
@@ -126,6 +137,13 @@ export class LogChanger {
         if (progress.isRefused) this.#resume(log, merge.epoch)
       })
     }
+  }
+
+  #pauseMsMax({ raft, commitMs }: LogReplica): number {
+    const { links } = this.#deps.host
+    const roundTripsMs = raft.configuration.members.map(({ node }) => links.roundTripMs(node) ?? 0)
+    const farthestMs = Math.max(...roundTripsMs)
+    return MERGE_MS_MAX + MERGE_COMMITS_MAX * commitMs + MERGE_ROUND_TRIPS_MAX * farthestMs
   }
 
   #resume(log: LogReplica, epoch: number): void {

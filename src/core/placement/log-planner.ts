@@ -1,7 +1,12 @@
 import type { ClusterMap, Member, Placement } from '../../base/protocol/cluster-map.ts'
 import type { Merge, PlacementTarget, Split } from '../../base/protocol/cluster-operation.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import { changingLogs, logsWanted } from '../../base/protocol/log-placement.ts'
+import {
+  changingLogs,
+  logsWanted,
+  nodesInLeaderZones,
+  placementOf
+} from '../../base/protocol/log-placement.ts'
 import { splitSizeOf } from '../../base/protocol/log-settings.ts'
 import { withMembersOfHosts } from '../state/cluster-logs.ts'
 import { keyOf } from './layout.ts'
@@ -49,13 +54,20 @@ export function planLogs(map: ClusterMap, target: Target): LogPlan {
   // Another leader would delay a merge, and each merge changes which leaders are best.
   const isMerging = missing < 0 && mergesFor(map, staying, staying.length + missing).length > 0
   const deferred = new Set(isMerging ? staying.map(({ group }) => group) : [])
-  const moves = changes.filter(({ group }) => !deferred.has(group))
+  const moves = changes.filter((move) => !deferred.has(move.group) || entersLeaderZones(map, move))
   const placed = whole.filter((log) => !moves.some(({ group }) => group === log.group))
   if (splits.length === 0 && placed.length === logs.length)
     splits.push(...splitsFor(map, placed, missing))
   const kept = placed.filter(({ group }) => !splits.some(({ log }) => log === group))
   const merges = missing < 0 ? mergesFor(map, kept, kept.length + missing) : []
   return { splits, moves: moves.sort((a, b) => a.group - b.group), merges }
+}
+
+/** Such a change does not wait for merges, which a slow or missing node can block for long. */
+function entersLeaderZones(map: ClusterMap, { group, nodes }: PlacementTarget): boolean {
+  const inZones = nodesInLeaderZones(map)
+  const preferred = placementOf(map, group)?.members[0]?.node
+  return inZones.has(nodes[0] ?? '') && !inZones.has(preferred ?? '')
 }
 
 /**

@@ -1,8 +1,12 @@
 import { expect, test } from 'vitest'
+import { recordProbes } from '../../../src/base/platform/code-probe.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type {
+  NewSettings,
   OperatorChange,
   PlacementStatus
 } from '../../../src/base/protocol/cluster-operation.ts'
+import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { endsWait, MoveProgress } from '../../../src/cli/cluster/change.ts'
 import { obstacleToWait, summarizeView } from '../../../src/cli/cluster/status.ts'
 import {
@@ -28,18 +32,30 @@ function placementOf(cluster: SimulatedCluster): PlacementStatus {
   return outcome.placement
 }
 
+function putLargeValues(cluster: SimulatedCluster): void {
+  for (let i = 0; i < 40; i++) {
+    const operation = { type: 'put', key: utf8(`${i}`), value: new Uint8Array(40_000) } as const
+    const outcome = awaitResult(cluster, (done) =>
+      cluster.clients[0]?.call({ kind: 'mutate', operation }, 10_000, done)
+    )
+    expect(outcome).toMatchObject({ ok: true })
+  }
+}
+
 test.each([3, 6])('on %i nodes, merges wait for a slow disk, and writes do not', (nodes) => {
   const cluster = startSettled(nodes, { clients: 1, logs: 4 })
   setSyncMs([nodeOf(cluster, 3)], 600)
   cluster.run(20_000)
   expect(requestChange(cluster, ONE_LOG)).toBe('')
+  const probes = recordProbes()
   expect(writeFor(cluster, nodeOf(cluster, 1), 20_000)).toBeLessThan(450)
+  expect(probes).not.toContain('placement: a merge is cancelled before its release')
   const delays = [{ work: 'merge', cause: 'slow-disk', node: 'node3', blocked: true }]
   expect(summarizeView(poll(cluster))).toMatchObject({ state: 'healthy', delays })
   for (const node of [1, 2, 3]) expect(statusAt(cluster, node).delays).toMatchObject(delays)
   expect(obstacleToWait(poll(cluster))).toBeUndefined()
   expect(endsWait(ONE_LOG, placementOf(cluster))).toBe(false)
-  expect(endsWait({ type: 'set', settings: { leaderZones: [] } }, placementOf(cluster))).toBe(false)
+  expect(endsWait({ type: 'weight', node: 'node1', weight: 1 }, placementOf(cluster))).toBe(false)
   setSyncMs(cluster.nodes, 0)
   cluster.run(40_000)
   expect(endsWait(ONE_LOG, placementOf(cluster))).toBe(true)
@@ -48,8 +64,7 @@ test.each([3, 6])('on %i nodes, merges wait for a slow disk, and writes do not',
 
 test('a merge that times out for no known reason is reported, and holds no wait', () => {
   const cluster = startSettled(3, { clients: 1, logs: 2 })
-  const follower = cluster.nodes.find((node) => ledBy(node).length === 0) as SimulatedNode
-  follower.store.delayMs = 1_500
+  for (const { store } of cluster.nodes) store.delayMs = 1_500
   expect(requestChange(cluster, ONE_LOG)).toBe('')
   cluster.run(500)
   expect(obstacleToWait(poll(cluster))).toBeDefined()
@@ -90,4 +105,42 @@ test('a stuck removal names the node that it needs, and promises no time', () =>
   nodeOf(cluster, 3).boot()
   cluster.run(30_000)
   expect(endsWait(remove, placementOf(cluster))).toBe(true)
+})
+
+test('leader zones take effect although merges are blocked', () => {
+  const cluster = startSettled(3, { clients: 1, logs: 4, zones: 3 })
+  const change = { type: 'set', settings: { leaderZones: [nodeOf(cluster, 1).zone] } } as const
+  setSyncMs([nodeOf(cluster, 3)], 300)
+  cluster.run(20_000)
+  expect([requestChange(cluster, ONE_LOG), requestChange(cluster, change)]).toEqual(['', ''])
+  cluster.run(15_000)
+  expect(ledBy(nodeOf(cluster, 1)).length).toBe(4)
+  expect(endsWait(change, placementOf(cluster))).toBe(true)
+})
+
+test.each(['move', 'catch-up'])('a %s whose snapshot keeps starting over is reported', (work) => {
+  const limits = { logEntriesKept: 1 }
+  const cluster = startSettled(4, { clients: 1, partitions: 1, limits })
+  const set = (settings: NewSettings) =>
+    expect(requestChange(cluster, { type: 'set', settings })).toBe('')
+  const delays = () => summarizeView(poll(cluster)).delays
+  const isFollower = ({ server }: SimulatedNode) =>
+    server?.host.get(1)?.isLeader === false && !server.host.get(SYSTEM_GROUP)?.isLeader
+  const isEmpty = ({ server }: SimulatedNode) => server?.host.get(1) === undefined
+  const receiver = cluster.nodes.find(work === 'move' ? isEmpty : isFollower) as SimulatedNode
+  receiver.kill()
+  putLargeValues(cluster)
+  cluster.run(10_000)
+  set({ moveBytesPerSecond: 65_536, ...(work === 'move' && { replicas: 4 }) })
+  receiver.boot()
+  cluster.run(15_000)
+  for (let restarts = 0; restarts < 2; restarts++) {
+    expect(delays()).toBeUndefined()
+    for (const log of cluster.nodes.flatMap(ledBy)) log.stepDown()
+    cluster.run(15_000)
+  }
+  expect(delays()).toMatchObject([{ work, cause: 'snapshot-restarts', node: receiver.name }])
+  set({ moveBytesPerSecond: 10_000_000 })
+  cluster.run(10_000)
+  expect(delays()).toBeUndefined()
 })

@@ -20,6 +20,7 @@ test.each([
   [3, 40, 'written'],
   [3, 400, 'idle'],
   [3, 900, 'written'],
+  [3, 900, 'idle'],
   [3, 1_500, 'idle'],
   [6, 400, 'written'],
   [6, 100, 'idle']
@@ -91,4 +92,25 @@ test('disks are compared only after the upgrade', () => {
   expect([ledBy(leader).length, slowNodes(cluster)]).toEqual([1, []])
   expect(requestChange(cluster, { type: 'upgrade', version: 4 })).toBe('')
   expect(cluster.runTo(HANDOVER_MS_MAX, () => ledBy(leader).length === 0)).toBe(true)
+})
+
+test('leadership does not return to a slow disk when its node restarts', () => {
+  const { cluster, leader } = start(3)
+  const leadsAfterRestart = (syncMs: number): boolean => {
+    leader.kill()
+    leader.boot()
+    setSyncMs([leader], syncMs)
+    return cluster.runTo(HANDOVER_MS_MAX, () => ledBy(leader).length > 0)
+  }
+  setSyncMs([leader], 400)
+  cluster.run(HANDOVER_MS_MAX)
+  expect([leadsAfterRestart(400), leadsAfterRestart(0)]).toEqual([false, true])
+})
+
+test('no disk is slow in comparison with one that hangs', () => {
+  const { cluster, leader, others } = start(3)
+  setSyncMs([leader, others[0]], 200)
+  setSyncMs([others[1]], 100_000)
+  cluster.run(HANDOVER_MS_MAX)
+  expect(slowNodes(cluster)).toEqual([])
 })

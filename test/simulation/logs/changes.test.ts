@@ -74,8 +74,9 @@ test('a new log takes no part in Raft on a node that has not flushed the split',
 test('a merge is refused while a member has not flushed the release, and is tried again', () => {
   const fixture = new LogsFixture('refused', 2)
   const { follower, cluster } = fixture
-  follower.store.delayMs = 1_500
   fixture.setLogs(1)
+  fixture.stopWhen(() => cluster.nodes.some(releasedOn))
+  follower.store.delayMs = 1_500
   fixture.stopWhen(() => releasedOn(follower) !== undefined)
   cluster.run(1_000)
   expect(fixture.probes).toContain(REFUSED)

@@ -83,10 +83,11 @@ test('a strong read that is confirmed by a log is not served after its release',
   const leader = fixture.leaderOf(source)
   const replica = replicaOf(fixture, source)
   const { commit } = replica.raft
-  // The followers commit the release before the leader has synced and applied it.
+  // The followers commit the release, which follows the entry of the trial, before the leader has
+  // synced and applied it.
   leader.disk.syncDelayMs = 100
   fixture.setLogs(1)
-  fixture.stopWhen(() => replica.raft.commit > commit)
+  fixture.stopWhen(() => replica.raft.commit > commit + 1)
   expect(replica.mayServe).toBe(true)
   const ends: string[] = []
   serverOf(leader).host.readIndex.request(replica, {

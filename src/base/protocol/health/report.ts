@@ -1,14 +1,21 @@
 import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
-import type { GroupId, NodeId } from '../ids.ts'
+import type { GroupId, LogId, NodeId } from '../ids.ts'
 import { type Delay, readDelay, writeDelay } from './delays.ts'
 
-/** The first version that reads sync times and delays. */
+/** The first version that reads the times of syncs and flushes, delays and snapshots. */
 export const SYNC_TIMES_SINCE = 4
 
 /** The bounds of the time that a disk has recently taken for a sync, in whole ms. */
 export interface SyncTime {
   readonly leastMs: number
   readonly mostMs: number
+}
+
+/** A snapshot of `log` on its way to `node`. The sender numbers its transfers. */
+export interface SnapshotTransfer {
+  readonly id: number
+  readonly log: LogId
+  readonly node: NodeId
 }
 
 /** The voters of a group: one set, or the outgoing and the incoming set during joint consensus. */
@@ -33,6 +40,10 @@ export interface HealthReport {
   readonly slowSyncMs?: number | undefined
   /** Only the leader of the system group has any. */
   readonly delays?: readonly Delay[] | undefined
+  /** The time of its latest flush, in whole ms. */
+  readonly flushMs?: number
+  /** The snapshots that it is sending. */
+  readonly snapshots?: readonly SnapshotTransfer[]
 }
 
 /** The report that is assumed for a linked node of an older version. */
@@ -46,30 +57,45 @@ export const NO_PROBLEMS: HealthReport = {
 
 const ITEMS_MAX = 131_072
 const ID_BYTES_MAX = 128
-const FLAGS = { stalled: 1, stopping: 2, verified: 4, syncTime: 8, slow: 16, delays: 32 } as const
+const FLAGS = {
+  stalled: 1,
+  stopping: 2,
+  verified: 4,
+  syncTime: 8,
+  slow: 16,
+  delays: 32,
+  flush: 64,
+  snapshots: 128
+} as const
 
 /**
  * Layout: flags u8 · count, node ids · count, unlinked nodes ·
  * count, lagging groups · count, moving groups (group · count, sets (count, nodes)) ·
- * verifiedEpoch · leastMs, mostMs · slowSyncMs · count, delays. The last four parts are present if
- * their flags are set. A node is an index into the ids. Readers ignore any further bytes.
+ * verifiedEpoch · leastMs, mostMs · slowSyncMs · count, delays · flushMs · count, snapshots (id,
+ * log, node). The last six parts are present if their flags are set. A node is an index into the
+ * ids. Readers ignore any further bytes.
  */
 export function encodeHealthReport(report: HealthReport, reader: number): Uint8Array {
   const { isStalled, isStopping, unlinked, lagging, voters, verifiedEpoch = 0 } = report
-  const { syncTime, slowSyncMs, delays } = reader >= SYNC_TIMES_SINCE ? report : NO_PROBLEMS
+  const newer = reader >= SYNC_TIMES_SINCE ? report : NO_PROBLEMS
+  const { syncTime, slowSyncMs, delays, flushMs, snapshots = [] } = newer
   const flags =
     (isStalled ? FLAGS.stalled : 0) |
     (isStopping ? FLAGS.stopping : 0) |
     (verifiedEpoch > 0 ? FLAGS.verified : 0) |
     (syncTime ? FLAGS.syncTime : 0) |
     (slowSyncMs ? FLAGS.slow : 0) |
-    (delays ? FLAGS.delays : 0)
-  const ids = [...new Set([...unlinked, ...[...voters.values()].flat(2)])]
+    (delays ? FLAGS.delays : 0) |
+    (flushMs ? FLAGS.flush : 0) |
+    (snapshots.length > 0 ? FLAGS.snapshots : 0)
+  const receivers = snapshots.map(({ node }) => node)
+  const ids = [...new Set([...unlinked, ...[...voters.values()].flat(2), ...receivers])]
   const indexes = new Map(ids.map((id, index) => [id, index]))
+  const indexOf = (node: NodeId): number => indexes.get(node) ?? 0
   const writer = new ByteWriter(64).u8(flags).varint(ids.length)
   const writeNodes = (nodes: readonly NodeId[]): void => {
     writer.varint(nodes.length)
-    for (const node of nodes) writer.varint(indexes.get(node) ?? 0)
+    for (const node of nodes) writer.varint(indexOf(node))
   }
   for (const id of ids) writer.text(id)
   writeNodes(unlinked)
@@ -85,6 +111,9 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
   if (slowSyncMs) writer.varint(slowSyncMs)
   if (delays) writer.varint(delays.length)
   for (const delay of delays ?? []) writeDelay(writer, delay)
+  if (flushMs) writer.varint(flushMs)
+  if (snapshots.length > 0) writer.varint(snapshots.length)
+  for (const { id, log, node } of snapshots) writer.varint(id).varint(log).varint(indexOf(node))
   return writer.finish()
 }
 
@@ -99,6 +128,7 @@ export function decodeHealthReport(bytes: Uint8Array): HealthReport {
     if (id === undefined) throw new Malformed('a health report has an invalid node index')
     return id
   }
+  const readTransfer = () => ({ id: reader.varint(), log: reader.varint(), node: readNode() })
   const unlinked = list(readNode)
   const lagging = list(() => reader.varint())
   const voters = new Map(list(() => [reader.varint(), list(() => list(readNode))] as const))
@@ -112,6 +142,8 @@ export function decodeHealthReport(bytes: Uint8Array): HealthReport {
     ...(has(FLAGS.verified) && { verifiedEpoch: reader.varint() }),
     ...(has(FLAGS.syncTime) && { syncTime: { leastMs: reader.varint(), mostMs: reader.varint() } }),
     ...(has(FLAGS.slow) && { slowSyncMs: reader.varint() }),
-    ...(has(FLAGS.delays) && { delays: list(() => readDelay(reader)) })
+    ...(has(FLAGS.delays) && { delays: list(() => readDelay(reader)) }),
+    ...(has(FLAGS.flush) && { flushMs: reader.varint() }),
+    ...(has(FLAGS.snapshots) && { snapshots: list(readTransfer) })
   }
 }

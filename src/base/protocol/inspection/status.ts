@@ -183,7 +183,10 @@ const warning = object(
 const delay = object(
   {
     work: choice(DELAYED_WORK),
-    count: described(count, 'The number of partition moves, merges of logs or removals of nodes.'),
+    count: described(
+      count,
+      'The number of partition moves, log merges, node removals or catch-ups.'
+    ),
     cause: choice(DELAY_CAUSES),
     blocked: described(flag, 'Whether they wait for a fault to end, rather than for other work.'),
     ...advice
@@ -215,7 +218,7 @@ export const STATUS = object(
       list(warning),
       'Risks that do not affect `health`; absent if there are none.'
     ),
-    delays: described(list(delay), 'Why moves, merges and removals wait; absent if none does.'),
+    delays: described(list(delay), 'Why work such as a move or merge waits; absent if none does.'),
     upgradeTo: described(
       integer,
       'The version that `POST /v1/cluster/upgrade` would set. Present only if all ' +

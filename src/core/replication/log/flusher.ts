@@ -46,6 +46,7 @@ export class Flusher {
   #writingBytes = 0
   #waiters: (() => void)[] = []
   #lastFlushAt = 0
+  #lastFlushMs = 0
 
   constructor(host: ReplicaHost, cache: WriteBackCache, options: FlushOptions) {
     this.#host = host
@@ -85,6 +86,11 @@ export class Flusher {
   /** The age of the flush in progress, or 0 if there is none. */
   get flushAgeMs(): number {
     return this.#busy ? this.#options.clock.monotonic() - this.#lastFlushAt : 0
+  }
+
+  /** The time of the last flush of any log, or the age of the one in progress if that is more. */
+  get recentFlushMs(): number {
+    return Math.max(this.#lastFlushMs, this.flushAgeMs)
   }
 
   tick(): void {
@@ -155,6 +161,7 @@ export class Flusher {
       const endedAt = this.#options.clock.monotonic()
       this.latency.observe(endedAt - startedAt)
       this.spans.record(startedAt, endedAt)
+      if (flushed.size > 0) this.#lastFlushMs = endedAt - startedAt
       for (const [log, applied] of flushed) {
         if (applied.index > this.durableIndex(log)) this.#durable.set(log, applied)
       }

@@ -1,5 +1,6 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import type { SnapshotTransfer } from '../../../base/protocol/health/report.ts'
 import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { SnapshotReply } from '../../../base/protocol/node-messages.ts'
 import type { Index } from '../../raft/types.ts'
@@ -98,6 +99,12 @@ export class Snapshots {
       if (options.replica.group === group) bytes += acknowledgedBytes
     }
     return bytes
+  }
+
+  get transfers(): readonly SnapshotTransfer[] {
+    return Array.from(this.#sending, ([id, { options }]) => {
+      return { id, log: options.replica.group, node: options.node }
+    })
   }
 
   get sending(): number {

@@ -11,10 +11,11 @@ import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
 import { type DelayHealth, DelayTracker } from '../../placement/delay-tracker.ts'
 import type { LogChangerDeps } from '../../placement/log-changer.ts'
-import { LogChanger, MERGE_SYNC_MS_MAX } from '../../placement/log-changer.ts'
+import { LogChanger } from '../../placement/log-changer.ts'
 import type { SharingLimits } from '../../placement/log-sizes.ts'
 import { LogSizes } from '../../placement/log-sizes.ts'
 import { MembershipChanger } from '../../placement/membership-change.ts'
+import { MERGE_SYNC_MS_MAX } from '../../placement/merge-trial.ts'
 import { PlacementDriver } from '../../placement/placement-driver.ts'
 import type { Configuration, Term } from '../../raft/types.ts'
 import type { Replica } from '../../replication/replica.ts'
@@ -42,7 +43,16 @@ const SMALL_MOVE_MS_MAX = 5_000
 /** A command that takes longer still takes effect, and the next step starts from the map. */
 const TIMEOUT_MS = 5_000
 
-type NodeChecks = Pick<DelayHealth, 'failureOf' | 'isLastRelay' | 'isVerified' | 'isWorking'>
+type NodeChecks = Pick<
+  DelayHealth,
+  | 'failureOf'
+  | 'flushMsOf'
+  | 'isCurrent'
+  | 'isLastRelay'
+  | 'isVerified'
+  | 'isWorking'
+  | 'snapshotsFrom'
+>
 
 interface PlacementLoopDeps {
   readonly self: NodeId
@@ -103,13 +113,16 @@ export class PlacementLoop {
     this.#deps = {
       ...deps,
       failureOf: (node) => health.failureOf(node),
+      flushMsOf: (node) => health.flushMsOf(node),
+      isCurrent: (node, log) => health.isCurrent(node, log),
       isLastRelay: (map, node) => health.isLastRelay(map, node),
       isTooSlowToMerge: (node) => (health.slowSyncMsOf(node) ?? 0) > MERGE_SYNC_MS_MAX,
       isVerified: (node) => health.isVerified(node),
-      isWorking: (node) => health.isWorking(node)
+      isWorking: (node) => health.isWorking(node),
+      snapshotsFrom: (node) => health.snapshotsFrom(node)
     }
     this.#membershipChanger = new MembershipChanger(this.#deps)
-    const logDeps = { ...deps, ...deps.services, send: this.#send }
+    const logDeps = { ...this.#deps, ...deps.services, send: this.#send }
     this.#logChanger = new LogChanger(logDeps)
     this.#logSizes = new LogSizes(logDeps)
   }

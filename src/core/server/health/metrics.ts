@@ -40,7 +40,7 @@ export const HEALTH_METRICS: readonly Metric<MetricsSource>[] = [
     'gauge',
     {
       name: 'keymesh_changes_blocked',
-      help: 'Moves, merges and removals that a fault blocks, counted by the system group leader.',
+      help: 'Blocked moves, merges, removals and catch-ups, counted by the system group leader.',
       labels: ['work']
     },
     ({ server }) => {

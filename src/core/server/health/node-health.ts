@@ -7,10 +7,11 @@ import { encodeHealth } from '../../../base/protocol/health/frames.ts'
 import {
   encodeHealthReport,
   type HealthReport,
+  type SnapshotTransfer,
   type VotingNodes
 } from '../../../base/protocol/health/report.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { logOf } from '../../../base/protocol/log-placement.ts'
+import { placementOf } from '../../../base/protocol/log-placement.ts'
 import { linksThatNeed, relayRefusal } from '../../placement/last-relays.ts'
 import { voterSetsOf } from '../../raft/configuration.ts'
 import type { Configuration } from '../../raft/types.ts'
@@ -71,8 +72,10 @@ export class NodeHealth {
   readonly #node: Node
   readonly #deps: NodeDeps
   readonly #slowDisk: SlowDiskDetector
-  /** The problems in the last broadcast. */
-  #sent = { summary: '', isLagging: true }
+  /** The last broadcast, and the problems in it. */
+  #sent: { readonly report: HealthReport; readonly summary: string } | undefined
+  /** The nodes that had a slow disk when they last reported a sync time. */
+  readonly #knownAsSlow = new Set<NodeId>()
   #withSingleLink: ReadonlySet<NodeId> = new Set()
 
   constructor(node: Node, deps: NodeDeps) {
@@ -83,8 +86,12 @@ export class NodeHealth {
     const { self } = deps.transport
     this.#slowDisk = new SlowDiskDetector({
       self,
-      syncTimeOf: (id) =>
-        id === self ? node.syncTimer.latest : node.detector.reportOf(id)?.syncTime,
+      syncTimeOf: (id) => {
+        if (id === self) return node.syncTimer.latest
+        // A disk that hangs ends no sync, so its times are those from before.
+        const report = node.detector.reportOf(id)
+        return report?.isStalled ? undefined : report?.syncTime
+      },
       roundTripMs: (id) => node.links.roundTripMs(id) ?? 0
     })
   }
@@ -117,12 +124,20 @@ export class NodeHealth {
 
   /** The time of a sync on `node`, if its disk is much slower than those of its peers. */
   slowSyncMsOf(node: NodeId): number | undefined {
-    const isSelf = node === this.#deps.transport.self
-    return (isSelf ? this.#slowDisk : this.#node.detector.reportOf(node))?.slowSyncMs
+    return this.#reportOf(node)?.slowSyncMs
   }
 
+  /** After a restart, a slow disk counts as slow until the node has measured it again. */
   hasSlowDisk(node: NodeId): boolean {
-    return this.slowSyncMsOf(node) !== undefined
+    return this.slowSyncMsOf(node) !== undefined || this.#knownAsSlow.has(node)
+  }
+
+  flushMsOf(node: NodeId): number {
+    return this.#reportOf(node)?.flushMs ?? 0
+  }
+
+  snapshotsFrom(node: NodeId): readonly SnapshotTransfer[] {
+    return this.#reportOf(node)?.snapshots ?? []
   }
 
   /** Whether `node` has verified its data since the number of replicas was last changed. */
@@ -136,16 +151,19 @@ export class NodeHealth {
   }
 
   copyOn(peer: NodeId, log: GroupId): PeerCopy {
-    const { peerLinks, detector, membership } = this.#node
+    const { peerLinks } = this.#node
     if (peerLinks.hasDiscarded(peer, log)) return 'discarded'
     if (!this.isWorking(peer)) return 'unknown'
     if (peerLinks.isDamaged(peer, log)) return 'damaged'
-    // A partition that nobody has written is current even in a log that lags.
-    const lagging = new Set(detector.reportOf(peer)?.lagging)
-    const lags = membership.map?.placements.some(
-      (one) => logOf(one) === log && lagging.has(one.group)
-    )
-    return lags === false ? 'current' : 'unknown'
+    return this.isCurrent(peer, log) ? 'current' : 'unknown'
+  }
+
+  /** Looks at all partitions, because one that nobody has written is current in a log that lags. */
+  isCurrent(node: NodeId, log: GroupId): boolean {
+    const { map } = this.#node.membership
+    const report = this.#reportOf(node)
+    if (map === undefined || report === undefined) return false
+    return !report.lagging.some((group) => (placementOf(map, group)?.log ?? group) === log)
   }
 
   /** A node that does not work stays marked as down. Registering would undo its replacement. */
@@ -171,7 +189,9 @@ export class NodeHealth {
       verifiedEpoch: services.shrinkVerifier.verifiedEpoch,
       syncTime: this.#node.syncTimer.latest,
       slowSyncMs: this.#slowDisk.slowSyncMs,
-      delays: placementLoop.delays
+      delays: placementLoop.delays,
+      flushMs: Math.floor(services.flusher.recentFlushMs),
+      snapshots: services.snapshots.transfers
     }
   }
 
@@ -230,8 +250,8 @@ export class NodeHealth {
     }
     this.#withSingleLink = this.#findSingleLinks()
     // Only the broadcast of every second looks for replicas that have begun to lag.
-    const lagging = this.#sent.isLagging ? this.#laggingGroups() : []
-    if (this.#summaryOf(this.#unlinkedNodes(), lagging) !== this.#sent.summary) this.broadcast()
+    const lagging = this.#sent?.report.lagging.length === 0 ? [] : this.#laggingGroups()
+    if (this.#summaryOf(this.#unlinkedNodes(), lagging) !== this.#sent?.summary) this.broadcast()
   }
 
   /** Call it about once a second. */
@@ -239,8 +259,8 @@ export class NodeHealth {
     const { map } = this.#node.membership
     if (map !== undefined) this.#slowDisk.update(map, this.#deps.clock.monotonic())
     const { report } = this
-    const { unlinked, lagging } = report
-    this.#sent = { summary: this.#summaryOf(unlinked, lagging), isLagging: lagging.length > 0 }
+    this.#sent = { report, summary: this.#summaryOf(report.unlinked, report.lagging) }
+    for (const { id } of map?.nodes ?? []) this.#rememberDisk(id)
     this.#sendReport(this.nodesInReach(), report)
   }
 
@@ -256,6 +276,17 @@ export class NodeHealth {
       (node) => peerLinks.link(node) === undefined && detector.relayFor(node) !== undefined
     )
     return [...Array.from(peerLinks.links(), ({ peer }) => peer), ...relayed]
+  }
+
+  #reportOf(node: NodeId): HealthReport | undefined {
+    const isSelf = node === this.#deps.transport.self
+    return isSelf ? this.#sent?.report : this.#node.detector.reportOf(node)
+  }
+
+  #rememberDisk(node: NodeId): void {
+    const { slowSyncMs, syncTime } = this.#reportOf(node) ?? {}
+    if (slowSyncMs !== undefined) this.#knownAsSlow.add(node)
+    else if (syncTime !== undefined) this.#knownAsSlow.delete(node)
   }
 
   get #usesReports(): boolean {

@@ -35,12 +35,13 @@ test('a truncated report or an unknown node is malformed', () => {
   expect(() => decodeHealthReport(Uint8Array.of(0, 0, 1, 0, 0, 0))).toThrow('invalid node index')
 })
 
-test('sync times and delays are sent only to readers of version 4', () => {
+test('times, delays and snapshots are sent only to readers of version 4', () => {
   const delays = [
     { work: 'merge', count: 300, cause: 'slow-disk', node: 'a' },
     { work: 'move', count: 1, cause: 'queued' }
   ] as const
-  const report = { ...REPORT, syncTime: { leastMs: 0, mostMs: 500 }, slowSyncMs: 400, delays }
+  const times = { syncTime: { leastMs: 0, mostMs: 500 }, slowSyncMs: 400, flushMs: 900 }
+  const report = { ...REPORT, ...times, delays, snapshots: [{ id: 200, log: 7, node: 'e' }] }
   expect(decodeHealthReport(encodeHealthReport(report, 4))).toEqual(report)
   expect(encodeHealthReport(report, 3)).toEqual(encodeHealthReport(REPORT, 3))
 })
