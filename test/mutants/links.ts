@@ -404,7 +404,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2753',
-    detectedBy: TRANSFERS,
+    detectedBy: 'test/unit/core/raft/raft.test.ts',
     description: 'catching up uses the time that a transfer has for its election',
     edits: [
       {

@@ -147,6 +147,20 @@ test('leadership is transferred only to a voter that has caught up', () => {
   expect(solo.takeSent()[0]).toMatchObject({ type: 'timeout-now', to: 3 })
 })
 
+test('a transfer has one timeout for catching up, and one for its election', () => {
+  const solo = idleLeader()
+  const isTransferringAfter = (ticks: number): boolean => {
+    solo.tick(ticks)
+    solo.acknowledge(3, 3)
+    solo.receive(3, { type: 'heartbeat-reply', term: solo.raft.currentTerm })
+    return solo.raft.transferring
+  }
+  solo.raft.propose(bytes(1))
+  solo.raft.step({ type: 'transfer', to: 3 })
+  expect([9, 9, 1].map(isTransferringAfter)).toEqual([true, true, false])
+  expect(solo.raft.isLeader).toBe(true)
+})
+
 test('a transfer bypasses pre-vote and leader stickiness', () => {
   const solo = new SingleReplica({ members: three })
   solo.receive(2, { type: 'heartbeat', term: 2, commit: 1 })
