@@ -93,7 +93,7 @@ const recover: LocalCommand = {
   args: [],
   summary: 'rebuild a cluster that has lost its majority',
   description: `Makes a new single-node cluster from the data directories of stopped nodes. Give
-one --data for each surviving disk: the first becomes the new node, and the others
+one --data for each surviving disk: the last becomes the new node, and the others
 are only read. Writes that reached none of them are lost, so use it only if the
 missing nodes cannot come back. The old data is kept in DIR/before-recovery-N. If
 partitions are missing or damaged, it changes nothing and exits with 1, unless
@@ -108,7 +108,7 @@ you pass --accept-data-loss.`,
   },
   examples: [
     'keymesh recover --data /var/lib/keymesh --dry-run  # show which disks are needed',
-    'keymesh recover --data /var/lib/keymesh --data ./node2 --data ./node3'
+    'keymesh recover --data ./node2 --data ./node3 --data /var/lib/keymesh'
   ],
   run: async (values) => (await import('./node/recover.ts')).recover(values)
 }

@@ -48,11 +48,12 @@ interface ReportedPartition {
 
 const DIFFERED = 'Inconsistent with other replicas, so values may be wrong'
 const OUTDATED = 'The log could not be applied, so the latest writes may be missing'
-const ABSENT = 'Partitions on other nodes. Give each disk that has survived with another --data:'
+const ABSENT = 'Partitions on other nodes. Put a --data for each surviving disk before the last:'
 
-/** `keymesh recover`: builds a new single-node cluster in the first data directory. */
+/** `keymesh recover`: builds a new single-node cluster in the last data directory. */
 export async function recover(values: SettingValues): Promise<CommandResult> {
-  const [data = NODE_DEFAULTS.data, ...others] = [values.get('data') ?? []].flat() as string[]
+  const others = [values.get('data') ?? []].flat() as string[]
+  const data = others.pop() ?? NODE_DEFAULTS.data
   const isDryRun = values.get('dryRun') === true
   const acceptsLoss = values.get('acceptDataLoss') === true
   try {

@@ -56,8 +56,7 @@ export async function stageRecovery(
 ): Promise<StagedRecovery> {
   checkData(data, true)
   for (const directory of others) checkData(directory, false)
-  const nodes = [data, ...others].flatMap(nodesIn)
-  requireDistinct(nodes)
+  const nodes = withoutRepeats([data, ...others].flatMap(nodesIn))
   await loadHash()
   const work = fs.mkdtempSync(path.join(data, WORK_PREFIX))
   const locks: StateStore[] = []
@@ -144,10 +143,9 @@ function checkData(data: string, isReplaced: boolean): void {
   checkDataDirectory(data)
 }
 
-function requireDistinct(directories: readonly string[]): void {
+function withoutRepeats(directories: readonly string[]): readonly string[] {
   const paths = directories.map((directory) => fs.realpathSync(directory))
-  const repeated = directories.find((_, i) => paths.indexOf(paths[i] as string) < i)
-  if (repeated !== undefined) refuse(`${repeated} is given twice`)
+  return directories.filter((_, i) => paths.indexOf(paths[i] as string) === i)
 }
 
 /**

@@ -182,11 +182,10 @@ test(
     const otherId = (await other.listening()).split('/p2p/')[1]
     expect(`${refused.stdout}`).toMatch(new RegExp(`${otherId} +/ip4/\\S+ +2 +0`))
     const withDisk = (name: string) =>
-      runCommand([...args, '--data', join(sandbox.directory, name), '--dry-run'])
+      runCommand(args.toSpliced(1, 0, '--data', join(sandbox.directory, name), '--dry-run'))
     const both = await withDisk('other')
     expect([both.code, `${both.stdout}`]).toEqual([0, expect.stringMatching(/other +yes +2/)])
-    expect(`${(await withDisk('half')).stderr}`).toContain('half is given twice')
-    expect((await runCommand([...args, '--accept-data-loss'])).code).toBe(0)
+    expect((await runCommand([...args, ...args.slice(1), '--accept-data-loss'])).code).toBe(0)
     expect(`${(await withDisk('other')).stderr}`).toContain('other cannot be used: it belongs to')
     const url = await sandbox.start('half', []).ready(READY_MS_MAX)
     const left = await countExisting(url, keys)
