@@ -1,3 +1,5 @@
+import { diagnose } from './open-storage.ts'
+import { StoreDamaged } from '../core/storage/errors.ts'
 import type { Cancel, Clock, Timers } from '../base/platform/clock.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import type { StateStore } from '../base/platform/state-store.ts'
@@ -21,6 +23,7 @@ interface LifecycleOptions {
   readonly timers: Timers
   readonly logger: Logger
   readonly onFatal: (fault: Error, exitCode: 1 | 2) => void
+  readonly data: string
 }
 
 /** Reports when a node is ready, and releases its resources when it stops or fails. */
@@ -76,12 +79,18 @@ export class Lifecycle {
     return this.#stopped
   }
 
-  fail(fault: Error, exitCode: 1 | 2): void {
-    const { logger, onFatal } = this.#options
-    logger.log('fatal', 'node terminated', { reason: fault.message })
+  fail(cause: Error, exitCode: 1 | 2): void {
+    const { logger, onFatal, data } = this.#options
+    const announce = (fault: Error): Error => {
+      logger.log('fatal', 'node terminated', { reason: fault.message })
+      this.#settleReady.reject(fault)
+      return fault
+    }
     this.#hasFailed = true
-    this.#settleReady.reject(fault)
+    // The remedy for a damaged store is known only once that is closed.
+    const announced = cause instanceof StoreDamaged ? undefined : announce(cause)
     const report = (): void => {
+      const fault = announced ?? announce(diagnose(data, cause))
       onFatal(fault, exitCode)
       this.#faultReported.resolve()
     }

@@ -1,6 +1,8 @@
+import { awaitsTableRepair } from '../core/storage/checksums/table-repair.ts'
+import { StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import fs from 'node:fs'
 import path from 'node:path'
-import { type Disk, DiskFault, isOutOfSpace, isTemporaryFault } from '../base/platform/disk.ts'
+import { type Disk, DiskFault, isOutOfSpace, isTemporaryFault, type RestorableFile } from '../base/platform/disk.ts'
 import { errorMessage } from '../base/platform/errors.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import type { StateStore } from '../base/platform/state-store.ts'
@@ -71,17 +73,16 @@ async function openWithReserve(data: string, limits: StoreOptions): Promise<Stat
   }
 }
 
+/** Corrects the advice to replace the node, if a restart is enough. The store must be closed. */
+export function diagnose<T>(data: string, fault: T): T | StoreNeedsRestart {
+  const isRepairable = fault instanceof StoreDamaged && awaitsTableRepair(stateDirectory(data))
+  return isRepairable ? new StoreNeedsRestart(fault) : fault
+}
+
 /** Generates the private key on the first start and makes it durable before it is used. */
 export async function loadNodeKey(data: string): Promise<Uint8Array> {
   const file = path.join(data, KEY_FILE)
-  if (!fs.existsSync(file)) {
-    const fresh = await generateIdentity()
-    withDiskFault(`write ${file}`, () => {
-      fs.writeFileSync(`${file}~`, fresh, { mode: 0o600, flush: true })
-      fs.renameSync(`${file}~`, file)
-      syncDirectoryNow(path.dirname(file))
-    })
-  }
+  if (!fs.existsSync(file)) writeNodeKey(file, await generateIdentity())
   const key = withDiskFault(`read ${file}`, () => fs.readFileSync(file))
   try {
     peerIdOf(key)
@@ -91,6 +92,24 @@ export async function loadNodeKey(data: string): Promise<Uint8Array> {
     })
   }
   return key
+}
+
+/** The file of the private key `key`, for scrubs. */
+export function nodeKeyFile(data: string, key: Uint8Array): RestorableFile {
+  const file = path.join(data, KEY_FILE)
+  return {
+    name: KEY_FILE,
+    isIntact: () => withDiskFault(`read ${file}`, () => fs.readFileSync(file).equals(key)),
+    restore: () => writeNodeKey(file, key)
+  }
+}
+
+function writeNodeKey(file: string, key: Uint8Array): void {
+  withDiskFault(`write ${file}`, () => {
+    fs.writeFileSync(`${file}~`, key, { mode: 0o600, flush: true })
+    fs.renameSync(`${file}~`, file)
+    syncDirectoryNow(path.dirname(file))
+  })
 }
 
 export function withDiskFault<T>(action: string, run: () => T): T {

@@ -1,3 +1,4 @@
+import { StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { errorCode } from '../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../base/platform/logger.ts'
 import { memoryLimit } from '../base/platform/memory-limit.ts'
@@ -49,7 +50,9 @@ import {
 import { openAccess } from './open-access.ts'
 import {
   createDataDirectory,
+  diagnose,
   loadNodeKey,
+  nodeKeyFile,
   logDirectory,
   type OpenedStore,
   openStore,
@@ -100,14 +103,23 @@ export async function startNode(
   options: NodeOptions,
   internal: InternalOptions = {}
 ): Promise<RunningNode> {
+  const checked = await prepareStart(options, options.logger ?? silentLogger)
+  try {
+    return await openNode(options, checked, internal)
+  } catch (error) {
+    if (!(diagnose(checked.data, error) instanceof StoreNeedsRestart)) throw error
+    return await openNode(options, checked, internal)
+  }
+}
+
+async function openNode(options: NodeOptions, checked: CheckedOptions, internal: InternalOptions) {
   const { listenMs, machine, machineMetrics } = internal
   const { logger = silentLogger, onFatal = () => {} } = options
-  const checked = await prepareStart(options, logger)
   const limits = limitsOf(checked)
   const resources = await openResources(checked, limits, logger)
   const { transport, listeners, store } = resources
   const platform = { clock: realClock, timers: realTimers, logger }
-  const lifecycle = new Lifecycle({ ...platform, resources, onFatal })
+  const lifecycle = new Lifecycle({ ...platform, resources, onFatal, data: checked.data })
   const disk = new DiskCounts()
   let server: NodeServer
   let features: Features
@@ -116,6 +128,7 @@ export async function startNode(
       ...platform,
       ...{ transport, store, valueDisk: store.valueDisk },
       disk: meteredDisk(openFiles(logDirectory(checked.data)), realClock, disk),
+      keyFile: nodeKeyFile(checked.data, resources.privateKey),
       boot: machineBoot(),
       busyMs: eventLoopBusyMs,
       random: systemRandom(),
@@ -134,6 +147,7 @@ export async function startNode(
     features = addFeatures(server, redisLoader(limits, lifecycle), processOf(resources))
     server.start()
   } catch (error) {
+    if (error instanceof StoreDamaged) store.verification?.revoke()
     await lifecycle.abort()
     throw error
   }

@@ -128,3 +128,11 @@ export function overrideDisk(disk: Disk, overrides: Partial<Disk>): Disk {
     ...overrides
   }
 }
+
+/** A small file whose contents the process also has in memory. */
+export interface RestorableFile {
+  readonly name: string
+  /** May also throw the error with which a start would refuse the file. */
+  isIntact(): boolean
+  restore(): void
+}

@@ -99,8 +99,6 @@ export interface StoreVerification {
   verifyFiles(): DiskFault | undefined
   /** One check for each file in use. Each reports like `verifyFiles`. Throws DiskFault. */
   tableChecks(): readonly TableCheck[]
-  /** After a fault: whether opening the store again confines its damage to single groups. */
-  isRepairedByRestart(): boolean
   /** Makes the next process verify all rows before it uses them. */
   revoke(): void
 }

@@ -9,7 +9,7 @@ import { loadHash } from '../../base/protocol/partitioning.ts'
 import { readIdentity } from '../../core/server/data/identity/identity.ts'
 import { type Recovery, recoverCluster } from '../../core/server/data/recovery/recovery.ts'
 import type { SurvivingNode } from '../../core/server/data/recovery/recovery-source.ts'
-import { eraseUnsafeBlocks } from '../../core/storage/checksums/block-erasure.ts'
+import { repairTables } from '../../core/storage/checksums/table-repair.ts'
 import { LINK_PREFIX } from '../../core/storage/checksums/file-names.ts'
 import { syncDirectoryNow } from '../../core/storage/directory-sync.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
@@ -197,7 +197,7 @@ async function buildCluster(nodes: readonly string[], work: string): Promise<Rec
   const open = async (i: number): Promise<SurvivingNode> => {
     const [name, copy] = [nodes[i] as string, copyOf(i)]
     copyState(path.join(name, 'state'), copy, i > 0)
-    await eraseUnsafeBlocks(copy)
+    await repairTables(copy)
     const store = await openSafeLevel(copy)
     stores.push(store)
     return { name, disk: openFiles(path.join(name, 'log')), store, valueDisk: openFiles(copy) }

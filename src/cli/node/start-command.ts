@@ -25,7 +25,7 @@ export async function startCommand(values: SettingValues, sources: Sources): Pro
   const { start } = await import('./start.ts')
   if (processNumbers(data, count).length === 1) {
     const { startNode } = await import('../../node/start-node.ts')
-    return start({ ...common, open: (options) => startNode(options) })
+    return start({ ...common, reopens: true, open: (options) => startNode(options) })
   }
   const { Supervisor } = await import('./processes/supervisor.ts')
   await start({

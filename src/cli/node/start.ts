@@ -6,7 +6,7 @@ import { errorMessage, isError } from '../../base/platform/errors.ts'
 import type { Logger, LogLevel } from '../../base/platform/logger.ts'
 import { memoryLimit } from '../../base/platform/memory-limit.ts'
 import { isPermanentFault } from '../../core/server/fault-guard.ts'
-import { StoreLocked } from '../../core/storage/errors.ts'
+import { StoreLocked, StoreNeedsRestart } from '../../core/storage/errors.ts'
 import { mapListeners, urlText } from '../../node/listener-urls.ts'
 import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../node/options.ts'
 import { nodeIgnoresHangUp } from '../hang-up.ts'
@@ -31,6 +31,8 @@ interface StartOptions<N> {
   readonly warmsUp: boolean
   /** Starts the node. `stopping` is aborted as soon as the process receives a stop signal. */
   readonly open: (options: NodeOptions, stopping: AbortSignal) => Promise<N>
+  /** Whether `open` is called again if the node has closed itself to repair a table. */
+  readonly reopens?: boolean
   /** Replaces the default `ready: …` line. */
   readonly printReady?: (node: N, options: NodeOptions) => void
   /** Whether a start-up error is printed as JSON on standard output. */
@@ -48,42 +50,58 @@ interface RetryOptions {
 
 /** `keymesh start`: runs a node until a signal or a fault ends the process. */
 export async function start<N extends StartedNode>(startOptions: StartOptions<N>): Promise<void> {
-  const { readNode, logLevel, timeoutMs, open, json = false } = startOptions
+  const { readNode, logLevel, timeoutMs, open, reopens = false, json = false } = startOptions
   try {
     const logger = stderrLogger(logLevel, startOptions.logFields)
     exitOnUncaughtException(logger)
     logWarnings(logger)
     const stopping = new AbortController()
-    const deadline = performance.now() + timeoutMs
-    const wait = { logger, signal: stopping.signal, deadline }
-    // Start in a microtask, so that `stopOnSignals` below installs its handlers first.
-    const starting = Promise.resolve().then(async () => {
-      // Do not reread the options for each `open`: a secret from a pipe can be read only once.
-      const options = await retryWhileTemporary(readNode, wait)
-      const node = await retryWhileTemporary(
-        () => open({ ...options, logger, onFatal: exitOnFatal }, stopping.signal),
-        wait
-      )
-      return { node, options }
-    })
-    stopOnSignals(starting, stopping, logger)
-    const { node, options } = await starting
+    const { signal } = stopping
+    const wait = { logger, signal, deadline: performance.now() + timeoutMs }
+    const openNode = async (): Promise<N> => {
+      const options = { ...(await reading), logger, onFatal }
+      const node = await retryWhileTemporary(() => open(options, signal), wait)
+      announce(node, options, startOptions.printReady)
+      return node
+    }
+    const onFatal = (fault: Error, exitCode: 1 | 2): void => {
+      const mayReopen = reopens && fault instanceof StoreNeedsRestart && !signal.aborted
+      if (!mayReopen) exitOnFatal(fault, exitCode)
+      logger.log('warn', 'restarting to repair a table')
+      wait.deadline = performance.now() + timeoutMs
+      starting = openNode()
+      starting.catch((error) => exitWithError(error, json))
+    }
+    // Start in a microtask, so that `stopOnSignals` below installs its handlers first. Do not
+    // reread the options for each `open`: a secret from a pipe can be read only once.
+    const reading = Promise.resolve().then(() => retryWhileTemporary(readNode, wait))
+    let starting = openNode()
+    stopOnSignals(() => starting, stopping, logger)
+    const node = await starting
     letHeapDouble(memoryLimit())
     keepHeapSmall(memoryLimit())
     disablePretenuring()
-    const urls = mapListeners(node.urls, urlText)
-    logger.log('info', 'listening', { p2p: node.p2p, ...urls, http: urls.http ?? 'off' })
-    if (isatty(1)) sinkFor(1).write(joinHint(node, options))
-    if (startOptions.warmsUp) void warmUpNode(node, logger, stopping.signal)
-    const onReady = startOptions.printReady ?? printReady
-    node.ready.then(
-      () => onReady(node, { ...options, logger }),
-      (reason: Error) =>
-        logger.log('debug', 'node stopped before it was ready', { reason: reason.message })
-    )
+    if (startOptions.warmsUp) void warmUpNode(node, logger, signal)
   } catch (error) {
     exitWithError(error, json)
   }
+}
+
+/** Says where the node listens, and later that it is ready. */
+function announce<N extends StartedNode>(
+  node: N,
+  options: NodeOptions & { readonly logger: Logger },
+  onReady: StartOptions<N>['printReady'] = printReady
+): void {
+  const { logger } = options
+  const urls = mapListeners(node.urls, urlText)
+  logger.log('info', 'listening', { p2p: node.p2p, ...urls, http: urls.http ?? 'off' })
+  if (isatty(1)) sinkFor(1).write(joinHint(node, options))
+  node.ready.then(
+    () => onReady(node, options),
+    (reason: Error) =>
+      logger.log('debug', 'node stopped before it was ready', { reason: reason.message })
+  )
 }
 
 /**
@@ -151,7 +169,7 @@ function logWarnings(logger: Logger): void {
 
 /** Stops the node on a signal. If the node is still opening, waits for that to finish first. */
 function stopOnSignals(
-  starting: Promise<{ readonly node: StartedNode }>,
+  starting: () => Promise<StartedNode>,
   waiting: AbortController,
   logger: Logger
 ): void {
@@ -166,7 +184,7 @@ function stopOnSignals(
       logger.log('error', 'shutdown timed out', { afterMs: STOP_MS_MAX })
       process.exit(1)
     }, STOP_MS_MAX)
-    const stopped = starting.then(({ node }) => node.stop())
+    const stopped = starting().then((node) => node.stop())
     stopped.then(() => {
       clearTimeout(stopTimer)
       logger.log('info', 'stopped')

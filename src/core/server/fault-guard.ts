@@ -3,7 +3,7 @@ import { type Disk, DiskFault, isDiskDamage, overrideDisk } from '../../base/pla
 import type { StateStore } from '../../base/platform/state-store.ts'
 import type { TransportHandlers } from '../../base/transport/transport.ts'
 import { StateDamaged } from '../state/damage.ts'
-import { LogCorrupt, StoreDamaged, StoreNewer, StoreUnsupported } from '../storage/errors.ts'
+import { LogCorrupt, StoreNewer, StoreUnsupported } from '../storage/errors.ts'
 import { UnusableData } from './data/identity/identity.ts'
 import type { NodeDeps } from './ports.ts'
 
@@ -42,7 +42,11 @@ export class FaultGuard {
     const { timers, disk, store, valueDisk } = deps
     return {
       ...deps,
-      fatal: (fault, exitCode) => reportExit(deps, fault, exitCode),
+      fatal: (fault, exitCode) => {
+        // Another node of this process may open the directory, so a late sync must start no write.
+        this.#failed = true
+        deps.fatal(fault, exitCode)
+      },
       timers: this.timers(timers),
       disk: this.disk(disk),
       store: this.store(store),
@@ -111,7 +115,6 @@ export class FaultGuard {
           verification.tableChecks().map((check) => (done) => {
             check((fault) => this.run(() => done(fault)))
           }),
-        isRepairedByRestart: () => verification.isRepairedByRestart(),
         revoke: () => verification.revoke()
       },
       get: (key) => store.get(key),
@@ -144,11 +147,3 @@ export class FaultGuard {
 export const isPermanentFault = (fault: Error): boolean =>
   (isDiskDamage(fault) && !(fault instanceof StateDamaged)) ||
   PERMANENT_FAULTS.some((type) => fault instanceof type)
-
-/** Reports damage that the next start can confine with exit code 1, so that the node restarts. */
-function reportExit({ store, fatal }: NodeDeps, fault: Error, exitCode: 1 | 2): void {
-  if (fault instanceof StoreDamaged && store.verification?.isRepairedByRestart()) {
-    const advice = 'Start the node again: it then repairs the block from the other replicas'
-    fatal(new DiskFault(`${fault.problem}. ${advice}`), 1)
-  } else fatal(fault, exitCode)
-}

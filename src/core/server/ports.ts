@@ -1,5 +1,5 @@
 import type { Clock, MachineBoot, Timers } from '../../base/platform/clock.ts'
-import type { Disk } from '../../base/platform/disk.ts'
+import type { Disk, RestorableFile } from '../../base/platform/disk.ts'
 import type { Logger } from '../../base/platform/logger.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
@@ -23,6 +23,8 @@ export interface NodeDeps {
   readonly store: StateStore
   /** Holds the store's large values, in files whose names begin with `value-`. */
   readonly valueDisk: Disk
+  /** The file of the private key, which is on neither disk. */
+  readonly keyFile?: RestorableFile
   readonly logger: Logger
   readonly limits: NodeLimits
   /** For tests only. The limits must be equal on all nodes and must never change. */

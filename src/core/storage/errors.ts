@@ -50,6 +50,14 @@ export class StoreDamaged extends DiskFault {
   }
 }
 
+/** LevelDB cannot go on with a damaged table, which is repaired when the store is opened again. */
+export class StoreNeedsRestart extends DiskFault {
+  constructor(cause: StoreDamaged) {
+    const advice = 'Start the node again with the same directory: it then repairs the table.'
+    super(`${cause.problem}. ${advice}`, { cause, isDamage: true })
+  }
+}
+
 /** Another process, or another node in this process, has the store open. */
 export class StoreLocked extends Error {
   override readonly name = 'StoreLocked'

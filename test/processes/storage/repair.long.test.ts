@@ -1,3 +1,4 @@
+import { readFileSync, statSync } from 'node:fs'
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
@@ -32,6 +33,9 @@ const expectAll = (node = '') =>
   forEachKey(node, async (url, value) => {
     expect(value.equals(Buffer.from(await (await fetch(url)).arrayBuffer())), url).toBe(true)
   })
+
+const flipFromEnd = (file: string, distance: number): void =>
+  flipByte({ file, offset: statSync(file).size - distance, length: 1 })
 
 describe.each([3, 6])('%i nodes', (nodes) => {
   const sandbox = new NodeSandbox()
@@ -99,15 +103,31 @@ describe.each([3, 6])('%i nodes', (nodes) => {
     await expectRepairs(() => onePerNode(small, inOwnBlock).map((part) => flipByte(part)))
   })
 
-  test('nodes with an unreadable block exit with 1, and repair it after a restart', async () => {
-    for (const block of blocks(2)) changeBytes(block, () => 0xff)
-    for (const node of cluster.nodes)
-      expect([await node.exited(), node.log]).toEqual([
-        1,
-        expect.stringContaining('Start the node')
-      ])
-    await startAll()
+  /** Expects that each node restarts within its process after `damage`. */
+  async function expectRestarts(damage: () => void): Promise<void> {
+    const starts = () => cluster.nodes.map(({ log }) => log.split('"listening"').length)
+    const before = starts()
+    damage()
+    await expect.poll(starts).toEqual(before.map((count) => count + 1))
+  }
+
+  test('nodes repair an unreadable block without exiting', async () => {
+    await expectRestarts(() => blocks(2).map((block) => changeBytes(block, () => 0xff)))
     await expectIntact()
+  })
+
+  test('nodes rebuild the index of a table without exiting', async () => {
+    await expectRestarts(() => blocks(0).map(({ file }) => flipFromEnd(file, 60)))
+    await expectAll(cluster.urls[0])
+  })
+
+  test('scrubs restore the key, the identity and the maps', async () => {
+    const names = ['node.key', 'log/identity.json', 'log/cluster-map', 'log/founding-map']
+    const files = names.map((name) => join(cluster.directoryOf(0), name))
+    const read = () => files.map((file) => readFileSync(file, 'latin1'))
+    const before = read()
+    for (const file of files) flipFromEnd(file, 5)
+    await expect.poll(read).toEqual(before)
   })
 
   test('writes succeed although they meet a damaged value on each node', async () => {

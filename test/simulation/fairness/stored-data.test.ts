@@ -67,7 +67,6 @@ function bootWithVerification(node: SimulatedNode, isInherited: boolean): string
     confirm: () => reports.push('confirm'),
     verifyFiles: () => undefined,
     tableChecks: () => [],
-    isRepairedByRestart: () => false,
     revoke: () => reports.push('revoke')
   }
   Object.assign(node.store, { verification })

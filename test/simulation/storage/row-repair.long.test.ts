@@ -310,6 +310,14 @@ test('a scrub drops a damaged log segment, so that the node can start again', ()
   expect(fixture.expectIntact()).toBe(0)
 })
 
+test.each(['identity.json', 'cluster-map', 'founding-map'])('a scrub restores %s', (name) => {
+  const fixture = new Fixture(SCRUBS)
+  for (const { disk } of fixture.nodes) disk.corrupt(name, 0, disk.size(name))
+  awaitScrubs(fixture.cluster)
+  fixture.restartAll(() => {})
+  expect(fixture.expectIntact()).toBe(0)
+})
+
 test.each([1, 2, 3])('six nodes repair random damage on all of them (seed %i)', (seed) => {
   const cluster = startCluster(`six nodes ${seed}`, 6, 0, SCRUBS)
   checkRepairOfAllReplicas(cluster, seededRandom(`${seed}`))

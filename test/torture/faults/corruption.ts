@@ -49,7 +49,7 @@ interface Damage {
   readonly undo: () => void
 }
 
-/** The node must become ready, or exit with a one-line message that says what to do. */
+/** The node must become ready, or exit with code 2 and a one-line message. */
 async function checkStartup(process: NodeProcess, { message, isFatal }: Damage): Promise<string[]> {
   const ready = await process.ready(DECIDED_MS_MAX).then(
     () => true,
@@ -60,8 +60,7 @@ async function checkStartup(process: NodeProcess, { message, isFatal }: Damage):
   if (exitStatus === undefined)
     return [`the node is still starting after ${DECIDED_MS_MAX} ms: ${message}`]
   const messages = process.log.split('\n').filter((line) => line !== '' && !line.startsWith('{'))
-  const status = messages[0]?.includes('Start the node again') ? 1 : 2
-  if (exitStatus === status && messages.length === 1) return []
+  if (exitStatus === 2 && messages.length === 1) return []
   return [
     `the node exited with ${exitStatus} and ${messages.length} message lines: ` +
       `${message}\n${process.log.slice(-1_500)}`

@@ -53,7 +53,7 @@ class SingleNode {
       this.#record(`fatal, ${exitCode}: ${fault.message}`)
     const platform = { clock, timers, logger: silentLogger }
     const resources = { store, transport, listeners: new Map() }
-    this.lifecycle = new Lifecycle({ ...platform, resources, onFatal })
+    this.lifecycle = new Lifecycle({ ...platform, resources, onFatal, data: '' })
     this.server = new NodeServer({
       busyMs: () => 0,
       transport,

@@ -1,3 +1,4 @@
+import { StoreNeedsRestart } from '../../../core/storage/errors.ts'
 import { once } from 'node:events'
 import { existsSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
@@ -50,7 +51,9 @@ class NodeWorker {
   async open(options: NodeOptions): Promise<RunningNode> {
     this.#logger = options.logger ?? silentLogger
     const onFatal = (fault: Error, exitCode: 1 | 2): void => {
-      void this.#exitIfRemoved(fault).then(() => options.onFatal?.(fault, exitCode))
+      // Only the supervisor sees this code, and restarts the process after a 1.
+      const code = fault instanceof StoreNeedsRestart ? 1 : exitCode
+      void this.#exitIfRemoved(fault).then(() => options.onFatal?.(fault, code))
     }
     const internals = { machine: this.#settings.machine, machineMetrics: () => this.#scrapeAll() }
     const node = await startNode({ ...options, onFatal }, internals).catch(async (error) => {

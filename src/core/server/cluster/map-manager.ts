@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Disk } from '../../../base/platform/disk.ts'
+import type { Disk, RestorableFile } from '../../../base/platform/disk.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterId } from '../../../base/protocol/ids.ts'
@@ -7,6 +7,7 @@ import type { PeerId } from '../../../base/transport/transport.ts'
 import {
   type Identity,
   readBootstrapMap,
+  restorableFiles,
   saveBootstrapMap,
   saveIdentity,
   saveMap,
@@ -41,6 +42,7 @@ export class MapManager {
   #isRemoved = false
   #isFormedByThisProcess = false
   #claim: { readonly cluster: ClusterId; readonly by: PeerId } | undefined
+  #bootstrapMap: ClusterMap | undefined
   #joining: ClusterId | undefined
   #initialPeers: ReadonlySet<PeerId> = new Set()
 
@@ -55,7 +57,15 @@ export class MapManager {
 
   /** The cluster's first map; undefined unless this node is an initial member. */
   get bootstrapMap(): ClusterMap | undefined {
-    return readBootstrapMap(this.#deps.disk)
+    this.#bootstrapMap ??= readBootstrapMap(this.#deps.disk)
+    return this.#bootstrapMap
+  }
+
+  /** The identity and the maps, with their present contents. */
+  get files(): readonly RestorableFile[] {
+    const { identity, map, isMember } = this.#deps.membership
+    if (map === undefined || !isMember) return []
+    return restorableFiles(this.#deps.disk, { identity, map, bootstrapMap: this.bootstrapMap })
   }
 
   /** The other nodes of the cluster's first map, if this process has joined by that map. */

@@ -1,3 +1,4 @@
+import type { RestorableFile } from '../../../base/platform/disk.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
@@ -87,6 +88,7 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
   readonly startQueued: () => boolean
   readonly map: () => ClusterMap | undefined
+  readonly files: () => readonly RestorableFile[]
   readonly isClosed: () => boolean
   readonly localReplicas: () => LogListener & PartitionOwners
 }
@@ -169,7 +171,9 @@ function createChecks(
     broadcast: deps.broadcastDigests,
     onDamage: ({ group }, reason) => damaged.mark(group, reason)
   })
-  const scrubber = new Scrubber({ ...options, host, verifier, truncator: flusher.truncator })
+  const { truncator } = flusher
+  const files = () => deps.files().concat(options.keyFile ?? [])
+  const scrubber = new Scrubber({ ...options, host, verifier, truncator, files })
   const repairs = new Repairs({
     ...options,
     ...deps,

@@ -2,7 +2,7 @@ import crc32c from 'crc-32/crc32c.js'
 import snappy from 'snappyjs'
 import { firstIndex } from '../../../base/platform/binary-search.ts'
 import { errorMessage } from '../../../base/platform/errors.ts'
-import { ByteReader, compareBytes, concatBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { ByteReader, compareBytes, concatBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { type KeySpan, keyAfter } from '../../../base/protocol/scan.ts'
 
 // Reads as much of LevelDB's file formats as is needed to verify their checksums and to find
@@ -50,6 +50,8 @@ export const FIELD = {
 /** LevelDB appends a sequence number and a type to each key. */
 export const KEY_SUFFIX_BYTES = 8
 export const FOOTER_BYTES = 48
+/** The last bytes of the footer. */
+export const TABLE_MAGIC: Uint8Array = Uint8Array.of(0x57, 0xfb, 0x80, 0x8b, 0x24, 0x75, 0x47, 0xdb)
 /** Compression type u8 and checksum u32. */
 export const BLOCK_TRAILER_BYTES = 5
 const COMPRESSION = { none: 0, snappy: 1 } as const
@@ -235,15 +237,19 @@ export class TableIndex {
   /** One entry per data block. The entry's key separates its block from the next block. */
   readonly #index: Uint8Array
 
-  /** Checks the metaindex, Bloom filter and index blocks, but not the data blocks. */
-  constructor(fileBytes: number, read: ReadFile) {
+  /** Checks the footer, the index and by default the Bloom filter, but not the data blocks. */
+  constructor(fileBytes: number, read: ReadFile, { checksFilter = true } = {}) {
     this.#fileBytes = fileBytes
     const end = new ByteReader(read(fileBytes - FOOTER_BYTES, fileBytes))
-    const footer = new ByteReader(end.raw(FOOTER_BYTES))
+    const footer = new ByteReader(end.raw(FOOTER_BYTES - TABLE_MAGIC.length))
+    if (!equalBytes(end.raw(TABLE_MAGIC.length), TABLE_MAGIC))
+      throw new Malformed('the footer has a wrong magic number')
     // The footer first points to LevelDB's metaindex block, whose only entry locates the Bloom
     // filter.
+    if (checksFilter) {
     const filters = uncompressed(this.#checkedBlock(read, footer))
     this.#checkedBlock(read, indexEntry(filters, 0).location)
+} else this.#block(read, footer)
     this.#index = uncompressed(this.#checkedBlock(read, footer))
   }
 
@@ -333,11 +339,23 @@ function indexEntry(index: Uint8Array, i: number): { separator: Uint8Array; loca
   return { separator: reader.raw(keyBytes), location: reader }
 }
 
-/** LevelDB stores the CRC-32C rotated by 15 bits, plus a constant. */
-export function checksumOf(bytes: Uint8Array): number {
-  const crc = crc32c.buf(bytes, 0)
-  return (((crc >>> 15) | (crc << 17)) + 0xa282ead8) >>> 0
+/** Returns the intact block with which `bytes` begin. Only its checksum shows where it ends. */
+export function leadingBlock(bytes: Uint8Array): Uint8Array {
+  const view = viewOf(bytes)
+  for (let at = 0, summed = 0, crc = 0; at + BLOCK_TRAILER_BYTES <= bytes.length; at++) {
+    if (view.getUint8(at) > COMPRESSION.snappy) continue
+    crc = crc32c.buf(bytes.subarray(summed, at + 1), crc)
+    summed = at + 1
+    if (masked(crc) === view.getUint32(summed, true))
+      return bytes.subarray(0, at + BLOCK_TRAILER_BYTES)
+  }
+  throw new Malformed('a block does not match its checksum')
 }
+
+export const checksumOf = (bytes: Uint8Array): number => masked(crc32c.buf(bytes, 0))
+
+/** LevelDB stores the CRC-32C rotated by 15 bits, plus a constant. */
+const masked = (crc: number): number => (((crc >>> 15) | (crc << 17)) + 0xa282ead8) >>> 0
 
 const viewOf = ({ buffer, byteOffset, length }: Uint8Array): DataView =>
   new DataView(buffer, byteOffset, length)

@@ -25,6 +25,9 @@ export interface Marker {
   readonly verifiedCount: number
 }
 
+export const hasMarker = (directory: string): boolean =>
+  fs.existsSync(path.join(directory, FILE_NAME))
+
 /** Returns undefined for a malformed marker. Throws the errors of the file system. */
 export function readMarker(directory: string): Marker | undefined {
   const text = fs.readFileSync(path.join(directory, FILE_NAME), 'latin1')

@@ -14,7 +14,7 @@ import { realTimers } from '../../../base/platform/system.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { openSafeLevel, type SafeLevelOptions } from '../workarounds/safe-level.ts'
 import { BlockDamage } from './block-damage.ts'
-import { eraseUnsafeBlocks, needsErasure } from './block-erasure.ts'
+import { repairTables } from './table-repair.ts'
 import { CompactionVerifier, verifyLeftovers } from './compaction-verifier.ts'
 import { ignoringFileErrors, isFileError } from './file-errors.ts'
 import { Manifest } from './file-formats.ts'
@@ -73,7 +73,7 @@ export async function openVerifiedLevel(
   let hasDamage: boolean
   try {
     if (isLarge()) tables = inheritVerification(directory, prefix, links)
-    hasDamage = tables === undefined && (await eraseUnsafeBlocks(directory))
+    hasDamage = tables === undefined && (await repairTables(directory))
     await watching
     store = await openSafeLevel(directory, options)
   } catch (error) {
@@ -247,10 +247,6 @@ class Verification implements StoreVerification {
 
   tableChecks(): readonly TableCheck[] {
     return tableChecks(this.#directory, this.#blocks.confine)
-  }
-
-  isRepairedByRestart(): boolean {
-    return needsErasure(this.#directory)
   }
 
   revoke(): void {

@@ -8,7 +8,8 @@ import {
   FRAGMENT,
   FRAGMENT_HEADER_BYTES,
   LOG_BLOCK_BYTES,
-  type Manifest
+  type Manifest,
+  TABLE_MAGIC
 } from '../checksums/file-formats.ts'
 import { FILTER_NAME, type FilteredBlock, filterBlock } from './bloom-filter.ts'
 import { writeFixed32 } from './little-endian.ts'
@@ -26,7 +27,6 @@ export interface DataBlock extends Pick<FilteredBlock, 'hashes'> {
 }
 
 const COMPRESSION = { none: 0, snappy: 1 } as const
-const TABLE_MAGIC = [0x8b80fb57, 0xdb477524] as const
 const COMPARATOR = 'leveldb.BytewiseComparator'
 
 /** Every entry is a restart point, as an index requires. Compression makes up for that. */
@@ -65,9 +65,8 @@ export function encodeTable(blocks: readonly DataBlock[]): Uint8Array {
   const filter = append(withTrailer(filterBlock(filtered), COMPRESSION.none))
   const footer = new ByteWriter()
   footer.raw(append(encodeBlock([[utf8(FILTER_NAME), filter]]))).raw(append(encodeBlock(index)))
-  footer.raw(new Uint8Array(FOOTER_BYTES - 4 * TABLE_MAGIC.length - footer.length))
-  for (const half of TABLE_MAGIC) writeFixed32(footer, half)
-  return concatBytes([...parts, footer.finish()])
+  footer.raw(new Uint8Array(FOOTER_BYTES - TABLE_MAGIC.length - footer.length))
+  return concatBytes([...parts, footer.finish(), TABLE_MAGIC])
 }
 
 /** Returns a manifest file with a single record, which lists all tables. */

@@ -1,7 +1,10 @@
 import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import {
   isIntactBlock,
+  leadingBlock,
+  type ReadFile,
   type TableFile,
+  TableIndex,
   uncompressed,
   withoutSuffix
 } from '../checksums/file-formats.ts'
@@ -38,7 +41,7 @@ export function withoutKeys(
       if (kept.length === 0) continue
       stored = encodeBlock(kept)
     }
-    blocks.push({ stored, separator, hashes: isIntactBlock(stored) ? hashesOf(stored) : undefined })
+    blocks.push(dataBlock(stored, separator))
   }
   if (blocks.length === 0) return undefined
   const boundary = (old: Uint8Array, at: 0 | -1): Uint8Array =>
@@ -50,6 +53,43 @@ export function withoutKeys(
     smallest: boundary(table.smallest, 0),
     largest: boundary(table.largest, -1)
   }
+}
+
+/**
+ * Returns the table `file` with a new index, filter and footer. Throws Malformed unless its index
+ * or all its data blocks are intact.
+ */
+export function withNewIndex(file: Uint8Array, table: TableFile): Uint8Array {
+  return encodeTable(indexedBlocks(file, table) ?? scannedBlocks(file, table))
+}
+
+function indexedBlocks(file: Uint8Array, table: TableFile): DataBlock[] | undefined {
+  const read: ReadFile = (start, end) => file.subarray(start, end)
+  try {
+    const index = new TableIndex(table.bytes, read, { checksFilter: false })
+    return Array.from({ length: index.blockCount }, (_, i) =>
+      dataBlock(index.uncheckedBlock(read, i), index.separator(i))
+    )
+  } catch (error) {
+    if (error instanceof Malformed) return undefined
+    throw error
+  }
+}
+
+function scannedBlocks(file: Uint8Array, { largest }: TableFile): DataBlock[] {
+  const blocks: DataBlock[] = []
+  for (let offset = 0; ; ) {
+    const stored = leadingBlock(file.subarray(offset))
+    const [lastKey] = entriesOf(stored).at(-1) ?? []
+    if (lastKey === undefined) throw new Malformed('the last key of the table is missing')
+    blocks.push(dataBlock(stored, lastKey))
+    if (equalBytes(lastKey, largest)) return blocks
+    offset += stored.length
+  }
+}
+
+function dataBlock(stored: Uint8Array, separator: Uint8Array): DataBlock {
+  return { stored, separator, hashes: isIntactBlock(stored) ? hashesOf(stored) : undefined }
 }
 
 const isAmong = (keys: readonly Uint8Array[], suffixed: Uint8Array): boolean =>

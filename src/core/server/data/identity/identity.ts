@@ -1,4 +1,4 @@
-import type { Disk } from '../../../../base/platform/disk.ts'
+import type { Disk, RestorableFile } from '../../../../base/platform/disk.ts'
 import type { Random } from '../../../../base/platform/random.ts'
 import {
   ByteReader,
@@ -229,6 +229,34 @@ export function saveMap(disk: Disk, map: ClusterMap): void {
 export function saveBootstrapMap(disk: Disk, map: ClusterMap): void {
   markClusterVersion(disk, map)
   disk.replace(BOOTSTRAP_MAP_FILE, addChecksum(encodeClusterMap(map)))
+}
+
+interface MemberFiles {
+  readonly identity: Identity
+  readonly map: ClusterMap
+  readonly bootstrapMap: ClusterMap | undefined
+}
+
+/** The files of a member, for scrubs. The identity comes first, because saving a map reads it. */
+export function restorableFiles(
+  disk: Disk,
+  { identity, map, bootstrapMap }: MemberFiles
+): readonly RestorableFile[] {
+  const format = Math.max(IDENTITY_FORMAT, Math.min(map.clusterVersion, PROTOCOL_VERSION))
+  const files: RestorableFile[] = [
+    {
+      name: IDENTITY_FILE,
+      isIntact: () => readIdentity(disk) !== undefined,
+      restore: () => writeIdentity(disk, identity, format)
+    },
+    { name: MAP_FILE, isIntact: () => readMap(disk) !== undefined, restore: () => saveMap(disk, map) }
+  ]
+  if (bootstrapMap === undefined) return files
+  return files.concat({
+    name: BOOTSTRAP_MAP_FILE,
+    isIntact: () => readBootstrapMap(disk) !== undefined,
+    restore: () => saveBootstrapMap(disk, bootstrapMap)
+  })
 }
 
 /** Prepends the format and a checksum, so that a flipped bit cannot change the members. */

@@ -1,6 +1,7 @@
+import { UnusableData } from '../identity/identity.ts'
 import { probe } from '../../../../base/platform/code-probe.ts'
 import { type Coroutine, runCoroutine, suspend } from '../../../../base/platform/coroutine.ts'
-import { DiskFault, isTemporaryFault } from '../../../../base/platform/disk.ts'
+import { DiskFault, isTemporaryFault, type RestorableFile } from '../../../../base/platform/disk.ts'
 import type { LogTruncator } from '../../../replication/log/log-truncation.ts'
 import type { ReplicaHost } from '../../../replication/replica-host.ts'
 import { LogCorrupt } from '../../../storage/errors.ts'
@@ -11,6 +12,7 @@ interface ScrubberDeps extends Pick<NodeDeps, 'store' | 'clock' | 'limits' | 'lo
   readonly host: ReplicaHost
   readonly verifier: StateVerifier
   readonly truncator: LogTruncator
+  readonly files: () => readonly RestorableFile[]
 }
 
 /**
@@ -19,6 +21,7 @@ interface ScrubberDeps extends Pick<NodeDeps, 'store' | 'clock' | 'limits' | 'lo
  */
 export class Scrubber {
   completed = 0
+  damagedFiles = 0
   readonly #deps: ScrubberDeps
   #completedAt: number
   #dueAt: number
@@ -46,6 +49,7 @@ export class Scrubber {
   *#scrub(startedAt: number): Coroutine {
     const { clock, limits, logger } = this.#deps
     try {
+      this.#scrubFiles()
       yield* this.#scrubLog()
       yield* this.#scrubTables()
       yield* this.#scrubRows()
@@ -59,16 +63,26 @@ export class Scrubber {
     this.#dueAt = startedAt + limits.scrubMs
   }
 
+  #scrubFiles(): void {
+    const { files, logger } = this.#deps
+    for (const file of files()) {
+      if (passesCheck(file)) continue
+      logger.log('error', 'file damaged', { file: file.name })
+      this.damagedFiles++
+      file.restore()
+    }
+  }
+
   /** Flushed entries need no repair. But the next start would refuse their damaged segment. */
   *#scrubLog(): Coroutine {
     const { host, verifier, truncator, logger } = this.#deps
     try {
       for (const steps = host.log.verify(); !steps.next().done; ) yield* suspend(verifier.pause)
     } catch (error) {
-      const isUnreadable = error instanceof DiskFault && !isTemporaryFault(error as unknown)
-      if (!isUnreadable && !(error instanceof LogCorrupt)) throw error
+      if (!isDamage(error)) throw error
       const reason = error instanceof LogCorrupt ? error.problem : error.message
       logger.log('error', 'log segment damaged', { reason })
+      this.damagedFiles++
       truncator.dropSegments()
     }
   }
@@ -89,3 +103,16 @@ export class Scrubber {
     }
   }
 }
+
+function passesCheck(file: RestorableFile): boolean {
+  try {
+    return file.isIntact()
+  } catch (error) {
+    if (isDamage(error)) return false
+    throw error
+  }
+}
+
+const isDamage = (error: unknown): error is Error =>
+  [DiskFault, LogCorrupt, UnusableData].some((type) => error instanceof type) &&
+  !isTemporaryFault(error)

@@ -1,3 +1,5 @@
+import { currentManifest } from '../../../../../src/core/storage/checksums/file-names.ts'
+import { awaitsTableRepair, repairTables } from '../../../../../src/core/storage/checksums/table-repair.ts'
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
@@ -139,10 +141,53 @@ test('a page for a backup shows a row that was lost after the store was verified
 test('the files of an unverified store show whether its damage is confined', async () => {
   const confined = await openDamaged(flipValue, false)
   expect(confined.verification.verifyFiles()).toBeUndefined()
-  const badIndex = await openDamaged((table) => table.write('bad', table.length - 80), false)
-  expect(badIndex.verification.verifyFiles()?.message).toMatch(/ldb is damaged.*empty data/)
-  expect(badIndex.verification.isRepairedByRestart()).toBe(false)
-  await Promise.all([confined, badIndex].map(closeStore))
+  const destroyed = await openDamaged((table) => table.fill(0xff, table.length >> 1), false)
+  expect(destroyed.verification.verifyFiles()?.message).toMatch(/ldb is damaged.*empty data/)
+  await Promise.all([confined, destroyed].map(closeStore))
+})
+
+/** Damages a verified store, which must then fail, and opens it again. */
+async function restartDamaged(change: (table: Buffer) => void) {
+  const directory = copyOf(original, true)
+  changeTable(directory, change)
+  const running = await open(directory)
+  expect(describe(await new Promise((done) => running.verification.confirm(done)))).toBe('store')
+  await closeStore(running)
+  expect(awaitsTableRepair(directory)).toBe(true)
+  const store = await open(directory)
+  expect(awaitsTableRepair(directory)).toBe(false)
+  const found = new Set<number | string>()
+  store.verification.confirm((fault) => found.add(describe(fault)))
+  return { store, found: [...found] }
+}
+
+const filterEnd = (table: Buffer): number => table.indexOf('filter.leveldb') - 8
+
+test.each<[string, (table: Buffer) => void, number[]]>([
+  ['index', (table) => table.write('bad', table.length - 80), []],
+  ['filter', (table) => table.fill(0, filterEnd(table) - 300, filterEnd(table)), []],
+  ['footer', (table) => table.fill(0, table.length - 48), []],
+  ['magic number', (table) => table.fill(0, table.length - 1), []],
+  ['filter and row', (table) => flipValue(table.fill(0, filterEnd(table) - 9, filterEnd(table))), [2]]
+])('a table with a damaged %s is rebuilt by a restart', async (_, change, damaged) => {
+  const { store, found } = await restartDamaged(change)
+  expect(found).toEqual(damaged)
+  expect(NAMES.filter((name) => store.get(keyOf(3, name)) === undefined)).toEqual([])
+  await expectIntact(store, damaged)
+  await closeStore(store)
+})
+
+test('a crash between a rebuilt table and its manifest loses nothing', async () => {
+  const directory = copyOf(original, false)
+  const manifest = path.join(directory, currentManifest(directory))
+  const before = fs.readFileSync(manifest)
+  changeTable(directory, (table) => table.write('bad', table.length - 80))
+  await repairTables(directory)
+  expect(fs.readFileSync(manifest)).not.toEqual(before)
+  fs.writeFileSync(manifest, before)
+  const store = await open(directory)
+  await expectIntact(store, [])
+  await closeStore(store)
 })
 
 test.each<[string, (table: Buffer, valueAt: number) => void]>([
@@ -151,19 +196,14 @@ test.each<[string, (table: Buffer, valueAt: number) => void]>([
   ['a lost sector', (table, at) => table.fill(0xff, at, at + 4_096)]
 ])('a block with %s is erased by a restart, and costs only its own rows', async (_, change) => {
   const damage = (table: Buffer): void => change(table, table.indexOf(valueAt(2, 'row133')))
-  const running = await openDamaged(damage)
-  expect(running.verification.verifyFiles()?.message).toMatch(/ldb is damaged/)
-  expect(running.verification.isRepairedByRestart()).toBe(true)
-  const store = await openDamaged(damage, false)
-  const found = new Set<number | string>()
-  store.verification.confirm((fault) => found.add(describe(fault)))
-  expect([...found]).toEqual([2])
+  const { store, found } = await restartDamaged(damage)
+  expect(found).toEqual([2])
   await expectIntact(store, [2])
   expect(['row133', 'row159'].map((name) => store.get(keyOf(2, name))?.length)).toEqual([
     undefined,
     400
   ])
-  await Promise.all([running, store].map(closeStore))
+  await closeStore(store)
 })
 
 test.each([
