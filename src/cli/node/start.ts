@@ -31,7 +31,7 @@ interface StartOptions<N> {
   readonly warmsUp: boolean
   /** Starts the node. `stopping` is aborted as soon as the process receives a stop signal. */
   readonly open: (options: NodeOptions, stopping: AbortSignal) => Promise<N>
-  /** Whether `open` is called again if the node has closed itself to repair a table. */
+  /** Whether `open` is called again if the node has closed itself to repair its store. */
   readonly reopens?: boolean
   /** Replaces the default `ready: …` line. */
   readonly printReady?: (node: N, options: NodeOptions) => void
@@ -67,7 +67,7 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     const onFatal = (fault: Error, exitCode: 1 | 2): void => {
       const mayReopen = reopens && fault instanceof StoreNeedsRestart && !signal.aborted
       if (!mayReopen) exitOnFatal(fault, exitCode)
-      logger.log('warn', 'restarting to repair a table')
+      logger.log('warn', 'restarting to repair the store')
       wait.deadline = performance.now() + timeoutMs
       starting = openNode()
       starting.catch((error) => exitWithError(error, json))

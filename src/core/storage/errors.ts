@@ -50,10 +50,10 @@ export class StoreDamaged extends DiskFault {
   }
 }
 
-/** LevelDB cannot go on with a damaged table, which is repaired when the store is opened again. */
+/** LevelDB cannot go on with a damaged file, which is repaired when the store is opened again. */
 export class StoreNeedsRestart extends DiskFault {
   constructor(cause: StoreDamaged) {
-    const advice = 'Start the node again with the same directory: it then repairs the table.'
+    const advice = 'Start the node again with the same directory: it then repairs the file.'
     super(`${cause.problem}. ${advice}`, { cause, isDamage: true })
   }
 }

@@ -12,6 +12,7 @@ import {
 } from './file-formats.ts'
 import { currentManifest, fileName, LINK_PREFIX } from './file-names.ts'
 import { withFileReader } from './file-reader.ts'
+import type { KnownManifest } from './manifest-repair.ts'
 import type { Marker } from './marker.ts'
 import type { TableLinks } from './table-links.ts'
 
@@ -62,6 +63,11 @@ export class CompactionVerifier {
     const manifest = this.#manifestName
     const verifiedCount = this.#missed?.first ?? this.#position
     return manifest === undefined ? undefined : { manifest, verifiedCount }
+  }
+
+  get knownManifest(): KnownManifest | undefined {
+    if (this.#manifestName === undefined) return undefined
+    return { file: path.join(this.#directory, this.#manifestName), manifest: this.#manifest }
   }
 
   get hasMissedTables(): boolean {

@@ -2,7 +2,13 @@ import crc32c from 'crc-32/crc32c.js'
 import snappy from 'snappyjs'
 import { firstIndex } from '../../../base/platform/binary-search.ts'
 import { errorMessage } from '../../../base/platform/errors.ts'
-import { ByteReader, compareBytes, concatBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import {
+  ByteReader,
+  compareBytes,
+  concatBytes,
+  equalBytes,
+  Malformed
+} from '../../../base/protocol/bytes.ts'
 import { type KeySpan, keyAfter } from '../../../base/protocol/scan.ts'
 
 // Reads as much of LevelDB's file formats as is needed to verify their checksums and to find
@@ -247,9 +253,9 @@ export class TableIndex {
     // The footer first points to LevelDB's metaindex block, whose only entry locates the Bloom
     // filter.
     if (checksFilter) {
-    const filters = uncompressed(this.#checkedBlock(read, footer))
-    this.#checkedBlock(read, indexEntry(filters, 0).location)
-} else this.#block(read, footer)
+      const filters = uncompressed(this.#checkedBlock(read, footer))
+      this.#checkedBlock(read, indexEntry(filters, 0).location)
+    } else this.#block(read, footer)
     this.#index = uncompressed(this.#checkedBlock(read, footer))
   }
 

@@ -121,7 +121,7 @@ const readFile = (directory: string, name: string): Uint8Array =>
   fs.readFileSync(path.join(directory, name))
 
 /** Does not write in place, because `keymesh recover` shares tables with the original directory. */
-function replaceFile(directory: string, name: string, contents: Uint8Array): void {
+export function replaceFile(directory: string, name: string, contents: Uint8Array): void {
   const copy = path.join(directory, `${LINK_PREFIX}repaired`)
   fs.writeFileSync(copy, contents, { flush: true })
   fs.renameSync(copy, path.join(directory, name))

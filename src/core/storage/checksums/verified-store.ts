@@ -12,15 +12,17 @@ import {
 } from '../../../base/platform/state-store.ts'
 import { realTimers } from '../../../base/platform/system.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
+import { StoreDamaged, StoreNeedsRestart } from '../errors.ts'
 import { openSafeLevel, type SafeLevelOptions } from '../workarounds/safe-level.ts'
 import { BlockDamage } from './block-damage.ts'
-import { repairTables } from './table-repair.ts'
 import { CompactionVerifier, verifyLeftovers } from './compaction-verifier.ts'
 import { ignoringFileErrors, isFileError } from './file-errors.ts'
 import { Manifest } from './file-formats.ts'
 import { currentManifest, LINK_PREFIX } from './file-names.ts'
+import { isManifestDamaged, restoreManifest } from './manifest-repair.ts'
 import { readMarker, removeMarker, writeMarker } from './marker.ts'
 import { removeLinks, TableLinks } from './table-links.ts'
+import { repairTables } from './table-repair.ts'
 import { TableVerifier, tableChecks, verifyAllTables } from './table-verifier.ts'
 
 // This folder relies on LevelDB's file formats. In return, a node serves before it has verified all
@@ -246,6 +248,9 @@ class Verification implements StoreVerification {
   }
 
   tableChecks(): readonly TableCheck[] {
+    const known = this.#compactions.knownManifest
+    if (known !== undefined && isManifestDamaged(known))
+      throw new StoreNeedsRestart(new StoreDamaged(`${known.file} is damaged`))
     return tableChecks(this.#directory, this.#blocks.confine)
   }
 
@@ -264,6 +269,8 @@ class Verification implements StoreVerification {
   onClosed(): void {
     this.#compactions.drain()
     this.#confirmed = undefined
+    const known = this.#compactions.knownManifest
+    if (known !== undefined) restoreManifest(known)
   }
 
   #onProgress(): void {

@@ -1,5 +1,3 @@
-import { currentManifest } from '../../../../../src/core/storage/checksums/file-names.ts'
-import { awaitsTableRepair, repairTables } from '../../../../../src/core/storage/checksums/table-repair.ts'
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
@@ -13,6 +11,11 @@ import {
 } from '../../../../../src/base/platform/state-store.ts'
 import { compareBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { StateDamaged } from '../../../../../src/core/state/damage.ts'
+import { currentManifest } from '../../../../../src/core/storage/checksums/file-names.ts'
+import {
+  awaitsTableRepair,
+  repairTables
+} from '../../../../../src/core/storage/checksums/table-repair.ts'
 import { openVerifiedLevel } from '../../../../../src/core/storage/checksums/verified-store.ts'
 import {
   ALL_STATES,
@@ -168,12 +171,32 @@ test.each<[string, (table: Buffer) => void, number[]]>([
   ['filter', (table) => table.fill(0, filterEnd(table) - 300, filterEnd(table)), []],
   ['footer', (table) => table.fill(0, table.length - 48), []],
   ['magic number', (table) => table.fill(0, table.length - 1), []],
-  ['filter and row', (table) => flipValue(table.fill(0, filterEnd(table) - 9, filterEnd(table))), [2]]
+  [
+    'filter and row',
+    (table) => flipValue(table.fill(0, filterEnd(table) - 9, filterEnd(table))),
+    [2]
+  ]
 ])('a table with a damaged %s is rebuilt by a restart', async (_, change, damaged) => {
   const { store, found } = await restartDamaged(change)
   expect(found).toEqual(damaged)
   expect(NAMES.filter((name) => store.get(keyOf(3, name)) === undefined)).toEqual([])
   await expectIntact(store, damaged)
+  await closeStore(store)
+})
+
+test.each([
+  ['length', 5],
+  ['contents', 20]
+])('a manifest with damage in the %s of a record is written again', async (_, at) => {
+  const directory = copyOf(original, false)
+  const running = await open(directory)
+  const file = path.join(directory, currentManifest(directory))
+  fs.writeFileSync(file, fs.readFileSync(file).fill(0x40, at, at + 1), { flag: 'r+' })
+  expect(() => running.verification.tableChecks()).toThrow(/MANIFEST.*Start the node again/)
+  expect(await compact(running)).toBeUndefined()
+  await closeStore(running)
+  const store = await open(directory)
+  await expectIntact(store, [])
   await closeStore(store)
 })
 
