@@ -1,11 +1,11 @@
-import { diagnose } from './open-storage.ts'
-import { StoreDamaged } from '../core/storage/errors.ts'
 import type { Cancel, Clock, Timers } from '../base/platform/clock.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import type { StateStore } from '../base/platform/state-store.ts'
 import type { Transport } from '../base/transport/transport.ts'
 import type { NodeServer } from '../core/server/node.ts'
+import { StoreDamaged } from '../core/storage/errors.ts'
 import { HEALTH_CHECK_MS, HealthLog } from './health-log.ts'
+import { diagnose } from './open-storage.ts'
 
 /** How long a stopping node waits for the requests in progress at its listeners. */
 const GRACE_MS = 3_000

@@ -1,17 +1,23 @@
-import { awaitsTableRepair } from '../core/storage/checksums/table-repair.ts'
-import { StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import fs from 'node:fs'
 import path from 'node:path'
-import { type Disk, DiskFault, isOutOfSpace, isTemporaryFault, type RestorableFile } from '../base/platform/disk.ts'
+import {
+  type Disk,
+  DiskFault,
+  isOutOfSpace,
+  isTemporaryFault,
+  type RestorableFile
+} from '../base/platform/disk.ts'
 import { errorMessage } from '../base/platform/errors.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import type { StateStore } from '../base/platform/state-store.ts'
 import { generateIdentity, peerIdOf } from '../base/transport/libp2p-host.ts'
 import { UnusableData } from '../core/server/data/identity/identity.ts'
 import type { NodeLimits } from '../core/server/limits.ts'
+import { awaitsTableRepair } from '../core/storage/checksums/table-repair.ts'
 import { openVerifiedLevel } from '../core/storage/checksums/verified-store.ts'
 import { makeDirectory, syncDirectoryNow } from '../core/storage/directory-sync.ts'
 import { releaseAll, releaseToStart } from '../core/storage/disk-reserve.ts'
+import { StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { openFiles } from '../core/storage/files.ts'
 import { claimDataDirectory, hideFromGit } from './data-directory.ts'
 import { InvalidOptions } from './options.ts'

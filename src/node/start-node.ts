@@ -1,4 +1,3 @@
-import { StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { errorCode } from '../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../base/platform/logger.ts'
 import { memoryLimit } from '../base/platform/memory-limit.ts'
@@ -19,6 +18,7 @@ import { limitsForDisk, limitsForMemory, type NodeLimits } from '../core/server/
 import { NODE_METRICS } from '../core/server/metrics.ts'
 import { NodeServer } from '../core/server/node.ts'
 import { DiskCounts, meteredDisk } from '../core/storage/disk-metrics.ts'
+import { StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { openFiles, spaceUnder } from '../core/storage/files.ts'
 import type { Backend } from '../interfaces/backend/backend.ts'
 import { createBackend } from '../interfaces/backend/node-backend.ts'
@@ -52,8 +52,8 @@ import {
   createDataDirectory,
   diagnose,
   loadNodeKey,
-  nodeKeyFile,
   logDirectory,
+  nodeKeyFile,
   type OpenedStore,
   openStore,
   withDiskFault

@@ -10,6 +10,11 @@ function mutant(id: string, description: string, file: string, edit: [string, st
   return { id, description, detectedBy: ROW_REPAIR, edits }
 }
 
+function quarantineMutant(id: string, description: string, edit: Mutant['edits'][number]): Mutant {
+  const detectedBy = 'test/simulation/storage/quarantine.long.test.ts'
+  return { id, description, detectedBy, edits: [edit] }
+}
+
 export const REPAIR_MUTANTS: readonly Mutant[] = [
   {
     id: 'M2600',
@@ -45,8 +50,8 @@ export const REPAIR_MUTANTS: readonly Mutant[] = [
     "role === 'guest' && index > 0"
   ]),
   mutant('M2606', 'a partition counts as repaired without a check', 'repair/partition-repair', [
-    '    return isDone()',
-    '    return true'
+    "=== undefined) return 'damaged'",
+    "=== undefined) return 'intact'"
   ]),
   mutant('M2607', 'a scrub keeps a damaged log segment', 'scrubber', [
     '      truncator.dropSegments()\n',
@@ -61,6 +66,47 @@ export const REPAIR_MUTANTS: readonly Mutant[] = [
         file: `${FOLDER}/recovery/recovery.ts`,
         from: 'isBehind || replay.outdated.has(group)',
         to: 'replay.outdated.has(group)'
+      }
+    ]
+  },
+  mutant('M2700', 'a scrub keeps a damaged identity or map', 'scrubber', [
+    '      file.restore()\n',
+    ''
+  ]),
+  quarantineMutant('M2701', 'a record with a damaged key counts as absent', {
+    file: 'src/core/state/quarantine.ts',
+    from: 'this.hasUnknownKeys ? rowKey[0] === DATA_PREFIX[0] :',
+    to: 'this.hasUnknownKeys ? false :'
+  }),
+  quarantineMutant('M2702', 'a touch stores the head of a lost value', {
+    file: 'src/core/state/keys.ts',
+    from: "type === 'put' || type === 'delete' ||",
+    to: "type === 'put' || type === 'touch' || type === 'delete' ||"
+  }),
+  quarantineMutant('M2703', 'a repair trusts a partition in quarantine', {
+    file: `${FOLDER}/integrity/repair/log-repair.ts`,
+    from: '!deps.cache.table(group).quarantine',
+    to: 'group >= 0'
+  }),
+  quarantineMutant('M2704', 'a start trusts a partition in quarantine', {
+    file: `${FOLDER}/integrity/state-verifier.ts`,
+    from: ' || this.#deps.marks().quarantined?.includes(group)',
+    to: ''
+  }),
+  quarantineMutant('M2705', 'a leader proposes a write that needs a lost value', {
+    file: 'src/core/replication/writes/leader-writes.ts',
+    from: '    if (lostRow !== undefined) return lostRow\n',
+    to: ''
+  }),
+  {
+    id: 'M2706',
+    description: 'all damaged replicas drop the entries that they have not applied',
+    detectedBy: ROW_REPAIR,
+    edits: [
+      {
+        file: 'src/core/replication/log/log-truncation.ts',
+        from: 'this.#dispensableIndex(replica) : 0',
+        to: 'replica.skippedIndex : 0'
       }
     ]
   }

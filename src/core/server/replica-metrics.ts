@@ -64,13 +64,14 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   replicaSum(
     'keymesh_groups_damaged',
-    'Replicas on this node that are marked as damaged and no longer serve requests.',
-    ({ damage, log }) => Number(damage !== undefined && !log.isDiscarded)
+    'Replicas on this node that are marked as damaged, or have keys in quarantine.',
+    ({ damage, log, state }) =>
+      Number((damage ?? state.quarantine) !== undefined && !log.isDiscarded)
   ),
   counter(
     'keymesh_damage_reports_total',
-    'Times a replica on this node was taken out of service because it seemed damaged.',
-    ({ server }) => server.services.damaged.counts.marks
+    'Times a replica or a file on this node seemed damaged.',
+    ({ server: { services } }) => services.damaged.counts.marks + services.scrubber.damagedFiles
   ),
   counter(
     'keymesh_rows_repaired_total',

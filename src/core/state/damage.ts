@@ -30,7 +30,8 @@ export class StateDamaged extends DiskFault {
 
 /**
  * Runs `work`, and returns false if it met a damaged row. The cache has then reported the damage,
- * which takes the group's replica out of service and ends its requests.
+ * which takes the group's replica out of service and ends its requests, unless the row is in
+ * quarantine.
  */
 export function runUnlessDamaged(work: () => void): boolean {
   try {

@@ -1,3 +1,4 @@
+import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import type { AbortReason, KeyResult, Result } from '../../base/protocol/result.ts'
 import type { Part } from '../../base/protocol/transaction.ts'
 import type { Hold } from './intents.ts'
@@ -17,7 +18,7 @@ interface TentativeWrites {
 /** Evaluates `writes` without applying them. Each write sees the effects of the earlier ones. */
 export function dryRun(
   { group, writes }: Pick<Part, 'group' | 'writes'>,
-  read: (key: Uint8Array) => KeyRecord | undefined,
+  read: (write: DataOperation) => KeyRecord | undefined,
   context: CommandContext
 ): TentativeWrites | Aborted {
   const written = new Map<string, Hold & { readonly type: 'write' }>()
@@ -26,7 +27,8 @@ export function dryRun(
     const { key } = operation
     const name = keyText(key)
     const before = written.get(name)
-    const current = before === undefined ? read(key) : visibleRecord(before.next, context.time)
+    const current =
+      before === undefined ? read(operation) : visibleRecord(before.next, context.time)
     const { result, next } = evaluateWrite(operation, current, context)
     if (next === 'same') {
       if (result.type === 'out-of-bounds')

@@ -66,8 +66,7 @@ export class IntegrityCheck {
       case DATA_PREFIX[0]:
         if (!hasValidHash(key, value)) throw new Malformed('a key record does not match its hash')
         decodeRecord(value)
-        this.#data.add(recordHash(value))
-        this.#keyCount++
+        this.countKey(value)
         return
       case PAGE_PREFIX[0]:
       case UNREFERENCED_PREFIX[0]:
@@ -85,6 +84,12 @@ export class IntegrityCheck {
       default:
         this.#addUnsealed(key, value)
     }
+  }
+
+  /** Adds a key record by the hash that it claims, without verifying it. */
+  countKey(record: Uint8Array): void {
+    this.#data.add(recordHash(record))
+    this.#keyCount++
   }
 
   /** Adds the next page of a state, and returns the damage found. An empty page ends the state. */

@@ -13,6 +13,7 @@ import type { SweepSections } from '../../base/protocol/redis/databases.ts'
 import type { PageChange, PagedFields } from '../../base/protocol/redis/pages.ts'
 import type { KeyResult, OutOfBounds } from '../../base/protocol/result.ts'
 import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
+import type { KeyCheck } from '../../base/protocol/transaction.ts'
 import { LeaseIndex } from './lease-index.ts'
 import { hashItem, type MultisetHash } from './multiset-hash.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
@@ -30,7 +31,7 @@ import {
   PAGE_PREFIX,
   readExpiryKey
 } from './row-keys.ts'
-import type { Table } from './rows.ts'
+import type { RecordPart, Table } from './rows.ts'
 
 export interface KeyRecord {
   /** A view into the stored record; must not be modified. */
@@ -143,8 +144,8 @@ export class Keys {
   }
 
   /** Returns undefined if the key is absent, flushed, or has expired at `time`. */
-  read(key: Uint8Array, time: number): KeyRecord | undefined {
-    const stored = this.#table.get(dataLookup(key))
+  read(key: Uint8Array, time: number, part?: RecordPart): KeyRecord | undefined {
+    const stored = this.#table.get(dataLookup(key), part)
     if (stored === undefined) return undefined
     const record = decodeRecord(stored)
     return this.databases.flushed.has(key, record.revision)
@@ -152,14 +153,14 @@ export class Keys {
       : unlessExpired(record, time)
   }
 
-  /** Returns the record even if it has expired. */
+  /** Returns the head of the record, even if it has expired. */
   stored(key: Uint8Array): KeyRecord | undefined {
-    return this.read(key, Number.NEGATIVE_INFINITY)
+    return this.read(key, Number.NEGATIVE_INFINITY, 'head')
   }
 
   apply(operation: DataOperation, context: CommandContext): KeyResult {
     const rowKey = dataKey(operation.key)
-    const stored = this.#load(operation.key, rowKey, context)
+    const stored = this.#load(operation.key, rowKey, context, partNeededBy(operation))
     const record = stored && decodeRecord(stored)
     const current = record && unlessExpired(record, context.time)
     if (operation.ifRevision !== undefined) {
@@ -188,13 +189,13 @@ export class Keys {
 
   /** Whether `key` is still stored although it has expired at `time`. */
   isExpired(key: Uint8Array, time: number): boolean {
-    const stored = this.#table.get(dataLookup(key))
+    const stored = this.#table.get(dataLookup(key), 'head')
     return hasExpired(stored, time)
   }
 
   expire(key: Uint8Array, context: CommandPosition): void {
     const rowKey = dataKey(key)
-    const stored = this.#load(key, rowKey, context)
+    const stored = this.#load(key, rowKey, context, 'head')
     if (stored === undefined) return
     const record = decodeRecord(stored)
     const current = unlessExpired(record, context.time)
@@ -210,7 +211,7 @@ export class Keys {
   /** Deletes a key whose lease has ended. */
   expireNow(key: Uint8Array, context: CommandPosition): void {
     const rowKey = dataKey(key)
-    const stored = this.#table.get(rowKey)
+    const stored = this.#table.get(rowKey, 'head')
     assert(stored !== undefined, 'a leased key is missing')
     const record = decodeRecord(stored)
     this.#replace(key, { rowKey, stored, record, isExpired: true }, undefined, context)
@@ -227,7 +228,7 @@ export class Keys {
     context: CommandPosition
   ): void {
     const rowKey = dataKey(key)
-    const stored = this.#load(key, rowKey, context)
+    const stored = this.#load(key, rowKey, context, 'head')
     const record = stored && decodeRecord(stored)
     const isExpired = hasExpired(stored, prepared.time)
     this.#replace(
@@ -245,7 +246,7 @@ export class Keys {
 
   sweepSections(step: SweepSections, context: CommandPosition): void {
     this.databases.sweep(step, (key) => {
-      const stored = this.#load(key, dataKey(key), context)
+      const stored = this.#load(key, dataKey(key), context, 'whole')
       return stored && decodeRecord(stored)
     })
   }
@@ -254,8 +255,13 @@ export class Keys {
    * Returns the row of a key that is about to change. A flushed one is deleted first, with the
    * revision of its flush.
    */
-  #load(key: Uint8Array, rowKey: Uint8Array, context: CommandPosition): Uint8Array | undefined {
-    const stored = this.#table.get(rowKey)
+  #load(
+    key: Uint8Array,
+    rowKey: Uint8Array,
+    context: CommandPosition,
+    part: RecordPart
+  ): Uint8Array | undefined {
+    const stored = this.#table.get(rowKey, part)
     const { flushed } = this.databases
     if (stored === undefined || flushed.isEmpty) return stored
     const record = decodeRecord(stored)
@@ -413,6 +419,10 @@ function varintLength(value: number): number {
   for (let rest = value; rest >= 0x80; rest = Math.floor(rest / 128)) length++
   return length
 }
+
+/** What a write or a check reads of the key's present record. */
+export const partNeededBy = ({ type }: DataOperation | KeyCheck): RecordPart =>
+  type === 'put' || type === 'delete' || type === 'revision' || type === 'exists' ? 'head' : 'whole'
 
 /** Computes the effect of `operation` on `current`, ignoring `ifRevision`. */
 export function evaluateWrite(

@@ -1,12 +1,19 @@
 import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
+import type { Quarantine } from './quarantine.ts'
+
+export type RecordPart = 'whole' | 'head'
 
 /**
  * One group's rows in the write-back cache and the store below it. Reads see every earlier `set`.
  * Writes become durable at the next flush, atomically with the applied index.
  */
 export interface Table {
-  /** The table may keep `key`, so the caller must not modify it afterwards. */
-  get(key: Uint8Array): Uint8Array | undefined
+  readonly quarantine?: Quarantine | undefined
+  /**
+   * The table may keep `key`, so the caller must not modify it afterwards. A caller that needs only
+   * the `head` of a key record must not use its value, which may be incomplete.
+   */
+  get(key: Uint8Array, part?: RecordPart): Uint8Array | undefined
   /**
    * An undefined `value` deletes the row. The table keeps both arrays, so they must not be modified
    * later, and must not be views into a large buffer such as a frame.

@@ -220,6 +220,10 @@ export class StateMachine {
     return this.#keys.count
   }
 
+  get quarantine(): Table['quarantine'] {
+    return this.#table.quarantine
+  }
+
   get expiries(): ExpiryIndex {
     return this.#keys.expiries
   }

@@ -25,12 +25,18 @@ import {
   type PreparedPart,
   PreparedParts
 } from './intents.ts'
-import type { CommandContext, CommandPosition, KeyRecord, Keys } from './keys.ts'
+import {
+  type CommandContext,
+  type CommandPosition,
+  type KeyRecord,
+  type Keys,
+  partNeededBy
+} from './keys.ts'
 import type { Leases } from './leases.ts'
 import type { LockedKey, Locks } from './locks.ts'
 import { MultisetHash } from './multiset-hash.ts'
 import { keyText, lockText } from './row-keys.ts'
-import type { Row, Table } from './rows.ts'
+import type { RecordPart, Row, Table } from './rows.ts'
 import type { Sessions } from './sessions.ts'
 import {
   IdempotentTransactions,
@@ -144,8 +150,8 @@ export class Transactions {
    * Reads `key`, checking its expiry at `time`. If a prepared transaction holds the key, the time
    * of that prepare is used instead.
    */
-  read(key: Uint8Array, time: number): KeyRecord | undefined {
-    return this.#keys.read(key, this.#prepared.holderOf(key)?.time ?? time)
+  read(key: Uint8Array, time: number, part?: RecordPart): KeyRecord | undefined {
+    return this.#keys.read(key, this.#prepared.holderOf(key)?.time ?? time, part)
   }
 
   heldIn(span: KeySpan): readonly HeldKey[] {
@@ -473,7 +479,8 @@ export class Transactions {
       this.blockerOfWork({ checks, writes }) ?? this.#holderOfExpiredKey(keyChecks, context.time)
     if (by !== undefined) return { by }
     for (const check of keyChecks) {
-      if (!isSatisfied(check, this.read(check.key, context.time))) return aborted('moved')
+      if (!isSatisfied(check, this.read(check.key, context.time, partNeededBy(check))))
+        return aborted('moved')
     }
     const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, context.time))
     // Overwriting an expired key takes two revisions: one for the expiry and one for the write.
@@ -481,7 +488,7 @@ export class Transactions {
     // No transaction holds a written key, or it would have blocked this one.
     const tentative = dryRun(
       { group: this.#group, writes },
-      (key) => this.#keys.read(key, context.time),
+      (write) => this.#keys.read(write.key, context.time, partNeededBy(write)),
       own
     )
     if ('why' in tentative) return tentative
@@ -506,9 +513,9 @@ export class Transactions {
   #holderOfExpiredKey(checks: readonly KeyCheck[], time: number): AnchoredTransaction | undefined {
     for (const { key } of checks) {
       const holder = this.holderOf(key)
-      if (holder !== undefined && this.#leases.hasEnded(this.read(key, time))) return holder
-      if (holder === undefined || this.#keys.read(key, time) !== undefined) continue
-      if (this.read(key, time) !== undefined) return holder
+      if (holder !== undefined && this.#leases.hasEnded(this.read(key, time, 'head'))) return holder
+      if (holder === undefined || this.#keys.read(key, time, 'head') !== undefined) continue
+      if (this.read(key, time, 'head') !== undefined) return holder
     }
     return undefined
   }

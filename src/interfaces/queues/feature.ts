@@ -1,4 +1,5 @@
 import { decodeJobRequest } from '../../base/protocol/queue.ts'
+import { isLost } from '../../core/replication/quarantine-rules.ts'
 import type { Replica } from '../../core/replication/replica.ts'
 import { decodeOrReject, rejected } from '../../core/replication/replies.ts'
 import type { Feature } from '../../core/server/feature.ts'
@@ -92,7 +93,7 @@ export class QueueFeature implements Feature {
     const dispatcher = new Dispatcher(prefix, {
       state,
       links: host.links,
-      exists: (key) => replica.tryPeek()?.peek(key) !== undefined,
+      exists: (key) => isLost(replica, key) || replica.tryPeek()?.peek(key) !== undefined,
       scan: (scan, done) =>
         localClient.call(
           { kind: 'scan', group, scan, consistency: 'strong' },

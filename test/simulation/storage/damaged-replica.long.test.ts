@@ -288,7 +288,7 @@ test('two damaged replicas hand their latest entries to the intact one', () => {
   expect(outcome).toMatchObject({ record: { value: utf8('value') } })
 })
 
-test('if a row is damaged on all replicas, none serves and none is deleted', () => {
+test('if a row is damaged on all replicas, none serves it and none is deleted', () => {
   const cluster = start('all')
   restartAll(cluster)
   for (const node of cluster.nodes) {
@@ -296,7 +296,7 @@ test('if a row is damaged on all replicas, none serves and none is deleted', () 
     flipBit(node)
   }
   bootStopped(cluster)
-  expect(call(cluster, { kind: 'get', key: utf8('k1'), consistency: 'strong' }).ok).toBe(false)
+  expect(call(cluster, { kind: 'get', key: KEY, consistency: 'strong' }).ok).toBe(false)
   expect(cluster.nodes.map((node) => replicaOn(node)?.id).sort()).toEqual([4, 5, LAST_INITIAL_ID])
 })
 

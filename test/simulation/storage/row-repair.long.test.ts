@@ -2,22 +2,31 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { ROW_REPAIR_SINCE } from '../../../src/base/protocol/formats.ts'
-import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import { StateDamaged } from '../../../src/core/state/damage.ts'
-import { dataKey, META_KEY, SESSION_PREFIX } from '../../../src/core/state/row-keys.ts'
+import { META_KEY, SESSION_PREFIX } from '../../../src/core/state/row-keys.ts'
 import { prefixRange, VALUE_INDEX_PREFIX } from '../../../src/core/storage/store-keys.ts'
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
-import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import { verifiableRanges } from '../../../src/testing/simulation/disk-state.ts'
-import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { requestChange, startCluster } from '../harness/cluster.ts'
-import { awaitIntactStores } from '../harness/liveness.ts'
 import { link, shapeNodes } from '../links/shapes.ts'
 import { hasFlushedRelease, LogsFixture, logsOn, serverOf } from '../logs/fixture.ts'
 import {
+  damage,
+  Fixture,
+  groupOf,
+  HOST,
+  isDamaged,
+  KEYS,
+  keyIn,
+  keysIn,
+  LARGE,
+  PARTITIONS,
+  SCRUBS
+} from './repair-fixture.ts'
+import {
   awaitScrubs,
-  CheckedCalls,
   checkRepairOfAllReplicas,
   damageRow,
   type RowDamage,
@@ -25,67 +34,6 @@ import {
 } from './row-damage.ts'
 
 // Goal: while each row has an intact copy, damaged replicas repair each other without a snapshot.
-
-const PARTITIONS = 4
-const HOST = 1
-const KEYS = Array.from({ length: 40 }, (_, i) => `key${10 + i}`)
-/** Too large for the cache, so that each use reads its value file. */
-const LARGE = 'x'.repeat(70_000)
-const SCRUBS = { limits: { scrubMs: 3_000 } }
-
-const groupOf = (key: string): number => groupOfPartition(partitionOf(utf8(key), PARTITIONS))
-const keysIn = (group: number): string[] => KEYS.filter((key) => groupOf(key) === group)
-const keyIn = (group: number, i = 0): string => keysIn(group)[i] as string
-const rowOf = (node: SimulatedNode, key: string): Uint8Array =>
-  storeKeyOf(node, groupOf(key), dataKey(utf8(key)))
-const damage = (node: SimulatedNode, key: string, kind: RowDamage = 'value'): void =>
-  damageRow(node, rowOf(node, key), kind)
-const isDamaged = ({ server }: SimulatedNode): boolean =>
-  server?.host.getLog(HOST)?.damage !== undefined
-
-class Fixture {
-  readonly cluster: SimulatedCluster
-  readonly calls: CheckedCalls
-  readonly nodes: readonly [SimulatedNode, SimulatedNode, SimulatedNode]
-
-  constructor(more: Partial<ClusterOptions> = {}) {
-    const seed = expect.getState().currentTestName ?? ''
-    this.cluster = startCluster(seed, 3, 0, { partitions: PARTITIONS, logs: 1, ...more })
-    this.nodes = this.cluster.nodes as Fixture['nodes']
-    this.calls = new CheckedCalls(this.cluster)
-    this.write(KEYS, 'first')
-  }
-
-  get leader(): SimulatedNode {
-    return this.nodes.find(({ server }) => server?.host.get(HOST)?.isLeader) as SimulatedNode
-  }
-
-  /** Returns when the running nodes have flushed the writes. */
-  write(keys: readonly string[], value: string): void {
-    for (const key of keys) this.calls.put(key, value)
-    this.calls.finish()
-    this.cluster.run(2_500)
-  }
-
-  restartAll(change: (node: SimulatedNode, i: number) => void): void {
-    for (const node of this.nodes) node.kill()
-    for (const [i, node] of this.nodes.entries()) change(node, i)
-    for (const node of this.nodes) node.boot()
-  }
-
-  /** Returns the number of snapshots that it took. */
-  expectIntact(): number {
-    const { cluster, calls, nodes } = this
-    for (const key of KEYS) calls.get(key)
-    calls.finish()
-    const isUnmarked = (node: SimulatedNode) => !serverOf(node).services.damaged.isMarked(HOST)
-    expect(cluster.runTo(20_000, () => nodes.every(isUnmarked))).toBe(true)
-    cluster.run(1_000)
-    awaitIntactStores(cluster)
-    for (const node of nodes) expect(serverOf(node).host.getLog(HOST)?.states.size).toBe(PARTITIONS)
-    return nodes.reduce((sum, node) => sum + serverOf(node).services.incoming.counts.received, 0)
-  }
-}
 
 test.each<RowDamage>(['value', 'key', 'lost'])('each node starts with a row: %s', (kind) => {
   const fixture = new Fixture()
@@ -238,12 +186,34 @@ test.each([1, 2, 3])('all nodes lose power after write %i of a repair', (writes)
 test('replicas without an intact copy wait until the node that has one is back', () => {
   const fixture = new Fixture()
   const [away, ...others] = fixture.nodes
-  fixture.restartAll((node) => damage(node, keyIn(node === away ? 3 : 2)))
+  fixture.restartAll((node) => damage(node, keyIn(node === away ? 3 : 2), 'lost'))
   away.kill()
   fixture.cluster.run(20_000)
   expect(others.map(isDamaged)).toEqual([true, true])
   away.boot()
   expect(fixture.expectIntact()).toBe(0)
+})
+
+test('damaged replicas on low disks keep the entries that their repair needs', () => {
+  const fixture = new Fixture()
+  const { cluster, nodes } = fixture
+  const [away, ...others] = nodes
+  const key = keyIn(2)
+  fixture.write([key], LARGE)
+  away.kill()
+  damage(away, keyIn(3))
+  for (const node of others) damage(node, key)
+  const touch = { kind: 'mutate', operation: { type: 'touch', key: utf8(key) } } as const
+  cluster.clients[0]?.call(touch, 15_000, () => {})
+  cluster.run(15_000)
+  for (const node of others) {
+    // Other logs would fill the segment.
+    serverOf(node).services.log.rotate()
+    setFreeBytes(node, NODE_LIMITS.diskLowBytes / 2)
+  }
+  cluster.run(25_000)
+  away.boot()
+  fixture.expectIntact()
 })
 
 test('a partition of many pages is repaired from a peer on a long and thin link', () => {

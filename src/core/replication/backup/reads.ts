@@ -24,6 +24,7 @@ import type { FlushedKeys } from '../../state/redis/databases.ts'
 import { pageSpan } from '../../state/redis/pages.ts'
 import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX, userKeyOf } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
+import { spanRejection } from '../quarantine-rules.ts'
 import type { ReadView } from '../reads/read-view.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
@@ -77,7 +78,9 @@ export class BackupReads {
       return
     }
     const backup = backups.find(query)
+    const lostRow = spanRejection(replica, spanOfPrefix(query.prefix))
     if (backup === undefined) responder.respond(leaseEnded(replica))
+    else if (lostRow !== undefined) responder.respond(lostRow)
     else if (query.type === 'cut') responder.respond(ok(applied.index, backups.cutOf(backup)))
     else if (!hasOwner(replica, backup, query)) responder.respond(NOT_THE_OWNER)
     else if (this.#reads >= READS_MAX) responder.respond(BUSY)

@@ -10,6 +10,7 @@ export interface TruncationOptions {
   readonly fatal: (fault: Error) => void
   /** A disconnected follower does not hold back truncation. */
   readonly isLinked: (node: NodeId) => boolean
+  readonly hasIntactCopy: (node: NodeId, log: LogId) => boolean
   readonly logEntriesKept: number
   readonly logBytesMax: number
   readonly logAgeMsMax: number
@@ -190,8 +191,7 @@ export class LogTruncator {
     // Without a state, the entries are all that this replica has of what it acknowledged.
     if (replica.isDiscarded) return false
     const durable = this.#durableIndex(replica)
-    // A damaged replica flushes nothing, and must not fill the disk until it is rebuilt.
-    const skipped = this.#isOverLimit ? replica.skippedIndex : 0
+    const skipped = this.#isOverLimit ? this.#dispensableIndex(replica) : 0
     const needed = this.#firstNeededIndex(replica) - 1
     const index = Math.min(
       Math.max(durable, skipped),
@@ -204,6 +204,15 @@ export class LogTruncator {
     raft.step({ type: 'compact', snapshot: metadata })
     this.#host.log.compact(group, metadata)
     return true
+  }
+
+  /**
+   * A damaged replica flushes nothing, and must not fill the disk until it is rebuilt. But without
+   * a leader that can send a snapshot, the entries may be the only copy of their writes.
+   */
+  #dispensableIndex({ skippedIndex, leaderNode, group }: LogReplica): Index {
+    if (skippedIndex === 0 || leaderNode === undefined) return 0
+    return this.#options.hasIntactCopy(leaderNode, group) ? skippedIndex : 0
   }
 
   #pinnedIndex(group: LogId): Index {

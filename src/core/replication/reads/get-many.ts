@@ -2,12 +2,13 @@ import { type EncodedRead, MANY_READ_BYTES_MAX } from '../../../base/protocol/ge
 import { groupOfPartition } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import { encodeRead } from '../../../base/protocol/read.ts'
+import { isLost } from '../quarantine-rules.ts'
 import type { ReplicaLog } from '../replica.ts'
 import { isObstacle } from './read-view.ts'
 
 /**
  * Reads keys at the applied index of a log that ReadIndex has shown to be current. Stops at a key
- * that is in another log or would have to wait, and when the values get too large.
+ * that is in another log, is lost or would have to wait, and when the values get too large.
  *
  * A complete result has no half of a transaction: one that spans logs has left an intent on each
  * key that it has yet to write.
@@ -23,7 +24,9 @@ export function readAtOneIndex(
   let bytes = 0
   for (const key of keys) {
     const group = groupOfPartition(partitionOf(key, partitions))
-    const view = log.get(group)?.tryRead()
+    const replica = log.get(group)
+    if (replica === undefined || isLost(replica, key)) break
+    const view = replica.tryRead()
     const record = view?.get(key)
     if (view === undefined || isObstacle(record) || bytes >= MANY_READ_BYTES_MAX) break
     if (record?.expiresAt !== undefined && record.expiresAt <= now) break

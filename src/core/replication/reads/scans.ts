@@ -24,6 +24,7 @@ import { decodeRecord, hasShortHeader, withoutValue } from '../../state/keys.ts'
 import type { FlushedKeys } from '../../state/redis/databases.ts'
 import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../../state/row-keys.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
+import { spanRejection } from '../quarantine-rules.ts'
 import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from '../replies.ts'
@@ -152,12 +153,9 @@ export class Scans {
   }
 
   #read(scan: Scan): void {
-    const { replica, request, consistency, responder } = scan
+    const { replica, request, consistency } = scan
     const view = replica.tryRead()
-    if (view === undefined) {
-      responder.respond(redirectToLeader(replica))
-      return
-    }
+    if (view === undefined || replica.state.quarantine?.hasUnknownKeys) return reject(scan)
     const point = readPointOf(scan, view)
     const readAt = this.#host.clock.monotonic()
     const ageMs = consistency === 'eventual' ? this.#ageMs(replica, point) : 0
@@ -166,7 +164,7 @@ export class Scans {
     const onRows = (rows: RangePage | undefined): void => {
       if (rows !== undefined) return this.#buildPage(rows, scan, timing)
       probe('replication: a replica is removed during a scan')
-      responder.respond(redirectToLeader(replica))
+      reject(scan)
     }
     let cached = isEmpty(scan) ? NO_KEYS : undefined
     const isIntact = runUnlessDamaged(() => {
@@ -282,6 +280,10 @@ export class Scans {
       isExpired: (now) => responder.isExpired(now)
     })
   }
+}
+
+function reject({ replica, request, responder }: Scan): void {
+  responder.respond(spanRejection(replica, request) ?? redirectToLeader(replica))
 }
 
 /** Whether the group has no keys, so that the store need not be read. */

@@ -172,6 +172,7 @@ export class Snapshots {
   }
 
   #canSend(replica: LogReplica, to: ReplicaId, node: NodeId): boolean {
+    if (replica.states.partitions.some(({ quarantine }) => quarantine)) return false
     const index = this.#flusher.durableIndex(replica)
     // A new member could not repeat a merge that came after its snapshot. A leader knows of all
     // merges once it is current, but may need a lagging voter to get there.

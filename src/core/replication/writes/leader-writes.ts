@@ -10,6 +10,7 @@ import type { Blocker } from '../../state/transactions.ts'
 import type { WritePause } from '../backup/write-pause.ts'
 import type { Proposal, Proposer } from '../log/proposals.ts'
 import { type Access, type ObstacleSources, obstacleOf } from '../obstacles.ts'
+import { writeRejection } from '../quarantine-rules.ts'
 import type { LogView } from '../replica-view.ts'
 import {
   commandReply,
@@ -157,6 +158,8 @@ export class LeaderWrites implements Proposer {
     }
     const problem = this.#deps.checkOperation(command.operation)
     if (problem !== undefined) return rejected('too_few_nodes', problem)
+    const lostRow = writeRejection(this.#replica, command.operation)
+    if (lostRow !== undefined) return lostRow
     const noSpace = this.#deps.diskSpace.isLow
       ? diskSpaceRejection(this.#replica, command.operation, this.#deps)
       : undefined

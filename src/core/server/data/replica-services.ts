@@ -196,6 +196,7 @@ function createFlusher(
     clock,
     fatal: deps.fatal,
     isLinked: (node) => deps.relays.isConnected(node),
+    hasIntactCopy: (node, log) => deps.copyOn(node, log) === 'current',
     nodeRecords: new NodeRecords({ ...deps, clock, log: host.log }),
     stateBytes: () => cache.storedBytes,
     onFlushed: () => deps.localReplicas().settle()

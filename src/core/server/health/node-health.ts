@@ -357,7 +357,7 @@ export class NodeHealth {
 
 function isCurrent(replica: Replica, since: number): boolean {
   const { hasState, isLeader, raft, staleness, state } = replica
-  if (!hasState) return false
+  if (!hasState || state.quarantine !== undefined) return false
   if (isLeader && raft.committedInTerm) return true
   return staleness.currentAt(state.applied.index) >= since
 }

@@ -26,7 +26,7 @@ import {
   transactionName,
   userKeyOf
 } from '../row-keys.ts'
-import type { Table } from '../rows.ts'
+import type { RecordPart, Table } from '../rows.ts'
 import type { Transactions } from '../transactions.ts'
 import {
   type BackupRows,
@@ -72,8 +72,13 @@ export class Backups implements Table {
     return this.#rows.registry.backups
   }
 
-  get(rowKey: Uint8Array): Uint8Array | undefined {
-    return this.#table.get(rowKey)
+  /** Whether a write may have to save the whole previous row. */
+  get savesRows(): boolean {
+    return this.all.some((backup) => this.#isLeased(backup))
+  }
+
+  get(rowKey: Uint8Array, part?: RecordPart): Uint8Array | undefined {
+    return this.#table.get(rowKey, part)
   }
 
   set(rowKey: Uint8Array, value: Uint8Array | undefined): void {

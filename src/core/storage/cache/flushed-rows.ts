@@ -5,7 +5,8 @@ import {
   type PageEntry,
   readLatestPage,
   type StateStore,
-  type StateWrite
+  type StateWrite,
+  VALUE_HEAD_BYTES
 } from '../../../base/platform/state-store.ts'
 import { concatBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
@@ -61,6 +62,13 @@ export class FlushedRows {
   get(key: Uint8Array): FlushedRow | undefined {
     const found = this.#stores.values.salvage(this.#storeKey(key))
     return found && { key, ...found }
+  }
+
+  /** The first bytes of a large value, if the reference to it is intact. */
+  head(key: Uint8Array): Uint8Array | undefined {
+    const storeKey = this.#storeKey(key)
+    const row = this.#stores.rows.get(storeKey)
+    return row && decodeReference(storeKey, row) && headOf(row).subarray(0, VALUE_HEAD_BYTES)
   }
 
   /**

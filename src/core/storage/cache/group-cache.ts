@@ -2,7 +2,8 @@ import { assert, panic } from '../../../base/platform/assert.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { StateDamaged } from '../../state/damage.ts'
-import type { Table } from '../../state/rows.ts'
+import type { Quarantine } from '../../state/quarantine.ts'
+import type { RecordPart, Table } from '../../state/rows.ts'
 import type { LargeRowSizes } from '../compaction/stale-data.ts'
 import {
   decodePointer,
@@ -64,6 +65,8 @@ export class GroupCache implements Table {
   /** Whether the changes must never be flushed. Ends when the state is replaced or dropped. */
   #isAbandoned = false
   receiving = false
+  /** Ends when all its rows are overwritten, or the state is replaced, dropped or reverted. */
+  quarantine: Quarantine | undefined
 
   constructor(group: GroupId, deps: GroupCacheDeps) {
     const { store } = deps
@@ -104,17 +107,26 @@ export class GroupCache implements Table {
     return !this.#switching && !this.#isAbandoned && this.#dirty.length > 0
   }
 
-  get(key: Uint8Array): Uint8Array | undefined {
+  get(key: Uint8Array, part: RecordPart = 'whole'): Uint8Array | undefined {
     const slot = this.#records.find(key)
     if (slot !== undefined) return slot.value
+    if (this.quarantine?.covers(key)) return this.#getQuarantined(key, part)
     if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
     const stored = this.#store.get(stateKey(this.#prefix, key))
     if (stored === undefined) {
       this.#missingKey = key
       this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
-    } else if (!this.#isIntact(key, stored)) throw this.reportDamage(this.#badRow(key))
+    } else if (!this.#isIntact(key, stored)) throw this.reportBadRow(key)
     else if (isCacheable(stored)) this.#records.addClean(key, stored)
     else this.#largeRowSizes.set(this.#records.lastHash, stored.length)
+    return stored
+  }
+
+  #getQuarantined(key: Uint8Array, part: RecordPart): Uint8Array {
+    const head = this.quarantine?.headOf(key)
+    if (head !== undefined && part === 'head') return head
+    const stored = this.#store.get(stateKey(this.#prefix, key))
+    if (stored === undefined || !this.#isIntact(key, stored)) throw this.reportBadRow(key)
     return stored
   }
 
@@ -122,6 +134,7 @@ export class GroupCache implements Table {
     if (this.#switching) panic(`group ${this.group} was changed while its state is being replaced`)
     if (this.#dirty.length === 0) this.#onDirty()
     this.keyOrder.onChange(key, value)
+    this.quarantine?.onWritten(key)
     const slot = this.#records.find(key)
     const before = slot?.value?.length
     const added = this.#records.set(key, value, this.#flushNumber)
@@ -165,6 +178,8 @@ export class GroupCache implements Table {
 
   onFlushed(): void {
     if (this.#flushing !== undefined) this.#records.onFlushed(this.#flushing, this.#flushNumber - 1)
+    this.quarantine?.onFlushed(this.#flushing ?? NONE)
+    if (this.quarantine?.isEmpty) this.quarantine = undefined
     this.#flushing = undefined
     this.unflushed.reset(this.#dirty)
   }
@@ -174,17 +189,14 @@ export class GroupCache implements Table {
   }
 
   /** Reports a row that failed its check, and returns the fault for the reader. */
-  reportDamage(damage = this.#badRow()): StateDamaged {
+  reportDamage(damage: StateDamaged): StateDamaged {
     this.#onDamage(damage)
     return damage
   }
 
-  #badRow(key?: Uint8Array): StateDamaged {
-    return new StateDamaged(
-      this.group,
-      'a row does not match its hash',
-      key && { row: key.slice() }
-    )
+  reportBadRow(key: Uint8Array): StateDamaged {
+    const place = { row: key.slice() }
+    return this.reportDamage(new StateDamaged(this.group, 'a row does not match its hash', place))
   }
 
   abandon(): void {
@@ -222,6 +234,7 @@ export class GroupCache implements Table {
     this.keyOrder.clear()
     this.#switching = false
     this.#isAbandoned = false
+    this.quarantine = undefined
   }
 
   pointerWrite(pointer: { generation: Generation; live: boolean }): StateWrite {

@@ -182,10 +182,8 @@ function checkPage(
   entries: readonly PageEntry[]
 ): DiskFault | undefined {
   if (fault !== undefined) return fault instanceof StateDamaged ? group.reportDamage(fault) : fault
-  const isIntact = entries.every(
-    ([key, value, part]) => part || group.isIntact(subKeyOf(key), value)
-  )
-  return isIntact ? undefined : group.reportDamage()
+  const bad = entries.find(([key, value, part]) => !part && !group.isIntact(subKeyOf(key), value))
+  return bad && group.reportBadRow(subKeyOf(bad[0]))
 }
 
 /** Reads all stored rows of `range`. They must be few, or must not change meanwhile. */
@@ -252,7 +250,7 @@ function readKeys(group: GroupCache, texts: readonly string[]): RangePage['entri
   return texts.map((text) => {
     const key = keyOfText(text)
     const value = group.get(key)
-    if (value === undefined) throw group.reportDamage()
+    if (value === undefined) throw group.reportBadRow(key)
     return [key, value]
   })
 }

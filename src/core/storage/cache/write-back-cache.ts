@@ -11,6 +11,7 @@ import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
+import type { Quarantine } from '../../state/quarantine.ts'
 import type { Table } from '../../state/rows.ts'
 import { CompactionScheduler } from '../compaction/scheduler.ts'
 import { LargeRowSizes } from '../compaction/stale-data.ts'
@@ -220,6 +221,11 @@ export class WriteBackCache {
   revert(groups: readonly GroupId[]): void {
     for (const target of groups.map((group) => this.#group(group)))
       target.finishSwitch(target.generation, target.isStored)
+  }
+
+  /** Call after `revert`, before the group is read. */
+  quarantine(group: GroupId, quarantine: Quarantine): void {
+    this.#group(group).quarantine = quarantine
   }
 
   isStored(group: GroupId): boolean {

@@ -59,9 +59,11 @@ export interface Identity {
   readonly damageFoundIn?: readonly (readonly [log: LogId, partition: GroupId])[] | undefined
   /** Those of the logs that may serve again once their checksums match. From version 4 on. */
   readonly repairable?: readonly LogId[] | undefined
+  /** The partitions that lack rows, and must be verified before they serve. From version 4 on. */
+  readonly quarantined?: readonly GroupId[] | undefined
 }
 
-export type DamageMarks = Pick<Identity, 'damaged' | 'damageFoundIn' | 'repairable'>
+export type DamageMarks = Pick<Identity, 'damaged' | 'damageFoundIn' | 'repairable' | 'quarantined'>
 
 /** The node cannot run on this data directory until the operator acts. */
 export class UnusableData extends Error {
@@ -151,7 +153,7 @@ export function readIdentity(disk: Disk): Identity | undefined {
   const fields = identityFields(disk)
   if (fields === undefined) return undefined
   const { format, nodeId, storeId, clusterId, bootCount, logBorn, damaged, check } = fields
-  const { damageFoundIn, repairable } = fields
+  const { damageFoundIn, repairable, quarantined } = fields
   if (typeof format === 'number' && format > PROTOCOL_VERSION) {
     throw new UnusableData(
       'the data directory was written by a newer version of KeyMesh. Update KeyMesh'
@@ -165,6 +167,7 @@ export function readIdentity(disk: Disk): Identity | undefined {
     typeof logBorn !== 'boolean' ||
     !isNumbers(damaged) ||
     (repairable !== undefined && !isNumbers(repairable)) ||
+    (quarantined !== undefined && !isNumbers(quarantined)) ||
     (damageFoundIn !== undefined && !isPairs(damageFoundIn))
   ) {
     throw damagedIdentityError()
@@ -172,7 +175,8 @@ export function readIdentity(disk: Disk): Identity | undefined {
   const marks = {
     damaged,
     ...(damageFoundIn && { damageFoundIn }),
-    ...(repairable && { repairable })
+    ...(repairable && { repairable }),
+    ...(quarantined && { quarantined })
   }
   const identity = { nodeId, storeId, clusterId, bootCount, logBorn, ...marks }
   if (format !== 1 && (!hasChecksum(format) || check !== identityChecksum(identity, format)))
@@ -185,6 +189,7 @@ function identityChecksum(identity: Identity, format: number): number {
   const { nodeId, storeId, clusterId, bootCount, logBorn, damaged, damageFoundIn } = identity
   const marks = [damaged, ...(damageFoundIn ?? []), ...(identity.repairable ?? [])]
   const fields = [nodeId, storeId, clusterId, bootCount, logBorn, ...marks]
+  if (identity.quarantined) fields.push(`quarantined ${identity.quarantined}`)
   return checksum(
     utf8(JSON.stringify(format < VERSIONED_FORMAT_MIN ? fields : [...fields, format]))
   )
@@ -249,7 +254,11 @@ export function restorableFiles(
       isIntact: () => readIdentity(disk) !== undefined,
       restore: () => writeIdentity(disk, identity, format)
     },
-    { name: MAP_FILE, isIntact: () => readMap(disk) !== undefined, restore: () => saveMap(disk, map) }
+    {
+      name: MAP_FILE,
+      isIntact: () => readMap(disk) !== undefined,
+      restore: () => saveMap(disk, map)
+    }
   ]
   if (bootstrapMap === undefined) return files
   return files.concat({

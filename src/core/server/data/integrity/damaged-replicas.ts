@@ -23,7 +23,7 @@ const TIMEOUTS_BEFORE_CAMPAIGN = 5
 export interface DamageDeps {
   /** The logs whose replicas are recorded on disk as damaged. */
   readonly marks: () => DamageMarks
-  readonly saveMarks: (marks: DamageMarks) => void
+  readonly saveMarks: (changes: Partial<DamageMarks>) => void
   /** Ends the replica's requests, and tells the other nodes. */
   readonly onMarked: (group: GroupId) => void
   /** Whether `node` is reachable and has an intact replica of the group. */
@@ -56,6 +56,7 @@ export class DamagedReplicas {
   readonly findings: Findings
   readonly #deps: DamagedReplicasDeps
   readonly #repairable = new WeakSet<LogReplica>()
+  readonly #needingLostRows = new WeakSet<LogReplica>()
   /** Further damage in marked logs. One block can concern all partitions, and saving is slow. */
   readonly #unsaved = new Map<LogReplica, readonly GroupId[]>()
 
@@ -84,6 +85,11 @@ export class DamagedReplicas {
     return isLayoutFlushed && replica.clusterVersion >= ROW_REPAIR_SINCE
   }
 
+  /** Whether the replica has stopped at an entry that needs a row in quarantine. */
+  needsLostRow(replica: LogReplica): boolean {
+    return this.#needingLostRows.has(replica)
+  }
+
   /**
    * Confines the damage of one group to its replica. Any other fault stops the node. `log` is for a
    * log whose damage has kept it from opening that group.
@@ -91,7 +97,13 @@ export class DamagedReplicas {
   onFault(fault: Error, log?: LogId): void {
     if (!(fault instanceof StateDamaged)) return this.#deps.fatal(fault)
     if (this.#deps.host.isStopped) return
-    const { group, message: reason } = fault
+    const { group, place, message: reason } = fault
+    const replica = this.#deps.host.logOf(group)
+    if (place.row && this.#deps.cache.table(group).quarantine?.covers(place.row)) {
+      // A read fails by itself. Only an entry cannot be left out.
+      if (!replica?.isStatePartial) return
+      this.#needingLostRows.add(replica)
+    }
     this.findings.add(fault)
     this.#mark(log ?? group, { reason, foundIn: [group], isRepairable: true })
   }

@@ -1,4 +1,3 @@
-import { UnusableData } from '../identity/identity.ts'
 import { probe } from '../../../../base/platform/code-probe.ts'
 import { type Coroutine, runCoroutine, suspend } from '../../../../base/platform/coroutine.ts'
 import { DiskFault, isTemporaryFault, type RestorableFile } from '../../../../base/platform/disk.ts'
@@ -6,6 +5,7 @@ import type { LogTruncator } from '../../../replication/log/log-truncation.ts'
 import type { ReplicaHost } from '../../../replication/replica-host.ts'
 import { LogCorrupt } from '../../../storage/errors.ts'
 import type { NodeDeps } from '../../ports.ts'
+import { UnusableData } from '../identity/identity.ts'
 import type { StateVerifier } from './state-verifier.ts'
 
 interface ScrubberDeps extends Pick<NodeDeps, 'store' | 'clock' | 'limits' | 'logger' | 'random'> {

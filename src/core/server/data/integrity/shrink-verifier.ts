@@ -39,7 +39,9 @@ export class ShrinkVerifier {
 
   /** For the health report: the epoch of this node's map if its data is verified, otherwise 0. */
   get verifiedEpoch(): number {
-    return this.#currentPeriod().isVerified ? (this.#deps.map()?.epoch ?? 0) : 0
+    const { host, map } = this.#deps
+    if (!this.#currentPeriod().isVerified) return 0
+    return [...host.replicas()].some(({ state }) => state.quarantine) ? 0 : (map()?.epoch ?? 0)
   }
 
   /** Whether a node that reports `verifiedEpoch` has verified its data for the current sizes. */

@@ -6,6 +6,7 @@ import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
 import type { NodeLog } from '../../../storage/log/log.ts'
 import { PREFIX_BYTES } from '../../../storage/store-keys.ts'
 import type { NodeDeps } from '../../ports.ts'
+import type { DamageMarks } from '../identity/identity.ts'
 
 const PAGE_ENTRIES = 512
 /** The pause before each page that is verified in the background. A page takes about 2 ms. */
@@ -21,6 +22,7 @@ interface VerifyDeps {
 }
 
 interface StateVerifierDeps extends VerifyDeps, Pick<NodeDeps, 'store' | 'timers' | 'logger'> {
+  readonly marks: () => DamageMarks
   readonly isClosed: () => boolean
   /** Called for what the background checks find, which includes StateDamaged. */
   readonly onFault: (fault: Error) => void
@@ -51,7 +53,7 @@ export class StateVerifier {
   /** Calls `done`, possibly synchronously, when the replica of `group` may be opened. */
   beforeOpen(group: GroupId, done: OnVerified, fatal: (fault: Error) => void): void {
     if (this.#repaired.delete(group)) done(undefined)
-    else if (this.#deferred === undefined)
+    else if (this.#deferred === undefined || this.#deps.marks().quarantined?.includes(group))
       verifyState({ cache: this.#deps.cache, fatal }, group, done)
     else {
       this.#deferred.push(group)
@@ -94,8 +96,12 @@ export class StateVerifier {
   verify(group: GroupId, done: () => void): void {
     const { cache, fatal, onFault } = this.#deps
     const rows = cache.flushedRows(group)
+    // Such a partition is known to fail, and each attempt to repair it reads all its rows.
+    const isQuarantined = (): boolean => cache.table(group).quarantine !== undefined
+    const wasQuarantined = isQuarantined()
     verifyState({ cache, fatal, schedule: this.pause }, group, (damage) => {
-      if (damage !== undefined && rows.isCurrent) onFault(damage)
+      if (damage !== undefined && rows.isCurrent && !wasQuarantined && !isQuarantined())
+        onFault(damage)
       done()
     })
   }

@@ -213,8 +213,8 @@ export function* repairFrom(
       }
   )
   const repair = new PartitionRepair(cache.flushedRows(group), peers, () => {})
-  const isIntact = yield* repair.run({ accepts: () => true, adopt: () => undefined })
-  return isIntact ? asked : undefined
+  const result = yield* repair.run({ accepts: () => true, adopt: () => undefined })
+  return result === 'intact' ? asked : undefined
 }
 
 /** Copies the replica's rows into `target`, replacing any rows of that group. */

@@ -8,6 +8,7 @@ import type { ReplicaHost } from '../../../../replication/replica-host.ts'
 import type { BlockKeys } from '../../../../state/damage.ts'
 import { latestCopy } from '../../../../state/log-layout.ts'
 import { logPositionOf } from '../../../../state/meta.ts'
+import type { Quarantine } from '../../../../state/quarantine.ts'
 import type { FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
 import type { WriteBackCache } from '../../../../storage/cache/write-back-cache.ts'
 import type { Findings } from './findings.ts'
@@ -30,6 +31,8 @@ export interface LogRepairDeps {
 /** Brings the stored partitions of a damaged replica back to its last flush. */
 export class LogRepair {
   writtenRows = 0
+  /** The rows without which the last attempt would let the replica serve. */
+  readonly quarantines = new Map<GroupId, Quarantine>()
   readonly #replica: LogReplica
   readonly #deps: LogRepairDeps
   /** The partitions that are read only if damage is reported in them. */
@@ -43,7 +46,7 @@ export class LogRepair {
 
   constructor(replica: LogReplica, trusted: readonly GroupId[], deps: LogRepairDeps) {
     this.#replica = replica
-    this.#trusted = new Set(trusted)
+    this.#trusted = new Set(trusted.filter((group) => !deps.cache.table(group).quarantine))
     this.#deps = deps
     this.#partitions.set(replica.group, deps.cache.flushedRows(replica.group))
   }
@@ -54,7 +57,7 @@ export class LogRepair {
   }
 
   get hasFoundDamage(): boolean {
-    return this.writtenRows + this.#rewritten.size > 0
+    return this.writtenRows + this.#rewritten.size + this.quarantines.size > 0
   }
 
   /** Whether the stored state belongs to the replica alone, and its log still continues it. */
@@ -70,13 +73,15 @@ export class LogRepair {
   }
 
   /**
-   * Returns whether all partitions are intact. Must be resumed only while `isPossible`. A later
-   * attempt skips the partitions that this one has finished. Throws StateDamaged.
+   * Returns whether all rows outside `quarantines` are intact. Must be resumed only while
+   * `isPossible`. A later attempt skips the partitions that this one has finished. Throws
+   * StateDamaged.
    */
   *attempt(): Coroutine<boolean> {
     const { cache, flusher, findings, map } = this.#deps
     const { group: log, raft, states } = this.#replica
     this.#unavailable.clear()
+    this.quarantines.clear()
     if (flusher.busy) yield* suspend((done) => flusher.flush(done))
     // If an entry has met the damage, the peers have that row only until their next flush.
     for (const group of states.groups) {
@@ -112,8 +117,10 @@ export class LogRepair {
       if (!this.#rewritten.has(block)) yield* rows.rewriteBlock(block)
       this.#rewritten.add(block)
     }
-    if (!(yield* this.#repairOf(rows).run(rule))) return false
-    this.#trusted.add(group)
+    const result = yield* this.#repairOf(rows).run(rule)
+    if (result === 'damaged') return false
+    if (result === 'intact') this.#trusted.add(group)
+    else this.quarantines.set(group, result)
     if (finding !== undefined) findings.resolve(finding)
     return true
   }

@@ -1,8 +1,10 @@
 import { probe } from '../../../../../base/platform/code-probe.ts'
 import type { Coroutine } from '../../../../../base/platform/coroutine.ts'
 import type { StateWrite } from '../../../../../base/platform/state-store.ts'
-import { isSealedRow } from '../../../../state/keys.ts'
+import { Malformed } from '../../../../../base/protocol/bytes.ts'
+import { decodeRecord, isSealedRow } from '../../../../state/keys.ts'
 import { encodeMeta, type Meta } from '../../../../state/meta.ts'
+import { Quarantine } from '../../../../state/quarantine.ts'
 import { keyText, META_KEY } from '../../../../state/row-keys.ts'
 import type { FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
 import { chooseCorrections, type Difference } from './corrections.ts'
@@ -10,6 +12,9 @@ import { flushedMeta, type MetaRule, readableMeta } from './meta-rules.ts'
 import { localPeer, type Peer } from './peer.ts'
 import { compareRows, type Survey, surveyRows } from './row-comparison.ts'
 import { hashOfPartition, hashOfRow, isVersion, type RowVersion } from './row-hashes.ts'
+
+/** With a quarantine, all rows outside it are intact. */
+type RepairResult = 'intact' | 'damaged' | Quarantine
 
 const KEYS_PER_QUERY = 256
 
@@ -37,8 +42,8 @@ export class PartitionRepair {
     if (!isVersion(version, row.value)) yield* this.#fetch([version])
   }
 
-  /** Returns whether all rows are intact afterwards, under a meta row that `rule` accepts. */
-  *run(rule: MetaRule): Coroutine<boolean> {
+  /** The result is `damaged` unless `rule` accepts the meta row. */
+  *run(rule: MetaRule): Coroutine<RepairResult> {
     const rows = this.#rows
     const metaRow = rows.get(META_KEY)
     if (metaRow?.condition === 'unlisted') yield* this.#write([metaRow])
@@ -48,9 +53,18 @@ export class PartitionRepair {
       ({ key }) => isSealedRow(key) || rows.get(key)?.condition === 'unlisted'
     )
     if ((yield* this.#fetch(known)) < known.length) survey = yield* surveyRows(rows)
-    const isDone = (): boolean => survey.isIntact && this.#ownMeta(rule) !== undefined
-    if (!isDone() && (yield* this.#correct(survey, rule))) survey = yield* surveyRows(rows)
-    return isDone()
+    const isDone = survey.isIntact && this.#ownMeta(rule) !== undefined
+    if (!isDone && (yield* this.#correct(survey, rule))) survey = yield* surveyRows(rows)
+    if (!survey.isAccountedFor || this.#ownMeta(rule) === undefined) return 'damaged'
+    return survey.isIntact ? 'intact' : this.#quarantineOf(survey)
+  }
+
+  #quarantineOf({ invalid }: Survey): Quarantine {
+    const values = invalid.flatMap(({ key: rowKey }) => {
+      const head = this.#rows.head(rowKey)
+      return head && hasAllFields(head) ? { rowKey, head } : []
+    })
+    return new Quarantine(values.length === invalid.length ? values : 'unknown')
   }
 
   #ownMeta(rule: MetaRule): Meta | undefined {
@@ -122,5 +136,15 @@ export class PartitionRepair {
   *#write(writes: readonly StateWrite[]): Coroutine {
     yield* this.#rows.write(writes)
     this.#onWritten(writes.length)
+  }
+}
+
+function hasAllFields(head: Uint8Array): boolean {
+  try {
+    decodeRecord(head)
+    return true
+  } catch (error) {
+    if (error instanceof Malformed) return false
+    throw error
   }
 }

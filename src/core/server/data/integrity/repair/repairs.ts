@@ -10,11 +10,10 @@ import {
 import type { LogReplica } from '../../../../replication/log/log-replica.ts'
 import type { Snapshots } from '../../../../replication/snapshots/snapshots.ts'
 import { unlessDamaged } from '../../../../state/damage.ts'
-import type { Relays } from '../../../cluster/relays.ts'
 import type { NodeDeps } from '../../../ports.ts'
-import type { DamagedReplicas } from '../damaged-replicas.ts'
 import type { StateVerifier } from '../state-verifier.ts'
 import { LogRepair, type LogRepairDeps } from './log-repair.ts'
+import { Quarantines, type QuarantinesDeps } from './quarantines.ts'
 import { RowExchange } from './row-exchange.ts'
 
 /** Each repair holds a few pages of rows in memory. */
@@ -24,14 +23,15 @@ const SNAPSHOT_REQUEST_MS = 1_000
 const RETRY_MS = { min: 250, max: 8_000 }
 /** Damage recurs if it is reported this soon after a check that found nothing. */
 const RECURRENCE_MS = 60_000
+/** Leaves an intact peer the time to be elected, so that no request fails needlessly. */
+const QUARANTINE_AFTER_MS = 3_000
 
 interface RepairsDeps
   extends Omit<LogRepairDeps, 'exchange' | 'findings'>,
-    Pick<NodeDeps, 'timers' | 'logger'> {
-  readonly damaged: DamagedReplicas
+    QuarantinesDeps,
+    Pick<NodeDeps, 'timers'> {
   readonly verifier: StateVerifier
   readonly snapshots: Snapshots
-  readonly relays: Relays
   readonly bootNonce: number
   readonly isDamaged: (peer: NodeId, group: LogId) => boolean
   /** Whether logs are being opened or closed, so that a partition may only seem to have none. */
@@ -47,16 +47,22 @@ interface Job {
   retryAt: number
   /** Set once an attempt has failed although the log had a leader. */
   needsSnapshot: boolean
+  /** The peers that were connected when the last attempt began. */
+  asked?: readonly NodeId[]
+  /** Since when no attempt has found a peer that could serve all keys. */
+  unservedSince?: number | undefined
 }
 
 /**
  * Repairs the damaged replicas of this node. It checks each again, and fetches the bad rows from
- * any peer, which needs no leader. If that fails, it also asks the leader for a snapshot.
+ * any peer, which needs no leader. If that fails, it also asks the leader for a snapshot. If no
+ * peer is intact, the replica serves without those rows.
  */
 export class Repairs {
   readonly counts = { rows: 0 }
   readonly #deps: RepairsDeps
   readonly #exchange: RowExchange
+  readonly #quarantines: Quarantines
   readonly #jobs = new Map<LogReplica, Job>()
   readonly #falseAlarms = new Map<LogId, { readonly count: number; readonly at: number }>()
   #snapshotsAt = 0
@@ -64,11 +70,13 @@ export class Repairs {
   constructor(deps: RepairsDeps) {
     const { damaged } = deps
     this.#deps = deps
+    this.#quarantines = new Quarantines(deps)
     this.#exchange = new RowExchange({ ...deps, isDistrusted: (log) => damaged.isDistrusted(log) })
   }
 
   tick(now: number): void {
     const { host } = this.#deps
+    this.#quarantines.tick(now)
     this.start()
     if (now < this.#snapshotsAt) return
     this.#snapshotsAt = now + SNAPSHOT_REQUEST_MS
@@ -145,10 +153,22 @@ export class Repairs {
   *#attempt(replica: LogReplica, job: Job): Coroutine {
     const hadLeader = replica.leaderNode !== undefined
     job.phase = 'running'
-    const isIntact = yield* unlessDamaged(job.repair.attempt())
-    if (isIntact === false) this.#onFailed(replica, job, hadLeader)
+    job.asked = this.#quarantines.connectedPeers(replica)
+    const mayQuarantine = this.#mayQuarantine(replica, job)
+    const mayServe = yield* unlessDamaged(job.repair.attempt())
     // Without a result, the store has reported another block, which the next attempt includes.
-    else job.phase = isIntact ? 'repaired' : 'waiting'
+    if (mayServe === undefined) job.phase = 'waiting'
+    else if (mayServe && (mayQuarantine || job.repair.quarantines.size === 0))
+      job.phase = 'repaired'
+    else this.#onFailed(replica, job, hadLeader)
+  }
+
+  #mayQuarantine(replica: LogReplica, job: Job): boolean {
+    const { host, damaged } = this.#deps
+    const now = host.clock.monotonic()
+    const isUseful = this.#quarantines.isNeededBy(replica) && !damaged.needsLostRow(replica)
+    job.unservedSince = isUseful ? (job.unservedSince ?? now) : undefined
+    return now - (job.unservedSince ?? now) >= QUARANTINE_AFTER_MS * host.links.slowdown
   }
 
   #endIfImpossible(replica: LogReplica, job: Job): boolean {
@@ -170,16 +190,18 @@ export class Repairs {
     damaged.stopIfOnlyVoter(replica)
   }
 
-  #finish(replica: LogReplica, { repair, falseAlarms }: Job): void {
+  #finish(replica: LogReplica, { repair, falseAlarms, asked = [] }: Job): void {
     const { host, cache, verifier, logger } = this.#deps
-    const { groups, writtenRows: rows } = repair
+    const { groups, quarantines, writtenRows: rows } = repair
     probe('server: repairs a replica by its rows')
-    logger.log('info', 'replica repaired', { log: groupName(replica.group), rows })
+    if (quarantines.size === 0)
+      logger.log('info', 'replica repaired', { log: groupName(replica.group), rows })
     this.#jobs.delete(replica)
     this.counts.rows += rows
     const count = repair.hasFoundDamage ? 0 : falseAlarms + 1
     this.#falseAlarms.set(replica.group, { count, at: host.clock.monotonic() })
     cache.revert(groups)
+    for (const [group, lost] of quarantines) this.#quarantines.begin(group, lost, asked)
     verifier.onRepaired(groups)
   }
 

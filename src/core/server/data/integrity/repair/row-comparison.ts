@@ -15,6 +15,8 @@ import { decodeHash, hashOfRow, type RowVersion } from './row-hashes.ts'
 export interface Survey {
   /** Whether the rows are exactly those that the meta row describes. */
   readonly isIntact: boolean
+  /** Whether they are, if the `invalid` ones are key records with the hashes that they claim. */
+  readonly isAccountedFor: boolean
   /** The first ROWS_MAX rows that are invalid by themselves, with the hashes that they claim. */
   readonly invalid: readonly RowVersion[]
   /** The sum of the hashes of the valid rows. */
@@ -35,11 +37,13 @@ export function* surveyRows(rows: FlushedRows): Coroutine<Survey> {
   const check = new IntegrityCheck()
   const invalid: RowVersion[] = []
   let sum = ZERO
-  let isIntact = true
+  let hasOtherDamage = false
   for (let page = yield* rows.page(FIRST_KEY); page.length > 0; ) {
     for (const { key, value, condition } of page) {
       const isValid = condition === 'whole' && check.addPage([[key, value]]) === undefined
-      isIntact &&= isValid
+      const isCountable = key[0] === DATA_PREFIX[0] && invalid.length < ROWS_MAX
+      if (!isValid && isCountable) check.countKey(value)
+      else if (!isValid) hasOtherDamage = true
       if (isMetaKey(key)) continue
       const hash = hashOfRow(key, value)
       if (isValid) sum = sum.plus(hash)
@@ -47,7 +51,8 @@ export function* surveyRows(rows: FlushedRows): Coroutine<Survey> {
     }
     page = yield* rows.page(keyAfter((page.at(-1) as FlushedRow).key))
   }
-  return { isIntact: isIntact && check.addPage([]) === undefined, invalid, hash: sum }
+  const isAccountedFor = !hasOtherDamage && check.addPage([]) === undefined
+  return { isIntact: isAccountedFor && invalid.length === 0, isAccountedFor, invalid, hash: sum }
 }
 
 /** Returns undefined if `peer` does not reply, or differs in more than ROWS_MAX rows. */

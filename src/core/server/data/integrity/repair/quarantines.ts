@@ -1,0 +1,103 @@
+import type { Random } from '../../../../../base/platform/random.ts'
+import { type GroupId, groupName, type NodeId } from '../../../../../base/protocol/ids.ts'
+import type { ReplicaHost } from '../../../../replication/replica-host.ts'
+import type { LogView, ReplicaView } from '../../../../replication/replica-view.ts'
+import type { SnapshotSpaceDeps } from '../../../../replication/snapshots/snapshot-space.ts'
+import { StateDamaged } from '../../../../state/damage.ts'
+import type { Quarantine } from '../../../../state/quarantine.ts'
+import type { WriteBackCache } from '../../../../storage/cache/write-back-cache.ts'
+import type { Relays } from '../../../cluster/relays.ts'
+import type { NodeDeps } from '../../../ports.ts'
+import type { DamageDeps, DamagedReplicas } from '../damaged-replicas.ts'
+
+/**
+ * Without news, a repair is tried again after one to two times this, because it pauses a replica.
+ */
+const RETRY_MS = 600_000
+/** A peer may have become intact by an entry, which then ends this quarantine too. */
+const NEWS_DELAY_MS = 1_000
+const LOGGED_KEYS_MAX = 20
+
+export interface QuarantinesDeps
+  extends Pick<DamageDeps, 'marks' | 'saveMarks'>,
+    Pick<SnapshotSpaceDeps, 'copyOn'>,
+    Pick<NodeDeps, 'logger' | 'random'> {
+  readonly host: ReplicaHost
+  readonly cache: WriteBackCache
+  readonly damaged: DamagedReplicas
+  readonly relays: Relays
+}
+
+interface Retry {
+  /** The peers that were asked for the rows. */
+  readonly asked: readonly NodeId[]
+  at: number
+}
+
+/** Lets partitions serve without their lost rows, and has them repaired once that may succeed. */
+export class Quarantines {
+  readonly #deps: QuarantinesDeps
+  readonly #random: Random
+  readonly #retries = new WeakMap<Quarantine, Retry>()
+
+  constructor(deps: QuarantinesDeps) {
+    this.#deps = deps
+    this.#random = deps.random.fork('quarantines')
+  }
+
+  connectedPeers({ raft, id }: LogView): readonly NodeId[] {
+    return raft.configuration.members
+      .filter(({ replica, node }) => replica !== id && this.#deps.relays.isConnected(node))
+      .map(({ node }) => node)
+  }
+
+  /** Whether the log has peers to serve with, but none that could serve all keys. */
+  isNeededBy(log: LogView): boolean {
+    const peers = this.connectedPeers(log)
+    return (
+      peers.length > 0 && peers.every((node) => this.#deps.copyOn(node, log.group) !== 'current')
+    )
+  }
+
+  /** Call before the partition is opened again. */
+  begin(group: GroupId, quarantine: Quarantine, asked: readonly NodeId[]): void {
+    const { host, cache, logger } = this.#deps
+    if (!this.#saved.includes(group)) this.#save([...this.#saved, group])
+    cache.quarantine(group, quarantine)
+    const at = host.clock.monotonic() + RETRY_MS + this.#random.below(RETRY_MS)
+    this.#retries.set(quarantine, { asked, at })
+    const { keys, hasUnknownKeys } = quarantine
+    const first = keys.slice(0, LOGGED_KEYS_MAX).map((key) => new TextDecoder().decode(key))
+    const known = hasUnknownKeys ? {} : { count: keys.length, keys: JSON.stringify(first) }
+    logger.log('error', 'keys quarantined', { partition: groupName(group), ...known })
+  }
+
+  tick(now: number): void {
+    const { host, cache } = this.#deps
+    for (const group of this.#saved) {
+      const replica = host.get(group)
+      const { quarantine } = cache.table(group)
+      if (replica?.hasState && quarantine) this.#retryIfDue(replica, quarantine, now)
+      else if (replica?.hasState || !cache.isStored(group))
+        this.#save(this.#saved.filter((other) => other !== group))
+    }
+  }
+
+  #retryIfDue({ group, log }: ReplicaView, quarantine: Quarantine, now: number): void {
+    const { copyOn, damaged } = this.#deps
+    const retry = this.#retries.get(quarantine) as Retry
+    const mayHelp = (node: NodeId): boolean =>
+      !retry.asked.includes(node) || copyOn(node, log.group) === 'current'
+    if (this.connectedPeers(log).some(mayHelp)) retry.at = Math.min(retry.at, now + NEWS_DELAY_MS)
+    if (now >= retry.at && (quarantine.hasUnknownKeys || quarantine.keys.length > 0))
+      damaged.onFault(new StateDamaged(group, 'it has keys in quarantine'))
+  }
+
+  get #saved(): readonly GroupId[] {
+    return this.#deps.marks().quarantined ?? []
+  }
+
+  #save(groups: readonly GroupId[]): void {
+    this.#deps.saveMarks({ quarantined: groups.length === 0 ? undefined : groups })
+  }
+}

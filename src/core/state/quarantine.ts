@@ -1,0 +1,58 @@
+import { DATA_PREFIX, keyText, userKeyOf } from './row-keys.ts'
+
+/** A large value that is unreadable. Its reference has a checksum, which proves both fields. */
+export interface LostValue {
+  readonly rowKey: Uint8Array
+  /** The first bytes of the record, which include all fields before the value. */
+  readonly head: Uint8Array
+}
+
+/**
+ * What a replica cannot read of a partition whose other rows are proven intact. It is not part of
+ * the replicated state: a read returns what an intact replica would return, or throws StateDamaged.
+ */
+export class Quarantine {
+  /**
+   * Whether the lost keys are unknown, because one hash covers the key and the value of a small
+   * record. Any key that seems absent may then be one of them.
+   */
+  readonly hasUnknownKeys: boolean
+  readonly #stored: Map<string, LostValue>
+  /** Those of `#stored` that an unflushed write has replaced. */
+  readonly #replaced = new Set<string>()
+
+  constructor(values: readonly LostValue[] | 'unknown') {
+    const known = values === 'unknown' ? [] : values
+    this.hasUnknownKeys = values === 'unknown'
+    this.#stored = new Map(known.map((value) => [keyText(value.rowKey), value]))
+  }
+
+  /** The user keys whose current values are known to be lost. */
+  get keys(): readonly Uint8Array[] {
+    return [...this.#stored].flatMap(([name, { rowKey }]) =>
+      this.#replaced.has(name) ? [] : [userKeyOf(rowKey)]
+    )
+  }
+
+  get isEmpty(): boolean {
+    return !this.hasUnknownKeys && this.#stored.size === 0
+  }
+
+  /** Whether the stored version of the row may be unreadable or missing. */
+  covers(rowKey: Uint8Array): boolean {
+    return this.hasUnknownKeys ? rowKey[0] === DATA_PREFIX[0] : this.#stored.has(keyText(rowKey))
+  }
+
+  headOf(rowKey: Uint8Array): Uint8Array | undefined {
+    const name = keyText(rowKey)
+    return this.#replaced.has(name) ? undefined : this.#stored.get(name)?.head
+  }
+
+  onWritten(rowKey: Uint8Array): void {
+    if (this.#stored.has(keyText(rowKey))) this.#replaced.add(keyText(rowKey))
+  }
+
+  onFlushed(rows: readonly { readonly key: Uint8Array }[]): void {
+    for (const { key } of rows) this.#stored.delete(keyText(key))
+  }
+}
