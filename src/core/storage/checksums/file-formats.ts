@@ -10,6 +10,7 @@ import {
   Malformed
 } from '../../../base/protocol/bytes.ts'
 import { type KeySpan, keyAfter } from '../../../base/protocol/scan.ts'
+import { hasDeclaredLength } from './snappy-length.ts'
 
 // Reads as much of LevelDB's file formats as is needed to verify their checksums and to find
 // split keys. All functions throw Malformed for a damaged file.
@@ -329,6 +330,14 @@ export function uncompressed(block: Uint8Array): Uint8Array {
   } catch (error) {
     throw new Malformed(`a block cannot be decompressed: ${errorMessage(error)}`)
   }
+}
+
+/** Like `uncompressed`, but for a damaged block: fails wherever LevelDB would. */
+export function strictlyUncompressed(block: Uint8Array): Uint8Array {
+  const isCompressed = block.at(-BLOCK_TRAILER_BYTES) === COMPRESSION.snappy
+  if (isCompressed && !hasDeclaredLength(block.subarray(0, -BLOCK_TRAILER_BYTES)))
+    throw new Malformed('a compressed block has a wrong length')
+  return uncompressed(block)
 }
 
 const entryCount = (index: Uint8Array): number => viewOf(index).getUint32(index.length - 4, true)

@@ -200,6 +200,19 @@ test.each([
   await closeStore(store)
 })
 
+test.each([4, 64, -1])('a compressed block whose length is off by %i is erased', async (error) => {
+  const directory = fs.mkdtempSync(path.join(root, 'compressed-'))
+  for (const name of ['first', 'later']) {
+    const store = await open(directory)
+    await write(store, [{ key: keyOf(2, name), value: new Uint8Array(1_000) }])
+    await closeStore(store)
+  }
+  changeTable(directory, (table) => table.writeUint8(table.readUint8(0) + error))
+  const store = await open(directory)
+  expect(store.get(keyOf(2, 'first'))).toBeUndefined()
+  await closeStore(store)
+})
+
 test('a crash between a rebuilt table and its manifest loses nothing', async () => {
   const directory = copyOf(original, false)
   const manifest = path.join(directory, currentManifest(directory))
