@@ -48,7 +48,7 @@ export interface CallOptions {
   timeout?: number
 }
 
-/** Options of `txn` and `transaction`. */
+/** Options of `batch`, `txn` and `transaction`. */
 export interface TransactionOptions extends CallOptions {
   /**
    * Lets the transaction put keys although disks are low on space. Use it only for the small writes
@@ -472,7 +472,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    */
   batch<const O extends readonly OneOf<Op<V>>[]>(
     ops: O,
-    options?: CallOptions
+    options?: TransactionOptions
   ): Promise<{ [I in keyof O]: ResultOf<O[I], V> }>
   /**
    * Atomically checks the conditions in `if`, and runs `ops` if all hold, otherwise `else`.

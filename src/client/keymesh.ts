@@ -264,11 +264,16 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async batch<const O extends readonly Op<V>[]>(
     ops: O,
-    options?: CallOptions
+    options?: TransactionOptions
   ): Promise<{ [I in keyof O]: ResultOf<O[I], V> }> {
-    const checked = this.#checkOptions(options, CALL_OPTIONS)
+    const checked = this.#checkOptions(options, TRANSACTION_OPTIONS)
     const prepared = parseSteps(this.#namespace, ops, { allowGets: false })
-    const request = { if: [], steps: stepsOf(prepared), otherwise: [] }
+    const request = {
+      if: [],
+      steps: stepsOf(prepared),
+      otherwise: [],
+      allowsLowDisk: checked.allowLowDisk
+    }
     const { results } = await this.#transact(request, checked)
     return decodeResults(prepared, results) as { [I in keyof O]: ResultOf<O[I], V> }
   }

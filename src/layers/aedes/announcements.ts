@@ -37,6 +37,10 @@ export class Announcements {
     return !this.#isHeartbeatOverdue() && this.#runtime.monotonic() >= this.#recoveredAt
   }
 
+  isOwn(topic = ''): boolean {
+    return topic.startsWith('$SYS/') && topic.startsWith(`$SYS/${this.#broker.id}/`)
+  }
+
   /**
    * If `message` is this broker's heartbeat or announces one of its clients, returns a callback.
    * Pass it the revision at which the message was stored, or 0 if storing failed.

@@ -26,6 +26,8 @@ const HANDLING_BYTES_MAX = 16 * 1024 * 1024
 type Done = (error?: Error) => void
 
 interface Observer {
+  /** Whether a low disk must refuse the message. */
+  addsData(message: Message): boolean
   /** Called when the message log has taken a message, or has failed to. */
   onStored(message: Message, error: Error | undefined): void
   onClosed(): void
@@ -207,7 +209,8 @@ export class ClusterEmitter implements Emitter {
     }
     this.#waitingBytes -= encoded.length
     this.#unstored++
-    this.#log.append(encoded).then(onStored, (error) => onStored(0, error))
+    const addsData = this.#observer?.addsData(message) ?? true
+    this.#log.append(encoded, addsData).then(onStored, (error) => onStored(0, error))
     this.#dispatch(message, step)
   }
 

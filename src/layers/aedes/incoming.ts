@@ -90,7 +90,8 @@ export class IncomingPackets {
   async commit(
     { connection, packet }: Publication,
     { brokerId, brokerCounter }: Packet,
-    entries: readonly QueueEntry[]
+    entries: readonly QueueEntry[],
+    addsData: boolean
   ): Promise<void> {
     const key = keyOf(connection, packet)
     let previous = this.#interrupted.get(packet)
@@ -106,8 +107,8 @@ export class IncomingPackets {
       // under the name that it is queued with.
       const isWritten =
         i === 0
-          ? await this.#writer.write(connection, ops, check)
-          : (await this.#store.write(key, ops, [check])) === undefined
+          ? await this.#writer.write(connection, ops, check, addsData)
+          : (await this.#store.write(key, ops, { checks: [check], addsData })) === undefined
       if (!isWritten) throw alreadyPublishing(packet)
       previous = value
     }
@@ -147,7 +148,7 @@ export class IncomingPackets {
     if (this.#storing.has(key)) throw alreadyPublishing(packet)
     this.#storing.add(key)
     const isNew = await this.#writer
-      .write(client, [{ put: key, value }], checkOf(key, undefined))
+      .write(client, [{ put: key, value }], checkOf(key, undefined), true)
       .finally(() => this.#storing.delete(key))
     if (!isNew) throw alreadyPublishing(packet)
   }

@@ -1,8 +1,10 @@
+import { errorCode } from '../../base/platform/errors.ts'
 import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { bookmarkOf, decode, encode, MESSAGES } from './layout.ts'
 import type { Store } from './store.ts'
 
 const BATCHES = `${MESSAGES}/`
+const BOOKMARK = bookmarkOf(MESSAGES)
 const BATCH_BYTES_MAX = 256 * 1024
 const PENDING_BYTES_MAX = 64 * 1024 * 1024
 /** How many missed batches are fetched at a time. */
@@ -17,10 +19,15 @@ export interface LogReader {
   fail(error: unknown): void
 }
 
-interface Batch {
+interface Messages {
   readonly messages: Uint8Array[]
   readonly stored: PromiseWithResolvers<number>
+}
+
+interface Batch extends Messages {
   bytes: number
+  /** Those of the messages that are stored even if a low disk refuses the batch. */
+  exempt?: Messages
 }
 
 /**
@@ -73,7 +80,7 @@ export class MessageLog {
   }
 
   /** Resolves with the revision at which the message is stored. */
-  append(message: Uint8Array): Promise<number> {
+  append(message: Uint8Array, addsData: boolean): Promise<number> {
     let batch = this.#pending.at(-1)
     if (batch === undefined || batch.bytes + message.length > BATCH_BYTES_MAX) {
       batch = { messages: [], stored: Promise.withResolvers(), bytes: 0 }
@@ -83,24 +90,45 @@ export class MessageLog {
     batch.messages.push(message)
     batch.bytes += message.length
     this.#pendingBytes += message.length
-    return batch.stored.promise
+    if (addsData) return batch.stored.promise
+    batch.exempt ??= { messages: [], stored: Promise.withResolvers() }
+    batch.exempt.messages.push(message)
+    return batch.exempt.stored.promise
   }
 
   /** Writes one batch at a time, because concurrent puts could commit in any order. */
   async #write(): Promise<void> {
-    const options = { ...this.#store.options, retryOverloaded: true, ttl: this.#retentionMs }
     // Let the caller append the other messages of this turn.
     await Promise.resolve()
     for (let batch = this.#pending.shift(); batch; batch = this.#pending.shift()) {
-      const { resolve, reject } = batch.stored
-      const key = this.#ownPrefix + this.#sequence++
-      const put = this.#store.kv.put(key, encode(batch.messages), options)
-      await put.then(({ revision }) => resolve(revision), reject)
+      await this.#writeBatch(batch)
       this.#pendingBytes -= batch.bytes
     }
     // Write once more, so that watches on followers see the messages at once: followers learn of a
     // commit with the next entry. If this write fails, the delay is at most 100 ms.
-    await Promise.allSettled([this.#store.kv.batch([bookmarkOf(MESSAGES)])])
+    await Promise.allSettled([this.#putOnLowDisk(BOOKMARK)])
+  }
+
+  async #writeBatch({ messages, stored, exempt }: Batch): Promise<void> {
+    const { kv, options } = this.#store
+    const key = this.#ownPrefix + this.#sequence++
+    const ttl = this.#retentionMs
+    const put = kv.put(key, encode(messages), { ...options, retryOverloaded: true, ttl })
+    stored.resolve(put.then(({ revision }) => revision))
+    exempt?.stored.resolve(
+      stored.promise.catch((error) => {
+        if (errorCode(error) !== 'unavailable') throw error
+        return this.#putOnLowDisk({ put: key, value: encode(exempt.messages), ttl })
+      })
+    )
+    await Promise.allSettled([stored.promise, exempt?.stored.promise])
+  }
+
+  /** Resolves with the revision. */
+  async #putOnLowDisk(put: { put: string; value: Uint8Array; ttl?: number }): Promise<number> {
+    const { kv, lowDiskOptions } = this.#store
+    const [{ revision }] = await kv.batch([put], lowDiskOptions)
+    return revision
   }
 
   async #follow(onCurrent: () => void): Promise<never> {
@@ -118,12 +146,11 @@ export class MessageLog {
    * The watch loads no keys: only the missed batches are needed, and in the order of their writes.
    */
   async #watch(onCurrent: () => void): Promise<void> {
-    const { kv, options } = this.#store
+    const { kv } = this.#store
     const { signal } = this.#stop
     for await (const event of kv.watch({ prefix: MESSAGES, initial: 'empty', signal })) {
       if (event.type === 'reset') {
-        const [{ revision }] = await kv.batch([bookmarkOf(MESSAGES)], options)
-        await this.#catchUp(revision)
+        await this.#catchUp(await this.#putOnLowDisk(BOOKMARK))
         onCurrent()
       } else if (event.type === 'put' && event.key.startsWith(BATCHES)) {
         if (event.revision > (this.#revision ?? 0)) await this.#receive(event)

@@ -97,8 +97,8 @@ export class ClusterPersistence implements Persistence {
     if (broker.opts?.id !== undefined) {
       // Use a new range of packet numbers at each start. With a fixed id, the broker would
       // otherwise reuse the numbers of packets that are still queued.
-      const { kv, options } = this.#store
-      const [starts] = await kv.batch([{ increment: STARTS + broker.id }], options)
+      const { kv, lowDiskOptions } = this.#store
+      const [starts] = await kv.batch([{ increment: STARTS + broker.id }], lowDiskOptions)
       broker.counter = (starts.value % STARTS_MAX) * PACKETS_PER_START
       await disownWills(this.#store, broker.id)
     }
@@ -106,7 +106,7 @@ export class ClusterPersistence implements Persistence {
   }
 
   storeRetained(packet: Packet): Promise<void> {
-    return this.#inOrder(packet, () => storeRetained(this.#store, packet))
+    return this.#inOrder(packet, () => storeRetained(this.#store, packet, this.#addsData(packet)))
   }
 
   createRetainedStream(filter: string): Readable {
@@ -257,6 +257,7 @@ export class ClusterPersistence implements Persistence {
     this.#emitter = emitter
     this.#announcements = new Announcements(this.broker, this.#store.kv.runtime)
     this.#order = emitter.attach(this.broker, this.#announcements, {
+      addsData: (message) => this.#addsData(message),
       onStored: (message, error) => this.#publications?.of(message)?.onStored?.(error),
       // Close the subscriptions together with the emitter, because aedes never closes its
       // persistence.
@@ -268,12 +269,23 @@ export class ClusterPersistence implements Persistence {
   async #enqueue(recipients: readonly Recipient[], packet: Packet): Promise<void> {
     const entries = queueEntriesOf(recipients, packet, this.#queueTtl)
     const publication = this.#publications?.of(packet)
+    const addsData = this.#addsData(packet)
     if (publication === undefined || !this.#incoming.needsReceipt(publication)) {
-      return await enqueue(this.#store, entries)
+      return await enqueue(this.#store, entries, addsData)
     }
     // Once the receipt is written, the client cannot make up for a refusal by sending again.
     this.#emitter?.admit(packet)
-    await this.#incoming.commit(publication, packet, entries)
+    await this.#incoming.commit(publication, packet, entries, addsData)
+  }
+
+  /**
+   * Whether a low disk refuses the packet. It accepts this broker's announcements, the deletion of
+   * a retained message, and wills, which are deleted once they are published.
+   */
+  #addsData(packet: Packet): boolean {
+    const { topic, retain, payload } = packet
+    if (retain && !payload?.length) return false
+    return !this.#announcements?.isOwn(topic) && !this.#publications?.isWill(packet)
   }
 
   /**
@@ -308,6 +320,7 @@ export class ClusterPersistence implements Persistence {
   async *#dueWills(liveBrokers: object): AsyncIterable<Packet> {
     for await (const will of abandonedWills(this.#store, liveBrokers)) {
       if (this.broker.closed || this.#announcements?.areHeartbeatsCurrent === false) return
+      this.#publications?.addWill(will)
       if (await mayPublishWill(this.broker, will)) yield will
       else await deleteWill(this.#store, will.clientId, will.brokerId)
     }

@@ -34,6 +34,8 @@ export class Publications {
   readonly #results = new WeakMap<Packet, Promise<unknown>>()
   readonly #lastAcknowledgements = new WeakMap<Connection, Promise<void>>()
   readonly #wills = new WeakSet<Packet>()
+  /** aedes's copy of a packet has the same payload object. */
+  readonly #willPayloads = new WeakSet<object>()
 
   constructor(broker: Broker, runtime: Runtime, onEnd: (publication: Publication) => void) {
     this.#broker = broker
@@ -58,15 +60,26 @@ export class Publications {
     this.#wills.add(will)
   }
 
+  /** Whether the packet is aedes's copy of a will. */
+  isWill({ payload }: Packet): boolean {
+    return typeof payload === 'object' && this.#willPayloads.has(payload)
+  }
+
   #wrapPublish(publish: Publish): Publish {
     return (packet, client, done) => {
+      const isWill = this.#wills.has(packet)
+      if (isWill) {
+        // A hook may have set a string, or a buffer that other packets share.
+        packet.payload = Buffer.from(packet.payload ?? '')
+        this.#willPayloads.add(packet.payload)
+      }
       const connection = client && typeof client === 'object' ? connectionOf(client) : undefined
       if (!connection || done === undefined) return publish(packet, client, done)
       const result = this.#results.get(packet)
       this.#results.delete(packet)
       if (result !== undefined) return void result.then(done)
       const run = (then: Done): void => publish(packet, client, then)
-      if (this.#wills.has(packet)) return this.#publishWill(run, done)
+      if (isWill) return this.#publishWill(run, done)
       if (!packet.qos) return run(done)
       const counter = packet.brokerCounter || this.#broker.counter + 1
       const onStored = this.#onStored.get(packet)

@@ -7,9 +7,13 @@ export interface QueueEntry {
   readonly op: { readonly put: string; readonly value: Uint8Array; readonly ttl?: number }
 }
 
-export async function enqueue(store: Store, entries: readonly QueueEntry[]): Promise<void> {
+export async function enqueue(
+  store: Store,
+  entries: readonly QueueEntry[],
+  addsData: boolean
+): Promise<void> {
   await Promise.all(
-    entries.map(({ clientId, op }) => store.write(clientKeys(clientId).queued, [op]))
+    entries.map(({ clientId, op }) => store.write(clientKeys(clientId).queued, [op], { addsData }))
   )
 }
 

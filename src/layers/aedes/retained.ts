@@ -13,10 +13,14 @@ export function checkRetainedTopic(topic: unknown): string {
 }
 
 /** An empty payload deletes the retained message of the topic. */
-export async function storeRetained(store: Store, packet: Packet): Promise<void> {
+export async function storeRetained(
+  store: Store,
+  packet: Packet,
+  addsData: boolean
+): Promise<void> {
   const key = RETAINED + checkRetainedTopic(packet.topic)
   const op = packet.payload?.length ? { put: key, value: encodeMessage(packet) } : { delete: key }
-  await store.write(key, [op])
+  await store.write(key, [op], { addsData })
 }
 
 export async function* findRetained(

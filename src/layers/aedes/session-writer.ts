@@ -27,10 +27,11 @@ export class SessionWriter {
   async write(
     client: Client,
     ops: readonly Op<Uint8Array>[],
-    check?: Check<Uint8Array>
+    check?: Check<Uint8Array>,
+    addsData = false
   ): Promise<boolean> {
     const checks = [this.#fences.get(client), check].filter((one) => one !== undefined)
-    const failed = await this.#store.write(`session ${client.id}`, ops, checks)
+    const failed = await this.#store.write(`session ${client.id}`, ops, { checks, addsData })
     if (failed === undefined) return true
     if (failed === check) return false
     throw new Error('another connection has taken over the session')

@@ -1,6 +1,7 @@
+import { errorCode } from '../../base/platform/errors.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { TIMEOUT_MS_MAX, TRANSACTION_OPERATIONS_MAX } from '../../base/protocol/limits.ts'
-import type { Check, Entry, KeyEntry, KeyMesh, Op } from '../../client/api.ts'
+import type { Check, Entry, KeyEntry, KeyMesh, Op, TransactionOptions } from '../../client/api.ts'
 import { checkInteger } from '../../client/arguments.ts'
 import { checkPrefix, claimPrefix } from '../../client/claim-prefix.ts'
 import { bytes } from '../../client/codecs.ts'
@@ -11,9 +12,17 @@ import { checkSize, LAYOUT, PREFIX_BYTES_MAX } from './layout.ts'
 const BATCH_WRITES_MAX = 256
 const BATCH_BYTES = 256 * 1024
 
-interface Write {
+export interface WriteOptions {
+  readonly checks?: readonly Check<Uint8Array>[]
+  /**
+   * Whether the write stores a new message. A low disk refuses only those, so that clients can
+   * still connect and empty their queues.
+   */
+  readonly addsData?: boolean
+}
+
+interface Write extends Required<WriteOptions> {
   readonly ops: readonly Op<Uint8Array>[]
-  readonly checks: readonly Check<Uint8Array>[]
   readonly resolve: (failed: Check<Uint8Array> | undefined) => void
   readonly reject: (error: unknown) => void
 }
@@ -26,6 +35,8 @@ export class Store {
   readonly kv: KeyMesh<Uint8Array>
   readonly prefix: string
   readonly options: { readonly timeout: number }
+  /** For transactions that store no new message. */
+  readonly lowDiskOptions: TransactionOptions
   readonly #root: KeyMesh
   readonly #queues = new Map<string, Write[]>()
 
@@ -40,6 +51,7 @@ export class Store {
     this.options = {
       timeout: checkInteger(timeout, 'timeout', 1, TIMEOUT_MS_MAX) ?? TIMEOUT_MS_MAX
     }
+    this.lowDiskOptions = { ...this.options, allowLowDisk: true }
   }
 
   claim(): Promise<void> {
@@ -79,10 +91,10 @@ export class Store {
   write(
     queueName: string,
     ops: Write['ops'],
-    checks: Write['checks'] = []
+    { checks = [], addsData = false }: WriteOptions = {}
   ): Promise<Check<Uint8Array> | undefined> {
     return new Promise((resolve, reject) => {
-      const write = { ops, checks, resolve, reject }
+      const write = { ops, checks, addsData, resolve, reject }
       const queue = this.#queues.get(queueName)
       if (queue === undefined) void this.#drain(queueName, [write])
       else queue.push(write)
@@ -94,13 +106,20 @@ export class Store {
     // Let the writes that are about to be made join the first batch.
     await Promise.resolve()
     while (queue.length > 0) {
-      for (const batch of batchesOf(queue.splice(0))) {
-        await this.#commit(batch).catch((error) => {
-          for (const write of batch) write.reject(error)
-        })
-      }
+      for (const batch of batchesOf(queue.splice(0))) await this.#settle(batch)
     }
     this.#queues.delete(name)
+  }
+
+  /** If a batch with new messages is refused, its other writes are tried without them. */
+  async #settle(batch: readonly Write[]): Promise<void> {
+    try {
+      await this.#commit(batch)
+    } catch (error) {
+      const mayBeLow = errorCode(error) === 'unavailable' && batch.some(({ addsData }) => addsData)
+      for (const write of batch) if (write.addsData || !mayBeLow) write.reject(error)
+      if (mayBeLow) await this.#settle(batch.filter(({ addsData }) => !addsData))
+    }
   }
 
   async #commit(batch: readonly Write[]): Promise<void> {
@@ -109,7 +128,8 @@ export class Store {
     for (let left = batch; left.length > 0; left = left.filter((write) => !failedCheck(write))) {
       const checks = [...new Set(left.flatMap((write) => write.checks))]
       const ops = left.flatMap((write) => write.ops)
-      const result = await this.kv.txn({ if: checks, ops }, this.options)
+      const options = left.some(({ addsData }) => addsData) ? this.options : this.lowDiskOptions
+      const result = await this.kv.txn({ if: checks, ops }, options)
       if (result.committed) break
       for (const index of result.failed) failed.add(checks[index])
     }

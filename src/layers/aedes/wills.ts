@@ -77,7 +77,9 @@ export async function disownWills(store: Store, brokerId: string): Promise<void>
     if (will.brokerId === brokerId) wills.push(will)
   const disown = (will: Will) => {
     const isOwn = { key: clientKeys(will.clientId).willBroker, value: encode(brokerId) }
-    return store.write(WILLS, putsOf({ ...will, brokerId: `${brokerId}/stopped` }), [isOwn])
+    return store.write(WILLS, putsOf({ ...will, brokerId: `${brokerId}/stopped` }), {
+      checks: [isOwn]
+    })
   }
   await Promise.all(wills.map(disown))
 }

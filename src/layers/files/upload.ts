@@ -179,7 +179,8 @@ class ExtentWriter {
     await this.#writes.settle()
     const { records, state } = this.#store
     const mark: Mark = { isOpen: false, extents: this.#sent }
-    await bestEffort(records.batch(markOps(this.id, mark, state.graceMs)))
+    const ops = markOps(this.id, mark, state.graceMs)
+    await bestEffort(records.batch(ops, { allowLowDisk: true }))
   }
 
   async #send(key: string, chunk: Uint8Array): Promise<void> {

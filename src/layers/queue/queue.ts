@@ -89,16 +89,22 @@ class JobQueue<T, V> implements Queue<T, V> {
     return this.#removeDeadLetter(id, false, options)
   }
 
-  async #removeDeadLetter(id: string, retries: boolean, options?: CallOptions): Promise<boolean> {
+  async #removeDeadLetter(
+    id: string,
+    retries: boolean,
+    options: CallOptions = {}
+  ): Promise<boolean> {
     checkId(id)
-    return await this.#store.raw.transaction(async (tx) => {
+    checkNames(options, ['signal', 'timeout'])
+    const remove = async (tx: Tx<Uint8Array>): Promise<boolean> => {
       const value = await tx.get(JOB_KEYS.dead + id)
       if (value === undefined) return false
       tx.delete(JOB_KEYS.dead + id)
       tx.delete(JOB_KEYS.error + id)
       if (retries) tx.put(JOB_KEYS.pending + id, value)
       return true
-    }, options)
+    }
+    return await this.#store.raw.transaction(remove, { ...options, allowLowDisk: true })
   }
 }
 

@@ -1,5 +1,5 @@
 import { equalBytes } from '../../base/protocol/bytes.ts'
-import { errorOf, type KeyMeshError } from '../../base/protocol/errors.ts'
+import { ConflictError, errorOf, type KeyMeshError } from '../../base/protocol/errors.ts'
 import { keyAfter } from '../../base/protocol/scan.ts'
 import type { CallOptions, Entry } from '../../client/api.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
@@ -8,7 +8,7 @@ import { DuplicateError, IndexDroppedError } from './errors.ts'
 import { type Address, EMPTY, type IndexKeys, tupleOfKey } from './layout.ts'
 import { inBatches, type Reader, readerOf } from './reader.ts'
 import { describeColumns, hasSameCell, ROW_CODEC, type Row } from './row.ts'
-import { isApplied, type StoredTable } from './stored-table.ts'
+import type { StoredTable } from './stored-table.ts'
 
 /** A row whose index entry may be missing. */
 interface Pending extends IndexKeys {
@@ -165,5 +165,16 @@ export class Backfill {
     if (!('code' in keys)) return [{ ...keys, address, revision, row }]
     this.#violations.push(errorOf(keys))
     return []
+  }
+}
+
+/** Resolves with false if the condition of a write did not hold. */
+async function isApplied(write: Promise<unknown>): Promise<boolean> {
+  try {
+    await write
+    return true
+  } catch (error) {
+    if (error instanceof ConflictError) return false
+    throw error
   }
 }

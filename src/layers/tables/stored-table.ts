@@ -1,6 +1,6 @@
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
-import { ConflictError, errorOf, failure, type KeyMeshError } from '../../base/protocol/errors.ts'
-import type { CallOptions, Check, Entry, Key } from '../../client/api.ts'
+import { errorOf, failure, type KeyMeshError } from '../../base/protocol/errors.ts'
+import type { CallOptions, Check, Entry, Key, TransactionOptions } from '../../client/api.ts'
 import {
   DESCRIPTOR_CODEC,
   type Descriptor,
@@ -85,7 +85,9 @@ export class StoredTable {
       const edited = isStored ? undefined : edit(this.#descriptor)
       if (edited === undefined) return
       const value = DESCRIPTOR_CODEC.encode({ ...edited, version: this.#descriptor.version + 1 })
-      const condition = { ...options, ifRevision: this.#revision }
+      // Only a new index needs space.
+      const allowLowDisk = edited.indexes.length <= this.#descriptor.indexes.length
+      const condition = { ...options, ifRevision: this.#revision, allowLowDisk }
       isStored = await compareAndSwap(this.store, descriptorKey(this.name), value, condition)
     }
   }
@@ -111,7 +113,7 @@ export class StoredTable {
       for (;;) {
         const entry = await reader.getEntry(key)
         if (versionIn(entry) >= version) return
-        const condition = { ...options, ifRevision: entry?.revision ?? 0 }
+        const condition = { ...options, ifRevision: entry?.revision ?? 0, allowLowDisk: true }
         if (await compareAndSwap(this.store, key, utf8(String(version)), condition)) return
       }
     }
@@ -179,22 +181,12 @@ async function create(
   await store.txn({ if: checks, ops: [{ put: key, value }] }, options)
 }
 
-function compareAndSwap(
+async function compareAndSwap(
   store: Store,
   key: Key,
   value: Uint8Array,
-  options: CallOptions & { readonly ifRevision: number }
+  { ifRevision: revision, ...options }: TransactionOptions & { readonly ifRevision: number }
 ): Promise<boolean> {
-  return isApplied(store.put(key, value, options))
-}
-
-/** Resolves with false if the condition of a write did not hold. */
-export async function isApplied(write: Promise<unknown>): Promise<boolean> {
-  try {
-    await write
-    return true
-  } catch (error) {
-    if (error instanceof ConflictError) return false
-    throw error
-  }
+  return (await store.txn({ if: [{ key, revision }], ops: [{ put: key, value }] }, options))
+    .committed
 }

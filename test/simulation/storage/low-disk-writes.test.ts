@@ -1,7 +1,10 @@
+import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
+import { Store } from '../../../src/layers/aedes/store.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
+import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { defineTable, dropTable, openTables } from '../../../src/layers/tables/index.ts'
 import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
@@ -9,6 +12,9 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { keyIn, LOG_COUNTS, ONE_NODE, type Program, runProgram } from '../client/program.ts'
 import { contentOf, toArray } from '../files/workload.ts'
 import { startCluster } from '../harness/cluster.ts'
+import { Device } from '../mqtt/device.ts'
+import { storeOf, subscriber } from '../mqtt/scenario.ts'
+import { closeBroker, startBroker } from '../mqtt/traffic.ts'
 import { Connection, spread } from '../redis/connection.ts'
 
 // Goal: a low disk refuses new data, and accepts whatever keeps or frees space.
@@ -45,6 +51,17 @@ test.each(LOG_COUNTS)('keys are deleted and renewed, with %i logs', async (logs)
   })
 })
 
+test('a service registers with a small value', async () => {
+  await runProgram('registry', ONE_NODE, async (program) => {
+    const [kv] = program.clients
+    await makeLow(program)
+    const lease = await kv.lock('service')
+    await kv.put('service', '10.0.0.1:80', { lease })
+    await expect(kv.put('service', 'x'.repeat(5_000), { lease })).rejects.toThrow(REFUSED)
+    await expect(kv.put('service', 'lasting', { fence: lease })).rejects.toThrow(REFUSED)
+  })
+})
+
 test('a transaction is refused if only the disk of a participant is low', async () => {
   await runProgram('participant', { nodes: 2, replicas: 1 }, async (program) => {
     const others = program.cluster.nodes.filter(({ server }) => !server?.host.get(1))
@@ -64,7 +81,7 @@ test('before the upgrade, allowLowDisk makes an ordinary transaction', async () 
   })
 })
 
-test('files, rows and tables are deleted', async () => {
+test('files, rows, indexes and tables are deleted', async () => {
   await runProgram('layers', ONE_NODE, async (program) => {
     const [kv] = program.clients
     const schema = z.object({ id: z.number(), email: z.string() })
@@ -82,7 +99,72 @@ test('files, rows and tables are deleted', async () => {
     expect(await files.collect({ immediate: true })).toEqual({ chunks: 1 })
     await users.delete({ id: 1 })
     expect(await users.get({ id: 1 })).toBeUndefined()
+    expect(await users.dropIndex('byEmail')).toBe(true)
+    await expect(openTables(kv, tables)).rejects.toThrow(REFUSED)
     expect(await dropTable(kv, 'users')).toBe(true)
+  })
+})
+
+test('the chunks of the upload that has made the disk low can be collected', async () => {
+  await runProgram('upload', ONE_NODE, async (program) => {
+    const files = await openFiles(program.clients[0])
+    async function* source(): AsyncIterable<Uint8Array> {
+      yield new Uint8Array(CHUNK_BYTES + 1)
+      await program.runtime.sleep(1_000)
+      await makeLow(program)
+    }
+    await expect(files.write('a', source())).rejects.toThrow(REFUSED)
+    expect(await files.collect({ immediate: true })).toEqual({ chunks: 1 })
+  })
+})
+
+test('an MQTT broker starts, empties queues and publishes wills, but takes no message', async () => {
+  await runProgram('mqtt', ONE_NODE, async (program) => {
+    const [kv, other] = program.clients
+    const a = await startBroker(kv, 'a')
+    const device = await subscriber(a, 't')
+    device.drop()
+    const will = { topic: 't', payload: Buffer.from('gone'), qos: 1, retain: true } as const
+    const sensor = await new Device('sensor', { will }).connect(a)
+    await sensor.publish('t', 'queued', 2)
+    await makeLow(program)
+    const b = await startBroker(other, 'b')
+    const packet = {
+      cmd: 'publish',
+      topic: 't',
+      payload: 'new',
+      qos: 0,
+      retain: false,
+      dup: false
+    } as const
+    const publish = (fields: object) => promisify(a.publish).call(a, { ...packet, ...fields })
+    for (const fields of [{}, { qos: 1 }, { retain: true }])
+      await expect(publish(fields)).rejects.toThrow(REFUSED)
+    await (await device.connect(b)).subscribe('t', 2)
+    // The first broker hears of the new connection, closes the old one, and publishes its will.
+    await sensor.connect(b)
+    expect(await device.through('gone')).toEqual(['queued', 'gone'])
+    await device.unsubscribe('t')
+    for await (const abandoned of storeOf(a).streamWill({}))
+      await promisify(a.publish).call(a, abandoned)
+    const outcomes = await Promise.allSettled([publish({}), publish({ retain: true, payload: '' })])
+    expect(outcomes.map(({ status }) => status)).toEqual(['rejected', 'fulfilled'])
+    await program.runtime.sleep(500)
+    const keys = (await toArray(kv.scan({ keysOnly: true }))).map(({ key }) => key)
+    expect(keys.filter((key) => /\/(queued|sent|r)\//.test(key))).toEqual([])
+    await Promise.all([a, b].map(closeBroker))
+  })
+})
+
+test('a refused MQTT message does not fail the other writes of its batch', async () => {
+  await runProgram('mqtt batch', ONE_NODE, async (program) => {
+    const store = new Store(program.clients[0], {})
+    await makeLow(program)
+    const write = (key: string, addsData: boolean) =>
+      store.write('session', [{ put: key, value: new Uint8Array(1) }], { addsData })
+    const outcomes = await Promise.allSettled([write('queued', true), write('sent', false)])
+    expect(outcomes.map(({ status }) => status)).toEqual(['rejected', 'fulfilled'])
+    expect(await store.keys('')).toMatchObject([{ key: 'sent' }])
   })
 })
 
@@ -101,6 +183,8 @@ test('a queue drains, and a job whose result is refused keeps its attempts', asy
       (await toArray(kv.scan({ prefix: `queue/{q}/${kind}/` }))).map(({ value }) => value)
     await runtime.sleep(3_000)
     expect([await jobs('pending'), await jobs('dead')]).toEqual([['stores'], ['fails']])
+    const [dead] = await toArray(queue(kv, 'q').deadLetters())
+    expect(await queue(kv, 'q').retry(dead?.id ?? '')).toBe(true)
     for (const node of cluster.nodes) setFreeBytes(node, Number.POSITIVE_INFINITY)
     while (!(await kv.has('result'))) await runtime.sleep(1_000)
     await worker.close()
@@ -139,7 +223,12 @@ test.each([
     ['SET beat 2 EX 60 GET', '1'],
     [script("'incr', 'count'", "'lpop', 'jobs'"), refused],
     [script("'lpop', 'jobs'", "'incr', 'count'"), 1],
-    ['DEL x y new jobs', 2]
+    ['BLMOVE active done LEFT LEFT 1', 'b'],
+    ['DEL x y new jobs', 2],
+    ['UNLINK h', 1],
+    ['FLUSHDB', 'OK'],
+    ['FLUSHALL', 'OK'],
+    ['DBSIZE', 0]
   ])
   expect(redis.pipeline([...replies.keys()])).toEqual([...replies.values()])
 })

@@ -1,7 +1,8 @@
+import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { type Operation, operationTypeOf } from '../../../base/protocol/command.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
-import { type Space, singleWriteOf, spaceOf } from '../../../base/protocol/operations.ts'
+import { partsOf, type Space, singleWriteOf, spaceOf } from '../../../base/protocol/operations.ts'
 import { holdsForMajority } from '../../raft/quorum.ts'
 import type { Configuration, Entry, Message } from '../../raft/types.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
@@ -10,6 +11,9 @@ import { decodeBody } from '../../state/log-entry.ts'
 import type { PeekView } from '../reads/read-view.ts'
 import type { LogView, ReplicaView } from '../replica-view.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
+
+/** Enough for the address and the metadata of a service. */
+const REGISTRATION_BYTES_MAX = 4_096
 
 export interface DiskSpace {
   readonly level: DiskLevel
@@ -20,7 +24,9 @@ export interface DiskSpace {
   readonly spareBytes: number
   /** Below this many usable bytes, the disk is `low`. */
   readonly lowBytes: number
-  /** The usable bytes that a voter's snapshot must leave, so that the disk does not stay `full`. */
+  /**
+   * The usable bytes that a voter's snapshot must leave, so that the disk does not become `full`.
+   */
   readonly catchUpBytesMin: number
   /** Updates `level`, and returns the usable bytes. */
   measure(): number
@@ -91,7 +97,26 @@ export function diskSpaceRejection(
     return rejected('not_leader', 'the disk of this node is almost full')
   }
   const rejection = rejectionOf(space)
-  return rejection && isRenewal(replica, operation) ? rejectionOf('frees') : rejection
+  if (rejection === undefined) return undefined
+  return isRenewal(replica, operation) || isRegistration(operation)
+    ? rejectionOf('frees')
+    : rejection
+}
+
+/**
+ * Whether the operation only puts small leased values, which end with their lock. A service that
+ * restarts needs that to register again, and a new leader to announce itself.
+ */
+function isRegistration(operation: Operation): boolean {
+  const [work, ...others] = partsOf(operation)
+  if (work === undefined || others.length > 0) return false
+  const leased = work.checks.flatMap((check) => (check.type === 'lock' && check.leasedKey) || [])
+  return work.writes.every(
+    (write) =>
+      write.type === 'put' &&
+      write.value.length <= REGISTRATION_BYTES_MAX &&
+      leased.some((key) => equalBytes(key, write.key))
+  )
 }
 
 /** Whether the operation replaces a value that expires with one that is not longer. */
