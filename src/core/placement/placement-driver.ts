@@ -145,18 +145,26 @@ export class PlacementDriver {
     return change
   }
 
-  /** The groups that are yet to get other nodes or another preferred leader. */
+  /**
+   * The groups that are yet to get other nodes or another preferred leader, now or when the planned
+   * nodes are usable.
+   */
   pendingMoves(map: ClusterMap): readonly PlacementTarget[] {
-    const target = this.#targetOf(map)
+    const targets = [this.#targetOf(map), this.#plannedTarget(map)]
     const moves = new Map(this.#planOf(map).moves.map(({ group, nodes }) => [group, nodes]))
     return map.placements.flatMap((placement) => {
       const { group, members } = placement
-      const planned = target.get(group) ?? []
-      const staysPut =
-        planned.length === members.length && members.every(({ node }) => planned.includes(node))
-      const nodes = moves.get(logOf(placement)) ?? (staysPut ? [] : planned)
+      const isElsewhere = (nodes: readonly NodeId[]): boolean =>
+        nodes.length !== members.length || members.some(({ node }) => !nodes.includes(node))
+      const planned = targets.map((target) => target.get(group) ?? []).find(isElsewhere)
+      const nodes = moves.get(logOf(placement)) ?? planned ?? []
       return nodes.length === 0 ? [] : [{ group, nodes }]
     })
+  }
+
+  /** Whether moves avoid the node for now, because a copy did not fit on its disk. */
+  wasOverfilled(node: NodeId, now: number): boolean {
+    return this.#substitutes.wasOverfilled(node, now)
   }
 
   pendingMerges(map: ClusterMap): readonly PendingMerge[] {
@@ -196,9 +204,11 @@ export class PlacementDriver {
     const unsplit = plan.splits
       .filter(({ log }) => health.isMoving(log))
       .map(({ log }) => ({ group: log, nodes: target.get(log) ?? [] }))
-    for (const { group, nodes } of repairsFirst(health, target, [...plan.moves, ...unsplit])) {
+    for (const move of repairsFirst(health, target, [...plan.moves, ...unsplit])) {
+      const { group } = move
       const placement = placementOf(map, group) as Placement
       const { members } = placement
+      const nodes = this.#substitutes.partialMove(health, placement, move.nodes)
       const settled = isSettled(group)
       // Do not move a group without a known leader: it may be new and still need its initial
       // members to form.

@@ -8,31 +8,41 @@ import { keyOf } from './layout.ts'
 import { machineOf, zoneOf } from './planner.ts'
 import { layoutOf, type Target } from './target.ts'
 
+/**
+ * A disk that a copy has made low seems usable again once it has deleted that copy. It is avoided
+ * for a time that doubles with each such copy, within these bounds.
+ */
+const AVOID_MS_MIN = 30_000
+const AVOID_MS_MAX = 600_000
+
 /** The number of partitions that each node is to hold. */
 type Loads = Map<NodeId, number>
 
 /**
- * Chooses other nodes for the moves whose own cannot take a replica. The planned target stays as it
- * is, so the replicas move on when its nodes have recovered.
+ * Chooses other nodes for the moves whose own cannot take a replica. For a move that only evens out
+ * the load, that is the present node. The planned target stays as it is, so the replicas move on
+ * when its nodes have recovered.
  */
 export class Substitutes {
-  /** The nodes that are low on disk space, or have been unreachable for a while. */
+  /** The nodes that lack disk space, or have been unreachable for a while. */
   unusable: ReadonlySet<NodeId> = new Set()
   /** The voters of the logs that are moving. */
   readonly #voters = new Map<LogId, readonly NodeId[]>()
-  /**
-   * The nodes on which the current move of each log has failed. A disk that is too small for the
-   * log seems usable again once it has deleted the partial copy.
-   */
+  /** The nodes on which the current move of each log has failed. */
   readonly #failed = new Map<LogId, ReadonlySet<NodeId>>()
+  /** The nodes that have run out of space during a copy. */
+  readonly #overfilled = new Map<NodeId, { readonly until: number; readonly avoidMs: number }>()
   #applied:
     | { readonly map: ClusterMap; readonly planned: Target; readonly target: Target }
     | undefined
 
   observe(health: ClusterHealth, isDead: (node: NodeId) => boolean): void {
-    const { map, hasDiskSpace, isSettled, votersInMove } = health
+    const { map, now, hasDiskSpace, isSettled, votersInMove } = health
     const nodes = candidateNodes(map.nodes).map(({ id }) => id)
-    this.unusable = new Set(nodes.filter((node) => isDead(node) || !hasDiskSpace(node)))
+    const wasUnusable = this.unusable
+    this.unusable = new Set(
+      nodes.filter((node) => isDead(node) || !hasDiskSpace(node) || this.wasOverfilled(node, now))
+    )
     this.#applied = undefined
     this.#voters.clear()
     for (const placement of map.placements) {
@@ -44,7 +54,21 @@ export class Substitutes {
       const stalled = this.stalledOn(placement)
       if (stalled.length > 0)
         this.#failed.set(group, new Set([...(this.#failed.get(group) ?? []), ...stalled]))
+      for (const node of stalled)
+        if (!wasUnusable.has(node) && !hasDiskSpace(node)) this.#onOverfilled(node, now)
     }
+  }
+
+  /** Whether the node is still avoided because a copy did not fit. */
+  wasOverfilled(node: NodeId, now: number): boolean {
+    return now < (this.#overfilled.get(node)?.until ?? now)
+  }
+
+  #onOverfilled(node: NodeId, now: number): void {
+    if (this.wasOverfilled(node, now)) return
+    const last = this.#overfilled.get(node)
+    const avoidMs = last === undefined ? AVOID_MS_MIN : Math.min(AVOID_MS_MAX, 2 * last.avoidMs)
+    this.#overfilled.set(node, { until: now + avoidMs, avoidMs })
   }
 
   /** The unusable nodes for which the running move of a log waits. */
@@ -64,6 +88,28 @@ export class Substitutes {
     return this.#applied.target
   }
 
+  /**
+   * If several members must leave and only some have a usable successor, the others stay for now.
+   * Otherwise returns `nodes`.
+   */
+  partialMove(
+    { map, isWorking }: ClusterHealth,
+    placement: Placement,
+    nodes: readonly NodeId[]
+  ): readonly NodeId[] {
+    const members = placement.members.map(({ node }) => node)
+    const blocked = nodes.filter((node) => this.unusable.has(node) && !members.includes(node))
+    if (blocked.length === 0) return nodes
+    const candidates = candidateNodes(map.nodes)
+    const leaving = map.nodes
+      .filter((node) => members.includes(node.id) && !candidates.includes(node))
+      .sort((a, b) => Number(isWorking(b.id)) - Number(isWorking(a.id)))
+    if (leaving.length <= blocked.length) return nodes
+    // The preferred leader comes first, and should be a node that stays.
+    const usable = nodes.filter((node) => !blocked.includes(node))
+    return replaceNodes(map, [...usable, ...blocked], (node) => blocked.includes(node), leaving)
+  }
+
   #substituteAll(map: ClusterMap, planned: Target): Target {
     const loads: Loads = new Map()
     addLoad(loads, layoutOf(map, planned).flat(), 1)
@@ -77,7 +123,7 @@ export class Substitutes {
       const first = placements[0] as Placement
       const wanted = planned.get(first.group) ?? []
       const nodes = this.#substitute(map, first, wanted, loads)
-      if (nodes === wanted || this.#shouldWait(map, first, nodes)) continue
+      if (nodes === wanted) continue
       addLoad(loads, wanted, -placements.length)
       addLoad(loads, nodes, placements.length)
       target ??= new Map(planned)
@@ -105,28 +151,32 @@ export class Substitutes {
       return (loads.get(id) ?? 0) / weight
     }
     const candidates = candidateNodes(map.nodes).toSorted((a, b) => costOf(a) - costOf(b))
-    const chosen = wanted.flatMap((node) => candidates.find(({ id }) => id === node) ?? [])
-    for (const [i, node] of chosen.entries()) {
-      if (!isAvoided(node.id)) continue
-      const others = chosen.toSpliced(i, 1)
-      const isSuitable = (one: PlannedNode): boolean =>
-        !isAvoided(one.id) &&
-        !others.some(({ id }) => id === one.id) &&
-        spreadsAsWell(one, node, others)
-      chosen[i] = candidates.find(isSuitable) ?? node
-    }
-    return chosen.map(({ id }) => id)
+    const nodes = replaceNodes(map, wanted, isAvoided, candidates)
+    // A partition that stays keeps its preferred leader.
+    return keyOf(nodes) === keyOf(members) ? members : nodes
   }
+}
 
-  /**
-   * A move that only evens out the load has no better place than the present one. If it has begun,
-   * it is taken back only for a removal, which waits for all running moves.
-   */
-  #shouldWait(map: ClusterMap, placement: Placement, nodes: readonly NodeId[]): boolean {
-    if (keyOf(nodes) === keyOf(placement.members.map(({ node }) => node))) return true
-    const isTakenBack = keyOf(nodes) === keyOf(this.#voters.get(logOf(placement)) ?? [])
-    return isTakenBack && !map.nodes.some(({ state }) => state === 'removing')
+/** Replaces each avoided node with the first suitable one of `substitutes`, if there is one. */
+function replaceNodes(
+  map: ClusterMap,
+  nodes: readonly NodeId[],
+  isAvoided: (node: NodeId) => boolean,
+  substitutes: readonly PlannedNode[]
+): readonly NodeId[] {
+  const chosen: PlannedNode[] = nodes.flatMap(
+    (node) => map.nodes.find(({ id }) => id === node) ?? []
+  )
+  for (const [i, node] of chosen.entries()) {
+    if (!isAvoided(node.id)) continue
+    const others = chosen.toSpliced(i, 1)
+    const isSuitable = (one: PlannedNode): boolean =>
+      !isAvoided(one.id) &&
+      !others.some(({ id }) => id === one.id) &&
+      spreadsAsWell(one, node, others)
+    chosen[i] = substitutes.find(isSuitable) ?? node
   }
+  return chosen.map(({ id }) => id)
 }
 
 function addLoad(loads: Loads, nodes: readonly NodeId[], partitions: number): void {

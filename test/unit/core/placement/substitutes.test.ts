@@ -1,8 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import type { NodeId } from '../../../../src/base/protocol/ids.ts'
 import type { ClusterHealth } from '../../../../src/core/placement/cluster-health.ts'
+import { logsOf } from '../../../../src/core/placement/logs.ts'
 import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
 import { spareNodes } from '../../../../src/core/placement/target.ts'
+import { legalReceivers } from '../../../simulation/storage/receivers.ts'
 import { nodeRecord } from '../state/cluster-maps.ts'
 import { DrivenMap, nodesOf } from './driven-map.ts'
 
@@ -53,6 +55,50 @@ describe.each(['hasDiskSpace', 'isWorking'])('if a node fails %s', (check) => {
     expect(cluster.loadOf('n0') + cluster.loadOf('n3')).toBe(8)
   })
 
+  test.each([
+    ['two zones', (i: number) => ({ zone: `z${i % 2}` })],
+    ['three zones', (i: number) => ({ zone: `z${i % 3}` })],
+    ['three machines', (i: number) => ({ machine: `n${i % 3}` })],
+    ['zones and machines', (i: number) => ({ zone: `z${(i % 4) % 3}`, machine: `n${i % 4}` })]
+  ])('a drain leaves only what no other node may take, with %s', (_, domainsOf) => {
+    for (const { id } of nodesOf(6).slice(1)) {
+      const cluster = new DrivenMap(nodesOf(6, domainsOf), { partitions: 8 })
+      cluster.apply({ type: 'drain', node: 'n0' }).settle(failing(cluster, id))
+      for (const nodes of cluster.layout.filter((one) => one.includes('n0'))) {
+        const staying = nodes.filter((node) => node !== 'n0')
+        expect(legalReceivers(cluster.map, staying)).toEqual([id])
+      }
+    }
+  })
+
+  test.each(['sets', 'partitions'] as const)(
+    'a drain that waits for it holds up no repair, with %s',
+    (placement) => {
+      for (const lost of ['n1', 'n4']) {
+        const nodes = nodesOf(6, (i) => ({ zone: `z${i % 3}` }))
+        const cluster = new DrivenMap(nodes, { placement, partitions: 8 })
+        cluster.apply({ type: 'drain', node: 'n0' }).lose(lost).settle(failing(cluster, 'n3'))
+        expect([cluster.loadOf(lost), cluster.loadOf('n0') + cluster.loadOf('n3')]).toEqual([0, 8])
+      }
+    }
+  )
+
+  test('its share is reported as waiting, and holds up no change of logs or leaders', () => {
+    const nodes = nodesOf(3, (i) => ({ zone: `z${i}` }))
+    const cluster = new DrivenMap(nodes, { partitions: 8 }).join(nodeRecord('new', { zone: 'z0' }))
+    const driver = new PlacementDriver()
+    for (const [logs, leader] of [
+      [4, 1],
+      [1, 2]
+    ] as const) {
+      cluster.apply({ type: 'set', settings: { logs, leaderZones: [`z${leader}`] } })
+      cluster.settle(failing(cluster, 'new'))
+      expect([logsOf(cluster.map).length, ...cluster.leaders]).toEqual([logs, `n${leader}`])
+    }
+    cluster.step(failing(cluster, 'new'), driver)
+    expect(driver.pendingMoves(cluster.map)).toHaveLength(4)
+  })
+
   test('its share is not copied between the others', () => {
     const cluster = new DrivenMap(nodesOf(5), { placement: 'partitions', partitions: 16 })
     expect(cluster.join(nodeRecord('new')).settle(failing(cluster, 'new'))).toBe(0)
@@ -89,14 +135,10 @@ test('a move tries each node once, if one after another runs out of space', () =
   expect(tried.size).toBe(4)
 })
 
-test('a stalled move that nothing needs is taken back only for a removal', () => {
+test('a stalled move that nothing needs is taken back', () => {
   const cluster = new DrivenMap(nodesOf(5), { partitions: 1 })
   const [[low = '', ...staying] = []] = cluster.layout
-  const [old = '', other = ''] = nodesOf(5).flatMap(({ id }) =>
-    cluster.loadOf(id) === 0 ? id : []
-  )
-  const health = stalled([old, ...staying], low)
-  expect(cluster.settle(health)).toBe(0)
-  cluster.apply({ type: 'remove', node: other }).settle(health)
+  const [old = ''] = nodesOf(5).flatMap(({ id }) => (cluster.loadOf(id) === 0 ? id : []))
+  cluster.settle(stalled([old, ...staying], low))
   expect([cluster.loadOf(old), cluster.loadOf(low)]).toEqual([1, 0])
 })
