@@ -8,6 +8,7 @@ import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { reasonOf } from '../../base/protocol/inspection/advice.ts'
 import type { NodeStatus } from '../../base/protocol/inspection/api.ts'
+import { placementOf } from '../../base/protocol/log-placement.ts'
 import {
   changeCluster,
   fetchPlacementStatus,
@@ -67,7 +68,10 @@ export async function applyChange(
     if (values.get('wait') !== true) return placement
     const showsProgress = values.get('json') !== true
     const isDone = (current: PlacementStatus): boolean => endsWait(change, current)
-    return await waitForMoves(router, placement, { signal, showsProgress, isDone })
+    const last = await waitForMoves(router, placement, { signal, showsProgress, isDone })
+    if (!connection.isQuiet && last.waiting.length > 0)
+      for (const blocker of describeBlockers(last.view)) printMessage(blocker)
+    return last
   })
 }
 
@@ -85,7 +89,7 @@ export function endsWait(change: OperatorChange, placement: PlacementStatus): bo
 }
 
 function hasTakenEffect(change: OperatorChange, placement: PlacementStatus): boolean {
-  const { view, waiting, isSettled, isConfirmed = isSettled } = placement
+  const { view, isSettled, isConfirmed = isSettled } = placement
   if (change.type === 'drain' || change.type === 'remove') {
     const members = [...view.map.placements, ...view.moving].flatMap((group) => group.members)
     return isConfirmed && !members.some(({ node }) => node === change.node)
@@ -97,7 +101,16 @@ function hasTakenEffect(change: OperatorChange, placement: PlacementStatus): boo
   }
   // The planner spreads leaders only after the merges.
   if (change.type === 'weight' && hasLogChanges(view.map)) return false
-  return isConfirmed && view.moving.length + waiting.length === 0
+  return isConfirmed && view.moving.length === 0 && waitsOnlyForSpace(placement)
+}
+
+/** Such moves can wait for ever, because a node with a low disk is not replaced by itself. */
+function waitsOnlyForSpace({ view, waiting }: PlacementStatus): boolean {
+  const low = delaysOf(view).flatMap(({ cause, node }) => (cause === 'low-disk' && node) || [])
+  return waiting.every(({ group, nodes }) => {
+    const held = placementOf(view.map, group)?.members.map(({ node }) => node) ?? []
+    return low.some((node) => nodes.includes(node) && !held.includes(node))
+  })
 }
 
 /**
@@ -130,9 +143,9 @@ export async function upgrade(invocation: Invocation): Promise<CommandResult> {
 }
 
 export async function regroup(invocation: Invocation): Promise<CommandResult> {
-  const { view } = await applyChange(invocation, () => ({ type: 'regroup' }))
+  const { view, waiting } = await applyChange(invocation, () => ({ type: 'regroup' }))
   const sets = countSets(layoutOf(view.map, targetOf(view.map)))
-  const verb = invocation.values.get('wait') === true ? 'are' : 'will be'
+  const verb = invocation.values.get('wait') === true && waiting.length === 0 ? 'are' : 'will be'
   return {
     json: () => ({ epoch: view.map.epoch, sets }),
     plain: () => `the partitions ${verb} on ${sets} ${sets === 1 ? 'set' : 'sets'} of nodes`,

@@ -19,6 +19,8 @@ export interface DelayHealth
   /** Why the node is not working, if it is not. */
   readonly failureOf: (node: NodeId) => DelayCause | undefined
   readonly isVerified: (node: NodeId) => boolean
+  /** Whether moves avoid the node for now, because a copy did not fit on its disk. */
+  readonly wasOverfilled: (node: NodeId) => boolean
 }
 
 export interface PendingMerge extends Merge {
@@ -110,7 +112,9 @@ function reasonOfWaiting(health: DelayHealth, { group, nodes }: PlacementTarget)
   if (health.isSettled(group) === undefined) return NO_LEADER
   const held = nodesOf(health, group)
   const added = nodes.filter((node) => !held.includes(node))
-  return firstOf(added, (node) => faultOf(health, node, group)) ?? QUEUED
+  const causeAt = (node: NodeId): DelayCause | undefined =>
+    faultOf(health, node, group) ?? (health.wasOverfilled(node) ? 'low-disk' : undefined)
+  return firstOf(added, causeAt) ?? QUEUED
 }
 
 function reasonOfMerge(health: DelayHealth, { log, into, keepsTimingOut }: PendingMerge): Reason {

@@ -1,5 +1,5 @@
 import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
-import type { LogId, NodeId } from '../../base/protocol/ids.ts'
+import { type LogId, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { logOf } from '../../base/protocol/log-placement.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
@@ -26,6 +26,7 @@ type Loads = Map<NodeId, number>
 export class Substitutes {
   /** The nodes that lack disk space, or have been unreachable for a while. */
   unusable: ReadonlySet<NodeId> = new Set()
+  #dead: ReadonlySet<NodeId> = new Set()
   /** The voters of the logs that are moving. */
   readonly #voters = new Map<LogId, readonly NodeId[]>()
   /** The nodes on which the current move of each log has failed. */
@@ -39,6 +40,7 @@ export class Substitutes {
   observe(health: ClusterHealth, isDead: (node: NodeId) => boolean): void {
     const { map, now, hasDiskSpace, isSettled, votersInMove } = health
     const nodes = candidateNodes(map.nodes).map(({ id }) => id)
+    this.#dead = new Set(nodes.filter(isDead))
     const wasUnusable = this.unusable
     this.unusable = new Set(
       nodes.filter((node) => isDead(node) || !hasDiskSpace(node) || this.wasOverfilled(node, now))
@@ -151,7 +153,10 @@ export class Substitutes {
       return (loads.get(id) ?? 0) / weight
     }
     const candidates = candidateNodes(map.nodes).toSorted((a, b) => costOf(a) - costOf(b))
-    const nodes = replaceNodes(map, wanted, isAvoided, candidates)
+    const best = replaceNodes(map, wanted, isAvoided, candidates)
+    // A low disk has room for the system group, so it is better than a dead node.
+    const isDead = (node: NodeId): boolean => isAvoided(node) && this.#dead.has(node)
+    const nodes = log === SYSTEM_GROUP ? replaceNodes(map, best, isDead, candidates) : best
     // A partition that stays keeps its preferred leader.
     return keyOf(nodes) === keyOf(members) ? members : nodes
   }

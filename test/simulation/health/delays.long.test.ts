@@ -13,8 +13,10 @@ import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
 } from '../../../src/client/operations/cluster/cluster-admin.ts'
+import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { limitStore } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, requestChange } from '../harness/cluster.ts'
 import { startSettled } from '../links/fixture.ts'
@@ -143,4 +145,19 @@ test.each(['move', 'catch-up'])('a %s whose snapshot keeps starting over is repo
   set({ moveBytesPerSecond: 10_000_000 })
   cluster.run(10_000)
   expect(delays()).toBeUndefined()
+})
+
+test('a regrouping ends when only moves to a low disk remain, and those follow later', () => {
+  const cluster = startSettled(6, { clients: 1, partitions: 16, placement: 'partitions' })
+  const regroup = { type: 'set', settings: { placement: 'sets' } } as const
+  const restore = limitStore(nodeOf(cluster, 3), NODE_LIMITS.diskLowBytes / 2)
+  cluster.run(5_000)
+  expect(requestChange(cluster, regroup)).toBe('')
+  expect(endsWait(regroup, placementOf(cluster))).toBe(false)
+  cluster.run(30_000)
+  const placement = placementOf(cluster)
+  expect([placement.waiting.length > 0, endsWait(regroup, placement)]).toEqual([true, true])
+  restore()
+  cluster.run(30_000)
+  expect(placementOf(cluster)).toMatchObject({ waiting: [], isSettled: true })
 })

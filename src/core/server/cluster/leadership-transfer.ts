@@ -147,6 +147,13 @@ function isSendingSnapshot({ raft }: LogReplica): boolean {
   })
 }
 
+/** Such a voter cannot remove itself, so as the leader it would hand the leadership back. */
+function isAboutToLeave({ raft, locations }: LogReplica, voter: NodeId): boolean {
+  const isVoter = (node: NodeId): boolean =>
+    raft.configuration.members.some((member) => member.voter && member.node === node)
+  return locations.placement.members.every(({ node }) => node !== voter && isVoter(node))
+}
+
 /** Moves all leaders off this node before it stops or while its disk space is low. */
 export class LeaderEvictor {
   readonly #health: EvictorDeps['health']
@@ -172,19 +179,19 @@ export class LeaderEvictor {
     const step = (): void => {
       const isLate = this.#clock.monotonic() >= deadline
       if (isLate) probe('server: stops before all leadership is transferred')
-      if (!this.transferAll() || isLate) done()
+      if (!this.transferAll({ isStopping: true }) || isLate) done()
       else this.#timers.after(HANDOVER_POLL_MS, step)
     }
     step()
   }
 
   /** Returns whether any transfer is in progress. */
-  transferAll(): boolean {
+  transferAll({ isStopping } = { isStopping: false }): boolean {
     let isPending = false
     for (const replica of this.#host.logs()) {
       isPending ||= replica.awaitsNewLeader
       if (!replica.isLeader) continue
-      const transferee = this.#chooseTransferee(replica)
+      const transferee = this.#chooseTransferee(replica, isStopping)
       if (transferee === undefined) continue
       isPending = true
       if (!replica.raft.status.transferring) replica.transfer(transferee)
@@ -192,10 +199,11 @@ export class LeaderEvictor {
     return isPending
   }
 
-  #chooseTransferee(replica: LogReplica): ReplicaId | undefined {
+  #chooseTransferee(replica: LogReplica, isStopping: boolean): ReplicaId | undefined {
     let best: { readonly id: ReplicaId; readonly match: number } | undefined
     for (const { replica: id, node, voter } of replica.raft.status.configuration.members) {
       if (!voter || id === replica.id || !this.#peerLinks.mayLead(node, replica.group)) continue
+      if (!isStopping && isAboutToLeave(replica, node)) continue
       // A slow disk is the last choice.
       const match = this.#health.hasSlowDisk(node) ? -1 : (replica.raft.progress(id)?.match ?? 0)
       if (best === undefined || match > best.match) best = { id, match }

@@ -232,7 +232,8 @@ export class PlacementLoop {
     this.#waiting = waiting.length
     const isMoving = (group: GroupId): boolean => moveTracker.isMoving(group)
     const votersInMove = (group: GroupId) => moveTracker.votersInMove(group)
-    const health = { ...this.#deps, map, now, isSettled, isMoving, votersInMove }
+    const wasOverfilled = (node: NodeId): boolean => this.#driver.wasOverfilled(node, now)
+    const health = { ...this.#deps, map, now, isSettled, isMoving, votersInMove, wasOverfilled }
     const merges = this.#driver.pendingMerges(map)
     this.#delayTracker ??= new DelayTracker()
     this.#delayTracker.update(health, { running: moveTracker.movesIn(map), waiting, merges })

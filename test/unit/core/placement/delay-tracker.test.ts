@@ -23,7 +23,8 @@ const HEALTHY: DelayHealth = {
   isVerified: () => true,
   isWorking: () => true,
   snapshotsFrom: () => [],
-  votersInMove: () => undefined
+  votersInMove: () => undefined,
+  wasOverfilled: () => false
 }
 const NONE: PendingWork = { running: [], waiting: [], merges: [] }
 const WAITING = { ...NONE, waiting: [1, 2].map((group) => ({ group, nodes: [...'abd'] })) }

@@ -113,6 +113,17 @@ test('a removal ends although only a low node can join the system group', () => 
   expect(cluster.map.nodes.find(({ id }) => id === voters[0])?.state).toBe('removed')
 })
 
+test.each([0, 1])('a low node joins the system group in place of dead node number %i', (number) => {
+  const cluster = new DrivenMap(nodesOf(7), { partitions: 1 })
+  const voters = () => cluster.map.placements[0]?.members.map(({ node }) => node) ?? []
+  const free = nodesOf(7).flatMap(({ id }) => (voters().includes(id) ? [] : id))
+  const low = free[1 - number]
+  cluster.dead.add(free[number] as NodeId)
+  cluster.apply({ type: 'drain', node: voters()[0] as NodeId })
+  cluster.settle({ hasDiskSpace: (node) => node !== low })
+  expect(voters()).toContain(low)
+})
+
 /** The only partition is still being copied from `voters`, and the disk of `low` has run low. */
 const stalled = (voters: readonly NodeId[], low: NodeId | undefined): Partial<ClusterHealth> => ({
   isSettled: (group) => group !== 1,
