@@ -171,5 +171,53 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
         to: "'frees' : 'grows'"
       }
     ]
+  },
+  {
+    id: 'M2720',
+    detectedBy: CATCH_UP,
+    description: 'a node that is too small gets the same copy again at once',
+    edits: [
+      {
+        file: 'src/core/placement/substitutes.ts',
+        from: 'until: now + avoidMs',
+        to: 'until: now'
+      }
+    ]
+  },
+  {
+    id: 'M2721',
+    detectedBy: SUBSTITUTES,
+    description: 'a drain that waits holds up a repair',
+    edits: [
+      {
+        file: 'src/core/placement/substitutes.ts',
+        from: 'leaving.length <= blocked.length',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M2722',
+    detectedBy: CATCH_UP,
+    description: 'the simulated disk ignores value files',
+    edits: [
+      {
+        file: 'src/testing/simulation/state-store.ts',
+        from: 'let bytes = this.#otherBytes()',
+        to: 'let bytes = 0'
+      }
+    ]
+  },
+  {
+    id: 'M2723',
+    detectedBy: WRITES,
+    description: 'a low disk refuses wills',
+    edits: [
+      {
+        file: 'src/layers/aedes/publications.ts',
+        from: 'this.#willPayloads.has(payload)',
+        to: 'false'
+      }
+    ]
   }
 ]

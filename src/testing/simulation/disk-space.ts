@@ -14,7 +14,7 @@ export function usedBy(of: SimulatedNode['disk'] | SimulatedNode['store']): numb
   return used
 }
 
-/** Leaves `freeBytes` for the rows of a node. Returns a function that lifts the limit. */
+/** Leaves `freeBytes` for rows and value files. Returns a function that lifts the limit. */
 export function limitStore({ store }: SimulatedNode, freeBytes: number): () => void {
   store.bytesMax = freeBytes + usedBy(store)
   return () => {

@@ -9,6 +9,7 @@ import { NODE_LIMITS, type NodeLimits } from '../../core/server/limits.ts'
 import { NodeServer } from '../../core/server/node.ts'
 import type { AccessDeps } from '../../core/server/ports.ts'
 import type { StateLimits } from '../../core/state/state-machine.ts'
+import { isValueFile } from '../../core/storage/values/value-files.ts'
 import type { LoadRedis } from '../../interfaces/redis/feature.ts'
 import { RedisService } from '../../interfaces/redis/service.ts'
 import { addFeatures, type Features } from '../../node/features.ts'
@@ -113,7 +114,12 @@ export class SimulatedNode {
     this.program = options.program
     this.clockObserver = new ClockObserver(sim)
     this.disk = new SimulatedDisk(sim, options.name)
-    this.store = new SimulatedStore(sim, options.name)
+    this.store = new SimulatedStore(sim, options.name, { otherBytes: () => this.#valueFileBytes })
+  }
+
+  get #valueFileBytes(): number {
+    const files = this.disk.list().filter(isValueFile)
+    return files.reduce((sum, name) => sum + this.disk.size(name), 0)
   }
 
   get name(): string {

@@ -19,6 +19,8 @@ interface SimulatedStoreOptions {
   readonly walBytesMax?: number
   /** Block size of the write-ahead log. Default: 1 KiB. */
   readonly blockBytes?: number
+  /** The size of the files that share the store's capacity. Default: 0. */
+  readonly otherBytes?: () => number
 }
 
 type Done = (fault: DiskFault | undefined) => void
@@ -79,6 +81,7 @@ export class SimulatedStore implements StateStore {
   #wals: WalBatch[][] = [[]]
   readonly #walBytesMax: number
   readonly #blockBytes: number
+  readonly #otherBytes: () => number
   #unreadable = new Set<string>()
   #unopenable: string | undefined
   #failWrites = 0
@@ -90,6 +93,7 @@ export class SimulatedStore implements StateStore {
     this.#delayMs = options.delayMs ?? [0.1, 2]
     this.#walBytesMax = options.walBytesMax ?? 4_096
     this.#blockBytes = options.blockBytes ?? 1_024
+    this.#otherBytes = options.otherBytes ?? (() => 0)
   }
 
   /**
@@ -283,7 +287,7 @@ export class SimulatedStore implements StateStore {
 
   space(): DiskSpace {
     if (this.bytesMax === Number.POSITIVE_INFINITY) return UNLIMITED
-    let bytes = 0
+    let bytes = this.#otherBytes()
     for (const [key, value] of this.#content.values) bytes += key.length + value.length
     return { freeBytes: Math.max(0, this.bytesMax - bytes), totalBytes: this.bytesMax }
   }

@@ -1,10 +1,13 @@
 import { expect, test } from 'vitest'
 import { recordProbes } from '../../../src/base/platform/code-probe.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { limitStore } from '../../../src/testing/simulation/disk-space.ts'
+import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
+import { statusAt } from '../health/fixture.ts'
 import { logsOn, serverOf } from '../logs/fixture.ts'
 
 // Goal: a replica catches up and is repaired without room for a second copy. It deletes its old
@@ -154,10 +157,31 @@ for (const victim of ['follower', 'leader'] as const) {
   }
 }
 
-test('a node catches up although its disk is low', () => {
+test.each([0.9, 0.5])('a node catches up with %d of the space at which a disk is low', (share) => {
   const fixture = new Fixture('low')
-  fixture.outrun([fixture.followers[0]], 0.9 * LIMITS.diskLowBytes)
+  fixture.outrun([fixture.followers[0]], share * LIMITS.diskLowBytes)
   fixture.expectCurrent()
+})
+
+test('the system group catches up on a disk that is almost full', () => {
+  const fixture = new Fixture('system')
+  const [node] = fixture.followers
+  node.kill(false)
+  requestChange(fixture.cluster, { type: 'set', settings: { movesMax: 2 } })
+  fixture.outrun([node], 1.4 * LIMITS.diskFullBytes, 0)
+  fixture.until(
+    () => serverOf(node).host.get(SYSTEM_GROUP)?.state.clusterMap()?.settings.movesMax === 2
+  )
+})
+
+test('a discarded state returns the space of its value files', () => {
+  const limits = { ...LIMITS, largeValueBytes: 1_000, valueFileBytes: 30_000 }
+  const fixture = new Fixture('value files', { limits })
+  const [node] = fixture.followers
+  fixture.outrun([node])
+  fixture.until(() => isDiscarded(node))
+  fixture.expectCurrent()
+  expect(fixture.sentBytes / DATA_BYTES).toBeCloseTo(1, 0)
 })
 
 test('a node catches up before the cluster is upgraded', () => {
@@ -256,3 +280,35 @@ for (const fault of ['runs out of space', 'dies'] as const) {
     fixture.write(1)
   })
 }
+
+test('a node that is too small for its share is tried ever more rarely, until it has room', () => {
+  const fixture = new Fixture('too small', { nodes: 4, spares: 1 })
+  const { cluster } = fixture
+  const small = cluster.nodes[3] as SimulatedNode
+  const restore = limitStore(small, 1.4 * LIMITS.diskLowBytes)
+  small.boot()
+  cluster.run(130_000)
+  const { sentBytes } = fixture
+  cluster.run(60_000)
+  expect(fixture.sentBytes).toBe(sentBytes)
+  expect(statusAt(cluster, 1)).toMatchObject({
+    moves: { running: 0 },
+    delays: [{ work: 'move', cause: 'low-disk', node: small.name }]
+  })
+  restore()
+  fixture.until(() => placementProblem(cluster) === undefined)
+})
+
+test.each([2, 4])(
+  'the system group leaves its leader although all other disks are low, in version %i',
+  (version) => {
+    const { cluster, leader, followers } = new Fixture('low successor', { version })
+    for (const node of followers) limitStore(node, 0.9 * LIMITS.diskLowBytes)
+    // A new leader then needs more than a tick to change the voters.
+    for (const { disk } of cluster.nodes) disk.syncDelayMs = 80
+    cluster.run(5_000)
+    expect(requestChange(cluster, { type: 'set', settings: { replicas: 1 } })).toBe('')
+    expect(requestChange(cluster, { type: 'drain', node: leader.name })).toBe('')
+    expect(cluster.runTo(20_000, () => !serverOf(leader).host.get(SYSTEM_GROUP))).toBe(true)
+  }
+)

@@ -86,17 +86,22 @@ export class SnapshotSpace {
 
   /** Returns whether `bytes` may be written now. */
   take(bytes: number): boolean {
-    const { diskSpace, clock } = this.#deps.host
-    const { log } = this.#offer
-    const leftBytes = diskSpace.measure() - bytes
-    const hasRoom = mayUseLowDisk(log.group, log.id, this.#configuration)
-      ? leftBytes >= this.#leftBytesMin
-      : diskSpace.level === 'ok'
+    const hasRoom = this.#hasRoomFor(bytes)
     this.isShort ||= !hasRoom
     if (!hasRoom) return false
     this.#bytes += bytes
-    this.#progressAt = clock.monotonic()
+    this.#progressAt = this.#deps.host.clock.monotonic()
     return true
+  }
+
+  #hasRoomFor(bytes: number): boolean {
+    const { diskSpace } = this.#deps.host
+    const { group, id } = this.#offer.log
+    const leftBytes = diskSpace.measure() - bytes
+    if (group === SYSTEM_GROUP) return diskSpace.level !== 'full'
+    return mayUseLowDisk(group, id, this.#configuration)
+      ? leftBytes >= this.#leftBytesMin
+      : diskSpace.level === 'ok'
   }
 
   /** Call at each tick while `take` fails. `mayDiscard` tells whether other logs allow that. */

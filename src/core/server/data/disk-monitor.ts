@@ -23,6 +23,8 @@ interface DiskMonitorOptions {
  */
 const LOW_EXIT_FACTOR = 1.25
 const FULL_EXIT_FACTOR = 2
+/** A snapshot stays this far above the threshold of `full`, which leaves room for compactions. */
+const CATCH_UP_FACTOR = 1.5
 /**
  * Ticks between attempts to refill the disk reserve after a write has exceeded a quota. The
  * reported free space ignores quotas, so only a trial write can detect that the quota was raised.
@@ -77,7 +79,7 @@ export class DiskMonitor implements DiskSpace {
   }
 
   get catchUpBytesMin(): number {
-    return this.#options.limits.diskFullBytes * FULL_EXIT_FACTOR * LOW_EXIT_FACTOR
+    return this.#options.limits.diskFullBytes * CATCH_UP_FACTOR
   }
 
   get isLow(): boolean {
