@@ -264,8 +264,7 @@ class SeedScenario {
     // No transaction could finish with a step timeout below the round-trip time.
     if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
     const links = this.#sim.random.fork('broken link')
-    const hasBrokenLinks = links.below(2) === 0
-    if (hasBrokenLinks) breakLinks(cluster, links)
+    if (links.below(2) === 0) breakLinks(cluster, links)
     this.#firewalls.replaceLostRelays()
     awaitRecovery(cluster, limits)
     this.#working = false
@@ -293,10 +292,8 @@ class SeedScenario {
     checkDisksRecover(cluster)
     const disks = this.#sim.random.fork('slow disks')
     if (disks.below(4) === 0) checkProgressOnSlowDisks(cluster, disks, drawSyncMs(disks, limits))
-    // With broken links, the cluster may need the node that this check stops or drains as a relay.
     const space = this.#sim.random.fork('space')
-    if (!hasBrokenLinks && space.below(2) === 0)
-      checkProgressOnLowDisks(cluster, this.#shape, space)
+    if (space.below(2) === 0) checkProgressOnLowDisks(cluster, this.#shape, space)
     const rows = this.#sim.random.fork('damaged rows')
     if (limits.scrubMs !== undefined) checkRepairOfAllReplicas(cluster, rows)
   }

@@ -17,7 +17,6 @@ const QUIET_WAITS_MAX = 5
 const TIMEOUT_MS = 30_000
 /** Takes longer than an election timeout on the thinner links. */
 const VALUE_BYTES = 300_000
-export const LARGE_KEY: Uint8Array = utf8('large')
 
 /**
  * Makes all links of an idle cluster long or thin. A large put, and a strong get on each node, must
@@ -52,7 +51,7 @@ export function checkCallsOnLinks(
       if (!outcome.ok) problems.push(`a ${operation.kind} failed: ${outcome.failure.message}`)
     })
   }
-  const put = { type: 'put', key: LARGE_KEY, value: new Uint8Array(VALUE_BYTES) } as const
+  const put = { type: 'put', key: utf8('large'), value: new Uint8Array(VALUE_BYTES) } as const
   call(writer, { kind: 'mutate', operation: put })
   for (const node of cluster.intactNodes)
     call(node, { kind: 'get', key: utf8('small'), consistency: 'strong' })

@@ -2,10 +2,14 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
 import { REPAIR_IN_PLACE_SINCE } from '../../../src/base/protocol/formats.ts'
-import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import { delaysOf } from '../../../src/core/placement/advice.ts'
+import { linksThatNeed } from '../../../src/core/placement/last-relays.ts'
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
+import type { NodeServer } from '../../../src/core/server/node.ts'
 import { candidateNodes } from '../../../src/core/state/cluster.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { limitStore, usedBy } from '../../../src/testing/simulation/disk-space.ts'
@@ -15,19 +19,19 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { settle } from '../harness/liveness.ts'
 import type { Shape } from '../harness/shape.ts'
-import { LARGE_KEY } from '../links/progress.ts'
+import { legalReceivers } from './receivers.ts'
 
 const LOW_BYTES = 0.9 * NODE_LIMITS.diskLowBytes
 const TIMEOUT_MS = 30_000
 const COPIED_MS_MAX = 120_000
 /** Longer than tiny limits keep entries for a node that is down. */
 const DOWNTIME_MS = 6_000
-/** The keys are long, because tiny limits move values out of the store. */
-const KEYS = Array.from({ length: 40 }, (_, i) => utf8(`${i}`.padEnd(500, '.')))
+const KEYS = Array.from({ length: 40 }, (_, i) => utf8(`${i}`.padEnd(200, '.')))
+const VALUE = new Uint8Array(300)
 
 /**
- * Makes disks of an idle and complete cluster low. A node must still catch up or be drained, and
- * keys must be deleted and renewed.
+ * Makes disks of an idle cluster low. Keys must still be deleted and renewed. If no node is
+ * missing, one must also catch up and be drained.
  */
 export function checkProgressOnLowDisks(
   cluster: SimulatedCluster,
@@ -37,33 +41,31 @@ export function checkProgressOnLowDisks(
   const map = newestMap(cluster) as ClusterMap
   const candidates = candidateNodes(map.nodes)
   const nodes = cluster.intactNodes.filter(({ name }) => candidates.some(({ id }) => id === name))
-  if (nodes.length < candidates.length) return
-  const { replicas } = map.settings
-  const node = pick(random, nodes)
-  const hasDomains = shape.zones !== undefined || shape.machines !== undefined
-  const keepsMajority = Math.min(replicas, nodes.length) >= 3 && !cluster.isElastic
-  if (shape.isTiny && keepsMajority && map.clusterVersion >= REPAIR_IN_PLACE_SINCE)
-    checkCatchUp(cluster, node)
-  else if (nodes.length >= replicas + 2 && !hasDomains)
-    checkDrain(
-      cluster,
-      node,
-      pick(
-        random,
-        nodes.filter((other) => other !== node)
-      )
-    )
+  // The cluster needs the last relay of a broken link, and refuses to drain it.
+  const dispensable = nodes.filter((node) => !isLastRelay(node))
+  if (nodes.length === candidates.length && dispensable.length > 0) {
+    const { replicas } = map.settings
+    const node = pick(random, dispensable)
+    const others = nodes.filter((other) => other !== node)
+    const keepsMajority = Math.min(replicas, nodes.length) >= 3 && !cluster.isElastic
+    if (shape.isTiny && keepsMajority && map.clusterVersion >= REPAIR_IN_PLACE_SINCE)
+      checkCatchUp(cluster, node)
+    else if (others.length >= replicas) checkDrain(cluster, node, pick(random, others))
+  }
   checkCleanup(cluster, nodes)
+}
+
+function isLastRelay({ name, server }: SimulatedNode): boolean {
+  const view = server?.view()
+  return view !== undefined && linksThatNeed(view, new Set([name])).length > 0
 }
 
 /** The node's data takes 70% of the space that snapshots may use. */
 function checkCatchUp(cluster: SimulatedCluster, node: SimulatedNode): void {
   const writeAll = (): void => {
-    for (const key of KEYS) write(cluster, { type: 'put', key, value: utf8('v') })
+    for (const key of KEYS) write(cluster, { type: 'put', key, value: VALUE })
     cluster.run(DOWNTIME_MS)
   }
-  // The limit follows the size of the store, without value files. This value alone would exceed it.
-  write(cluster, { type: 'delete', key: LARGE_KEY })
   writeAll()
   const { catchUpBytesMin = 0 } = node.server?.diskMonitor ?? {}
   node.kill()
@@ -79,28 +81,60 @@ function checkCatchUp(cluster: SimulatedCluster, node: SimulatedNode): void {
   restore()
 }
 
-function checkDrain(cluster: SimulatedCluster, { name }: SimulatedNode, low: SimulatedNode): void {
+function checkDrain(cluster: SimulatedCluster, drained: SimulatedNode, low: SimulatedNode): void {
+  const { name } = drained
   const restore = limitStore(low, LOW_BYTES)
   const operation = { type: 'change-cluster', change: { type: 'drain', node: name } } as const
   call(cluster, { kind: 'mutate', group: SYSTEM_GROUP, operation })
   settle(cluster, COPIED_MS_MAX, () => {
-    const [log] = cluster.nodes.find((node) => node.name === name)?.server?.host.logs() ?? []
-    return log && `log ${log.group} does not leave ${name} while the disk of ${low.name} is low`
+    const leader = cluster.nodes.find(({ server }) => server?.host.get(SYSTEM_GROUP)?.isLeader)
+    const problem = leader?.server ? drainProblem(leader.server, drained, low.name) : 'nobody leads'
+    return problem && `${name} is drained while the disk of ${low.name} is low, but ${problem}`
   })
   restore()
+}
+
+/** A replica may stay only if no node can take it, and the status names one that should. */
+function drainProblem(leader: NodeServer, drained: SimulatedNode, low: NodeId): string | undefined {
+  const view = leader.view()
+  if (view === undefined || drained.server === undefined) return 'a node is not running'
+  const blockers = delaysOf(view).flatMap(({ work, node }) => (work === 'move' && node) || [])
+  for (const { group, raft } of drained.server.host.logs()) {
+    const canReceive = (node: NodeId): boolean =>
+      leader.health.isWorking(node) && (node !== low || group === SYSTEM_GROUP)
+    const staying = raft.configuration.members.flatMap(({ node, voter }) =>
+      voter && node !== drained.name ? node : []
+    )
+    const receiver = legalReceivers(view.map, staying).find(canReceive)
+    if (receiver !== undefined) return `log ${group} stays, although ${receiver} could take it`
+    if (blockers.every(canReceive)) return `the status does not say why log ${group} stays`
+  }
+  return undefined
 }
 
 function checkCleanup(cluster: SimulatedCluster, nodes: readonly SimulatedNode[]): void {
   const key = utf8('renewed')
   const put = { type: 'put', key, value: key, ttlMs: 10 * TIMEOUT_MS } as const
+  awaitLevel(cluster, nodes, 'ok')
   write(cluster, put)
   const restores = nodes.map((node) => limitStore(node, LOW_BYTES))
-  const knows = ({ server }: SimulatedNode): boolean => server?.view()?.low.length === nodes.length
-  settle(cluster, TIMEOUT_MS, () => (nodes.every(knows) ? undefined : 'a low disk is not reported'))
+  awaitLevel(cluster, nodes, 'low')
   write(cluster, put)
   write(cluster, { type: 'touch', key })
   call(cluster, { kind: 'transact', checks: [], writes: [{ type: 'delete', key }], inOrder: false })
   for (const restore of restores) restore()
+}
+
+function awaitLevel(
+  cluster: SimulatedCluster,
+  nodes: readonly SimulatedNode[],
+  level: DiskLevel
+): void {
+  const knows = ({ server }: SimulatedNode): boolean =>
+    nodes.every(({ name }) => server?.diskMonitor.levelOf(name) === level)
+  settle(cluster, TIMEOUT_MS, () =>
+    nodes.every(knows) ? undefined : `a disk is not reported as ${level}`
+  )
 }
 
 function write(cluster: SimulatedCluster, operation: DataOperation): void {
