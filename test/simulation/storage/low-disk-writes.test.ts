@@ -118,7 +118,7 @@ test('the chunks of the upload that has made the disk low can be collected', asy
   })
 })
 
-test('an MQTT broker starts, empties queues and publishes wills, but takes no message', async () => {
+test('an MQTT broker starts and sends queued messages and wills, but no new ones', async () => {
   await runProgram('mqtt', ONE_NODE, async (program) => {
     const [kv, other] = program.clients
     const a = await startBroker(kv, 'a')
