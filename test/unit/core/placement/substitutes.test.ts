@@ -140,7 +140,8 @@ test('a move tries each node once, if one after another runs out of space', () =
   const driver = new PlacementDriver()
   const tried = new Set([learner()])
   for (let i = 0; i < 3; i++) {
-    cluster.settle(stalled(voters, learner()), driver)
+    // Each copy takes longer than a node that it has filled is avoided.
+    cluster.settle({ ...stalled(voters, learner()), now: i * 3_600_000 }, driver)
     tried.add(learner())
   }
   expect(tried.size).toBe(4)
