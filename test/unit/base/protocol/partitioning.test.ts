@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import {
   hash64,
@@ -69,8 +69,9 @@ test('hashing in pieces gives the same result without more WebAssembly memory', 
   const inputs = [0, 64_511, 64_512, 64_513, 129_024, bytes.length].map((length) =>
     bytes.subarray(0, length)
   )
-  using grow = vi.spyOn(WebAssembly.Memory.prototype, 'grow')
+  // External memory includes that of WebAssembly, which never shrinks.
+  const before = process.memoryUsage().external
   const hashes = inputs.map(hash64InPieces)
-  expect(grow).not.toHaveBeenCalled()
+  expect(process.memoryUsage().external - before).toBeLessThan(1_000_000)
   expect(hashes).toEqual(inputs.map(hash64))
 })
