@@ -53,7 +53,7 @@ test.each([5, 6])('the spares among %i nodes leave whole sets in use', (nodes) =
   const options = { nodes, replicas: 3, partitions: 4, clients: 0, limits: {} }
   const cluster = new SimulatedCluster(new Simulator('spares'), {
     ...options,
-    moves: { spares: true }
+    placement: 'spares'
   })
   cluster.boot()
   cluster.runTo(20_000, () => placementProblem(cluster) === undefined)

@@ -127,6 +127,23 @@ test('a node that leads all partitions sends only the limit, in one reply', () =
   expect([scan(cluster, QUERY), requests.length]).toEqual([10, 5])
 })
 
+test('a merged scan skips no key when large values end the pages at different keys', () => {
+  const cluster = startCluster('short pages', 1, 0, { replicas: 1 })
+  const keys = Array.from({ length: 24 }, (_, i) => `k${10 + i}{${i % 3 === 0 ? 'a' : 'b'}}`)
+  for (const key of keys)
+    write(cluster, { type: 'put', key: utf8(key), value: new Uint8Array(1_000) })
+  const router = cluster.clients[0]?.router as RequestRouter
+  const [groups = []] = router.mergeableGroups(QUERY)
+  const scan = { ...QUERY, ...QUERY.span, entriesMax: 24, bytesMax: 3_000 }
+  const call = { kind: 'merged-scan', groups, scan, share: 24, consistency: 'strong' } as const
+  const outcome = awaitResult<CallOutcome<'merged-scan'>>(cluster, (done) =>
+    router.call(call, { timeoutMs: 9_000 }, done)
+  )
+  const entries = outcome.ok ? outcome.pages.flatMap((one) => one?.page.entries ?? []) : []
+  expect(entries.length).toBeGreaterThan(2)
+  expect(entries.map(({ key }) => utf8Text(key)).sort()).toEqual(keys.slice(0, entries.length))
+})
+
 test('a cluster of version 2 gets no merged scan', () => {
   const cluster = startCluster('version 2', 1, 0, { replicas: 1, version: 2 })
   fill(cluster, 12)
