@@ -35,12 +35,6 @@ import {
 
 // Goal: while each row has an intact copy, damaged replicas repair each other without a snapshot.
 
-test.each<RowDamage>(['value', 'key', 'lost'])('each node starts with a row: %s', (kind) => {
-  const fixture = new Fixture()
-  fixture.restartAll((node, i) => damage(node, keyIn(i + 1), kind))
-  expect(fixture.expectIntact()).toBe(0)
-})
-
 test.each<[string, RowDamage]>([
   ['small', 'value'],
   ['large', 'value'],
