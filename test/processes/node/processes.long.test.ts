@@ -1,11 +1,13 @@
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import process from 'node:process'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { recover } from '../../../src/cli/node/recover.ts'
+import { fileName } from '../../../src/core/storage/checksums/file-names.ts'
 import { runCommand } from '../command.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { flipByte, tablesIn } from '../storage/file-damage.ts'
 
 const POLL = { timeout: 60_000, interval: 200 }
 const KEYS = Array.from({ length: 20 }, (_, i) => `key${i}`)
@@ -70,6 +72,26 @@ test('replicas on one machine cause a warning, and workers end with the supervis
   const second = sandbox.start('data', args)
   await second.ready(READY_MS_MAX)
   await stop(second)
+})
+
+test('a process that must repair a table is restarted alone', async () => {
+  await using sandbox = new NodeSandbox()
+  const args = ['--bootstrap', '--partitions', '2', '--processes', '2', '--scrub-interval', '2s']
+  const first = sandbox.start('data', args)
+  for (const key of KEYS) await put(await first.ready(READY_MS_MAX), key, key)
+  // A start moves the rows from LevelDB's log to a table.
+  await stop(first)
+  const node = sandbox.start('data', args)
+  const url = await node.ready(READY_MS_MAX)
+  const state = join(sandbox.directory, 'data', 'process-2', 'state')
+  for (const number of tablesIn(state).keys()) {
+    const file = join(state, fileName(number, 'ldb'))
+    flipByte({ file, offset: statSync(file).size - 60, length: 1 })
+  }
+  await expect.poll(() => pidsOf(node, 2), POLL).toHaveLength(2)
+  await expectKeys(url)
+  expect([pidsOf(node, 1).length, pidsOf(node, 2).length]).toEqual([1, 2])
+  await stop(node)
 })
 
 test('a recovery keeps the partitions of all processes', async () => {

@@ -3,7 +3,9 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
 import { StateDamaged } from '../../../src/core/state/damage.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { requestChange } from '../harness/cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import {
   damage,
@@ -14,6 +16,7 @@ import {
   keyIn,
   keysIn,
   LARGE,
+  PARTITIONS,
   SCRUBS
 } from './repair-fixture.ts'
 import type { RowDamage } from './row-damage.ts'
@@ -22,15 +25,19 @@ import type { RowDamage } from './row-damage.ts'
 // diverges.
 
 class LossFixture {
-  readonly data = new Fixture(SCRUBS)
-  readonly cluster = this.data.cluster
+  readonly data: Fixture
+  readonly cluster: SimulatedCluster
   readonly key: string
   readonly group: number
   /** The only node with an intact copy of `key`. It is down. */
-  readonly away = this.data.nodes[0]
-  readonly running = this.data.nodes.slice(1)
+  readonly away: SimulatedNode
+  readonly running: readonly SimulatedNode[]
 
-  constructor(value: string, kind: RowDamage = 'value', group = 2) {
+  constructor(value: string, kind: RowDamage = 'value', group = 2, logs = 1) {
+    this.data = new Fixture({ ...SCRUBS, logs, changesLogs: true })
+    this.cluster = this.data.cluster
+    this.away = this.data.nodes[0]
+    this.running = this.data.nodes.slice(1)
     this.group = group
     this.key = keyIn(group)
     this.data.write([this.key], value)
@@ -51,11 +58,12 @@ class LossFixture {
     return this
   }
 
-  /** Returns 'ok', or the code and the message of the failure. */
+  /** Returns 'ok', a transaction's decision, or the code and the message of the failure. */
   call(operation: CallOperation): string {
     let result = ''
     this.cluster.clients[0]?.call(operation, 15_000, (outcome) => {
-      result = outcome.ok ? 'ok' : `${outcome.failure.code}: ${outcome.failure.message}`
+      if (outcome.ok) result = outcome.kind === 'transact' ? outcome.decision.type : 'ok'
+      else result = `${outcome.failure.code}: ${outcome.failure.message}`
     })
     this.cluster.runTo(20_000, () => result !== '')
     return result
@@ -75,6 +83,11 @@ class LossFixture {
     return this.call({ kind: 'scan', group: this.group, scan, consistency: 'strong' })
   }
 
+  setLogs(logs: number): void {
+    expect(requestChange(this.cluster, { type: 'set', settings: { logs } })).toBe('')
+    this.cluster.run(15_000)
+  }
+
   get marks(): number[] {
     return this.running.map((node) => serverOf(node).services.damaged.counts.marks)
   }
@@ -83,6 +96,9 @@ class LossFixture {
     this.away.boot()
     const isOver = (node: SimulatedNode) => !serverOf(node).membership.identity.quarantined
     expect(this.cluster.runTo(30_000, () => this.running.every(isOver))).toBe(true)
+    const isMerged = (node: SimulatedNode) =>
+      serverOf(node).host.getLog(HOST)?.states.size === PARTITIONS
+    this.cluster.runTo(60_000, () => this.data.nodes.every(isMerged))
     return this.data.expectIntact()
   }
 }
@@ -117,6 +133,42 @@ test.each(['put', 'delete'])(
     expect(fixture.expectRepair()).toBe(0)
   }
 )
+
+test.each([1, PARTITIONS])(
+  'a transaction that needs a lost value fails whole (%i logs)',
+  (logs) => {
+    const fixture = new LossFixture(LARGE, 'value', 2, logs).awaitQuarantine()
+    const { key, marks } = fixture
+    // The partition with the lost value comes last in one transaction, and first in the other.
+    for (const other of [keyIn(1), keyIn(3)]) {
+      const writes = [
+        { type: 'delete', key: utf8(other) },
+        { type: 'touch', key: utf8(key) }
+      ] as const
+      const failure = fixture.call({ kind: 'transact', checks: [], writes, inOrder: false })
+      expect(failure).toMatch(logs === 1 ? /^unavailable: the value of/ : /^(aborted|unavailable)/)
+      fixture.data.calls.get(other)
+      fixture.data.calls.finish()
+      fixture.data.write([other], 'second')
+    }
+    expect(fixture.marks).toEqual(marks)
+    fixture.setLogs(1)
+    fixture.expectRepair()
+  }
+)
+
+test.each([
+  ['large', LARGE],
+  ['small', 'small']
+])('a lost %s value stays lost in a split', (_, value) => {
+  const fixture = new LossFixture(value).awaitQuarantine()
+  fixture.setLogs(PARTITIONS)
+  expect(fixture.running.map((node) => serverOf(node).host.get(2)?.log.group)).toEqual([2, 2])
+  expect(fixture.get()).toContain('damaged on all reachable replicas')
+  fixture.data.write([...keysIn(1), ...keysIn(3)], 'second')
+  fixture.setLogs(1)
+  fixture.expectRepair()
+})
 
 test('a put succeeds although it is the first to meet the lost value', () => {
   const fixture = new LossFixture(LARGE)

@@ -60,7 +60,8 @@ const ABORT_TEXTS: Readonly<Record<AbortCode, string>> = {
   moved: 'its keys were changed concurrently',
   blocked: 'another transaction was using its keys',
   guarded: 'another transaction had locked its keys',
-  ended: 'the commit took too long or lost its coordinator',
+  ended:
+    'the commit took too long, lost its coordinator, or a partition was unavailable or damaged',
   overloaded: 'a partition was overloaded',
   fenced: 'a required lock was not held',
   lease_full: 'a lock had too many leased keys',
