@@ -25,7 +25,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/raft/election.ts',
-        from: '    answerDelayedHeartbeat(core, leader)\n',
+        from: '    if (isDue) answerDelayedHeartbeat(core, leader)\n',
         to: ''
       }
     ]

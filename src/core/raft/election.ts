@@ -25,8 +25,10 @@ export function tickElection(core: Core): void {
   const leader = expectedLeader(core)
   const lacksHeartbeat = leader !== 0 && elapsed >= 2 * core.options.heartbeatTicks
   if (lacksHeartbeat && mayBeDelayed(core, leader)) {
+    // The first answer is urgent, because the leader may not have measured the slow link yet.
+    const isDue = core.delayedAt === 0 || elapsed % core.options.heartbeatTicks === 0
     core.delayedAt = elapsed
-    answerDelayedHeartbeat(core, leader)
+    if (isDue) answerDelayedHeartbeat(core, leader)
   } else if (awaitsTransferVotes(core)) {
     if (elapsed % (2 * core.options.heartbeatTicks) === 0) requestVotes(core, 'vote', true)
   } else if (!core.isPassive && hasTimedOut(core)) campaign(core)
@@ -66,7 +68,6 @@ function hasTimedOut(core: Core): boolean {
  * check. A heartbeat reply confirms neither entries nor reads, so it is safe to send one unasked.
  */
 function answerDelayedHeartbeat(core: Core, leader: ReplicaId): void {
-  if (core.electionElapsed % core.options.heartbeatTicks !== 0) return
   probe('raft: a follower waits for heartbeats behind other data')
   send(core, { type: 'heartbeat-reply', from: core.self, to: leader, term: core.term })
 }

@@ -161,6 +161,19 @@ test('a transfer has one timeout for catching up, and one for its election', () 
   expect(solo.raft.isLeader).toBe(true)
 })
 
+test('a follower replies at once to delayed heartbeats, and then at their interval', () => {
+  const solo = new SingleReplica({ members: three, options: { heartbeatTicks: 2 } })
+  solo.receive(2, { type: 'heartbeat', term: 1, commit: 1 })
+  solo.tick(4)
+  solo.drain()
+  const links = { slowdownOf: () => 1, mayBeDelayed: () => true }
+  const replies = Array.from({ length: 4 }, () => {
+    solo.raft.step({ type: 'tick', links })
+    return solo.drain()?.messages.length ?? 0
+  })
+  expect(replies).toEqual([1, 1, 0, 1])
+})
+
 test('a transfer bypasses pre-vote and leader stickiness', () => {
   const solo = new SingleReplica({ members: three })
   solo.receive(2, { type: 'heartbeat', term: 2, commit: 1 })
