@@ -71,6 +71,13 @@ export function contextOf(caller: Caller, { clock, timers }: Process, random: Ra
   return { ...shared, ...own, view: caller.view, map: caller.view?.map }
 }
 
+/**
+ * Whether a leader replies without confirming its leadership, so that the index may be outdated. A
+ * commit checks what was read under locks, and the rows of an open backup never change.
+ */
+const isUnconfirmed = (call: CallOperation): boolean =>
+  call.kind === 'lock-set' || (call.kind === 'backup' && call.query.type === 'rows')
+
 /** All transactions of one caller or router share their queues and locks. */
 const contexts = new WeakMap<Caller | RequestRouter, CallContext>()
 
@@ -101,8 +108,7 @@ export function withChecks(cluster: SimulatedCluster, caller: Caller): Caller {
       const { invariants, sim } = cluster
       const called = sim.now
       const startedAt = invariants.transactions.beginRead()
-      // Locks are granted without confirming the leadership, so their reply may be outdated.
-      const consistency = operation.kind === 'lock-set' ? 'eventual' : consistencyOf(operation)
+      const consistency = isUnconfirmed(operation) ? 'eventual' : consistencyOf(operation)
       const check = (outcome: CallOutcome): void => {
         if (outcome.ok) {
           const kind = 'consistency' in operation ? 'get' : 'mutate'

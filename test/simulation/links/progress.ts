@@ -41,12 +41,13 @@ export function checkCallsOnLinks(
   writer: SimulatedNode
 ): void {
   const unplannedElections = countUnplannedElections(cluster)
+  const timeoutMs = TIMEOUT_MS + (relayedCopies(cluster) * VALUE_BYTES) / shape.bytesPerMs
   const restore = shapeNodes(cluster, shape)
   const problems: string[] = []
   let unanswered = 0
   const call = ({ server }: SimulatedNode, operation: CallOperation): void => {
     unanswered++
-    server?.call(operation, { timeoutMs: TIMEOUT_MS }, (outcome) => {
+    server?.call(operation, { timeoutMs }, (outcome) => {
       unanswered--
       if (!outcome.ok) problems.push(`a ${operation.kind} failed: ${outcome.failure.message}`)
     })
@@ -55,11 +56,18 @@ export function checkCallsOnLinks(
   call(writer, { kind: 'mutate', operation: put })
   for (const node of cluster.intactNodes)
     call(node, { kind: 'get', key: utf8('small'), consistency: 'strong' })
-  settle(cluster, 2 * TIMEOUT_MS, () => (unanswered > 0 ? 'calls have no answer' : undefined))
+  settle(cluster, 2 * timeoutMs, () => (unanswered > 0 ? 'calls have no answer' : undefined))
   settle(cluster, TIMEOUT_MS, () => cluster.leadershipProblem)
   if (unplannedElections() > 0) problems.push('an election was not planned')
   if (problems[0] !== undefined) throw violationOn(shape, problems[0])
   restore()
+}
+
+/** The most copies of a value that a leader may have to send through the link to its relay. */
+function relayedCopies({ intactNodes: nodes }: SimulatedCluster): number {
+  const countOf = ({ server }: SimulatedNode): number =>
+    nodes.filter(({ name }) => server?.detector.isRelayed(name)).length
+  return Math.max(...nodes.map(countOf))
 }
 
 /**

@@ -64,16 +64,7 @@ export function checkRepairOfAllReplicas(cluster: SimulatedCluster, random: Rand
   const keys = Array.from({ length: KEYS_PER_NODE * nodes.length }, (_, i) => `damaged${i}`)
   for (const key of keys) calls.put(key, 'x'.repeat(pick(random, [1, 100])))
   calls.finish()
-  awaitIntactStores(cluster)
-  // Further checks of the stores may still wait for a flush.
-  for (const { server } of nodes)
-    settle(cluster, TIMEOUT_MS, () => (server?.services.flusher.busy ? 'a flush hangs' : undefined))
-  const victims = keys.flatMap((key, i) => {
-    const group = groupOfPartition(partitionOf(utf8(key), map.settings.partitions))
-    const holders = nodes.filter(({ server }) => server?.host.get(group)?.hasState)
-    const node = holders[i % holders.length]
-    return node && holders.length > 1 ? [{ node, group, row: dataKey(utf8(key)) }] : []
-  })
+  const victims = chooseVictims(cluster, keys, map.settings.partitions)
   for (const node of nodes) {
     // A running node cannot tell a lost row from an absent key.
     const isAtRest = random.below(2) === 0
@@ -97,6 +88,29 @@ export function checkRepairOfAllReplicas(cluster: SimulatedCluster, random: Rand
   for (const key of keys) calls.get(key)
   calls.finish()
   awaitIntactStores(cluster)
+}
+
+/** Waits until all replicas have stored the keys, and chooses one of several for each key. */
+function chooseVictims(cluster: SimulatedCluster, keys: readonly string[], partitions: number) {
+  const nodes = cluster.intactNodes
+  const groupOf = (key: string) => groupOfPartition(partitionOf(utf8(key), partitions))
+  const holdersOf = (key: string) =>
+    nodes.filter(({ server }) => server?.host.get(groupOf(key))?.hasState)
+  const isStored = (key: string): boolean =>
+    holdersOf(key).every((node) =>
+      node.store.get(storeKeyOf(node, groupOf(key), dataKey(utf8(key))))
+    )
+  // Equal replicas may all lack the last commit, if their leader is not among the intact nodes.
+  settle(cluster, TIMEOUT_MS, () => (keys.every(isStored) ? undefined : 'a replica lacks a key'))
+  awaitIntactStores(cluster)
+  // Further checks of the stores may still wait for a flush.
+  for (const { server } of nodes)
+    settle(cluster, TIMEOUT_MS, () => (server?.services.flusher.busy ? 'a flush hangs' : undefined))
+  return keys.flatMap((key, i) => {
+    const [group, holders] = [groupOf(key), holdersOf(key)]
+    const node = holders[i % holders.length]
+    return node && holders.length > 1 ? [{ node, group, row: dataKey(utf8(key)) }] : []
+  })
 }
 
 /** Waits until each node has begun and ended a scrub, and has repaired what that found. */
