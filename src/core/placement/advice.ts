@@ -35,12 +35,18 @@ const ADVICE: Readonly<Record<DelayCause, readonly [reason: string, remedy: stri
   'snapshot-restarts': [
     'needs a snapshot that keeps starting over',
     'look for restarts, elections and broken links; under heavy writes, raise the setting move-rate'
+  ],
+  'no-intact-copy': [
+    'has damaged keys, and finds no intact copy',
+    'start any node that is down; otherwise look for the log message "keys quarantined"'
   ]
 }
 
-/** Only the leader of the system group knows the delays. */
+/** Each node knows its own repairs, and only the leader of the system group all other work. */
 export function delaysOf({ reports, leaders }: ClusterView): readonly DelayStatus[] {
-  return reports?.get(leaders[SYSTEM_GROUP] ?? '')?.delays?.map(explain) ?? []
+  return [...(reports ?? [])].flatMap(([node, { delays = [] }]) =>
+    delays.filter(({ work }) => work === 'repair' || node === leaders[SYSTEM_GROUP]).map(explain)
+  )
 }
 
 function explain(delay: Delay): DelayStatus {

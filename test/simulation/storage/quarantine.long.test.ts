@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
+import { delaysOf } from '../../../src/core/placement/advice.ts'
 import { StateDamaged } from '../../../src/core/state/damage.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -168,6 +169,23 @@ test.each([
   fixture.data.write([...keysIn(1), ...keysIn(3)], 'second')
   fixture.setLogs(1)
   fixture.expectRepair()
+})
+
+test('the status names the nodes that have lost keys, until these are repaired', () => {
+  const fixture = new LossFixture(LARGE).awaitQuarantine()
+  const reported = () => {
+    fixture.cluster.run(2_000)
+    const view = fixture.running[0]?.server?.view()
+    return (
+      view &&
+      delaysOf(view)
+        .map(({ cause, node }) => `${cause} ${node}`)
+        .sort()
+    )
+  }
+  expect(reported()).toEqual(['no-intact-copy node2', 'no-intact-copy node3'])
+  fixture.expectRepair()
+  expect(reported()).toEqual([])
 })
 
 test('a put succeeds although it is the first to meet the lost value', () => {

@@ -3,7 +3,7 @@ import { ID_BYTES_MAX } from '../cluster-map.ts'
 import type { NodeId } from '../ids.ts'
 
 // The order of both lists is part of the encoding.
-export const DELAYED_WORK = ['move', 'merge', 'removal', 'catch-up'] as const
+export const DELAYED_WORK = ['move', 'merge', 'removal', 'catch-up', 'repair'] as const
 export const DELAY_CAUSES = [
   'queued',
   'verifying',
@@ -18,14 +18,15 @@ export const DELAY_CAUSES = [
   'timed-out',
   'no-progress',
   'lagging-replica',
-  'snapshot-restarts'
+  'snapshot-restarts',
+  'no-intact-copy'
 ] as const
 
 export type DelayCause = (typeof DELAY_CAUSES)[number]
 
 /**
- * Moves of groups, merges of logs, removals of nodes or lagging replicas that wait for the same
- * reason.
+ * Moves of groups, merges of logs, removals of nodes, or lagging or damaged replicas that wait for
+ * the same reason.
  */
 export interface Delay {
   readonly work: (typeof DELAYED_WORK)[number]

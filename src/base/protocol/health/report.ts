@@ -38,7 +38,7 @@ export interface HealthReport {
   readonly syncTime?: SyncTime | undefined
   /** The time of a sync, while its disk counts as much slower than those of its peers. */
   readonly slowSyncMs?: number | undefined
-  /** Only the leader of the system group has any. */
+  /** Those of its own repairs. The leader of the system group adds those of all other work. */
   readonly delays?: readonly Delay[] | undefined
   /** The time of its latest flush, in whole ms. */
   readonly flushMs?: number

@@ -185,7 +185,7 @@ const delay = object(
     work: choice(DELAYED_WORK),
     count: described(
       count,
-      'The number of partition moves, log merges, node removals or catch-ups.'
+      'The number of partition moves, log merges, node removals, catch-ups or repairs.'
     ),
     cause: choice(DELAY_CAUSES),
     blocked: described(flag, 'Whether they wait for a fault to end, rather than for other work.'),

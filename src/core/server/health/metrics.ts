@@ -40,11 +40,11 @@ export const HEALTH_METRICS: readonly Metric<MetricsSource>[] = [
     'gauge',
     {
       name: 'keymesh_changes_blocked',
-      help: 'Blocked moves, merges, removals and catch-ups, counted by the system group leader.',
+      help: 'Blocked work. Each node counts its repairs, and the system group leader the rest.',
       labels: ['work']
     },
     ({ server }) => {
-      const blocked = server.placementLoop.delays?.filter(isBlocked) ?? []
+      const blocked = server.health.delays?.filter(isBlocked) ?? []
       return DELAYED_WORK.map((work) => ({
         labels: [work],
         value: blocked.reduce((sum, delay) => sum + (delay.work === work ? delay.count : 0), 0)

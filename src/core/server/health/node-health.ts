@@ -172,6 +172,17 @@ export class NodeHealth {
     return isDown ? this.isWorking(this.#deps.transport.self) : !this.isStalled
   }
 
+  get delays(): HealthReport['delays'] {
+    const { placementLoop, membership } = this.#node
+    const count = membership.identity.quarantined?.length
+    if (count === undefined) return placementLoop.delays
+    const node = this.#deps.transport.self
+    return [
+      { work: 'repair', cause: 'no-intact-copy', count, node },
+      ...(placementLoop.delays ?? [])
+    ]
+  }
+
   get report(): HealthReport {
     const { placementLoop, services, stopping: isStopping } = this.#node
     const voters = new Map<GroupId, VotingNodes>()
@@ -189,7 +200,7 @@ export class NodeHealth {
       verifiedEpoch: services.shrinkVerifier.verifiedEpoch,
       syncTime: this.#node.syncTimer.latest,
       slowSyncMs: this.#slowDisk.slowSyncMs,
-      delays: placementLoop.delays,
+      delays: this.delays,
       flushMs: Math.floor(services.flusher.recentFlushMs),
       snapshots: services.snapshots.transfers
     }
