@@ -288,12 +288,25 @@ class SeedScenario {
     if (wide.below(4) === 0 && hasDefaultLimits(this.#shape)) checkNobodyStarves(cluster, wide)
     const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
     awaitQuiescence(cluster, logBytesMax + segmentBytes)
+    this.#checkProgress(links)
+  }
+
+  /** Applies one kind of fault at a time to the idle cluster. No call may fail. */
+  #checkProgress(links: Random): void {
+    const cluster = this.#cluster
+    const { limits, stateLimits } = this.#shape
+    // The callers of one step can fill a tiny session table, which then rightly refuses the next.
+    const awaitIdleSessions = (): void => {
+      if (stateLimits.unusedMsMin !== undefined) cluster.run(2 * stateLimits.unusedMsMin)
+    }
     if (links.below(2) === 0) checkProgressOnPoorLinks(cluster, links)
     checkDisksRecover(cluster)
     const disks = this.#sim.random.fork('slow disks')
     if (disks.below(4) === 0) checkProgressOnSlowDisks(cluster, disks, drawSyncMs(disks, limits))
+    awaitIdleSessions()
     const space = this.#sim.random.fork('space')
     if (space.below(2) === 0) checkProgressOnLowDisks(cluster, this.#shape, space)
+    awaitIdleSessions()
     const rows = this.#sim.random.fork('damaged rows')
     if (limits.scrubMs !== undefined) checkRepairOfAllReplicas(cluster, rows)
   }
