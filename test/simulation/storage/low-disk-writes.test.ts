@@ -51,6 +51,23 @@ test.each(LOG_COUNTS)('keys are deleted and renewed, with %i logs', async (logs)
   })
 })
 
+test('a low leader holds no write for a follower that cannot catch up', async () => {
+  // Nodes of this version do not report that their disk hangs.
+  await runProgram('hung follower', { nodes: 3, partitions: 1, version: 2 }, async (program) => {
+    const { clients, cluster, runtime } = program
+    const hung = cluster.nodes.find(({ server }) => !server?.host.get(1)?.isLeader)
+    hung?.disk.hangSyncs()
+    await clients[0].put('key', 1)
+    await makeLow(
+      program,
+      cluster.nodes.filter((node) => node !== hung)
+    )
+    await runtime.sleep(1_000)
+    await clients[0].delete('key')
+    expect(await clients[0].get('key')).toBeUndefined()
+  })
+})
+
 test('a service registers with a small value', async () => {
   await runProgram('registry', ONE_NODE, async (program) => {
     const [kv] = program.clients

@@ -204,8 +204,11 @@ export class LeaderEvictor {
     for (const { replica: id, node, voter } of replica.raft.status.configuration.members) {
       if (!voter || id === replica.id || !this.#peerLinks.mayLead(node, replica.group)) continue
       if (!isStopping && isAboutToLeave(replica, node)) continue
+      const stored = replica.raft.progress(id)?.match ?? 0
+      // Writes wait during each attempt, and attempts with a lagging voter could fail for ever.
+      if (!isStopping && stored < replica.raft.commit) continue
       // A slow disk is the last choice.
-      const match = this.#health.hasSlowDisk(node) ? -1 : (replica.raft.progress(id)?.match ?? 0)
+      const match = this.#health.hasSlowDisk(node) ? -1 : stored
       if (best === undefined || match > best.match) best = { id, match }
     }
     return best?.id
