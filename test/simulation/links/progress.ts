@@ -20,15 +20,19 @@ const VALUE_BYTES = 300_000
 
 /**
  * Makes all links of an idle cluster long or thin. A large put, and a strong get on each node, must
- * then succeed without a change of leaders, unless leadership returns to a disk that was slow.
+ * then succeed without a change of leaders, unless leadership returns to a disk that was slow, or
+ * the map changes, as when a dead node is replaced.
  */
 export function checkProgressOnPoorLinks(cluster: SimulatedCluster, random: Random): void {
   const mayReturn = cluster.nodes.some(({ name, server }) => server?.health.hasSlowDisk(name))
+  const epochs = () => cluster.intactNodes.map(({ server }) => server?.membership.map?.epoch).join()
+  const epochsBefore = epochs()
   const leaderChanges = awaitStableLeaders(cluster)
   const tickMs = cluster.intactNodes[0]?.server?.deps.limits.tickMs
   const shape = scaledToTicks(drawLinkShape(random), tickMs)
   checkCallsOnLinks(cluster, shape, pick(random, cluster.intactNodes))
-  if (!mayReturn && leaderChanges() > 0) throw violationOn(shape, 'leaders changed')
+  if (!mayReturn && epochs() === epochsBefore && leaderChanges() > 0)
+    throw violationOn(shape, 'leaders changed')
 }
 
 const violationOn = (shape: LinkShape, problem: string): Violation =>
