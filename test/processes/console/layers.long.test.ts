@@ -266,7 +266,7 @@ test('charts have axes, and a node has its figures, weight and addresses', async
   await expectAccessible(page)
   await link(page, 'Cluster').click()
   const table = region(page, 'Table of nodes')
-  await expectText(table, /east 4 4 2.5 \d+% [\d.]+ MiB [1-9][\d.,]* \w*B /)
+  await expectText(table, /east 4 4 2.5 \d+% [\d.,]+ \d+% [\d.]+ MiB [1-9][\d.,]* \w*B /)
   await expectText(table, new RegExp(`HTTP ${url} Redis redis://\\S+ libp2p /ip4/127.0.0.1/tcp/`))
   await expectText(region(page, 'Settings'), /Leader zones.* east/)
   await expectAccessible(page)
