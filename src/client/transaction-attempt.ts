@@ -3,6 +3,7 @@ import { SCANNED_KEYS_MAX } from '../base/protocol/range-check.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { LockCheck, WorkCheck } from '../base/protocol/transaction.ts'
 import type {
+  CallOptions,
   Check,
   Codec,
   CounterOptions,
@@ -46,6 +47,32 @@ import {
 import { parseCheck } from './transaction-arguments.ts'
 import { TransactionScan } from './transaction-scan.ts'
 
+/** The work of a layer, such as a table, within one attempt of a transaction. */
+export interface Extension {
+  /** Waits for the writes that the callback did not await. */
+  finish(): Promise<void>
+  /** Whether a stale read may have caused `error`. It then counts only if the reads prove valid. */
+  dependsOnReads?(error: unknown): boolean
+  /**
+   * Called after a condition has failed. Reloads what the layer's own conditions were made from,
+   * and returns names for those versions. The transaction runs again if one of them is new.
+   */
+  refresh?(options: CallOptions): Promise<readonly string[]>
+}
+
+const NO_EXTENSIONS: readonly Extension[] = []
+/** A registered symbol, because `tx` may come from another copy of this package. */
+const ATTEMPT: unique symbol = Symbol.for('keymesh.attempt')
+
+export const isTx = (value: unknown): value is Tx<unknown> =>
+  typeof value === 'object' && value !== null && ATTEMPT in value
+
+/** Throws invalid_argument. */
+export function attemptOf(tx: unknown): Attempt {
+  if (isTx(tx)) return (tx as TxView<unknown>)[ATTEMPT]
+  throw invalid('the first argument must be the "tx" that kv.transaction passes to its callback')
+}
+
 export class Attempt {
   readonly number: number
   readonly signal: AbortSignal
@@ -56,6 +83,7 @@ export class Attempt {
   readonly #fences = new Map<string, LockCheck>()
   readonly #conditions: KeyCondition[] = []
   readonly #scans: TransactionScan[] = []
+  #extensions: Map<unknown, Extension> | undefined
   #scannedKeys = 0
   #isEnded = false
   #isRolledBack = false
@@ -92,6 +120,18 @@ export class Attempt {
   get writes(): PendingWrites {
     this.#assertOpen()
     return this.#writes
+  }
+
+  get extensions(): readonly Extension[] {
+    return this.#extensions === undefined ? NO_EXTENSIONS : [...this.#extensions.values()]
+  }
+
+  /** Returns the extension of `owner`, which the first call creates. */
+  extend<E extends Extension>(owner: unknown, create: () => E): E {
+    this.#assertOpen()
+    this.#extensions ??= new Map()
+    if (!this.#extensions.has(owner)) this.#extensions.set(owner, create())
+    return this.#extensions.get(owner) as E
   }
 
   get isRolledBack(): boolean {
@@ -219,12 +259,11 @@ export class TxView<V> implements Tx<V> {
 
   /** Returns a view of the same attempt in `namespace`, whatever the namespace of `tx`. */
   static rebase<V, W>(tx: Tx<V>, namespace: Namespace<W>): Tx<W> {
-    if (tx instanceof TxView) return new TxView(tx.#attempt, namespace)
-    throw invalid('the first argument must be the "tx" that kv.transaction passes to its callback')
+    return new TxView(attemptOf(tx), namespace)
   }
 
-  static isRolledBack<V>(tx: Tx<V>): boolean {
-    return tx instanceof TxView && tx.#attempt.isRolledBack
+  get [ATTEMPT](): Attempt {
+    return this.#attempt
   }
 
   get signal(): AbortSignal {

@@ -37,7 +37,7 @@ import { abortError } from './promises.ts'
 import { planOf } from './routing/transaction-plan.ts'
 import type { AbortCause } from './routing/types.ts'
 import { partitionCount } from './scan.ts'
-import { Attempt, TxView } from './transaction-attempt.ts'
+import { Attempt, type Extension, TxView } from './transaction-attempt.ts'
 
 interface CallbackOptions {
   readonly signal: AbortSignal | undefined
@@ -54,6 +54,8 @@ type CommitResult =
    */
   | { readonly committed: false; readonly why: AbortCause | 'behind' }
 
+type Outcome<R> = { readonly result: R } | { readonly error: unknown }
+
 interface CommitInput {
   readonly pending: PendingWrites
   readonly readSet: ReadSet
@@ -69,16 +71,34 @@ export async function runCallback<V, R>(
   run: (tx: Tx<V>) => Promise<R>,
   options: CallbackOptions
 ): Promise<R> {
-  options.signal?.throwIfAborted()
-  const callback = new CallbackRunner(context, options)
-  try {
-    return await callback.run((attempt) => run(new TxView(attempt, namespace)))
-  } finally {
-    callback.end()
+  const { signal, timeoutMs: timeout } = options
+  for (let versions: ReadonlySet<string> | undefined; ; ) {
+    signal?.throwIfAborted()
+    const callback = new CallbackRunner(context, options)
+    let conflict: unknown
+    try {
+      return await callback.run((attempt) => run(new TxView(attempt, namespace)))
+    } catch (error) {
+      if (callback.conflicted === undefined) throw error
+      conflict = error
+    } finally {
+      callback.end()
+    }
+    // A refresh may write keys that the transaction has locked, so it follows `end`.
+    const known = new Set(versions)
+    for (const extension of callback.conflicted) {
+      const current = await extension.refresh?.({ timeout, ...(signal && { signal }) })
+      for (const version of current ?? []) known.add(version)
+    }
+    // If nothing was outdated, the failed condition is the callback's own.
+    if (known.size === (versions?.size ?? 0)) throw conflict
+    versions = known
   }
 }
 
 class CallbackRunner {
+  /** The extensions of the last attempt, if one of its conditions has failed. */
+  conflicted: readonly Extension[] | undefined
   readonly #context: CallContext
   readonly #options: CallbackOptions
   readonly #retryLoop: TransactionRetries
@@ -113,7 +133,7 @@ class CallbackRunner {
   async run<R>(callback: (attempt: Attempt) => Promise<R>): Promise<R> {
     for (let number = 1; ; number++) {
       const attempt = new Attempt(this.#retryLoop, this.#controller.signal, number)
-      const result = await this.#call(attempt, callback)
+      const outcome = await this.#call(attempt, callback)
       const pending = attempt.end()
       const { readSet, fences, conditions } = attempt
       const effects = attempt.isRolledBack
@@ -121,16 +141,22 @@ class CallbackRunner {
         : { pending, fences, conditions }
       const input = { ...effects, readSet, scanned: attempt.scanChecks() }
       const commit = await this.#commit(input, number)
-      if (commit.committed) return result
+      if (commit.committed) {
+        if ('error' in outcome) throw outcome.error
+        return outcome.result
+      }
       if (commit.why === 'moved' && input.conditions.length > 0)
-        await this.#rejectFailedCondition(input)
+        await this.#rejectFailedCondition(input, attempt)
       const checked = [...keysOf(readSet), ...keysOf(conditions)]
       const why = await this.#causeOf(commit.why, input)
       await this.#waitForRetry(why, keyModesOf(checked, keysOf(pending.all())))
     }
   }
 
-  async #call<R>(attempt: Attempt, callback: (attempt: Attempt) => Promise<R>): Promise<R> {
+  async #call<R>(
+    attempt: Attempt,
+    callback: (attempt: Attempt) => Promise<R>
+  ): Promise<Outcome<R>> {
     const { timeoutMs } = this.#options
     const stopTimer = this.#context.timers.after(Math.max(0, this.#retryLoop.remainingMs), () => {
       const message =
@@ -140,7 +166,15 @@ class CallbackRunner {
       this.#stop(errorOf(failure(code, message)))
     })
     try {
-      return await Promise.race([this.#stopped, callback(attempt)])
+      const result = await Promise.race([this.#stopped, callback(attempt)])
+      const { extensions } = attempt
+      if (extensions.length > 0)
+        await Promise.race([this.#stopped, Promise.all(extensions.map((one) => one.finish()))])
+      return { result }
+    } catch (error) {
+      if (!attempt.extensions.some((one) => one.dependsOnReads?.(error))) throw error
+      attempt.rollback()
+      return { error }
     } finally {
       stopTimer()
       attempt.end()
@@ -205,7 +239,7 @@ class CallbackRunner {
    * this reads their keys. If the callback's reads are stale, resolves instead: a retry may set
    * other conditions.
    */
-  async #rejectFailedCondition(input: CommitInput): Promise<void> {
+  async #rejectFailedCondition(input: CommitInput, attempt: Attempt): Promise<void> {
     const { conditions } = input
     const current = await this.#read(distinct(keysOf(conditions)))
     this.#lastRead = current
@@ -215,6 +249,7 @@ class CallbackRunner {
     const name = utf8Text(failed.key)
     const subject = name === undefined ? 'a binary key' : JSON.stringify(name)
     const problem = `the check of ${subject} failed, so the transaction wrote nothing`
+    this.conflicted = attempt.extensions
     throw new ConflictError(recordOf(failed)?.revision ?? 0, undefined, problem)
   }
 

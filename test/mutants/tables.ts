@@ -33,7 +33,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     description: 'a writer does not raise a shard that a dead builder left behind',
     edits: [
       {
-        file: 'src/layers/tables/transaction.ts',
+        file: 'src/layers/tables/table-transaction.ts',
         from: 'raiseShards(writtenShards,',
         to: 'raiseShards([],'
       }

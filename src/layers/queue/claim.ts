@@ -2,7 +2,7 @@ import { canonicalInteger } from '../../base/protocol/attributes.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import type { Check, Lock, Op, Tx } from '../../client/api.ts'
 import { isTemporary } from '../../client/promises.ts'
-import { TxView } from '../../client/transaction-attempt.ts'
+import { attemptOf, TxView } from '../../client/transaction-attempt.ts'
 import { jobKey, NO_BYTES, type Store } from './store.ts'
 
 const ERROR_LENGTH_MAX = 2_000
@@ -66,7 +66,7 @@ export class Claim<T, V> {
       for (const check of this.#checks) own.check(check)
       for (const kind of KEYS_OF_PENDING_JOB) own.delete(jobKey(kind, this.id))
       const result: R = await run(tx)
-      return { result, isRolledBack: TxView.isRolledBack(tx) }
+      return { result, isRolledBack: attemptOf(tx).isRolledBack }
     }
     return this.#store.kv.transaction(complete, { signal: this.lock.signal })
   }

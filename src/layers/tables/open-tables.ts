@@ -3,6 +3,7 @@ import type { CallOptions, KeyMesh, Tx } from '../../client/api.ts'
 import { checkFlag, checkNames } from '../../client/arguments.ts'
 import { claimPrefix, isClaimed } from '../../client/claim-prefix.ts'
 import { bytes } from '../../client/codecs.ts'
+import { internalsOf } from '../../client/internals.ts'
 import type { Definitions, OpenOptions, Tables } from './api.ts'
 import {
   checkCompatible,
@@ -16,8 +17,8 @@ import { describeCell } from './row.ts'
 import { RowSchema } from './row-schema.ts'
 import { StoredTable } from './stored-table.ts'
 import { TableClient } from './table.ts'
-import type { OpenTable, TableTransaction } from './table-transaction.ts'
-import { type Scope, transact } from './transaction.ts'
+import type { OpenTable } from './table-transaction.ts'
+import { JOIN, joinTable } from './transaction.ts'
 
 /**
  * Opens tables under the names that they have in `definitions`. Creates missing tables, and builds
@@ -39,20 +40,23 @@ export async function openTables<D extends Definitions, V = unknown>(
   await (migrate ? claimPrefix : isClaimed)(kv, prefix, LAYOUT, call)
   const store = kv.namespace(prefix, { codec: bytes })
   await checkSections(store, prefix, call)
+  const { namespace } = internalsOf(store, 'openTables()')
   const tables: OpenTable[] = []
   const clients = new Map<string, TableClient>()
   for (const [name, definition] of checked) {
     const initial = migrate ? () => initialDescriptor(name, definition) : undefined
     const table = await StoredTable.open(store, name, call, initial)
     checkCompatible(name, table.descriptor, definition)
-    const open = { table, schema: new RowSchema(name, definition) }
+    const open = { table, schema: new RowSchema(name, definition), namespace }
     tables.push(open)
     clients.set(name, new TableClient(open, definition))
   }
   if (migrate) for (const client of clients.values()) await client.migrate(call)
-  const transaction = transactionOf({ kv, prefix, tables })
   // The cast is needed because the compiler cannot infer the row types from the validators here.
-  return { ...Object.fromEntries(clients), transaction } as unknown as Tables<D, V>
+  return { ...Object.fromEntries(clients), ...transactionsOf(kv, tables) } as unknown as Tables<
+    D,
+    V
+  >
 }
 
 function checkArguments<V>(kv: KeyMesh<V>, definitions: Definitions, options: OpenOptions): void {
@@ -71,14 +75,16 @@ function checkArguments<V>(kv: KeyMesh<V>, definitions: Definitions, options: Op
   checkFlag(options.migrate, 'migrate')
 }
 
-function transactionOf<V>(scope: Scope<V>) {
-  return async <R>(run: (tx: object, keys: Tx<V>) => Promise<R>, options: CallOptions = {}) => {
-    if (typeof run !== 'function') {
-      throw invalid('the first argument of transaction() must be a function')
+function transactionsOf<V>(kv: KeyMesh<V>, tables: readonly OpenTable[]) {
+  const join = <W>(tx: Tx<W>): object =>
+    Object.fromEntries(tables.map((open) => [open.table.name, joinTable(tx, open)]))
+  return {
+    [JOIN]: join,
+    async transaction<R>(run: (tx: object, keys: Tx<V>) => Promise<R>, options?: CallOptions) {
+      if (typeof run !== 'function') {
+        throw invalid('the first argument of transaction() must be a function')
+      }
+      return await kv.transaction((keys) => run(join(keys), keys), options)
     }
-    return await transact(scope, (views, keys) => run(byName(views), keys), options)
   }
 }
-
-const byName = (views: readonly TableTransaction[]): object =>
-  Object.fromEntries(views.map((view) => [view.table.name, view]))

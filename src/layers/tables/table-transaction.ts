@@ -1,7 +1,9 @@
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { TRANSACTION_OPERATIONS_MAX } from '../../base/protocol/limits.ts'
-import type { Entry, Tx } from '../../client/api.ts'
+import type { CallOptions, Entry, Tx } from '../../client/api.ts'
+import type { Namespace } from '../../client/namespace.ts'
+import type { Extension } from '../../client/transaction-attempt.ts'
 import type { Page, TableTx, TableTypes } from './api.ts'
 import { type Descriptor, isMaintained } from './catalogue.ts'
 import { ColumnMismatchError, DuplicateError, MissingRowError } from './errors.ts'
@@ -17,6 +19,8 @@ import { writeRow } from './writes.ts'
 export interface OpenTable {
   readonly table: StoredTable
   readonly schema: RowSchema
+  /** That of `table.store`. */
+  readonly namespace: Namespace<Uint8Array>
 }
 
 type Stored = Entry<Uint8Array> | undefined
@@ -24,11 +28,11 @@ type Stored = Entry<Uint8Array> | undefined
 const tooLarge = (message: string): Error => errorOf(failure('too_large', message))
 
 /** One table in one attempt of a transaction. Calls take effect in the order they were made. */
-export class TableTransaction implements TableTx<TableTypes> {
+export class TableTransaction implements TableTx<TableTypes>, Extension {
   readonly table: StoredTable
   /** Fixed for the attempt, so that all of its writes maintain the same indexes. */
   readonly descriptor: Descriptor
-  readonly writtenShards = new Set<number>()
+  readonly #writtenShards = new Set<number>()
   readonly #tx: Tx<Uint8Array>
   readonly #source: Source
   readonly #pendingWrites = new Set<Promise<unknown>>()
@@ -144,9 +148,24 @@ export class TableTransaction implements TableTx<TableTypes> {
     })
   }
 
-  /** Waits for writes that the callback did not await. */
   async finish(): Promise<void> {
     while (this.#pendingWrites.size > 0) await Promise.all(this.#pendingWrites)
+  }
+
+  dependsOnReads(error: unknown): boolean {
+    return (
+      error instanceof DuplicateError ||
+      error instanceof MissingRowError ||
+      error instanceof ColumnMismatchError
+    )
+  }
+
+  /** The commit fails if the version of the descriptor differs from that of a written shard. */
+  async refresh(options: CallOptions): Promise<readonly string[]> {
+    const writtenShards = [...this.#writtenShards]
+    if (writtenShards.length === 0) return []
+    const version = await this.table.raiseShards(writtenShards, options)
+    return writtenShards.map((shard) => `${this.table.layout.versionKey(shard)} ${version}`)
   }
 
   /** The message omits the stored value, which the caller may not be meant to see. */
@@ -191,10 +210,10 @@ export class TableTransaction implements TableTx<TableTypes> {
   }
 
   #replace(address: Address, stored: Stored, after: Row | undefined): Promise<void> {
-    const { table, descriptor, writtenShards } = this
+    const { table, descriptor } = this
     const { shard } = address
-    if (!writtenShards.has(shard)) this.#tx.check(table.versionCheck(shard, descriptor))
-    writtenShards.add(shard)
+    if (!this.#writtenShards.has(shard)) this.#tx.check(table.versionCheck(shard, descriptor))
+    this.#writtenShards.add(shard)
     const before = stored && ROW_CODEC.decode(stored.value)
     return writeRow(this.#tx, { table, descriptor, address, before, after })
   }

@@ -13,7 +13,7 @@ import { countRows, findRows, getRow, scanRows } from './reads.ts'
 import { describeColumns, ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import { RowFeed } from './row-feed.ts'
 import type { OpenTable, TableTransaction } from './table-transaction.ts'
-import { transact } from './transaction.ts'
+import { joinTable } from './transaction.ts'
 import { writeBlindly } from './writes.ts'
 
 const CHANGES_AT_ONCE = 64
@@ -122,8 +122,7 @@ export class TableClient implements Table<TableTypes> {
   }
 
   #transact<R>(run: (tx: TableTransaction) => Promise<R>, options: CallOptions = {}): Promise<R> {
-    const scope = { kv: this.#open.table.store, prefix: '', tables: [this.#open] }
-    return transact(scope, ([view]) => run(view as TableTransaction), options)
+    return this.#open.table.store.transaction((tx) => run(joinTable(tx, this.#open)), options)
   }
 
   #source(options: CallOptions | undefined): Source {

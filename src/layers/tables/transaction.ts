@@ -1,88 +1,25 @@
-import { ConflictError } from '../../base/protocol/errors.ts'
-import type { CallOptions, KeyMesh, Tx } from '../../client/api.ts'
-import { bytes } from '../../client/codecs.ts'
-import { ColumnMismatchError, DuplicateError, MissingRowError } from './errors.ts'
+import { invalid } from '../../base/protocol/errors.ts'
+import type { Tx } from '../../client/api.ts'
+import { attemptOf, TxView } from '../../client/transaction-attempt.ts'
+import type { Definitions, Tables, TablesTx } from './api.ts'
 import { type OpenTable, TableTransaction } from './table-transaction.ts'
 
-/** The tables that a transaction may use, and their prefix within `kv`. */
-export interface Scope<V> {
-  readonly kv: KeyMesh<V>
-  readonly prefix: string
-  readonly tables: readonly OpenTable[]
-}
-
-type Callback<V, R> = (views: readonly TableTransaction[], keys: Tx<V>) => Promise<R>
-
-type Outcome<R> = { readonly result: R } | { readonly error: Error }
+/** A registered symbol, because another copy of this package may have opened the tables. */
+export const JOIN: unique symbol = Symbol.for('keymesh.tables.join')
 
 /**
- * Like `kv.transaction`, but also retries if the writes used a table descriptor whose version
- * differs from a shard's version.
+ * Returns the tables of `db` as part of `tx`, so that rows commit with its keys and jobs.
+ * @example
+ * await job.complete((tx) => within(tx, db).orders.update({ id: 7 }, { status: 'paid' }))
  */
-export async function transact<V, R>(
-  scope: Scope<V>,
-  run: Callback<V, R>,
-  options: CallOptions
-): Promise<R> {
-  const outcome = await commit(scope, run, options)
-  if ('error' in outcome) throw outcome.error
-  return outcome.result
+export function within<D extends Definitions, V, W>(tx: Tx<W>, db: Tables<D, V>): TablesTx<D> {
+  const join = (db as { readonly [JOIN]?: (tx: Tx<W>) => TablesTx<D> } | undefined)?.[JOIN]
+  if (join !== undefined) return join(tx)
+  throw invalid('the second argument of within() must be the result of "await openTables()"')
 }
 
-async function commit<V, R>(
-  { kv, prefix, tables }: Scope<V>,
-  run: Callback<V, R>,
-  options: CallOptions
-): Promise<Outcome<R>> {
-  const raised = new Set<string>()
-  for (;;) {
-    // The tables being committed. Empty while the callback runs, so that an error thrown by the
-    // callback never causes a retry.
-    let committing: readonly TableTransaction[] = []
-    try {
-      return await kv.transaction(async (keys) => {
-        committing = []
-        const tx = keys.namespace(prefix, { codec: bytes })
-        const views = tables.map((table) => new TableTransaction(table, tx))
-        const outcome = await attempt(run, views, keys)
-        committing = views.filter(({ writtenShards }) => writtenShards.size > 0)
-        return outcome
-      }, options)
-    } catch (error) {
-      if (!(error instanceof ConflictError)) throw error
-      const known = raised.size
-      for (const { table, writtenShards } of committing) {
-        const version = await table.raiseShards(writtenShards, options)
-        for (const shard of writtenShards) raised.add(`${table.name}/${shard}/${version}`)
-      }
-      // If no shard version was outdated, the failed condition is the callback's own, so do not
-      // retry.
-      if (raised.size === known) throw error
-    }
-  }
-}
-
-/**
- * Runs the callback once. An error about a duplicate, missing or different row is returned, not
- * thrown, because a stale read may have caused it. The user gets that error only if the reads prove
- * valid.
- */
-async function attempt<V, R>(
-  run: Callback<V, R>,
-  views: readonly TableTransaction[],
-  keys: Tx<V>
-): Promise<Outcome<R>> {
-  try {
-    const result = await run(views, keys)
-    await Promise.all(views.map((view) => view.finish()))
-    return { result }
-  } catch (error) {
-    const dependsOnReads =
-      error instanceof DuplicateError ||
-      error instanceof MissingRowError ||
-      error instanceof ColumnMismatchError
-    if (!dependsOnReads) throw error
-    keys.rollback()
-    return { error }
-  }
+/** An attempt has one view of each table, which keeps its calls in order. */
+export function joinTable<V>(tx: Tx<V>, open: OpenTable): TableTransaction {
+  const create = () => new TableTransaction(open, TxView.rebase(tx, open.namespace))
+  return attemptOf(tx).extend(open, create)
 }
