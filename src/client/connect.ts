@@ -11,12 +11,15 @@ import {
   checkSignal,
   checkTimeout
 } from './arguments.ts'
+import { TokenRefresh } from './auth/token-refresh.ts'
 import { jsonOrText } from './codecs.ts'
 import type { Connector } from './connectors/connector.ts'
 import { libp2pConnector } from './connectors/libp2p.ts'
+import { readToken } from './connectors/token-option.ts'
 import { isSocketUrl, socketConnector } from './connectors/websocket.ts'
 import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
 import { RequestRouter } from './routing/request-router.ts'
+import type { RouterOptions } from './routing/types.ts'
 import { traceConnections } from './tracing.ts'
 
 const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
@@ -43,10 +46,11 @@ export interface ConnectOptions {
    */
   clusterKey?: string | Uint8Array
   /**
-   * The token that `keymesh user add` printed. With it, `seeds` must be WebSocket URLs or client
-   * addresses (default: `127.0.0.1:7201`), and `clusterKey` is not used.
+   * The token that `keymesh user add` printed, or one from `issueToken`. With it, `seeds` must be
+   * WebSocket URLs or client addresses (default: `127.0.0.1:7201`), and `clusterKey` is not used. A
+   * function is called again before a visitor's token expires, and when a node refuses the token.
    */
-  token?: string | undefined
+  token?: string | (() => string | Promise<string>) | undefined
   /** Time limit in milliseconds for `connect` and, by default, for each call. Default: 5,000. */
   timeout?: number
   /**
@@ -110,16 +114,14 @@ export async function openClient(
   const retryOverloaded = checkFlag(options.retryOverloaded, 'retryOverloaded')
   const signal = checkSignal(options.signal)
   signal?.throwIfAborted()
+  const open = await transportOpener(connector, options.token, timeoutMs, signal)
   await loadHash()
   const start = async (stalledMs: number): Promise<RequestRouter> => {
     if (stalledMs >= timeoutMs) throw timeoutError(timeoutMs, `not connected; ${seeds.join(', ')}`)
-    // The caller's timeout decides how slow a handshake may be, but later calls may have longer
-    // ones.
-    const transport = await connector.open(Math.max(timeoutMs, TIMEOUT_MS_DEFAULT))
     const router = new RequestRouter({
       random: systemRandom(),
       seeds,
-      transport: traceConnections(transport),
+      ...(await open()),
       timers,
       hasSingleLink,
       clock: realClock,
@@ -137,6 +139,32 @@ export async function openClient(
   }
   const router = await connector.queue(`${seeds} ${timeoutMs} ${waits}`, start, signal)
   return { router, defaults: { timeoutMs, consistency, retryOverloaded } }
+}
+
+/** Gets the first token, and returns a function that opens a transport with it. */
+async function transportOpener(
+  connector: Connector,
+  option: ConnectOptions['token'],
+  timeoutMs: number,
+  signal: AbortSignal | undefined
+): Promise<() => Promise<Pick<RouterOptions, 'transport' | 'tokenEvents'>>> {
+  // The caller's timeout decides how slow a handshake may be, but later calls may have longer ones.
+  const handshakeMs = Math.max(timeoutMs, TIMEOUT_MS_DEFAULT)
+  const token = option === undefined ? '' : await readToken(option, connector, timeoutMs, signal)
+  if (typeof option !== 'function') {
+    const source = option === undefined ? undefined : () => token
+    return async () => ({ transport: traceConnections(await connector.open(handshakeMs, source)) })
+  }
+  const refresh = new TokenRefresh(token, {
+    readToken: (stopped) => readToken(option, connector, handshakeMs, stopped),
+    clock: realClock,
+    timers: connector.timers,
+    random: systemRandom()
+  })
+  return async () => {
+    const transport = refresh.wrap(await connector.open(handshakeMs, refresh.source))
+    return { transport: traceConnections(transport), tokenEvents: refresh }
+  }
 }
 
 /** Starts the router. On failure, closes it before rejecting. */

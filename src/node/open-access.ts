@@ -7,6 +7,7 @@ import type { AuditOutput } from '../core/auth/audit-log.ts'
 import type { AccessDeps, ClientAddress } from '../core/server/ports.ts'
 import { linkSocketLimit } from './connection-limits.ts'
 import { type CheckedOptions, InvalidOptions } from './options.ts'
+import { verifyToken } from './verify-token.ts'
 
 /** Rejects with InvalidOptions if the audit log cannot be opened. */
 export async function openAccess(
@@ -28,6 +29,7 @@ export async function openAccess(
   }
   return {
     clientAddress,
+    verifyToken,
     adminToken: options.httpToken,
     audit: audit && {
       ...audit,

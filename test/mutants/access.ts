@@ -28,7 +28,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/auth/token-transport.ts',
-        from: 'if (!this.#verify(this.#token.identity, membershipOf(peer), signature)) continue',
+        from: 'if (!identity || !this.#verify(identity, membershipOf(peer), signature)) continue',
         to: ''
       }
     ]

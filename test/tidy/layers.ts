@@ -24,7 +24,7 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['placement'],
     ['server']
   ],
-  layers: [['aedes', 'files', 'queue', 'tables'], ['backup']],
+  layers: [['aedes', 'files', 'queue', 'tables', 'tokens'], ['backup']],
   interfaces: [['inspection', 'queues', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
   testing: [['simulation']]
 }
@@ -65,6 +65,7 @@ export const ENTRIES: readonly string[] = [
   'src/layers/queue/index.ts',
   'src/node/index.ts',
   'src/layers/tables/index.ts',
+  'src/layers/tokens/index.ts',
   'src/testing/index.ts',
   'src/cli/main.ts',
   'src/interfaces/console/main.tsx',
@@ -82,6 +83,7 @@ export const ADAPTER_PATHS: readonly RegExp[] = [
   /^src\/(base\/platform|core\/storage|interfaces\/(console|http|s3)|cli)\//,
   /^src\/interfaces\/redis\/server\/(listener|socket-input)\.ts$/,
   /^src\/interfaces\/redis\/long-calls\/(threads|thread-main)\.ts$/,
+  /^src\/layers\/tokens\//,
   /^src\/base\/transport\/(?!(transport|traffic|errors)\.ts$)/
 ]
 
@@ -89,6 +91,7 @@ export const ADAPTER_PATHS: readonly RegExp[] = [
 export const COMPOSERS: readonly RegExp[] = [
   /^src\/node\/(?!features\.ts$)/,
   /^src\/(client\/connect|client\/connectors\/(libp2p|websocket)|interfaces\/backend\/client)\.ts$/,
+  /^src\/layers\/tokens\/index\.ts$/,
   /^src\/testing\/simulate\.ts$/,
   /^src\/cli\//
 ]
@@ -97,6 +100,7 @@ export const COMPOSERS: readonly RegExp[] = [
 export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: RegExp])[] = [
   [/^crc-32\/crc32c\.js$/, /^src\/(core\/storage|interfaces\/s3)\//],
   [/^@rgrove\/parse-xml$/, /^src\/interfaces\/s3\/xml\.ts$/],
+  [/^jose(\/.*)?$/, /^src\/(layers\/tokens\/|node\/verify-token\.ts$)/],
   [/^mrmime$/, /^src\/layers\/files\/arguments\.ts$/],
   [/^classic-level$/, /^src\/core\/storage\/level\/(database|pages)\.ts$/],
   [/^snappyjs$/, /^src\/core\/storage\//],

@@ -1,3 +1,4 @@
+import { policyChangeSince } from './access/policy-change.ts'
 import {
   type ClusterChange,
   decodePlacementStatus,
@@ -227,6 +228,7 @@ export function commandSince(operation: Operation): number {
 }
 
 function changeSince(change: ClusterChange): number {
+  if (change.type === 'policy') return policyChangeSince(change.change)
   if (change.type !== 'set') return CLUSTER_CHANGES[change.type]
   const { leaderZones, logs } = change.settings
   if (hasPlacementSettings(change.settings)) return SETS_SINCE

@@ -41,6 +41,8 @@ export type DialFailure =
   /** These two occur only over a WebSocket. Browsers do not tell why one could not be opened. */
   | 'no-socket'
   | 'no-token'
+  /** The client waits for its token function; see client/auth/token-refresh.ts. */
+  | 'stale-token'
 
 /** A live connection to one peer; at most one per peer at any time. */
 export interface Link {
@@ -84,7 +86,7 @@ export interface TransportHandlers {
   drained?(peer: PeerId): void
   /** The link has ended. Frames in flight may be lost. */
   down(peer: PeerId, reason: string): void
-  dialFailed(address: string, failure: DialFailure): void
+  dialFailed(address: string, failure: DialFailure, reason?: string): void
   /** A dial of `address` reached `peer`, to which a link already exists. */
   answered?(address: string, peer: PeerId): void
 }

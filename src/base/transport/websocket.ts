@@ -9,8 +9,8 @@ const QUEUED_BYTES_MAX = 4 * 1024 * 1024
 const NO_BYTES = new Uint8Array(0)
 
 export interface WebSocketOptions {
-  /** Empty for none. */
-  readonly token: string
+  /** Returns the token to send to `address`. */
+  readonly token: ((address: string) => string) | undefined
   readonly timers: Timers
   /** The time limit for opening a socket and logging in. */
   readonly dialTimeoutMs: number
@@ -62,7 +62,12 @@ export class WebSocketTransport
     socket.addEventListener('open', () => {
       failure = 'unreachable'
       if (!this.#isCurrent(connection)) return
-      socket.send(encodeSocketLogin({ token, hello: this.#handlers?.hello() ?? NO_BYTES }))
+      socket.send(
+        encodeSocketLogin({
+          token: token?.(address) ?? '',
+          hello: this.#handlers?.hello() ?? NO_BYTES
+        })
+      )
     })
     socket.addEventListener('message', ({ data }) => {
       if (!this.#isCurrent(connection)) return

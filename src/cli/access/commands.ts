@@ -18,6 +18,8 @@ const ROLE = [['NAME', 'the name of the role']] as const
 const USER = [['NAME', 'the name of the user']] as const
 const ROLES = list('role', 'ROLE', 'role of the user')
 const EXPIRES = duration('expires', 'the token stops working after TIME (default: never)')
+const ISSUER = flag('issuer', 'the token can sign short-lived tokens for visitors')
+const NO_ISSUER = flag('noIssuer', 'the new token cannot, even if the old one could')
 const PERMISSIONS = [
   texts('read', 'PREFIX', 'allow get, scan, watch and backup of keys that begin with PREFIX'),
   texts('write', 'PREFIX', 'allow put and delete of keys that begin with PREFIX'),
@@ -79,7 +81,7 @@ too.`,
     summary: 'create a user and print the token',
     description: `Creates a user, and prints only the token on standard output. The cluster keeps
 only a hash of the token, so it cannot be shown again.`,
-    flags: [ROLES, EXPIRES],
+    flags: [ROLES, EXPIRES, ISSUER],
     examples: [
       'keymesh user add ada --role app > ada.token',
       'keymesh user add guest --role support --expires 8h'
@@ -99,8 +101,9 @@ only a hash of the token, so it cannot be shown again.`,
     name: 'user token',
     args: USER,
     summary: 'renew the token of a user',
-    description: 'Prints a new token. The old one stops working, even on open connections.',
-    flags: [EXPIRES],
+    description: `Prints a new token. The old one stops working, even on open connections, and
+so do the visitor tokens that it has signed.`,
+    flags: [EXPIRES, ISSUER, NO_ISSUER],
     examples: ['keymesh user token ada --expires 90d > ada.token'],
     run: async (invocation) => (await import('./users.ts')).renew(invocation)
   },

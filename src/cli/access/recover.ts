@@ -9,12 +9,12 @@ import { NODE_DEFAULTS } from '../../core/server/limits.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import type { CommandResult, Invocation } from '../result.ts'
 import { currentPolicyOf } from './changes.ts'
-import { issueToken } from './users.ts'
+import { createToken } from './users.ts'
 
 export function recover(invocation: Invocation): Promise<CommandResult> {
   const data = (invocation.values.get('data') as string | undefined) ?? NODE_DEFAULTS.data
   const connection = { ...invocation.connection, ...credentialsIn(data) }
-  return issueToken({ ...invocation, connection }, ({ name, token }, policy) => {
+  return createToken({ ...invocation, connection }, ({ name, token }, policy) => {
     const role = adminRoleOf(policy)
     const users = [{ name, roles: [role.name], token }]
     return { type: 'user import', policy: { ...EMPTY_POLICY, roles: [role], users } }

@@ -9,6 +9,7 @@ import {
 import type { PolicyChange } from '../../base/protocol/access/policy-change.ts'
 import { publicKeyOf, sha256 } from '../../client/auth/cryptography.ts'
 import { formatToken } from '../../client/auth/token.ts'
+import { issuerKeysOf } from '../../layers/tokens/issuer-keys.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { printMessage } from '../output.ts'
 import type { CommandResult, Invocation } from '../result.ts'
@@ -31,7 +32,7 @@ interface NewToken {
 
 export function add(invocation: Invocation): Promise<CommandResult> {
   const roles = rolesOf(invocation)
-  return issueToken(invocation, ({ name, token, identityKey }) => ({
+  return createToken(invocation, ({ name, token, identityKey }) => ({
     type: 'user add',
     user: { name, roles, token },
     identityKey
@@ -39,7 +40,7 @@ export function add(invocation: Invocation): Promise<CommandResult> {
 }
 
 export function renew(invocation: Invocation): Promise<CommandResult> {
-  return issueToken(invocation, ({ name, token }) => ({ type: 'user token', name, token }))
+  return createToken(invocation, ({ name, token }) => ({ type: 'user token', name, token }))
 }
 
 export async function set(invocation: Invocation): Promise<CommandResult> {
@@ -65,16 +66,24 @@ export async function list(invocation: Invocation): Promise<CommandResult> {
         header: 'EXPIRES',
         cell: ({ token }) =>
           isExpired(token, Date.now()) ? 'expired' : (expiryOf(token) ?? 'never')
-      }
+      },
+      ...(users.some(isIssuer)
+        ? [{ header: 'ISSUER', cell: (user: User) => (isIssuer(user) ? 'yes' : 'no') }]
+        : [])
     ],
     users
   )
-  const json = users.map(({ name, roles, token }) => ({ name, roles, expires: expiryOf(token) }))
+  const json = users.map(({ name, roles, token }) => ({
+    name,
+    roles,
+    expires: expiryOf(token),
+    ...(token.issuerKey && { issuer: true })
+  }))
   return doneWith({ users: json }, table)
 }
 
 /** Generates a token in this process. The cluster receives only its hash. */
-export async function issueToken(
+export async function createToken(
   invocation: Invocation,
   changeOf: (issued: NewToken, policy: Policy) => PolicyChange
 ): Promise<CommandResult> {
@@ -82,9 +91,13 @@ export async function issueToken(
   const secret = randomBytes(SECRET_BYTES)
   const identityKey = randomBytes(SECRET_BYTES)
   const stored = { hash: sha256(secret), expiresAt: expiryFrom(invocation) }
-  const { identityKeys, listeners } = await applyChange(invocation, (policy) =>
-    changeOf({ name, token: stored, identityKey }, policy)
-  )
+  const wantsIssuer = issuerChoice(invocation)
+  const { publicKey } = await issuerKeysOf(secret)
+  const { identityKeys, listeners } = await applyChange(invocation, (policy) => {
+    const issues = wantsIssuer ?? policy.users.some((user) => user.name === name && isIssuer(user))
+    const token = issues ? { ...stored, issuerKey: publicKey } : stored
+    return changeOf({ name, token, identityKey }, policy)
+  })
   const token = formatToken({ identity: publicKeyOf(identityKeys[0] ?? identityKey), secret })
   const seeds = listeners.flatMap(({ addresses }) => addresses.slice(0, 1).map(hostAndPort)).sort()
   if (!invocation.connection.isQuiet) {
@@ -93,6 +106,14 @@ export async function issueToken(
     printMessage(`the token of ${name} is shown only once${where}`)
   }
   return doneWith({ name, token, expires: expiryOf(stored), seeds }, token)
+}
+
+const isIssuer = ({ token }: User): boolean => token.issuerKey !== undefined
+
+function issuerChoice({ values }: Invocation): boolean | undefined {
+  if (values.get('noIssuer') !== true) return values.get('issuer') === true || undefined
+  if (values.get('issuer') !== true) return false
+  throw new InvalidOptions('--issuer: cannot be combined with --no-issuer')
 }
 
 function rolesOf({ values }: Invocation): readonly string[] {

@@ -8,12 +8,11 @@ import {
   timingSafeEqual
 } from 'node:crypto'
 import type { NodeId } from '../../base/protocol/ids.ts'
-import { membershipOf } from './token.ts'
+import { membershipOf, pkcs8Of } from './token.ts'
 
 // All of these functions are deterministic, so the simulator runs them too.
 
-/** The DER encoding of an Ed25519 key is one of these headers and the 32 key bytes (RFC 8410). */
-const PRIVATE_HEADER = Buffer.from('302e020100300506032b657004220420', 'hex')
+/** The DER encoding of a public Ed25519 key is this header and the 32 key bytes (RFC 8410). */
 const PUBLIC_HEADER = Buffer.from('302a300506032b6570032100', 'hex')
 
 export const sha256 = (data: Uint8Array | string): Uint8Array => hash('sha256', data, 'buffer')
@@ -40,6 +39,6 @@ export function signMembership(identityKey: Uint8Array, node: NodeId): Uint8Arra
 export const recoverySecretOf = (nodeKey: Uint8Array): Uint8Array => derive(nodeKey, 'recovery')
 
 function privateKeyOf(identityKey: Uint8Array): KeyObject {
-  const key = Buffer.concat([PRIVATE_HEADER, identityKey])
+  const key = Buffer.from(pkcs8Of(identityKey))
   return createPrivateKey({ key, format: 'der', type: 'pkcs8' })
 }

@@ -8,7 +8,9 @@ import type {
   TransportHandlers
 } from '../../base/transport/transport.ts'
 import type { RouterTransport } from '../routing/types.ts'
-import { formatToken, membershipOf, type Token } from './token.ts'
+import { fromBase64Url } from './base64url.ts'
+import { membershipOf, parseToken, type TokenSource } from './token.ts'
+import { unverifiedClaims } from './visitor-token.ts'
 
 /*
  * A link to a client address begins with three frames:
@@ -42,13 +44,13 @@ interface Login {
 /** The transport of a client with a token. It reports a link only after the login has succeeded. */
 export class TokenTransport implements RouterTransport {
   readonly #inner: RouterTransport
-  readonly #token: Token
+  readonly #token: TokenSource
   readonly #timers: Timers
   readonly #verify: Verify
   readonly #logins = new Map<PeerId, Login>()
   #handlers: TransportHandlers | undefined
 
-  constructor(inner: RouterTransport, token: Token, timers: Timers, verify: Verify) {
+  constructor(inner: RouterTransport, token: TokenSource, timers: Timers, verify: Verify) {
     this.#inner = inner
     this.#token = token
     this.#timers = timers
@@ -101,13 +103,15 @@ export class TokenTransport implements RouterTransport {
   }
 
   #onSignatures(login: Login, signatures: Uint8Array): void {
-    const { peer } = login.link
+    const { peer, address = '' } = login.link
+    const token = this.#token(address)
+    const identity = identityIn(token)
     const end = Math.min(signatures.length, IDENTITY_KEYS_MAX * SIGNATURE_BYTES)
     for (let at = 0; at + SIGNATURE_BYTES <= end; at += SIGNATURE_BYTES) {
       const signature = signatures.subarray(at, at + SIGNATURE_BYTES)
-      if (!this.#verify(this.#token.identity, membershipOf(peer), signature)) continue
+      if (!identity || !this.#verify(identity, membershipOf(peer), signature)) continue
       login.state = 'sent'
-      this.#inner.send(peer, [utf8(formatToken(this.#token))])
+      this.#inner.send(peer, [utf8(token)])
       return
     }
     this.#fail(login, 'wrong-identity')
@@ -129,4 +133,10 @@ export class TokenTransport implements RouterTransport {
     this.#inner.close(peer, failure)
     if (address !== undefined) this.#handlers?.dialFailed(address, failure)
   }
+}
+
+/** The cluster's public key in the token of a user or visitor. */
+function identityIn(token: string): Uint8Array | undefined {
+  const claims = unverifiedClaims(token)
+  return claims === undefined ? parseToken(token)?.identity : fromBase64Url(claims.aud)
 }

@@ -1,5 +1,6 @@
 import type { Timers } from '../../base/platform/clock.ts'
 import type { TaskQueues } from '../../base/platform/task-queues.ts'
+import type { TokenSource } from '../auth/token.ts'
 import type { RouterTransport } from '../routing/types.ts'
 
 /** The options of `connect` that a connector validates. */
@@ -17,6 +18,8 @@ export interface Connector {
   readonly hasSingleLink: boolean
   /** Decides when a client may begin to connect. */
   readonly queue: TaskQueues['run']
-  open(handshakeMs: number): Promise<RouterTransport>
+  /** Throws if this kind of connection cannot use the token. */
+  checkToken(token: string): void
+  open(handshakeMs: number, token: TokenSource | undefined): Promise<RouterTransport>
   readonly onOutOfReach?: (addresses: readonly string[]) => void
 }

@@ -10,6 +10,8 @@ import {
   parseClusterKeys,
   type Transport
 } from '../../base/transport/transport.ts'
+import { parseToken, TOKEN_LENGTH, TOKEN_PREFIX, type TokenSource } from '../auth/token.ts'
+import { isVisitorToken, unverifiedClaims } from '../auth/visitor-token.ts'
 import type { RouterTransport } from '../routing/types.ts'
 import type { Connector, ConnectorOptions } from './connector.ts'
 
@@ -42,10 +44,11 @@ export function libp2pConnector({ seeds: given, token, clusterKey }: ConnectorOp
     timers: realTimers,
     hasSingleLink: false,
     queue: connecting.run.bind(connecting),
-    open: (handshakeMs) =>
-      token === undefined
+    checkToken,
+    open: (handshakeMs, source) =>
+      source === undefined
         ? openTransport(keys, handshakeMs)
-        : openTokenTransport(token, handshakeMs),
+        : openTokenTransport(source, handshakeMs),
     onOutOfReach: warnOutOfReach
   }
 }
@@ -71,19 +74,23 @@ function warnOutOfReach(addresses: readonly string[]): void {
   globalThis.process?.emitWarning(message, { type: 'KeyMeshWarning', code: 'KEYMESH_OUT_OF_REACH' })
 }
 
-async function openTokenTransport(text: unknown, handshakeMs: number): Promise<RouterTransport> {
-  const { parseToken, TOKEN_LENGTH, TOKEN_PREFIX } = await import('../auth/token.ts')
+function checkToken(text: string): void {
+  if ((parseToken(text) ?? unverifiedClaims(text)) !== undefined) return
+  if (isVisitorToken(text))
+    throw errorOf(failure('unauthenticated', 'the visitor token is malformed'))
+  const message =
+    text.includes(TOKEN_PREFIX) || text === ''
+      ? `the token is malformed: it has ${text.length} characters. A token from ` +
+        `"keymesh user add" has ${TOKEN_LENGTH} characters and begins with ${TOKEN_PREFIX}`
+      : `the token is not a user's token, which begins with ${TOKEN_PREFIX}. ${HTTP_TOKEN_ADVICE}`
+  throw errorOf(failure('unauthenticated', message))
+}
+
+async function openTokenTransport(
+  token: TokenSource,
+  handshakeMs: number
+): Promise<RouterTransport> {
   const { CLIENT_ADDRESS_KEY, TokenTransport } = await import('../auth/token-transport.ts')
-  if (typeof text !== 'string') throw invalid('token must be a string')
-  const token = parseToken(text.trim())
-  if (token === undefined) {
-    const message =
-      text.includes(TOKEN_PREFIX) || text.trim() === ''
-        ? `the token is malformed: it has ${text.trim().length} characters. A token from ` +
-          `"keymesh user add" has ${TOKEN_LENGTH} characters and begins with ${TOKEN_PREFIX}`
-        : `the token is not a user's token, which begins with ${TOKEN_PREFIX}. ${HTTP_TOKEN_ADVICE}`
-    throw errorOf(failure('unauthenticated', message))
-  }
   return new TokenTransport(
     await openTransport({ clusterKey: CLIENT_ADDRESS_KEY }, handshakeMs),
     token,

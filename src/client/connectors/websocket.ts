@@ -11,26 +11,23 @@ export const isSocketUrl = (seed: string): boolean => /^wss?:\/\//i.test(seed)
  * Holds one WebSocket. Its clients share no queue and no timers, because in an edge runtime they
  * belong to different requests.
  */
-export function socketConnector({ seeds = [], token, clusterKey }: ConnectorOptions): Connector {
+export function socketConnector({ seeds = [], clusterKey }: ConnectorOptions): Connector {
   if (clusterKey !== undefined)
     throw invalid('clusterKey cannot be used with a WebSocket; pass the token of a user instead')
   const timers = separateTimers()
-  const login = { token: checkToken(token), timers }
   return {
     seeds: seeds.map(checkUrl),
     timers,
     hasSingleLink: true,
     queue: (_name, start) => start(0),
-    open: async (dialTimeoutMs) => new WebSocketTransport({ ...login, dialTimeoutMs })
+    checkToken,
+    open: async (dialTimeoutMs, token) => new WebSocketTransport({ token, timers, dialTimeoutMs })
   }
 }
 
-function checkToken(token: unknown): string {
-  if (token === undefined) return ''
-  if (typeof token !== 'string') throw invalid('token must be a string')
-  const text = token.trim()
-  const { length } = utf8(text)
-  if (length > 0 && length <= SOCKET_TOKEN_BYTES_MAX) return text
+function checkToken(token: string): void {
+  const { length } = utf8(token)
+  if (length > 0 && length <= SOCKET_TOKEN_BYTES_MAX) return
   throw invalid(`the token has ${length} bytes; it must have 1 to ${SOCKET_TOKEN_BYTES_MAX}`)
 }
 

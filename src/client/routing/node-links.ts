@@ -113,9 +113,9 @@ export class NodeLinks {
         if (this.#versions.delete(node)) this.#handlers.onDown(node)
       },
       answered: (address) => this.#speeds.onDialEnded(address),
-      dialFailed: (address, failure) => {
+      dialFailed: (address, failure, reason = DIAL_FAILURES[failure]) => {
         this.#speeds.onDialEnded(address)
-        this.#handlers.onDialFailed({ address, failure, reason: DIAL_FAILURES[failure] })
+        this.#handlers.onDialFailed({ address, failure, reason })
       }
     })
   }

@@ -6,6 +6,7 @@ import { CLOSE_SESSION_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId, NodeId, SessionId } from '../../base/protocol/ids.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { TIMEOUT_MS_MAX } from '../../base/protocol/limits.ts'
+import type { Reply } from '../../base/protocol/request.ts'
 import type { LoadClass } from './call.ts'
 import { type Call, deadlineFailure, mayApply, unknownOutcome } from './call.ts'
 import { newCall } from './call-kinds.ts'
@@ -120,6 +121,7 @@ export class RequestRouter {
     this.#dispatcher = new Dispatcher(this.#deps, this.#fetcher, selector)
     this.#replies = new ReplyHandler(this.#deps, this.#fetcher, selector, this.#dispatcher)
     this.random = random.fork('calls')
+    if (options.tokenEvents) options.tokenEvents.onNewCaller = () => this.#failWritesInDoubt()
   }
 
   /**
@@ -307,7 +309,8 @@ export class RequestRouter {
       clusterVersion: () => this.view?.map.clusterVersion ?? 1,
       newRequestId: () => this.newRequestId(),
       soon: (event) => this.timers.soon(() => this.#handle(event)),
-      onReply: (link, reply) => this.#handle((now) => this.#replies.onReply(link, reply, now)),
+      onReply: (link, reply) =>
+        this.#handle((now) => this.#replies.onReply(link, this.#retryWithNewToken(reply), now)),
       onUp: (node, canRelay) =>
         this.#handle((now) => {
           this.#deps.connections.onLinkUp(node, canRelay, now)
@@ -331,6 +334,22 @@ export class RequestRouter {
         this.#stopReport ??= this.timers.after(OUT_OF_REACH_MS, () => this.#reportOutOfReach())
       }
     }
+  }
+
+  /** Turns the refusal of a token that can be replaced into a rejection that is retried. */
+  #retryWithNewToken(reply: Reply): Reply {
+    if (reply.code !== 'unauthenticated' || this.#options.tokenEvents === undefined) return reply
+    this.#options.tokenEvents.onRefused()
+    return { ...reply, code: 'timeout' }
+  }
+
+  /** Sessions are private to each caller, so a retry by another one could be applied again. */
+  #failWritesInDoubt(): void {
+    const failed = unknownOutcome('the client changed its user before a reply arrived')
+    this.#handle((now) => {
+      for (const call of this.#dispatcher.calls.keys())
+        if (mayApply(call)) this.#dispatcher.fail(call, failed, now)
+    })
   }
 
   #onTimer(now: number): void {

@@ -243,6 +243,14 @@ export interface ObservedGroup {
 
 export type RouterTransport = Pick<Transport, 'start' | 'dial' | 'send' | 'close' | 'stop'>
 
+/** Connects a router with the code that replaces its token. */
+export interface TokenEvents {
+  /** A node has refused a request because its link's token is no longer valid. */
+  onRefused(): void
+  /** Set by the router. Called when the new token may belong to another user or visitor. */
+  onNewCaller: () => void
+}
+
 /** The node in which a router runs. Requests to it are passed as objects, not as frames. */
 export interface LocalNode {
   readonly self: NodeId
@@ -258,6 +266,8 @@ export interface LocalNode {
 export interface RouterOptions {
   /** The router starts and stops the transport. */
   readonly transport: RouterTransport
+  /** If set, a request that is refused as `unauthenticated` waits for a new token. */
+  readonly tokenEvents?: TokenEvents | undefined
   readonly clock: Clock
   readonly timers: Timers
   /** Generates session ids, which must be unique: use a secure source outside simulations. */

@@ -2,15 +2,24 @@ import type { Clock, Timers } from '../../base/platform/clock.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
 import { TransientMap } from '../../base/platform/transient-map.ts'
 import { isExpired, type Policy } from '../../base/protocol/access/policy.ts'
+import { issuerOf } from '../../base/protocol/access/principal.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
 import { isSameHash, sha256 } from '../../client/auth/cryptography.ts'
+import { isVisitorToken } from '../../client/auth/visitor-token.ts'
 import { type Account, Accounts } from './accounts.ts'
 import type { AuditEvent, AuditLog, Origin } from './audit-log.ts'
-import { Caller, type CallerContext, type Credentials, checkNeeds } from './caller.ts'
+import {
+  Caller,
+  type CallerContext,
+  type Credentials,
+  checkNeeds,
+  NOT_FOR_VISITORS
+} from './caller.ts'
 import { ADDRESSES_MAX, LOGIN_WAIT_MS_MAX, LoginThrottle } from './login-throttle.ts'
 import { type Action, ADMIN_PERMISSIONS, type Need, type Permissions } from './permissions.ts'
+import { type VerifyToken, Visitors } from './visitors.ts'
 
 export type LoginResult =
   | { readonly ok: true; readonly caller: Caller }
@@ -24,6 +33,7 @@ interface AccessControlDeps {
   /** The tokens that give admin rights on this node's HTTP API. */
   readonly adminToken?: string | readonly string[] | undefined
   readonly audit?: AuditLog | undefined
+  readonly verifyToken?: VerifyToken | undefined
 }
 
 type LoginOrigin = Origin & {
@@ -83,6 +93,7 @@ export class AccessControl {
   readonly #deps: AccessControlDeps
   readonly #context: CallerContext
   readonly #adminHashes: readonly Uint8Array[]
+  readonly #visitors: Visitors
   readonly #throttle = new LoginThrottle()
   /**
    * The addresses that have logged in with the HTTP token. Failed logins by other callers never
@@ -105,6 +116,7 @@ export class AccessControl {
       rechecks: new TransientMap(),
       refusals: { unauthenticated: 0, forbidden: 0 }
     }
+    this.#visitors = new Visitors({ ...deps, accounts: () => this.#context.accounts })
     this.#recordOwn('start', { call: 'start', category: 'other', needs: [] })
   }
 
@@ -165,11 +177,12 @@ export class AccessControl {
   }
 
   /**
-   * Accepts the token of a user or the node's HTTP token. A user's token is answered synchronously
-   * even after failures from the same address: it cannot be guessed, and one misconfigured program
-   * must not lock out the others behind the same proxy.
+   * Accepts the token of a user or visitor, or the node's HTTP token. A user's token is answered
+   * synchronously even after failures from the same address: it cannot be guessed, and one
+   * misconfigured program must not lock out the others behind the same proxy.
    */
   login(token: string, origin: LoginOrigin, done: (result: LoginResult) => void): void {
+    if (isVisitorToken(token)) return this.#loginVisitor(token, origin, done)
     const { address } = origin
     const account = this.#context.accounts.withToken(token)
     if (account !== undefined && !isExpired(account.token, this.#deps.time())) {
@@ -192,6 +205,15 @@ export class AccessControl {
       : this.#reject(account, account === undefined ? INVALID : EXPIRED, origin)
     if (waitMs === 0) done(result)
     else this.#deps.timers.after(waitMs, () => done(result))
+  }
+
+  /** Failures cause no delay: signatures cannot be guessed, and expired tokens are common. */
+  #loginVisitor(token: string, origin: LoginOrigin, done: (result: LoginResult) => void): void {
+    this.#visitors.login(token, origin, (result) => {
+      if ('code' in result) return done(this.#reject(undefined, result, origin))
+      this.#nextExpiry = Math.min(this.#nextExpiry, this.#visitors.nextExpiry(this.#deps.time()))
+      done(this.#accept(result, origin))
+    })
   }
 
   /** Logs in the owner of a verified S3 access key. `user` is undefined if the key has no owner. */
@@ -219,6 +241,7 @@ export class AccessControl {
   /** Checks a user whom another node has authenticated. An empty `principal` may do everything. */
   checkPrincipal(principal: string, needs: readonly Need[]): Failure | undefined {
     if (principal === '') return undefined
+    if (issuerOf(principal) !== undefined) return NOT_FOR_VISITORS
     const account = this.#context.accounts.named(principal)
     return checkNeeds(principal, account?.permissions ?? INVALID, needs)
   }
@@ -258,7 +281,11 @@ export class AccessControl {
 
   #recheck(): void {
     this.#context.generation++
-    this.#nextExpiry = this.#context.accounts.nextExpiry(this.#deps.time())
+    const now = this.#deps.time()
+    this.#nextExpiry = Math.min(
+      this.#context.accounts.nextExpiry(now),
+      this.#visitors.nextExpiry(now)
+    )
     for (const recheck of this.#context.rechecks.values()) recheck()
   }
 

@@ -5,9 +5,9 @@ import {
   policyOf,
   type StoredToken
 } from '../../base/protocol/access/policy.ts'
-import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { hex } from '../../base/protocol/ids.ts'
+import { toBase64Url } from '../../client/auth/base64url.ts'
 import { isSameHash, publicKeyOf, sha256 } from '../../client/auth/cryptography.ts'
 import { parseToken } from '../../client/auth/token.ts'
 import { ADMIN_PERMISSIONS, Permissions } from './permissions.ts'
@@ -31,13 +31,15 @@ const indexOf = (hash: Uint8Array): string => hex(hash.subarray(0, INDEX_BYTES))
 /** The policy of one cluster map, indexed by name and by token. */
 export class Accounts {
   readonly policy: Policy
-  readonly #publicKeys: readonly Uint8Array[]
+  /** In base64url. */
+  readonly #publicKeys: readonly string[]
   readonly #byName = new Map<string, Account>()
   readonly #byHash = new Map<string, Account>()
+  readonly #byIssuerKey = new Map<string, Account>()
 
   constructor(map?: Pick<ClusterMap, 'policy' | 'nodes'>) {
     this.policy = map === undefined ? EMPTY_POLICY : policyOf(map)
-    this.#publicKeys = this.policy.identityKeys.map(publicKeyOf)
+    this.#publicKeys = this.policy.identityKeys.map(publicKeyOf).map(toBase64Url)
     const roles = new Map(this.policy.roles.map((role) => [role.name, role]))
     const byRoles = new Map<string, Permissions>()
     for (const { name, token, roles: names } of this.policy.users) {
@@ -69,8 +71,13 @@ export class Accounts {
   withToken(text: string): Account | undefined {
     const token = parseToken(text)
     if (token === undefined) return undefined
-    const isOwn = this.#publicKeys.some((key) => equalBytes(key, token.identity))
+    const isOwn = this.#publicKeys.includes(toBase64Url(token.identity))
     return isOwn ? this.withHash(sha256(token.secret)) : undefined
+  }
+
+  /** Takes the public keys of the issuer and the cluster, in base64url. */
+  withIssuerKey(key: string, identity: string): Account | undefined {
+    return this.#publicKeys.includes(identity) ? this.#byIssuerKey.get(key) : undefined
   }
 
   /** When the next token expires, or Infinity. */
@@ -85,5 +92,7 @@ export class Accounts {
   #add(account: Account): void {
     this.#byName.set(account.name, account)
     this.#byHash.set(indexOf(account.token.hash), account)
+    const { issuerKey } = account.token
+    if (issuerKey !== undefined) this.#byIssuerKey.set(toBase64Url(issuerKey), account)
   }
 }

@@ -10,6 +10,7 @@ const ADMIN: Need = { permission: 'admin' }
 export const RECORD_BACKUP: Action = {
   call: 'backup',
   category: 'other',
+  excludesVisitors: true,
   needs: [{ permission: 'read', span: spanOfPrefix(new Uint8Array(0)) }]
 }
 
@@ -25,7 +26,8 @@ export function backupAction(request: Exclude<BackupOperation, PurgeBackup> | Ba
       const needs = [{ permission: 'read', span: spanOfPrefix(request.prefix) }] as const
       // Audit only the `cut` queries, which a backup sends at its start, and not every page of
       // rows.
-      return { call: 'backup', category: request.type === 'cut' ? 'read' : 'other', needs }
+      const category = request.type === 'cut' ? 'read' : 'other'
+      return { call: 'backup', category, needs, excludesVisitors: true }
     }
     case 'sources':
       return { call: 'watch', category: 'other', needs: [] }

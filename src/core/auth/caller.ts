@@ -1,6 +1,7 @@
 import type { Cancel, Clock } from '../../base/platform/clock.ts'
 import type { TransientMap } from '../../base/platform/transient-map.ts'
-import type { Role } from '../../base/protocol/access/policy.ts'
+import type { KeyPermission, Role } from '../../base/protocol/access/policy.ts'
+import { issuerOf } from '../../base/protocol/access/principal.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { derive } from '../../client/auth/cryptography.ts'
@@ -27,6 +28,10 @@ export interface Credentials {
   readonly resolve: () => Permissions | Failure
 }
 
+export const NOT_FOR_VISITORS = failure(
+  'forbidden',
+  'a visitor token does not allow this request; use the token of a user'
+)
 const NOT_AUDITED = failure(
   'unavailable',
   'this node refuses requests because it cannot write its audit log; use another node'
@@ -61,6 +66,8 @@ export class Caller {
   readonly user: string
   /** The name to send in `Request.principal`; empty if the caller has no user's token. */
   readonly principal: string
+  /** The user who signed the token, if the caller is a visitor. */
+  readonly issuer: string | undefined
   readonly origin: Origin
   readonly #context: CallerContext
   readonly #resolve: Credentials['resolve']
@@ -71,6 +78,7 @@ export class Caller {
   constructor(context: CallerContext, { user, principal, resolve }: Credentials, origin: Origin) {
     this.user = user
     this.principal = principal
+    this.issuer = issuerOf(principal)
     this.origin = origin
     this.#context = context
     this.#resolve = resolve
@@ -84,16 +92,26 @@ export class Caller {
     return roles.filter(({ name }) => user?.roles.includes(name))
   }
 
+  /** The prefixes that the caller was granted. An admin needs none. */
+  prefixes(permission: KeyPermission): readonly Uint8Array[] {
+    const current = this.#current()
+    return current instanceof Permissions ? current.roles.flatMap((role) => role[permission]) : []
+  }
+
   /**
    * Returns a refusal unless the caller meets all `needs`. Unlike `authorize`, writes no audit
    * line.
    */
   check(needs: readonly Need[]): Failure | undefined {
+    return checkNeeds(this.user, this.#current(), needs)
+  }
+
+  #current(): Permissions | Failure {
     if (this.#generation !== this.#context.generation) {
       this.#generation = this.#context.generation
       this.#permissions = this.#resolve()
     }
-    return checkNeeds(this.user, this.#permissions, needs)
+    return this.#permissions
   }
 
   /**
@@ -101,7 +119,8 @@ export class Caller {
    * audit log is failing. If the result is undefined, run the action and then call `record`.
    */
   authorize(action: Action, requestId = ''): Failure | undefined {
-    const refusal = this.check(action.needs)
+    const isExcluded = this.issuer !== undefined && action.excludesVisitors
+    const refusal = isExcluded ? NOT_FOR_VISITORS : this.check(action.needs)
     if (refusal !== undefined) {
       this.recordRefusal(action, refusal, requestId)
       return refusal

@@ -22,6 +22,8 @@ export interface Action {
   readonly category: 'read' | 'write' | 'change' | 'other'
   /** If this is empty, every authenticated caller may make the call. */
   readonly needs: readonly Need[]
+  /** Whether visitors are refused, whatever their prefixes. */
+  readonly excludesVisitors?: boolean
   /** What a `change` does, for the audit log. It must contain no secret. */
   readonly details?: Readonly<Record<string, unknown>>
   /** The encoded Redis commands of the call. `Caller.withKeys` finds their keys. */
@@ -39,12 +41,14 @@ const KEY_NEED = new RegExp(
 
 /** The union of the permissions of some roles. A check is a binary search over the prefixes. */
 export class Permissions {
+  readonly roles: readonly Omit<Role, 'name'>[]
   readonly #isAdmin: boolean
   readonly #isMonitor: boolean
   readonly #spans: Readonly<Record<KeyPermission, readonly KeySpan[]>>
 
   constructor(roles: readonly Omit<Role, 'name'>[]) {
     const spans = (permission: KeyPermission) => unionOf(roles.flatMap((role) => role[permission]))
+    this.roles = roles
     this.#isAdmin = roles.some(({ admin }) => admin)
     this.#isMonitor = roles.some(({ monitor }) => monitor)
     this.#spans = { read: spans('read'), write: spans('write'), lock: spans('lock') }

@@ -1,4 +1,5 @@
 import { unreachable } from '../../base/platform/assert.ts'
+import type { User } from '../../base/protocol/access/policy.ts'
 import { decodePolicyChange, type PolicyChange } from '../../base/protocol/access/policy-change.ts'
 import { decodeBackupQuery } from '../../base/protocol/backup/query.ts'
 import { ByteReader, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
@@ -166,7 +167,12 @@ export function acquireAction({
 }: LockName & { readonly shared: boolean }): Action {
   if (!guard) return lockAction('acquire', 'write', [{ key, guard }])
   const permission = shared ? 'read' : 'write'
-  return { call: 'transaction', category: 'other', needs: [{ permission, key }] }
+  return {
+    call: 'transaction',
+    category: 'other',
+    needs: [{ permission, key }],
+    excludesVisitors: shared
+  }
 }
 
 /** Needs all that a worker does, because a job that is offered is kept from other workers. */
@@ -184,7 +190,10 @@ function lockSetAction(request: LockSetRequest): Action {
     ...exclusive.map((key): Need => ({ permission: 'write', key })),
     ...spans.map((span): Need => ({ permission: 'read', span }))
   ]
-  return { call: 'transaction', category: 'other', needs }
+  // A visitor must not keep out the writers of keys that it only reads. Its client then retries the
+  // transaction without locks.
+  const excludesVisitors = shared.length + spans.length > 0
+  return { call: 'transaction', category: 'other', needs, excludesVisitors }
 }
 
 function actionOfCommand(operation: Operation): Action {
@@ -240,9 +249,10 @@ function pollAction(query: Uint8Array): Action {
 
 /**
  * `needs` is empty because the leader checks each key as the command runs, with `checkPrincipal`.
+ * The leader does not know the prefixes of a visitor.
  */
 function redisAction(category: 'read' | 'write', redisBody: Uint8Array): Action {
-  return { call: `redis ${category}`, category, needs: [], redisBody }
+  return { call: `redis ${category}`, category, needs: [], redisBody, excludesVisitors: true }
 }
 
 function getAction(key: Uint8Array): Action {
@@ -331,10 +341,11 @@ function detailsOf(change: PolicyChange): Readonly<Record<string, unknown>> {
     case 'role set':
       return { ...change.role }
     case 'user add':
-      return { name: change.user.name, roles: change.user.roles }
+      return { name: change.user.name, roles: change.user.roles, ...issuerDetail(change.user) }
     case 'user set':
       return { name: change.name, roles: change.roles }
     case 'user token':
+      return { name: change.name, ...issuerDetail(change) }
     case 'user remove':
     case 'role remove':
       return { name: change.name }
@@ -346,3 +357,5 @@ function detailsOf(change: PolicyChange): Readonly<Record<string, unknown>> {
       return {}
   }
 }
+
+const issuerDetail = ({ token }: Pick<User, 'token'>) => token.issuerKey && { issuer: true }

@@ -6,6 +6,7 @@ import type { StateStore } from '../../base/platform/state-store.ts'
 import type { BusyMs } from '../../base/platform/utilization.ts'
 import type { Transport } from '../../base/transport/transport.ts'
 import type { AuditOutput, AuditSettings } from '../auth/audit-log.ts'
+import type { VerifyToken } from '../auth/visitors.ts'
 import type { ReplicaObserver } from '../replication/ports.ts'
 import type { StateLimits } from '../state/state-machine.ts'
 import type { FormationOptions } from './cluster/membership.ts'
@@ -57,6 +58,7 @@ export interface AccessDeps {
   readonly clientAddress: ClientAddress
   /** The HTTP tokens, which have the admin permission. */
   readonly adminToken?: string | readonly string[] | undefined
+  readonly verifyToken?: VerifyToken | undefined
   readonly audit?: (AuditSettings & { readonly output: AuditOutput }) | undefined
 }
 

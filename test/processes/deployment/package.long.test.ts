@@ -43,6 +43,7 @@ test('publint and attw report no problems', async () => {
     ['./queue', 'dist/layers/queue/index.d.ts'],
     ['./tables', 'dist/layers/tables/index.d.ts'],
     ['./testing', 'dist/testing/index.d.ts'],
+    ['./tokens', 'dist/layers/tokens/index.d.ts'],
     ['./package.json', 'package.json']
   ])
 })

@@ -4,6 +4,7 @@ import { verifySignature } from '../../../src/base/transport/libp2p-host.ts'
 import { policyCall } from '../../../src/client/auth/administration.ts'
 import { sha256 } from '../../../src/client/auth/cryptography.ts'
 import type { Token } from '../../../src/client/auth/token.ts'
+import { formatToken } from '../../../src/client/auth/token.ts'
 import { TokenTransport } from '../../../src/client/auth/token-transport.ts'
 import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
@@ -60,7 +61,12 @@ export class SecuredCluster {
     const process = this.#sim.spawn(peer)
     const { clock, timers, random } = process
     const endpoint = this.clientNetwork.endpoint(process, peer, 'client', '')
-    const transport = new TokenTransport(endpoint, token, timers, verifySignature)
+    const transport = new TokenTransport(
+      endpoint,
+      () => formatToken(token),
+      timers,
+      verifySignature
+    )
     const seeds = this.cluster.nodes.slice(0, 3).map(clientAddressOf)
     const router = new RequestRouter({ transport, clock, timers, random, seeds })
     router.start(() => {})

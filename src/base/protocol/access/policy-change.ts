@@ -6,6 +6,8 @@ import {
   encodePolicy,
   POLICY_BYTES_MAX,
   type Policy,
+  type PolicyFormat,
+  policyFormat,
   type Role,
   readList,
   readListener,
@@ -15,6 +17,7 @@ import {
   readToken,
   readUser,
   type StoredToken,
+  tokenFormat,
   type User,
   writeListener,
   writeRole,
@@ -55,9 +58,22 @@ const TYPES: readonly PolicyChange['type'][] = [
   'listen'
 ]
 
+/** Added to the type of a change in format 2, so that older readers reject it. */
+const FORMAT_2 = 0x80
+
+/** The cluster version that an encoded change requires. */
+export const policyChangeSince = ([type = 0]: Uint8Array): number => (type < FORMAT_2 ? 2 : 4)
+
+function formatOf(change: PolicyChange): PolicyFormat {
+  if ('user' in change) return tokenFormat(change.user.token)
+  if ('token' in change) return tokenFormat(change.token)
+  return 'policy' in change ? policyFormat(change.policy) : 1
+}
+
 /** Layout: type u8 · the fields in the order of their declaration. */
 export function encodePolicyChange(change: PolicyChange): Uint8Array {
-  const writer = new ByteWriter().u8(TYPES.indexOf(change.type))
+  const format = formatOf(change)
+  const writer = new ByteWriter().u8(TYPES.indexOf(change.type) + (format === 2 ? FORMAT_2 : 0))
   switch (change.type) {
     case 'role add':
     case 'role set':
@@ -68,14 +84,14 @@ export function encodePolicyChange(change: PolicyChange): Uint8Array {
       writer.text(change.name)
       break
     case 'user add':
-      writeUser(writer, change.user)
+      writeUser(writer, change.user, format)
       writer.raw(change.identityKey)
       break
     case 'user set':
       writeTexts(writer.text(change.name), change.roles)
       break
     case 'user token':
-      writeToken(writer.text(change.name), change.token)
+      writeToken(writer.text(change.name), change.token, format)
       break
     case 'user import':
       writer.bytes(encodePolicy(change.policy))
@@ -97,14 +113,21 @@ export function encodePolicyChange(change: PolicyChange): Uint8Array {
 /** Throws Malformed. */
 export function decodePolicyChange(bytes: Uint8Array): PolicyChange {
   const reader = new ByteReader(bytes)
-  const type = TYPES[reader.u8()]
+  const tag = reader.u8()
+  const format = tag < FORMAT_2 ? 1 : 2
+  const type = TYPES[tag % FORMAT_2]
   if (type === undefined) throw new Malformed('unknown change of users or roles')
-  const change = readFields(reader, type)
+  const change = readFields(reader, type, format)
+  if (formatOf(change) !== format) throw new Malformed('the change is marked with the wrong format')
   reader.end()
   return change
 }
 
-function readFields(reader: ByteReader, type: PolicyChange['type']): PolicyChange {
+function readFields(
+  reader: ByteReader,
+  type: PolicyChange['type'],
+  format: PolicyFormat
+): PolicyChange {
   switch (type) {
     case 'role add':
     case 'role set':
@@ -113,11 +136,11 @@ function readFields(reader: ByteReader, type: PolicyChange['type']): PolicyChang
     case 'user remove':
       return { type, name: readName(reader) }
     case 'user add':
-      return { type, user: readUser(reader), identityKey: readSecret(reader) }
+      return { type, user: readUser(reader, format), identityKey: readSecret(reader) }
     case 'user set':
       return { type, name: readName(reader), roles: readList(reader, readName) }
     case 'user token':
-      return { type, name: readName(reader), token: readToken(reader) }
+      return { type, name: readName(reader), token: readToken(reader, format) }
     case 'user import':
       return { type, policy: decodePolicy(reader.bytes(POLICY_BYTES_MAX)) }
     case 'auth enable':

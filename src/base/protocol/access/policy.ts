@@ -19,6 +19,8 @@ export interface StoredToken {
   readonly hash: Uint8Array
   /** Unix ms, or 0 if the token does not expire. */
   readonly expiresAt: number
+  /** The public Ed25519 key of the tokens that this one issues to visitors, if it may. */
+  readonly issuerKey?: Uint8Array | undefined
 }
 
 export interface User {
@@ -65,21 +67,31 @@ export const NAME_RULE =
   '1 to 64 letters, digits or the symbols "._@+-", beginning with a letter or digit'
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._@+-]{0,63}$/
-const VERSION = 1
 const MONITOR = 1
 const ADMIN = 2
+
+/** Format 2 needs cluster version 4. It is written only if format 1 cannot hold the data. */
+export type PolicyFormat = 1 | 2
+
+export const tokenFormat = ({ issuerKey }: StoredToken): PolicyFormat =>
+  issuerKey === undefined ? 1 : 2
+
+export function policyFormat({ users }: Policy): PolicyFormat {
+  return users.some(({ token }) => tokenFormat(token) === 2) ? 2 : 1
+}
 
 export const isName = (text: string): boolean => NAME.test(text)
 
 export const isExpired = ({ expiresAt }: StoredToken, now: number): boolean =>
   expiresAt !== 0 && now >= expiresAt
 
-/** Layout: version u8 · isEnabled u8 · counted lists of identity keys, roles, users, listeners. */
+/** Layout: format u8 · isEnabled u8 · counted lists of identity keys, roles, users, listeners. */
 export function encodePolicy(policy: Policy): Uint8Array {
-  const writer = new ByteWriter(1024).u8(VERSION).u8(policy.isEnabled ? 1 : 0)
+  const format = policyFormat(policy)
+  const writer = new ByteWriter(1024).u8(format).u8(policy.isEnabled ? 1 : 0)
   writeList(writer, policy.identityKeys, (to, key) => to.raw(key))
   writeList(writer, policy.roles, writeRole)
-  writeList(writer, policy.users, writeUser)
+  writeList(writer, policy.users, (to, user) => writeUser(to, user, format))
   writeList(writer, policy.listeners, writeListener)
   return writer.finish()
 }
@@ -87,13 +99,14 @@ export function encodePolicy(policy: Policy): Uint8Array {
 /** Throws Malformed. */
 export function decodePolicy(bytes: Uint8Array): Policy {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== VERSION)
+  const format = reader.u8()
+  if (format !== 1 && format !== 2)
     throw new Malformed('the users and roles have an unknown format version')
   const policy = {
     isEnabled: reader.boolean(),
     identityKeys: readList(reader, readSecret, IDENTITY_KEYS_MAX),
     roles: readList(reader, readRole),
-    users: readList(reader, readUser),
+    users: readList(reader, () => readUser(reader, format)),
     listeners: readList(reader, readListener)
   }
   reader.end()
@@ -122,22 +135,33 @@ export function readRole(reader: ByteReader): Role {
 }
 
 /** Layout: name · counted role names · token. */
-export function writeUser(writer: ByteWriter, { name, roles, token }: User): void {
+export function writeUser(
+  writer: ByteWriter,
+  { name, roles, token }: User,
+  format: PolicyFormat
+): void {
   writeTexts(writer.text(name), roles)
-  writeToken(writer, token)
+  writeToken(writer, token, format)
 }
 
-export function readUser(reader: ByteReader): User {
-  return { name: readName(reader), roles: readList(reader, readName), token: readToken(reader) }
+export function readUser(reader: ByteReader, format: PolicyFormat): User {
+  return {
+    name: readName(reader),
+    roles: readList(reader, readName),
+    token: readToken(reader, format)
+  }
 }
 
-/** Layout: hash 32 bytes · expiresAt varint. */
-export function writeToken(writer: ByteWriter, { hash, expiresAt }: StoredToken): void {
-  writer.raw(hash).varint(expiresAt)
+/** Layout: hash 32 bytes · expiresAt varint · in format 2: is an issuer u8 · [issuerKey]. */
+export function writeToken(writer: ByteWriter, token: StoredToken, format: PolicyFormat): void {
+  writer.raw(token.hash).varint(token.expiresAt)
+  if (token.issuerKey !== undefined) writer.u8(1).raw(token.issuerKey)
+  else if (format === 2) writer.u8(0)
 }
 
-export function readToken(reader: ByteReader): StoredToken {
-  return { hash: readSecret(reader), expiresAt: reader.varint() }
+export function readToken(reader: ByteReader, format: PolicyFormat): StoredToken {
+  const token = { hash: readSecret(reader), expiresAt: reader.varint() }
+  return format === 2 && reader.boolean() ? { ...token, issuerKey: readSecret(reader) } : token
 }
 
 /** Layout: node · counted addresses · recoveryHash 32 bytes. */

@@ -169,5 +169,5 @@ export function createAccessControl(deps: NodeDeps, time: () => number): AccessC
   const { clock, timers, logger, transport, access } = deps
   const audit =
     access?.audit && new AuditLog({ ...access.audit, node: transport.self, clock, timers, logger })
-  return new AccessControl({ clock, timers, time, adminToken: access?.adminToken, audit })
+  return new AccessControl({ ...access, clock, timers, time, audit })
 }

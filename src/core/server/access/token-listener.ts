@@ -10,12 +10,12 @@ import type {
 } from '../../../base/transport/transport.ts'
 import { policyCall } from '../../../client/auth/administration.ts'
 import { signMembership } from '../../../client/auth/cryptography.ts'
-import { TOKEN_LENGTH } from '../../../client/auth/token.ts'
 import {
   LOGIN_ACCEPTED,
   LOGIN_REFUSED,
   LOGIN_TIMEOUT_MS
 } from '../../../client/auth/token-transport.ts'
+import { VISITOR_TOKEN_LENGTH_MAX } from '../../../client/auth/visitor-token.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
@@ -205,7 +205,7 @@ export class TokenListener {
   #login(transport: Transport, client: TokenLink, frame: Uint8Array): void {
     const { access, clock, handlers } = this.#deps
     const { link, id } = client
-    const token = frame.length === TOKEN_LENGTH ? (utf8Text(frame) ?? '') : ''
+    const token = frame.length <= VISITOR_TOKEN_LENGTH_MAX ? (utf8Text(frame) ?? '') : ''
     const address = transport.hostOf?.(link.peer) ?? link.peer
     client.hasSentToken = true
     access.login(token, { address, via: 'client', requestId: requestIdOf(id, 0) }, (result) => {

@@ -3,6 +3,7 @@ import type { Socket } from 'node:net'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { TOKEN_PREFIX } from '../../../client/auth/token.ts'
+import { isVisitorToken } from '../../../client/auth/visitor-token.ts'
 import type { AccessControl } from '../../../core/auth/access-control.ts'
 import type { Origin } from '../../../core/auth/audit-log.ts'
 import type { Caller } from '../../../core/auth/caller.ts'
@@ -84,6 +85,13 @@ const LONG_RUNNING: readonly (EndpointName | undefined)[] = [
   'putFile'
 ]
 
+/** These find a caller's permissions by name, but those of a visitor depend on the token. */
+const WITHOUT_VISITORS: readonly (EndpointName | undefined)[] = [
+  'live',
+  'redisValue',
+  'listRedisKeys'
+]
+
 const CROSS_SITE = failure(
   'forbidden',
   'a cross-site request must send its token as Bearer, not as Basic'
@@ -138,7 +146,7 @@ export class HttpAccess {
     }
     const { headers, originalUrl } = request
     const hasNoMap = access === undefined || access.epoch === 0
-    if (hasNoMap && tokenIn(headers.authorization ?? '').startsWith(TOKEN_PREFIX)) done(NO_MAP)
+    if (hasNoMap && isClusterToken(tokenIn(headers.authorization ?? ''))) done(NO_MAP)
     else if (access?.audit !== undefined)
       this.#authenticate(access, request, ensureTrace(request, reply), done)
     else if (access?.isActive && !hasNoMap) this.#authenticate(access, request, '', done)
@@ -184,7 +192,7 @@ export class HttpAccess {
     const token = tokenIn(authorization)
     const origin = originOf(request)
     // A node that requires no token ignores other credentials, such as those of a proxy.
-    const isIgnored = !access.isEnabled && !this.#hasHttpToken && !token.startsWith(TOKEN_PREFIX)
+    const isIgnored = !access.isEnabled && !this.#hasHttpToken && !isClusterToken(token)
     if (token === '' || isIgnored) {
       const refusal = access.isEnabled
         ? undefined
@@ -216,8 +224,12 @@ export class HttpAccess {
 function actionOf(endpoint: EndpointName | undefined): Action {
   const permission = endpoint === undefined ? 'user' : REQUIRED[endpoint]
   const needs = permission === 'user' ? [] : [{ permission }]
-  return { call: endpoint ?? 'unknown', category: 'other', needs }
+  const excludesVisitors = WITHOUT_VISITORS.includes(endpoint)
+  return { call: endpoint ?? 'unknown', category: 'other', needs, excludesVisitors }
 }
+
+const isClusterToken = (token: string): boolean =>
+  token.startsWith(TOKEN_PREFIX) || isVisitorToken(token)
 
 const originOf = ({ raw }: FastifyRequest): Origin => ({
   address: raw.socket.remoteAddress ?? '',

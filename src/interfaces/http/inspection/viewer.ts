@@ -109,7 +109,7 @@ export class Viewer implements KeyDisplay {
 
   #prefixes(permission: KeyPermission): readonly KeyText[] {
     if (this.#has('admin')) return ['']
-    return [...new Set(this.#roles.flatMap((role) => role[permission].map(keyText)))].sort()
+    return [...new Set(this.backend.caller?.prefixes(permission).map(keyText))].sort()
   }
 }
 

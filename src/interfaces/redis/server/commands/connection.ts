@@ -1,5 +1,6 @@
 import { DATABASES } from '../../../../base/protocol/redis/databases.ts'
 import { TOKEN_PREFIX } from '../../../../client/auth/token.ts'
+import { isVisitorToken } from '../../../../client/auth/visitor-token.ts'
 import { type Argv, OK, type Reply, statusReply } from '../../../../client/redis/reply.ts'
 import type { LoginResult } from '../../../../core/auth/access-control.ts'
 import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../../engine/arguments.ts'
@@ -54,7 +55,8 @@ async function logIn(client: Client, token: string): Promise<Reply> {
   const { access, hasToken } = client.server
   // While tokens are not required, accept and ignore a password that is not a token, so that a
   // program can keep sending its old Redis password.
-  const isUserToken = access.policy.users.length > 0 && token.includes(TOKEN_PREFIX)
+  const isUserToken =
+    access.policy.users.length > 0 && (token.includes(TOKEN_PREFIX) || isVisitorToken(token))
   if (!(hasToken || access.isEnabled || isUserToken || client.isLoggedIn)) return OK
   const result = await new Promise<LoginResult>((resolve) =>
     access.login(token, { ...client.caller.origin, requestId: client.requestId() }, resolve)

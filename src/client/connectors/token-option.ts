@@ -1,0 +1,28 @@
+import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
+import type { Connector } from './connector.ts'
+
+/** Returns the checked token that the `token` option of `connect` is, or that it returns. */
+export async function readToken(
+  option: unknown,
+  { timers, checkToken }: Connector,
+  timeoutMs: number,
+  signal: AbortSignal | undefined
+): Promise<string> {
+  let stop = (): void => {}
+  const token = await new Promise((resolve, reject) => {
+    const onAbort = (): void => reject(signal?.reason)
+    const stopTimer = timers.after(timeoutMs, () =>
+      reject(errorOf(failure('unavailable', `the token function took over ${timeoutMs} ms`)))
+    )
+    stop = () => {
+      stopTimer()
+      signal?.removeEventListener('abort', onAbort)
+    }
+    signal?.addEventListener('abort', onAbort)
+    Promise.resolve(typeof option === 'function' ? option() : option).then(resolve, reject)
+  }).finally(() => stop())
+  if (typeof token !== 'string')
+    throw invalid('token must be a string, or a function that returns one')
+  checkToken(token.trim())
+  return token.trim()
+}

@@ -1,0 +1,130 @@
+import { LruMap } from '../../base/platform/lru-map.ts'
+import { isExpired, type KeyPermission, type Role } from '../../base/protocol/access/policy.ts'
+import { visitorPrincipal } from '../../base/protocol/access/principal.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { hex } from '../../base/protocol/ids.ts'
+import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { sha256 } from '../../client/auth/cryptography.ts'
+import {
+  unverifiedClaims,
+  VISITOR_TTL_MS_MAX,
+  type VisitorClaims
+} from '../../client/auth/visitor-token.ts'
+import type { Account, Accounts } from './accounts.ts'
+import type { Origin } from './audit-log.ts'
+import type { Credentials } from './caller.ts'
+import { Permissions } from './permissions.ts'
+
+/** Whether a JWT is signed with `publicKey` (base64url), and valid at the time `now` (Unix ms). */
+export type VerifyToken = (token: string, publicKey: string, now: number) => Promise<boolean>
+
+interface VisitorsDeps {
+  readonly accounts: () => Accounts
+  /** The cluster time. */
+  readonly time: () => number
+  /** Without it, all visitors are refused. */
+  readonly verifyToken?: VerifyToken | undefined
+}
+
+const VERIFIED_TOKENS_MAX = 10_000
+/** Applies to HTTP, where a connection can pipeline logins. Other connections have only one. */
+const PENDING_LOGINS_MAX = 1_024
+/** How far an issuer's clock may be ahead. A token would be valid for that much longer. */
+const CLOCK_SKEW_MS_MAX = 5 * 60_000
+
+const refusal = (reason: string): Failure =>
+  failure('unauthenticated', `the visitor token ${reason}`)
+
+const INVALID = refusal('is malformed, or its signature is wrong')
+const EXPIRED = refusal('has expired; get a new one from its issuer')
+const TOO_LONG = refusal("is dated in the future or valid for too long; check its issuer's clock")
+const NOT_FOR_REDIS = refusal('does not work with Redis; use the token of a user')
+const NO_ISSUER = refusal(
+  "has no current issuer: that user's token has expired or been replaced, or was created " +
+    'without --issuer'
+)
+const BUSY: Failure = {
+  ...failure('overloaded', 'too many visitors are logging in; retry later'),
+  retryAfterMs: 1_000
+}
+
+/** Authenticates the callers whose tokens a user has signed. */
+export class Visitors {
+  readonly #deps: VisitorsDeps
+  /** By hash. Behind a proxy, almost every HTTP request is a login. */
+  readonly #verified = new LruMap<string, true>(VERIFIED_TOKENS_MAX)
+  #pendingLogins = 0
+  #lastExpiry = 0
+
+  constructor(deps: VisitorsDeps) {
+    this.#deps = deps
+  }
+
+  /** When an accepted token may next expire, or Infinity. They expire at whole seconds. */
+  nextExpiry(now: number): number {
+    return now < this.#lastExpiry ? (Math.floor(now / 1_000) + 1) * 1_000 : Number.POSITIVE_INFINITY
+  }
+
+  login(token: string, { via }: Origin, done: (result: Credentials | Failure) => void): void {
+    const { verifyToken, time } = this.#deps
+    if (via === 'redis') return done(NOT_FOR_REDIS)
+    const claims = unverifiedClaims(token)
+    if (claims === undefined || verifyToken === undefined) return done(INVALID)
+    const hash = hex(sha256(token))
+    if (this.#verified.get(hash)) return done(this.#credentialsOf(claims))
+    const issuer = this.#issuerOf(claims)
+    if ('code' in issuer) return done(issuer)
+    if (via === 'http' && this.#pendingLogins >= PENDING_LOGINS_MAX) return done(BUSY)
+    this.#pendingLogins++
+    void verifyToken(token, claims.iss, time()).then((isValid) => {
+      this.#pendingLogins--
+      if (isValid) this.#verified.set(hash, true)
+      done(isValid ? this.#credentialsOf(claims) : INVALID)
+    })
+  }
+
+  /** Checks everything that can change with the time or the policy. */
+  #issuerOf({ iss, aud, iat, exp }: VisitorClaims): Account | Failure {
+    const now = this.#deps.time()
+    const latest = now + CLOCK_SKEW_MS_MAX
+    if (now >= exp * 1_000) return EXPIRED
+    if (iat * 1_000 > latest || exp * 1_000 > latest + VISITOR_TTL_MS_MAX) return TOO_LONG
+    const issuer = this.#deps.accounts().withIssuerKey(iss, aud)
+    return issuer === undefined || isExpired(issuer.token, now) ? NO_ISSUER : issuer
+  }
+
+  #credentialsOf(claims: VisitorClaims): Credentials | Failure {
+    const first = this.#issuerOf(claims)
+    if ('code' in first) return first
+    this.#lastExpiry = Math.max(this.#lastExpiry, claims.exp * 1_000)
+    let known = first
+    let permissions = intersection(claims, first.permissions)
+    const resolve = (): Permissions | Failure => {
+      const issuer = this.#issuerOf(claims)
+      if ('code' in issuer) return issuer
+      if (issuer !== known) permissions = intersection(claims, issuer.permissions)
+      known = issuer
+      return permissions
+    }
+    const principal = visitorPrincipal(first.name, claims.sub)
+    return { user: principal, principal, resolve }
+  }
+}
+
+/** What both the token and its issuer allow. Of two prefixes that overlap, that is the longer. */
+function intersection(claims: VisitorClaims, issuer: Permissions): Permissions {
+  const claimed = onPrefixes((permission) => claims[permission].map((prefix) => utf8(prefix)))
+  return onPrefixes((permission) => {
+    const covered = (inner: Permissions, outer: Permissions) =>
+      inner.roles
+        .flatMap((role) => role[permission])
+        .filter((prefix) => outer.allows({ permission, span: spanOfPrefix(prefix) }))
+    return [...covered(claimed, issuer), ...covered(issuer, claimed)]
+  })
+}
+
+function onPrefixes(prefixes: (permission: KeyPermission) => Role['read']): Permissions {
+  const keys = { read: prefixes('read'), write: prefixes('write'), lock: prefixes('lock') }
+  return new Permissions([{ ...keys, monitor: false, admin: false }])
+}

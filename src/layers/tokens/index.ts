@@ -1,0 +1,1 @@
+export { type IssueOptions, issueToken } from './issue.ts'

@@ -1,0 +1,120 @@
+import { decodeJwt, SignJWT } from 'jose'
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { VISITOR_HEADER } from '../../../src/client/auth/visitor-token.ts'
+import { openClient } from '../../../src/client/connect.ts'
+import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { IssueOptions } from '../../../src/layers/tokens/index.ts'
+import { issuerKeysOf } from '../../../src/layers/tokens/issuer-keys.ts'
+import { IDENTITY_KEY, roleOf, tokenOf, userOf } from '../../unit/core/auth/users.ts'
+import { RawClient } from '../redis/raw-client.ts'
+import { issuerOf, securedNode, TRANSPORTS, userToken, visitorToken } from './secured-node.ts'
+
+const { node, change, open, http, seedsFor } = await securedNode()
+const FORBIDDEN = { code: 'forbidden' }
+const WHOAMI = 'GET /v1/whoami'
+
+test.each(TRANSPORTS)('two devices reach only the prefixes of their token: %s', async (via) => {
+  const token = await visitorToken()
+  await using phone = await open(token, via)
+  await using laptop = await open(token, via)
+  await phone.put('ada/eve/cart', via)
+  expect(await laptop.get('ada/eve/cart')).toBe(via)
+  await expect(phone.get('ada/other')).rejects.toMatchObject(FORBIDDEN)
+  await expect(phone.put('ada/other', 1)).rejects.toMatchObject(FORBIDDEN)
+})
+
+test('a visitor has only what its issuer has at present', async () => {
+  const token = await visitorToken({ read: [''], write: ['bob/'] })
+  const identity = JSON.parse((await http(token, WHOAMI)).slice(4))
+  expect(identity).toMatchObject({ user: 'ada/eve', read: ['ada/'], write: [], lock: ['ada/eve/'] })
+  await using kv = await open(token)
+  await expect(kv.put('bob/k', 1)).rejects.toMatchObject(FORBIDDEN)
+  await kv.get('ada/k')
+  await change({ type: 'role set', role: roleOf('ada', { read: [utf8('ada/public/')] }) })
+  await expect(kv.get('ada/k')).rejects.toMatchObject(FORBIDDEN)
+  await kv.get('ada/public/k')
+})
+
+test("an admin's visitor is refused wherever prefixes are not enough", async () => {
+  const token = await visitorToken({ read: [''], write: [''] }, 'root')
+  for (const path of ['/v1/cluster', '/metrics', '/v1/live', '/v1/redis'])
+    expect(await http(token, `GET ${path}`), path).toMatch(/^403/)
+  using redis = new RawClient(new URL(String(node.urls.redis)))
+  await redis.send(`auth ${token}`).expect(/^-WRONGPASS .* does not work with Redis/)
+  const { router } = await openClient({ seeds: seedsFor('WebSocket'), token, timeout: 60_000 })
+  const calls: readonly CallOperation[] = [
+    { kind: 'policy' },
+    { kind: 'evaluate', group: 1, body: utf8('') },
+    { kind: 'backup', group: 1, query: { type: 'cut', id: '0'.repeat(32), prefix: utf8('') } }
+  ]
+  for (const call of calls) {
+    const outcome = await new Promise((done) => router.call(call, { timeoutMs: 60_000 }, done))
+    expect(outcome, call.kind).toMatchObject({ failure: FORBIDDEN })
+  }
+  await new Promise<void>((done) => router.close(done))
+})
+
+test("a visitor's transaction never keeps out the writer of a key that it reads", async () => {
+  await using backend = await open(userToken('ada'))
+  await using kv = await open(await visitorToken({ read: ['ada/'] }))
+  const refusals = node.server.access.refusals.forbidden ?? 0
+  let attempts = 0
+  await kv.transaction(async (tx) => {
+    tx.put('ada/eve/seen', (await tx.get('ada/stock')) ?? 0)
+    if (++attempts <= 6) await backend.put('ada/stock', attempts, { timeout: 5_000 })
+  })
+  expect(await kv.get('ada/eve/seen')).toBe(6)
+  expect(node.server.access.refusals.forbidden).toBeGreaterThan(refusals)
+})
+
+test("a token ends with its issuer's token", async () => {
+  const token = await visitorToken()
+  const valid = (await issuerOf('ada')).token
+  for (const ended of [{ ...valid, expiresAt: 1 }, (await issuerOf('next')).token]) {
+    await change({ type: 'user token', name: 'ada', token: valid })
+    await using kv = await open(token)
+    await change({ type: 'user token', name: 'ada', token: ended })
+    await expect(kv.get('ada/eve/k')).rejects.toMatchObject({ code: 'unauthenticated' })
+    expect(await http(token, WHOAMI)).toMatch(/^401.*no current issuer/)
+  }
+  expect(await http(await visitorToken({}, 'bob'), WHOAMI)).toMatch(/^401.*without --issuer/)
+})
+
+async function signed(secret: Uint8Array, changes = {}): Promise<string> {
+  const jwt = new SignJWT({ ...decodeJwt<object>(await visitorToken()), ...changes })
+  return jwt.setProtectedHeader(VISITOR_HEADER).sign((await issuerKeysOf(secret)).privateKey)
+}
+
+test('nothing that the cluster stores signs a valid token', async () => {
+  const { issuerKey } = (await issuerOf('ada')).token
+  const valid = await signed(tokenOf('ada').secret)
+  const tokens = [
+    ...[userOf('ada').token.hash, IDENTITY_KEY, issuerKey].map((stored) => signed(stored)),
+    new SignJWT(decodeJwt(valid))
+      .setProtectedHeader({ ...VISITOR_HEADER, alg: 'HS256' })
+      .sign(issuerKey),
+    ...['', '.', '.!', '.AA', '.a.b'].map((signature) => valid.replace(/\.[^.]*$/, signature))
+  ]
+  expect(await http(valid, WHOAMI)).toMatch(/^200/)
+  for (const token of [...tokens, ...tokens])
+    expect(await http(await token, WHOAMI)).toMatch(/^401.*signature/)
+})
+
+test('a node refuses invalid claims, even if the issuer has signed them', async () => {
+  const later = Math.round(Date.now() / 1_000) + 25 * 3_600
+  const times = [{ exp: 1 }, { exp: undefined }, { exp: later }, { iat: later }, { nbf: later }]
+  for (const claims of [...times, { aud: 'A'.repeat(43) }, { sub: '' }, { read: 'ada/' }]) {
+    const token = await signed(tokenOf('ada').secret, claims)
+    expect(await http(token, WHOAMI), JSON.stringify(claims)).toMatch(/^401/)
+  }
+})
+
+test('issueToken refuses invalid options', async () => {
+  const prefixes = ['ada/', [1], ['\ud800'], ['k'.repeat(4_000)]].map((read) => ({ read }))
+  const others = [{ subject: 'a b' }, { ttl: 60 }, { ttl: 1e9 }, { admin: true }]
+  for (const options of [...prefixes, ...others, { read: [], write: [], lock: [] }])
+    await expect(visitorToken(options as Partial<IssueOptions>)).rejects.toMatchObject({
+      code: 'invalid_argument'
+    })
+})
