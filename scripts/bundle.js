@@ -39,6 +39,14 @@ const COMMON = {
   logLevel: 'error'
 }
 
+const LIBRARY = {
+  ...COMMON,
+  format: 'esm',
+  splitting: true,
+  chunkNames: 'chunks/[name]-[hash]',
+  inject: ['scripts/real-timers.js']
+}
+
 /**
  * Gives each file the `import.meta.url` that it would have unbundled, so that relative paths still
  * work. Its bundle must be in a folder directly below DIST. `new URL` would be simpler, but webpack
@@ -76,11 +84,8 @@ const localLocks = {
  */
 function bundleLibrary() {
   return build({
-    ...COMMON,
+    ...LIBRARY,
     entryPoints: entryPointsFor('default'),
-    format: 'esm',
-    splitting: true,
-    chunkNames: 'chunks/[name]-[hash]',
     sourcemap: true,
     sourcesContent: false,
     plugins: [originalUrls, localLocks]
@@ -98,10 +103,9 @@ const browserModules = {
     replace(/\/byte-string\.ts$/, 'byte-string.ts')
     replace(/^msgpackr\/pack$/, 'msgpack-writer.ts')
     replace(/^node:diagnostics_channel$/, 'diagnostics-channel.ts')
+    // Edge runtimes, and pages with a content security policy, may not compile WebAssembly.
     plugin.onLoad({ filter: /xxhash-wasm\.js$/ }, () => ({
-      contents:
-        "import { xxh64 } from './xxhash.ts'; export default async () => ({ h64Raw: xxh64 })",
-      resolveDir
+      contents: 'export default async () => undefined'
     }))
   }
 }
@@ -109,15 +113,12 @@ const browserModules = {
 /** The entry points for browsers and edge runtimes. Any other import of Node.js fails the build. */
 function bundleForBrowsers() {
   return build({
-    ...COMMON,
+    ...LIBRARY,
     entryPoints: entryPointsFor('browser'),
     platform: 'browser',
     target: 'es2023',
     external: [],
     outdir: join(DIST, 'browser'),
-    format: 'esm',
-    splitting: true,
-    chunkNames: 'chunks/[name]-[hash]',
     plugins: [browserModules]
   })
 }

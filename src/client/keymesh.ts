@@ -1,3 +1,5 @@
+import '../base/platform/async-dispose.ts'
+import { shareClasses } from '../base/protocol/copies.ts'
 import { WaitGroup } from '../base/platform/wait-group.ts'
 import { equalBytes } from '../base/protocol/bytes.ts'
 import {
@@ -482,6 +484,8 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     )
   }
 }
+
+shareClasses({ KeyMeshClient })
 
 traceCalls(KeyMeshClient.prototype, {
   iterators: ['scan', 'watch'],

@@ -1,3 +1,5 @@
+import '../base/platform/async-dispose.ts'
+import { shareClasses } from '../base/protocol/copies.ts'
 import { compareBytes, utf8 } from '../base/protocol/bytes.ts'
 import { errorOf, type Failure, invalid, KeyMeshError } from '../base/protocol/errors.ts'
 import {
@@ -40,7 +42,7 @@ export interface Locks extends AsyncDisposable {
 
 /**
  * A handle of a held lock. Each re-entry with the `within` option adds a handle, and the lock is
- * held until all handles are released.
+ * held until all handles are released. Other versions of the package use `fullKey` and `share`.
  */
 export class LockHandle implements Lock {
   readonly key: Key
@@ -104,6 +106,8 @@ export class LockHandle implements Lock {
     })
   }
 }
+
+shareClasses({ LockHandle })
 
 export function checkLockOptions(options: LockOptions = {}): CheckedLockOptions {
   checkNames(options, [...LOCK_OPTIONS, ...CALL_OPTIONS])

@@ -1,3 +1,4 @@
+import '../base/platform/async-dispose.ts'
 import type { Cancel } from '../base/platform/clock.ts'
 import { equalBytes, utf8Text } from '../base/protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../base/protocol/errors.ts'

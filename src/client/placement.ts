@@ -1,14 +1,13 @@
 import { invalid } from '../base/protocol/errors.ts'
-import { hash64, hashedPart, isHashLoaded } from '../base/protocol/partitioning.ts'
+import { hash64, hashedPart } from '../base/protocol/partitioning.ts'
 import type { Key } from './api.ts'
 import { describeArgument, keyPart } from './arguments.ts'
 
 /**
  * The unsigned 64-bit hash that places a key: xxh64 of its `{tag}`, or of the whole key if it has
- * none. `key` must include any namespace prefix. Available once `connect` has resolved.
+ * none. `key` must include any namespace prefix.
  */
 export function placementHash(key: Key): bigint {
-  if (!isHashLoaded()) throw invalid('the placement hash is not loaded yet; await connect() first')
   return hash64(hashedPart(keyPart(key)))
 }
 

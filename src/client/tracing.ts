@@ -1,3 +1,4 @@
+import '../base/platform/async-dispose.ts'
 import { channel, tracingChannel } from 'node:diagnostics_channel'
 import type { RouterTransport } from './routing/types.ts'
 

@@ -1,3 +1,4 @@
+import '../base/platform/async-dispose.ts'
 import { errorOf, type Failure, invalid } from '../base/protocol/errors.ts'
 import { groupOfPartition } from '../base/protocol/ids.ts'
 import { partitionOf } from '../base/protocol/partitioning.ts'

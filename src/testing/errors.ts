@@ -1,4 +1,5 @@
 import { errorMessage } from '../base/platform/errors.ts'
+import { shareClasses } from '../base/protocol/copies.ts'
 import { KeyMeshError } from '../base/protocol/errors.ts'
 import type { SimulationReport } from './api.ts'
 
@@ -32,3 +33,5 @@ export class SimulationError extends Error implements SimulationReport {
     this.faults = faults
   }
 }
+
+shareClasses({ SimulationError })

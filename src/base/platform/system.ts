@@ -57,6 +57,12 @@ export class TurnEnd {
   }
 }
 
+/**
+ * The edge runtime of Next.js and Vercel defines `setImmediate`, `MessageChannel` and the functions
+ * of `process`, but they throw.
+ */
+const IS_EDGE_RUNTIME = 'EdgeRuntime' in globalThis
+
 const elapsedTime = new SuspendAwareClock({
   running: () => performance.now(),
   wall: () => Date.now(),
@@ -72,16 +78,14 @@ export const realClock: Clock = {
 function systemUptime(): (() => number) | undefined {
   // Bundlers replace `process` with a stub or with undefined.
   const { process }: { readonly process?: Partial<NodeJS.Process> } = globalThis
-  const os = process?.getBuiltinModule?.('node:os')
+  const os = IS_EDGE_RUNTIME ? undefined : process?.getBuiltinModule?.('node:os')
   return os === undefined ? undefined : () => os.uptime() * 1_000
 }
 
 /** The longest delay that setTimeout supports. With a longer one, it fires immediately. */
 const DELAY_MS_MAX = 0x7fff_ffff
 
-/** setImmediate runs after pending I/O events. In browsers, a message channel does the same. */
-const defer: (run: Task) => void =
-  'setImmediate' in globalThis ? (run) => void setImmediate(run) : deferByMessage
+const defer = chooseDefer()
 
 export const turnEnd = new TurnEnd(defer)
 export const realTimers: Timers = timersOf(turnEnd)
@@ -103,13 +107,18 @@ function timersOf(tasks: TurnEnd): Timers {
   }
 }
 
+/** Returns a function that runs a task after pending I/O events. */
+function chooseDefer(): (run: Task) => void {
+  // The build of Next.js warns about a direct use of MessageChannel.
+  const globals: Partial<typeof globalThis> = IS_EDGE_RUNTIME ? {} : globalThis
+  const { MessageChannel: Channel } = globals
+  if (globals.setImmediate !== undefined) return (run) => void setImmediate(run)
+  if (Channel !== undefined) return (run) => deferByMessage(new Channel(), run)
+  return (run) => void setTimeout(run, 0)
+}
+
 /** Browsers delay timers in background tabs, but not messages. */
-function deferByMessage(run: Task): void {
-  if (typeof MessageChannel === 'undefined') {
-    setTimeout(run, 0)
-    return
-  }
-  const { port1, port2 } = new MessageChannel()
+function deferByMessage({ port1, port2 }: InstanceType<typeof MessageChannel>, run: Task): void {
   port1.addEventListener('message', () => {
     port1.close()
     run()

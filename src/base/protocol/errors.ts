@@ -1,3 +1,4 @@
+import { shareClasses } from './copies.ts'
 import { isError } from '../platform/errors.ts'
 /**
  * `not_applied`: the request changed nothing and never will. `unknown`: it may have been applied,
@@ -283,6 +284,8 @@ export class UndecodableError extends KeyMeshError {
     return undecodable(this.#key, this, this.cause, { written: true })
   }
 }
+
+shareClasses({ KeyMeshError, ConflictError, LockedError, OutOfBoundsError, UnknownOutcomeError, UndecodableError })
 
 /** The bundler would rename a class that refers to itself. */
 function undecodable(...args: ConstructorParameters<typeof UndecodableError>): UndecodableError {

@@ -1,5 +1,6 @@
 import xxhash, { type XXHashAPI } from 'xxhash-wasm'
 import { assert } from '../platform/assert.ts'
+import { xxh64 } from './xxh64.ts'
 
 let hashes: XXHashAPI | undefined
 let loading: Promise<void> | undefined
@@ -15,8 +16,6 @@ export function loadHash(): Promise<void> {
   return loading
 }
 
-export const isHashLoaded = (): boolean => hashes !== undefined
-
 const SEED = 0n
 /** Fits into the initial 64 KiB of WebAssembly memory, beside the state of the hash. */
 const PIECE_BYTES = 63 * 1024
@@ -25,8 +24,7 @@ const CLOSE = 0x7d
 
 /** xxh64 with seed 0 (`xxh64-0` in the settings of a cluster): an unsigned 64-bit number. */
 export function hash64(bytes: Uint8Array): bigint {
-  assert(hashes !== undefined, 'hash64 was called before loadHash finished')
-  return hashes.h64Raw(bytes, SEED)
+  return hashes === undefined ? xxh64(bytes, SEED) : hashes.h64Raw(bytes, SEED)
 }
 
 /**

@@ -1,6 +1,7 @@
 import { setImmediate } from 'node:timers'
 import { Qlobber } from 'qlobber'
 import { errorCode } from '../../base/platform/errors.ts'
+import { shareClasses } from '../../base/protocol/copies.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
 import type { KeyMesh } from '../../client/api.ts'
@@ -280,3 +281,5 @@ export class ClusterEmitter implements Emitter {
     this.#broker.emit('error', error)
   }
 }
+
+shareClasses({ ClusterEmitter })

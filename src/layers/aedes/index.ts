@@ -1,4 +1,5 @@
 import type { KeyMesh } from '../../client/api.ts'
+import { checkVersion } from '../../client/internals.ts'
 import type { Emitter, EmitterOptions, Persistence, PersistenceOptions } from './api.ts'
 import { ClusterEmitter } from './emitter.ts'
 import { ClusterPersistence } from './persistence.ts'
@@ -18,6 +19,7 @@ export type {
  * const broker = await Aedes.createBroker({ mq: emitter(kv), persistence: persistence(kv) })
  */
 export function emitter<V>(kv: KeyMesh<V>, options: EmitterOptions = {}): Emitter {
+  checkVersion(kv, 'client')
   return new ClusterEmitter(kv, options)
 }
 
@@ -26,5 +28,6 @@ export function emitter<V>(kv: KeyMesh<V>, options: EmitterOptions = {}): Emitte
  * wills, so that a client can continue at any broker.
  */
 export function persistence<V>(kv: KeyMesh<V>, options: PersistenceOptions = {}): Persistence {
+  checkVersion(kv, 'client')
   return new ClusterPersistence(kv, options)
 }

@@ -3,6 +3,7 @@ import { invalid } from '../../base/protocol/errors.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
 import type { KeyMesh } from '../../client/api.ts'
 import { checkInteger, checkNames } from '../../client/arguments.ts'
+import { checkVersion } from '../../client/internals.ts'
 import { Announcements } from './announcements.ts'
 import type {
   Client,
@@ -87,6 +88,7 @@ export class ClusterPersistence implements Persistence {
       throw invalid(
         'the persistence is already used by another broker; create one persistence per broker'
       )
+    checkVersion(broker.mq, 'emitter')
     this.#broker = broker
     checkSize('broker id', broker.id, ID_BYTES_MAX)
     const { runtime } = this.#store.kv

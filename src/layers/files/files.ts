@@ -3,6 +3,7 @@ import { invalid } from '../../base/protocol/errors.ts'
 import type { KeyMesh } from '../../client/api.ts'
 import { checkInteger, checkNames, checkSignal, checkTimeout } from '../../client/arguments.ts'
 import { checkPrefix } from '../../client/claim-prefix.ts'
+import { checkVersion } from '../../client/internals.ts'
 import type {
   FileCallOptions,
   Files,
@@ -37,6 +38,7 @@ const GRACE_MS_MAX = 86_400_000
  * await files.write('notes/today.txt', 'hello')
  */
 export async function openFiles<V>(kv: KeyMesh<V>, options: FilesOptions = {}): Promise<Files> {
+  checkVersion(kv, 'client')
   if (typeof kv?.namespace !== 'function') {
     throw invalid(
       'the first argument of openFiles must be a client, such as the result of "await connect()"'

@@ -3,6 +3,7 @@ import type { CallOptions, KeyMesh } from '../../client/api.ts'
 import { checkNames } from '../../client/arguments.ts'
 import { isClaimed } from '../../client/claim-prefix.ts'
 import { bytes } from '../../client/codecs.ts'
+import { checkVersion } from '../../client/internals.ts'
 import type { OpenOptions } from './api.ts'
 import { DESCRIPTOR_CODEC, descriptorKey, LAYOUT, PREFIX_DEFAULT, type Store } from './catalogue.ts'
 import { Layout } from './layout.ts'
@@ -34,6 +35,7 @@ export async function dropTable<V>(
   if (typeof name !== 'string') {
     throw invalid(`dropTable needs the name of a table, not ${describeCell(name)}`)
   }
+  checkVersion(kv, 'client')
   checkNames(options, ['prefix', 'signal', 'timeout'])
   const { prefix = PREFIX_DEFAULT, ...call } = options
   if (!(await isClaimed(kv, prefix, LAYOUT, call))) return false

@@ -1,4 +1,5 @@
 import { isError } from '../../base/platform/errors.ts'
+import { shareClasses } from '../../base/protocol/copies.ts'
 import { ConflictError, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import type { Issue } from './api.ts'
 
@@ -60,6 +61,14 @@ export class IndexDroppedError extends KeyMeshError {
     super(failure('contention', `${message}; retry it`))
   }
 }
+
+shareClasses({
+  DuplicateError,
+  MissingRowError,
+  ColumnMismatchError,
+  InvalidRowError,
+  IndexDroppedError
+})
 
 /**
  * Puts `place` before the message of an error that a row has caused, unlike a fault of the cluster.

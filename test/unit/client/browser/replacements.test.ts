@@ -2,9 +2,9 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { packAfter } from '../../../../src/base/protocol/msgpack.ts'
 import { hash64 } from '../../../../src/base/protocol/partitioning.ts'
+import { xxh64 } from '../../../../src/base/protocol/xxh64.ts'
 import { sliceToByteString, toBytes } from '../../../../src/client/browser/byte-string.ts'
 import { Packr, RESERVE_START_SPACE } from '../../../../src/client/browser/msgpack-writer.ts'
-import { xxh64 } from '../../../../src/client/browser/xxhash.ts'
 import { msgpack } from '../../../../src/client/msgpack.ts'
 
 test('a browser hashes keys as the nodes do', () => {

@@ -1,5 +1,5 @@
-// Replaces xxhash-wasm in the browser build. Edge runtimes, and pages with a content security
-// policy, may not compile WebAssembly. The algorithm is XXH64 of the xxHash specification.
+// XXH64 of the xxHash specification, for where the faster xxhash-wasm is not loaded: in the browser
+// build, and in a copy of the package that has not connected.
 
 const P1 = 0x9e37_79b1_85eb_ca87n
 const P2 = 0xc2b2_ae3d_27d4_eb4fn
