@@ -37,6 +37,7 @@ interface Candidacy {
 /** The delay between attempts is at most this share of the TTL, as for renewals. */
 const RETRY_SHARE = 1 / 20
 const RETRY_MS_MAX = 1_000
+const BUG_NAMES = /^(Assertion|Range|Reference|Syntax|Type)Error$/
 
 /**
  * Waits for the lock `key`, leases `value` to it under the same key, and calls `run`. If the lock
@@ -152,7 +153,8 @@ class Holder {
       lock.signal.throwIfAborted()
       await run(lock)
     } catch (error) {
-      if (!unwritable.signal.aborted || !followsAbort(error, lock.signal)) throw error
+      if (!isInterruption(error, held)) throw error
+      if (!unwritable.signal.aborted) throw lock.signal.reason
     } finally {
       signal?.removeEventListener('abort', interrupt)
     }
@@ -193,6 +195,15 @@ class Holder {
       () => new Promise((resolve) => releaseGrant(context, grant, { timeoutMs }, resolve))
     )
   }
+}
+
+/**
+ * Whether the callback has failed because `lock.signal` aborted. A library may report that with any
+ * error. In doubt, a candidate that has lost its lock goes on, and one that was stopped rejects.
+ */
+function isInterruption(error: unknown, { signal, isLost }: HeldLock): boolean {
+  if (!signal.aborted) return false
+  return followsAbort(error, signal) || (isLost && !BUG_NAMES.test(Object(error).name))
 }
 
 function untilAborted({ signal }: Lock): Promise<void> {

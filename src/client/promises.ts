@@ -3,6 +3,10 @@ import { type Code, errorOf, type Failure, failure, KeyMeshError } from '../base
 
 type Outcome = { readonly ok: true } | { readonly ok: false; readonly failure: Failure }
 
+/** Matches `CanceledError`, `APIUserAbortError` and `ERR_ABORTED`, but not `ECONNABORTED`. */
+const ABORT_LABEL = /(Abort|Cancel)\w*Error$|(^|_)(ABORT|CANCEL)/
+const CAUSES_MAX = 100
+
 /** Wraps a callback-style operation in a promise. Aborting `signal` cancels the operation. */
 export function toPromise<T extends Outcome>(
   signal: AbortSignal | undefined,
@@ -40,9 +44,21 @@ export function hasCode(error: unknown, ...codes: readonly Code[]): boolean {
 
 /** Whether the error is one that work throws when it is interrupted, and not a bug. */
 export function followsAbort(error: unknown, signal: AbortSignal | undefined): boolean {
-  if (signal?.aborted && error === signal.reason) return true
+  if (signal?.aborted && wrapsAbort(error, signal.reason)) return true
   if ((error as Error | undefined)?.name === 'AbortError') return true
   return isTemporary(error) || hasCode(error, 'fenced', 'lock_lost', 'closed')
+}
+
+/** Whether `error` or one of its causes is `reason`, or a library's own error for an abort. */
+function wrapsAbort(error: unknown, reason: unknown): boolean {
+  const chain = new Set([error])
+  for (const one of chain) {
+    const { name, code, constructor: type, cause, errors } = Object(one)
+    const labels = [name, code, type?.name].filter((label) => typeof label === 'string')
+    if (one === reason || labels.some((label) => ABORT_LABEL.test(label))) return true
+    if (chain.size < CAUSES_MAX) for (const inner of [cause, errors].flat()) chain.add(inner)
+  }
+  return false
 }
 
 export function unexpectedReply(kind: string): Error {

@@ -144,3 +144,48 @@ test('a key that was deleted or overwritten returns, and its holder keeps the lo
     expect([locks.length, await other.lockStatus('api/1')]).toMatchObject([1, { held: false }])
   })
 })
+
+const failed = (fields: object): Error => Object.assign(new Error('failed'), fields)
+
+test('an error that follows an abort ends hold only if it has another cause', async () => {
+  class APIUserAbortError extends Error {}
+  const circular = failed({})
+  circular.cause = circular
+  const cases: [wrap: (cause: unknown) => Error, afterLoss: string, afterStop: string][] = [
+    [() => failed({ name: 'CanceledError' }), 'restarts', 'resolves'],
+    [() => failed({ code: 'ERR_ABORTED' }), 'restarts', 'resolves'],
+    [() => new APIUserAbortError(), 'restarts', 'resolves'],
+    [(cause) => new TypeError('terminated', { cause }), 'restarts', 'resolves'],
+    [(cause) => new AggregateError([failed({ cause })]), 'restarts', 'resolves'],
+    [() => failed({ code: 'ECONNABORTED' }), 'restarts', 'rejects'],
+    [() => circular, 'restarts', 'rejects'],
+    [() => new TypeError('a bug'), 'rejects', 'rejects']
+  ]
+  await simulate({ ...SMALL, nodes: 1 }, async (sim) => {
+    const [kv] = sim.clients
+    type Interrupt = (stop: AbortController) => unknown
+    const outcomeOf = (wrap: (cause: unknown) => Error, interrupt: Interrupt): Promise<string> => {
+      const stop = new AbortController()
+      let calls = 0
+      const lead = async ({ signal }: Lock): Promise<void> => {
+        if (++calls > 1) return
+        interrupt(stop)
+        await kv.runtime.sleep(1e6, { signal }).catch((reason) => Promise.reject(wrap(reason)))
+      }
+      return hold(kv, 'leader', { ttl: 500, signal: stop.signal }, lead).then(
+        () => (calls > 1 ? 'restarts' : 'resolves'),
+        () => 'rejects'
+      )
+    }
+    for (const [wrap, ...expected] of cases) {
+      const afterLoss = await outcomeOf(wrap, () => sim.cluster.pauseClient(kv, 1_000))
+      const afterStop = await outcomeOf(wrap, (stop) => stop.abort('enough'))
+      expect([afterLoss, afterStop], String(wrap)).toEqual(expected)
+    }
+    const cancelled = (): Error => failed({ name: 'CanceledError' })
+    await expect(hold(kv, 'leader', {}, () => Promise.reject(cancelled()))).rejects.toThrow(
+      'failed'
+    )
+    expect(await outcomeOf(cancelled, () => kv.close())).toBe('resolves')
+  })
+})
