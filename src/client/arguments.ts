@@ -11,6 +11,7 @@ import {
 import { partitionOfPrefix } from '../base/protocol/partitioning.ts'
 import { type KeySpan, spanOfPrefix } from '../base/protocol/scan.ts'
 import type { Codec, Consistency, Fence, Key, Range } from './api.ts'
+import { withCallers } from './callers.ts'
 import { describeValue } from './codecs.ts'
 
 export interface CheckedOptions {
@@ -129,7 +130,7 @@ export function checkValue<V>(codec: Codec<V>, value: V): Uint8Array {
   try {
     encoded = codec.encode(value)
   } catch (cause) {
-    if (cause instanceof KeyMeshError) throw cause
+    if (cause instanceof KeyMeshError) throw withCallers(cause)
     throw invalid(`the codec could not encode the value: ${String(cause)}`, { cause })
   }
   const bytes = toUint8Array(encoded)

@@ -1,4 +1,5 @@
 export {
+  type Code,
   ConflictError,
   KeyMeshError,
   LockedError,
@@ -61,5 +62,6 @@ export { mirror } from './mirror.ts'
 export type { Mirror, MirrorChanges, MirrorOptions } from './mirror-api.ts'
 export { msgpack } from './msgpack.ts'
 export { partitionOf, placementHash } from './placement.ts'
+export { hasCode } from './promises.ts'
 export type { RedisEntry, RedisFields, RedisText, RedisValue } from './redis/value-types.ts'
 export type { CallTrace, ConnectionEvent } from './tracing.ts'

@@ -1,7 +1,8 @@
+import { withCallers } from './callers.ts'
 import '../base/platform/async-dispose.ts'
-import { shareClasses } from '../base/protocol/copies.ts'
 import { WaitGroup } from '../base/platform/wait-group.ts'
 import { equalBytes } from '../base/protocol/bytes.ts'
+import { shareClasses } from '../base/protocol/copies.ts'
 import {
   CODES,
   ConflictError,
@@ -306,13 +307,17 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     if (typeof run !== 'function')
       throw invalid('the first argument of transaction() must be a function')
     const timeoutMs = timeout ?? CALLBACK_TIMEOUT_MS
-    return await this.#shared.pending.track(() =>
-      runCallback(this.#context, this.#namespace, run, {
-        signal,
-        timeoutMs,
-        allowsLowDisk: allowLowDisk
-      })
-    )
+    try {
+      return await this.#shared.pending.track(() =>
+        runCallback(this.#context, this.#namespace, run, {
+          signal,
+          timeoutMs,
+          allowsLowDisk: allowLowDisk
+        })
+      )
+    } catch (error) {
+      throw withCallers(error)
+    }
   }
 
   scan<T extends V = V>(
@@ -479,9 +484,9 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     { signal, timeout, retryOverloaded = this.#defaults.retryOverloaded ?? true }: CheckedOptions
   ): Promise<Extract<CallOutcome<Kind>, { ok: true }>> {
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
-    return toPromise(signal, (done: OnOutcome<Kind>) =>
+    const start = (done: OnOutcome<Kind>): (() => void) =>
       this.#context.call(operation, { timeoutMs, queues: retryOverloaded }, done)
-    )
+    return toPromise(signal, start, !retryOverloaded)
   }
 }
 

@@ -1,6 +1,7 @@
+import { rejection, withCallers } from './callers.ts'
 import '../base/platform/async-dispose.ts'
-import { shareClasses } from '../base/protocol/copies.ts'
 import { compareBytes, utf8 } from '../base/protocol/bytes.ts'
+import { shareClasses } from '../base/protocol/copies.ts'
 import { errorOf, type Failure, invalid, KeyMeshError } from '../base/protocol/errors.ts'
 import {
   LOCK_OWNER_BYTES_MAX,
@@ -81,13 +82,13 @@ export class LockHandle implements Lock {
   release(): Promise<void> {
     if (this.#released !== undefined) return this.#released
     let canRetry = false
-    const released = new Promise<void>((resolve, reject) => {
+    const released = new Promise<void>((resolve) => {
       const done = (failed: Failure | undefined): void => {
         // Do not cache a failed release, so that the caller can retry it.
         canRetry = failed !== undefined && failed.code !== 'lock_lost'
         if (canRetry) this.#released = undefined
         if (failed === undefined) resolve()
-        else reject(errorOf(failed))
+        else resolve(rejection(() => errorOf(failed)))
       }
       if (this.#isDetached) this.#lease.release(done)
       else {
@@ -220,7 +221,7 @@ class LockSet implements Locks {
   /** Tries to release every lock, even if some releases fail. */
   async release(): Promise<void> {
     const results = await Promise.allSettled(this.all.map((lock) => lock.release()))
-    for (const result of results) if (result.status === 'rejected') throw result.reason
+    for (const result of results) if (result.status === 'rejected') throw withCallers(result.reason)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -1,4 +1,5 @@
 import type { Entry } from './api.ts'
+import { rejectionWith } from './callers.ts'
 import type { MirrorChanges } from './mirror-api.ts'
 
 type Result<V> = IteratorResult<MirrorChanges<V>, undefined>
@@ -51,7 +52,7 @@ export class ChangeIterator<V> implements AsyncIterableIterator<MirrorChanges<V>
   deliver(): void {
     if (this.#isEnded) {
       if (this.#error !== undefined && this.#readers.length > 0) {
-        this.#readers.shift()?.reject(this.#error.reason)
+        this.#readers.shift()?.resolve(rejectionWith(this.#error.reason))
         this.#error = undefined
       }
       for (const reader of this.#readers.splice(0)) reader.resolve(DONE)

@@ -1,3 +1,4 @@
+import { withCallers } from './callers.ts'
 import '../base/platform/async-dispose.ts'
 import type { Cancel } from '../base/platform/clock.ts'
 import { equalBytes, utf8Text } from '../base/protocol/bytes.ts'
@@ -158,7 +159,7 @@ class LiveMirror<V> implements Mirror<V> {
   }
 
   changes(): AsyncIterableIterator<MirrorChanges<V>> {
-    if (this.#ended !== undefined) throw this.#ended.reason
+    if (this.#ended !== undefined) throw withCallers(this.#ended.reason)
     const iterator: ChangeIterator<V> = new ChangeIterator(() => this.#iterators.delete(iterator))
     this.#iterators.add(iterator)
     return iterator
@@ -175,7 +176,7 @@ class LiveMirror<V> implements Mirror<V> {
 
   /** An ended mirror throws, because its keys would be outdated without anyone noticing. */
   get #byName(): ReadonlyMap<string, StoredKey<V>> {
-    if (this.#ended !== undefined) throw this.#ended.reason
+    if (this.#ended !== undefined) throw withCallers(this.#ended.reason)
     return this.#current.byName
   }
 

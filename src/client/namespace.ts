@@ -10,6 +10,7 @@ import {
   keyPart,
   resolveRange
 } from './arguments.ts'
+import { withCallers } from './callers.ts'
 
 /** Decodes invalid UTF-8 to replacement characters. */
 const lenientUtf8 = new TextDecoder('utf-8', { ignoreBOM: true })
@@ -89,7 +90,7 @@ class EntryDecoder<V> {
       if (!(error instanceof UndecodableError)) throw error
       const { key, keyBytes, ...metadata } = this.keyEntry(record)
       const value = (): never => {
-        throw mapError(error)
+        throw withCallers(mapError(error))
       }
       const entry = { key, keyBytes, value: undefined, ...metadata }
       return Object.defineProperty(entry, 'value', { get: value, enumerable: true }) as never

@@ -1,18 +1,24 @@
 import type { Cancel } from '../base/platform/clock.ts'
+import { withoutStack } from '../base/platform/stacks.ts'
 import { type Code, errorOf, type Failure, failure, KeyMeshError } from '../base/protocol/errors.ts'
+import { rejection, rejectionWith } from './callers.ts'
 
-type Outcome = { readonly ok: true } | { readonly ok: false; readonly failure: Failure }
+type Completion = { readonly ok: true } | { readonly ok: false; readonly failure: Failure }
 
 /** Matches `CanceledError`, `APIUserAbortError` and `ERR_ABORTED`, but not `ECONNABORTED`. */
 const ABORT_LABEL = /(Abort|Cancel)\w*Error$|(^|_)(ABORT|CANCEL)/
 const CAUSES_MAX = 100
 
-/** Wraps a callback-style operation in a promise. Aborting `signal` cancels the operation. */
-export function toPromise<T extends Outcome>(
+/**
+ * Wraps a callback-style operation in a promise. Aborting `signal` cancels the operation. With
+ * `shedsLoad`, `overloaded` has no stack, which would cost more than all other work of the call.
+ */
+export function toPromise<T extends Completion>(
   signal: AbortSignal | undefined,
-  start: (done: (outcome: T) => void) => Cancel
+  start: (done: (outcome: T) => void) => Cancel,
+  shedsLoad = false
 ): Promise<Extract<T, { readonly ok: true }>> {
-  if (signal?.aborted) return Promise.reject(signal.reason)
+  if (signal?.aborted) return rejectionWith(signal.reason)
   return new Promise((resolve, reject) => {
     let isSettled = false
     let cancel: Cancel = () => {}
@@ -21,7 +27,10 @@ export function toPromise<T extends Outcome>(
       isSettled = true
       signal?.removeEventListener('abort', cancel)
       if (outcome.ok) resolve(outcome as Extract<T, { readonly ok: true }>)
-      else reject(signal?.aborted ? abortError(outcome.failure, signal) : errorOf(outcome.failure))
+      else if (signal?.aborted) resolve(rejectionWith(abortError(outcome.failure, signal)))
+      else if (shedsLoad && outcome.failure.code === 'overloaded')
+        reject(withoutStack(() => errorOf(outcome.failure)))
+      else resolve(rejection(() => errorOf(outcome.failure)))
     })
     if (!isSettled) signal?.addEventListener('abort', cancel, { once: true })
   })
@@ -38,8 +47,19 @@ export function isTemporary(error: unknown): boolean {
   return hasCode(error, 'unavailable', 'timeout', 'unknown_outcome', 'overloaded')
 }
 
-export function hasCode(error: unknown, ...codes: readonly Code[]): boolean {
-  return error instanceof KeyMeshError && codes.includes(error.code as Code)
+/**
+ * Whether `error` is a `KeyMeshError` with one of the codes. Editors complete them, and a
+ * misspelled one does not compile.
+ * @example
+ * await kv.touch('session', 60_000).catch((error) => {
+ *   if (!hasCode(error, 'not_found')) throw error
+ * })
+ */
+export function hasCode<C extends Code>(
+  error: unknown,
+  ...codes: readonly C[]
+): error is KeyMeshError & { readonly code: C } {
+  return error instanceof KeyMeshError && codes.includes(error.code as C)
 }
 
 /** Whether the error is one that work throws when it is interrupted, and not a bug. */

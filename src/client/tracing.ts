@@ -1,3 +1,4 @@
+import { throwWithCallers } from './callers.ts'
 import '../base/platform/async-dispose.ts'
 import { channel, tracingChannel } from 'node:diagnostics_channel'
 import type { RouterTransport } from './routing/types.ts'
@@ -54,7 +55,8 @@ export async function tracePromise<R>(
   const runHidden = async (): Promise<void> => {
     result = await run()
   }
-  await calls.tracePromise(runHidden, Object.defineProperty({ call }, 'args', { value: args }))
+  const trace = Object.defineProperty({ call }, 'args', { value: args })
+  await calls.tracePromise(runHidden, trace).catch(throwWithCallers)
   return result as R
 }
 
@@ -68,7 +70,7 @@ function traceIterator<T>(
   let trace: PromiseWithResolvers<void> | undefined
   const observe = (step: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> => {
     step.then(({ done }) => done && trace?.resolve(), trace?.reject ?? (() => {}))
-    return step
+    return step.catch(throwWithCallers)
   }
   const end = () =>
     observe(iterator.return?.() ?? Promise.resolve({ done: true, value: undefined }))

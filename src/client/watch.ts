@@ -1,3 +1,4 @@
+import { rejectionWith } from './callers.ts'
 import '../base/platform/async-dispose.ts'
 import { errorOf, type Failure, invalid } from '../base/protocol/errors.ts'
 import { groupOfPartition } from '../base/protocol/ids.ts'
@@ -23,10 +24,8 @@ export interface CheckedWatch
 
 const NO_VALUE = new Uint8Array(0)
 
-interface Reader<T> {
-  readonly resolve: (result: IteratorResult<T, undefined>) => void
-  readonly reject: (reason: unknown) => void
-}
+/** Resolves a pending `next`. */
+type Reader<T> = (result: IteratorResult<T, undefined> | Promise<never>) => void
 
 interface WatchIteratorOptions<T> {
   /** An exception from this function ends the watch. */
@@ -113,12 +112,10 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
     if (this.#state === 'over') {
       const pendingError = this.#pendingError
       this.#pendingError = undefined
-      return pendingError === undefined
-        ? Promise.resolve(DONE)
-        : Promise.reject(pendingError.reason)
+      return pendingError === undefined ? Promise.resolve(DONE) : rejectionWith(pendingError.reason)
     }
-    return new Promise((resolve, reject) => {
-      this.#readers.push({ resolve, reject })
+    return new Promise((resolve) => {
+      this.#readers.push(resolve)
       if (this.#state === 'new') {
         this.#state = 'open'
         signal?.addEventListener('abort', this.#onAbort, { once: true })
@@ -129,7 +126,7 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
   }
 
   return(): Promise<IteratorResult<T, undefined>> {
-    this.#end((reader) => reader.resolve(DONE))
+    this.#end((reader) => reader(DONE))
     return Promise.resolve(DONE)
   }
 
@@ -143,7 +140,7 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
 
   #abort(reason: unknown): void {
     if (this.#state !== 'over' && this.#readers.length === 0) this.#pendingError = { reason }
-    this.#end((reader) => reader.reject(reason))
+    this.#end((reader) => reader(rejectionWith(reason)))
   }
 
   #deliver(): void {
@@ -158,10 +155,10 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
       }
       this.#readers.shift()
       try {
-        reader.resolve({ done: false, value: this.#options.decode(item) })
+        reader({ done: false, value: this.#options.decode(item) })
       } catch (error) {
-        reader.reject(error)
-        this.#end((other) => other.resolve(DONE))
+        reader(rejectionWith(error))
+        this.#end((other) => other(DONE))
       }
     }
   }

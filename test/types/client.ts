@@ -243,3 +243,13 @@ export function checkErrorNarrowing(error: unknown): number | string | undefined
   }
   return undefined
 }
+
+export function checkCodes(error: unknown): void {
+  if (keymesh.hasCode(error, 'fenced', 'lock_lost'))
+    same<Identical<typeof error.code, 'fenced' | 'lock_lost'>>()
+  // @ts-expect-error there is no such code
+  keymesh.hasCode(error, 'lost_lock')
+  // Programs rely on this narrowing, which the type `Code | (string & {})` would prevent.
+  if (error instanceof keymesh.KeyMeshError && error.code === 'locked')
+    same<Identical<typeof error.code, 'locked'>>()
+}

@@ -1,10 +1,39 @@
-import { shareClasses } from './copies.ts'
 import { isError } from '../platform/errors.ts'
+import { extendStackLimit, setStackLimit } from '../platform/stacks.ts'
+import { shareClasses } from './copies.ts'
 /**
  * `not_applied`: the request changed nothing and never will. `unknown`: it may have been applied,
  * or may still be.
  */
 export type Outcome = 'not_applied' | 'unknown'
+
+/** The error codes of this version. */
+export type Code =
+  | 'invalid_argument'
+  | 'unauthenticated'
+  | 'forbidden'
+  | 'not_found'
+  | 'unknown_node'
+  | 'unknown_route'
+  | 'not_a_number'
+  | 'out_of_bounds'
+  | 'contention'
+  | 'locked'
+  | 'lock_lost'
+  | 'too_few_nodes'
+  | 'compacted'
+  | 'conflict'
+  | 'fenced'
+  | 'too_large'
+  | 'idempotency_reused'
+  | 'overloaded'
+  | 'internal'
+  | 'unavailable'
+  | 'timeout'
+  | 'unknown_outcome'
+  | 'wrong_cluster'
+  | 'closed'
+  | 'undecodable'
 
 interface CodeInfo {
   readonly status: number
@@ -17,7 +46,7 @@ interface CodeInfo {
 const TOO_LARGE =
   'The limits are 4 KiB per key, 1 MiB per value, and 8 MiB and 1,024 operations per transaction.'
 
-/** All public error codes. HTTP statuses, retry rules and documentation derive from this table. */
+/** HTTP statuses, retry rules and documentation derive from this table. */
 export const CODES = {
   invalid_argument: { status: 400, retryable: false, advice: 'Correct the request.' },
   unauthenticated: { status: 401, retryable: false, advice: 'Send the token or cluster key.' },
@@ -106,9 +135,7 @@ export const CODES = {
   },
   closed: { status: 503, retryable: false, advice: 'This client was closed.' },
   undecodable: { status: 500, retryable: false, advice: 'The codec cannot read the stored bytes.' }
-} as const satisfies Record<string, CodeInfo>
-
-export type Code = keyof typeof CODES
+} as const satisfies Record<Code, CodeInfo>
 
 /** Internal rejections that the router handles; users never see them. Nothing was applied. */
 export type RoutingCode =
@@ -159,7 +186,7 @@ export function isRetryable(failed: Failure): boolean {
 export class KeyMeshError extends Error {
   /** The name of the class. */
   override readonly name: string = 'KeyMeshError'
-  /** A stable error code, the same as in the HTTP API. */
+  /** A stable error code, the same as in the HTTP API. `hasCode` compares it with type checks. */
   readonly code: string
   /** `not_applied`: the call changed nothing and never will. `unknown`: it may take effect. */
   readonly outcome: Outcome
@@ -167,7 +194,9 @@ export class KeyMeshError extends Error {
   readonly retryable: boolean
 
   constructor(failed: Failure, options?: ErrorOptions) {
+    const limit = extendStackLimit()
     super(failed.message, options)
+    setStackLimit(limit)
     this.code = failed.code
     this.outcome = failed.outcome
     this.retryable = isRetryable(failed)
@@ -285,7 +314,14 @@ export class UndecodableError extends KeyMeshError {
   }
 }
 
-shareClasses({ KeyMeshError, ConflictError, LockedError, OutOfBoundsError, UnknownOutcomeError, UndecodableError })
+shareClasses({
+  KeyMeshError,
+  ConflictError,
+  LockedError,
+  OutOfBoundsError,
+  UnknownOutcomeError,
+  UndecodableError
+})
 
 /** The bundler would rename a class that refers to itself. */
 function undecodable(...args: ConstructorParameters<typeof UndecodableError>): UndecodableError {
@@ -293,27 +329,11 @@ function undecodable(...args: ConstructorParameters<typeof UndecodableError>): U
 }
 
 export function errorOf(failed: Failure, options?: ErrorOptions): KeyMeshError {
-  if (failed.code === 'overloaded') return withoutStack(() => new KeyMeshError(failed, options))
   if (failed.holder !== undefined) return new LockedError(failed, failed.holder)
   if (failed.counter !== undefined) return new OutOfBoundsError(failed, failed.counter)
   return failed.outcome === 'unknown'
     ? new UnknownOutcomeError(failed, options)
     : new KeyMeshError(failed, options)
-}
-
-/**
- * Calls `make` with stack traces turned off. Under overload, capturing a trace costs more than all
- * other work of rejecting a call.
- */
-function withoutStack<T>(make: () => T): T {
-  const { stackTraceLimit } = Error
-  // Reflect.set does not throw if Error is frozen.
-  Reflect.set(Error, 'stackTraceLimit', 0)
-  try {
-    return make()
-  } finally {
-    Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
-  }
 }
 
 export function invalid(message: string, options?: ErrorOptions): KeyMeshError {

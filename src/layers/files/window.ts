@@ -1,3 +1,5 @@
+import { throwWithCallers } from '../../client/callers.ts'
+
 /** Requests that run concurrently, and whose results are taken in order. */
 export class RequestWindow<T> {
   readonly #pending: Promise<T>[] = []
@@ -14,7 +16,7 @@ export class RequestWindow<T> {
 
   /** The window must not be empty. */
   take(): Promise<T> {
-    return this.#pending.shift() as Promise<T>
+    return (this.#pending.shift() as Promise<T>).catch(throwWithCallers)
   }
 
   /** Waits for the remaining requests and ignores their results and errors. */

@@ -1,5 +1,6 @@
 import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
 import type { Change, WatchEvent } from '../../client/api.ts'
+import { withCallers } from '../../client/callers.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import type { StoredTable } from './stored-table.ts'
 
@@ -24,7 +25,7 @@ export class Subscription {
         this.#wake = resolve
       })
     }
-    if (this.#failure !== undefined) throw this.#failure.error
+    if (this.#failure !== undefined) throw withCallers(this.#failure.error)
     const backlog = this.#backlog
     this.#backlog = new Map()
     this.#bytes = 0

@@ -13,6 +13,7 @@ test('the package exports exactly the documented values', () => {
     'UnknownOutcomeError',
     'bytes',
     'connect',
+    'hasCode',
     'hold',
     'json',
     'lockAll',

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { failure } from '../../../src/base/protocol/errors.ts'
+import { type Failure, failure } from '../../../src/base/protocol/errors.ts'
 import { toPromise } from '../../../src/client/promises.ts'
 
 test('a synchronous outcome settles the promise, with or without a signal', async () => {
@@ -15,4 +15,19 @@ test('a synchronous outcome settles the promise, with or without a signal', asyn
     })
     await expect(refused).rejects.toMatchObject({ code: 'closed' })
   }
+})
+
+test.each([
+  ['overloaded', true, false],
+  ['overloaded', false, true],
+  ['timeout', true, true]
+] as const)('%s, shedding load %s: has a stack %s', async (code, shedsLoad, hasStack) => {
+  const limit = Error.stackTraceLimit
+  const start = (done: (outcome: { ok: false; failure: Failure }) => void) => {
+    setImmediate(done, { ok: false, failure: failure(code, 'refused') })
+    return () => {}
+  }
+  const { stack } = await toPromise(undefined, start, shedsLoad).catch((error: Error) => error)
+  expect(stack).toMatch(hasStack ? /promises\.test\.ts/ : /^KeyMeshError: refused$/)
+  expect(Error.stackTraceLimit).toBe(limit)
 })
