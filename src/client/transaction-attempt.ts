@@ -1,3 +1,4 @@
+import { shareClasses } from '../base/protocol/copies.ts'
 import { errorOf, type Failure, failure, invalid } from '../base/protocol/errors.ts'
 import { SCANNED_KEYS_MAX } from '../base/protocol/range-check.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
@@ -22,6 +23,8 @@ import {
   checkTtl,
   checkValue
 } from './arguments.ts'
+import { withCallers } from './callers.ts'
+import { checkVersion, INTERNALS } from './internals.ts'
 import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
 import type { StreamEntry, StreamQuery } from './operations/scans/scan.ts'
@@ -61,15 +64,13 @@ export interface Extension {
 }
 
 const NO_EXTENSIONS: readonly Extension[] = []
-/** A registered symbol, because `tx` may come from another copy of this package. */
-const ATTEMPT: unique symbol = Symbol.for('keymesh.attempt')
 
-export const isTx = (value: unknown): value is Tx<unknown> =>
-  typeof value === 'object' && value !== null && ATTEMPT in value
+export const isTx = (value: unknown): value is Tx<unknown> => value instanceof TxView
 
 /** Throws invalid_argument. */
 export function attemptOf(tx: unknown): Attempt {
-  if (isTx(tx)) return (tx as TxView<unknown>)[ATTEMPT]
+  checkVersion(tx, 'transaction')
+  if (tx instanceof TxView) return tx[INTERNALS]
   throw invalid('the first argument must be the "tx" that kv.transaction passes to its callback')
 }
 
@@ -161,11 +162,15 @@ export class Attempt {
     const reads = keys.map((key, i) => {
       return pendingValues[i]?.replacesStored === true ? undefined : this.#reads.get(nameOfKey(key))
     })
-    const seen = await Promise.all(reads)
-    return seen.map((read, i) => {
-      const pendingValue = pendingValues[i]
-      return pendingValue === undefined ? read?.record : pendingValue.applyTo(read?.record)
-    })
+    try {
+      const seen = await Promise.all(reads)
+      return seen.map((read, i) => {
+        const pendingValue = pendingValues[i]
+        return pendingValue === undefined ? read?.record : pendingValue.applyTo(read?.record)
+      })
+    } catch (error) {
+      throw withCallers(error)
+    }
   }
 
   scan<V, T extends V>(
@@ -262,7 +267,7 @@ export class TxView<V> implements Tx<V> {
     return new TxView(attemptOf(tx), namespace)
   }
 
-  get [ATTEMPT](): Attempt {
+  get [INTERNALS](): Attempt {
     return this.#attempt
   }
 
@@ -330,3 +335,5 @@ export class TxView<V> implements Tx<V> {
     return new TxView(this.#attempt, this.#namespace.child(prefix, options))
   }
 }
+
+shareClasses({ TxView })

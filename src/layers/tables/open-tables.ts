@@ -3,7 +3,7 @@ import type { CallOptions, KeyMesh, Tx } from '../../client/api.ts'
 import { checkFlag, checkNames } from '../../client/arguments.ts'
 import { claimPrefix, isClaimed } from '../../client/claim-prefix.ts'
 import { bytes } from '../../client/codecs.ts'
-import { internalsOf } from '../../client/internals.ts'
+import { checkVersion, internalsOf } from '../../client/internals.ts'
 import type { Definitions, OpenOptions, Tables } from './api.ts'
 import {
   checkCompatible,
@@ -60,6 +60,7 @@ export async function openTables<D extends Definitions, V = unknown>(
 }
 
 function checkArguments<V>(kv: KeyMesh<V>, definitions: Definitions, options: OpenOptions): void {
+  checkVersion(kv, 'client')
   if (typeof kv?.namespace !== 'function') {
     throw invalid(`openTables needs the result of "await connect()", not ${describeCell(kv)}`)
   }

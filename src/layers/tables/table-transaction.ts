@@ -2,6 +2,7 @@ import { equalBytes } from '../../base/protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { TRANSACTION_OPERATIONS_MAX } from '../../base/protocol/limits.ts'
 import type { CallOptions, Entry, Tx } from '../../client/api.ts'
+import { throwWithCallers } from '../../client/callers.ts'
 import type { Namespace } from '../../client/namespace.ts'
 import type { Extension } from '../../client/transaction-attempt.ts'
 import type { Page, TableTx, TableTypes } from './api.ts'
@@ -248,7 +249,7 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
     this.#readsSinceWrite = []
     // Return a separate promise, so that a failure that the caller ignores is reported as
     // unhandled.
-    return write.then()
+    return write.catch(throwWithCallers)
   }
 
   /**
