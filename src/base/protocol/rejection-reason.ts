@@ -10,6 +10,12 @@ export type RejectionReason =
   | 'session-expired'
 
 /**
+ * The applied index for an `overloaded` that concerns only its own request. Clients take it for
+ * `partition-overloaded`, so they do not hold back other calls, such as renewals and releases.
+ */
+export const ONLY_THIS_REQUEST = 1
+
+/**
  * Returns undefined if the code says everything. A reply has no field for the reason. Instead, a
  * rejection has an applied index only if the state of a partition caused it.
  */

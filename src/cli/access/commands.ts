@@ -1,7 +1,7 @@
 import { CLIENT_SETTINGS } from '../client-settings.ts'
 import { DATA } from '../node/start-settings.ts'
 import type { CommandResult, Invocation } from '../result.ts'
-import { duration, flag, list, type Setting, texts } from '../settings.ts'
+import { count, duration, flag, list, type Setting, texts } from '../settings.ts'
 
 interface AccessCommand {
   readonly name: string
@@ -26,6 +26,7 @@ const PERMISSIONS = [
   texts('lock', 'PREFIX', 'allow locks whose keys begin with PREFIX'),
   flag('monitor', 'allow reading metrics and the status of the cluster'),
   flag('admin', 'allow everything, including changes of users and of the cluster'),
+  count('rate', 'N', 'limit each user to N requests per second and node (default: no limit)'),
   flag('base64url', 'read prefixes as unpadded base64url, for binary keys')
 ]
 

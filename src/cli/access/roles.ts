@@ -23,15 +23,17 @@ export async function put(
     write: prefixesOf('write', invocation),
     lock: prefixesOf('lock', invocation),
     monitor: values.get('monitor') === true,
-    admin: values.get('admin') === true
+    admin: values.get('admin') === true,
+    rate: values.get('rate') as number | undefined
   }
+  if (role.rate === 0) throw new InvalidOptions('--rate: must be at least 1; omit it for no limit')
   if (permissionsOf(role).length === 0) {
     throw new InvalidOptions(
       'a role needs at least one permission; pass --read, --write, --lock, --monitor or --admin'
     )
   }
   await applyChange(invocation, () => ({ type, role }))
-  return doneWith(jsonRole(role), `role ${role.name}: ${permissionsOf(role).join(', ')}`)
+  return doneWith(jsonRole(role), `role ${role.name}: ${describeRole(role).join(', ')}`)
 }
 
 export async function remove(invocation: Invocation): Promise<CommandResult> {
@@ -45,7 +47,7 @@ export async function list(invocation: Invocation): Promise<CommandResult> {
   const table = formatTable<Role>(
     [
       { header: 'ROLE', cell: ({ name }) => name },
-      { header: 'PERMISSIONS', cell: (role) => permissionsOf(role).join('\n') }
+      { header: 'PERMISSIONS', cell: (role) => describeRole(role).join('\n') }
     ],
     roles
   )
@@ -60,7 +62,7 @@ function prefixesOf(
   return [...new Set(texts)].map((text) => {
     const source = `--${permission}`
     // Without this check, `--read $UNSET --admin` would grant a prefix and swallow the flag.
-    if (/^--(read|write|lock|monitor|admin)$/.test(text))
+    if (/^--(read|write|lock|monitor|admin|rate)$/.test(text))
       throw new InvalidOptions(`${source}: the prefix is missing; use '' for all keys`)
     const prefix = values.get('base64url') === true ? decodePrefix(source, text) : utf8(text)
     if (prefix.length > KEY_BYTES_MAX) {
@@ -89,6 +91,10 @@ function permissionsOf(role: Role): readonly string[] {
     role[permission].map((prefix) => `${permission} ${formatBytes(prefix) || '(all keys)'}`)
   )
   return [...onKeys, ...(['monitor', 'admin'] as const).filter((permission) => role[permission])]
+}
+
+function describeRole(role: Role): readonly string[] {
+  return [...permissionsOf(role), ...(role.rate === undefined ? [] : [`rate ${role.rate}/s`])]
 }
 
 function jsonRole(role: Role): object {

@@ -19,6 +19,7 @@ import {
 } from './caller.ts'
 import { ADDRESSES_MAX, LOGIN_WAIT_MS_MAX, LoginThrottle } from './login-throttle.ts'
 import { type Action, ADMIN_PERMISSIONS, type Need, type Permissions } from './permissions.ts'
+import { RateLimits } from './rate-limits.ts'
 import { type VerifyToken, Visitors } from './visitors.ts'
 
 export type LoginResult =
@@ -112,6 +113,7 @@ export class AccessControl {
       clock,
       audit,
       accounts: new Accounts(),
+      rates: new RateLimits(clock),
       generation: 0,
       rechecks: new TransientMap(),
       refusals: { unauthenticated: 0, forbidden: 0 }
@@ -140,6 +142,10 @@ export class AccessControl {
   /** The number of refused requests for each error code. */
   get refusals(): Readonly<Record<string, number>> {
     return this.#context.refusals
+  }
+
+  get throttled(): RateLimits['throttled'] {
+    return this.#context.rates.throttled
   }
 
   /** The origins passed to `onTokenlessUse`, each with the monotonic time of its last use. */

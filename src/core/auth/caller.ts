@@ -8,11 +8,13 @@ import { derive } from '../../client/auth/cryptography.ts'
 import type { Accounts } from './accounts.ts'
 import type { AuditEvent, AuditLog, Origin } from './audit-log.ts'
 import { type Action, describeNeed, type Need, Permissions } from './permissions.ts'
+import { BYTES_PER_REQUEST, type RateLimits } from './rate-limits.ts'
 
 /** The state that all callers of a node share. */
 export interface CallerContext {
   readonly clock: Clock
   readonly audit: AuditLog | undefined
+  readonly rates: RateLimits
   accounts: Accounts
   /** Grows when the policy changes or a token expires. */
   generation: number
@@ -41,6 +43,8 @@ const NOT_AUDITED = failure(
  * sends one to each partition.
  */
 const SAME_RANGE_MS = 1_000
+/** A throttled caller tries again within this time, because its rate may be raised. */
+const RATE_WAIT_MS_MAX = 1_000
 
 /**
  * Returns the refusal, or undefined if `permissions` meet all `needs`. All protocols use this
@@ -127,6 +131,38 @@ export class Caller {
     }
     const isBlocked = this.#context.audit?.refusesRequests === true && action.category !== 'other'
     return isBlocked ? NOT_AUDITED : undefined
+  }
+
+  /** Requests per second, or undefined if there is no limit. */
+  get rate(): number | undefined {
+    const current = this.#current()
+    return current instanceof Permissions ? current.rate : undefined
+  }
+
+  /** How long the caller's rate delays its next request. */
+  get waitMs(): number {
+    const { rate } = this
+    return rate === undefined ? 0 : this.#context.rates.waitMs(this.principal, rate)
+  }
+
+  /** Counts and returns a refusal if the caller must wait. */
+  throttle(): Failure | undefined {
+    const { waitMs } = this
+    if (waitMs === 0) return undefined
+    this.#context.rates.onThrottled(this.principal)
+    const message = `user ${this.user} exceeds its rate of ${this.rate} requests per second; retry later`
+    return { ...failure('overloaded', message), retryAfterMs: Math.min(waitMs, RATE_WAIT_MS_MAX) }
+  }
+
+  /** Counts requests, and the bytes of a request or reply, towards the caller's rate. */
+  charge(requests: number, bytes: number): void {
+    const { rate } = this
+    if (rate === undefined) return
+    this.#context.rates.charge(
+      this.principal,
+      rate,
+      requests + Math.floor(bytes / BYTES_PER_REQUEST)
+    )
   }
 
   /** Adds the keys of Redis commands if the node has an audit log. Throws Malformed. */

@@ -42,6 +42,8 @@ const KEY_NEED = new RegExp(
 /** The union of the permissions of some roles. A check is a binary search over the prefixes. */
 export class Permissions {
   readonly roles: readonly Omit<Role, 'name'>[]
+  /** The lowest rate of any role. */
+  readonly rate: number | undefined
   readonly #isAdmin: boolean
   readonly #isMonitor: boolean
   readonly #spans: Readonly<Record<KeyPermission, readonly KeySpan[]>>
@@ -49,6 +51,7 @@ export class Permissions {
   constructor(roles: readonly Omit<Role, 'name'>[]) {
     const spans = (permission: KeyPermission) => unionOf(roles.flatMap((role) => role[permission]))
     this.roles = roles
+    this.rate = roles.flatMap(({ rate }) => rate ?? []).sort((a, b) => a - b)[0]
     this.#isAdmin = roles.some(({ admin }) => admin)
     this.#isMonitor = roles.some(({ monitor }) => monitor)
     this.#spans = { read: spans('read'), write: spans('write'), lock: spans('lock') }

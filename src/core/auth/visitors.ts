@@ -121,10 +121,13 @@ function intersection(claims: VisitorClaims, issuer: Permissions): Permissions {
         .flatMap((role) => role[permission])
         .filter((prefix) => outer.allows({ permission, span: spanOfPrefix(prefix) }))
     return [...covered(claimed, issuer), ...covered(issuer, claimed)]
-  })
+  }, issuer.rate)
 }
 
-function onPrefixes(prefixes: (permission: KeyPermission) => Role['read']): Permissions {
+function onPrefixes(
+  prefixes: (permission: KeyPermission) => Role['read'],
+  rate?: number
+): Permissions {
   const keys = { read: prefixes('read'), write: prefixes('write'), lock: prefixes('lock') }
-  return new Permissions([{ ...keys, monitor: false, admin: false }])
+  return new Permissions([{ ...keys, monitor: false, admin: false, rate }])
 }

@@ -10,6 +10,7 @@ import type { CallOperation, CallOutcome } from '../../client/routing/types.ts'
 import { outcomeOfResult } from '../../core/auth/audit-log.ts'
 import type { Caller } from '../../core/auth/caller.ts'
 import type { Action } from '../../core/auth/permissions.ts'
+import { isRateLimited } from '../../core/auth/rate-limits.ts'
 import {
   acquireAction,
   actionOfCall,
@@ -41,7 +42,7 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
       const asked: CallOperation = call
       const own = asked.kind === 'outcome' ? { ...call, of: toggleMask(caller, asked.of) } : call
       return run<Parameters<typeof done>[0]>(
-        caller.withKeys(actionOfCall(call)),
+        { action: caller.withKeys(actionOfCall(call)), request: call },
         options,
         (finish) => backend.call(own, { ...options, principal: caller.principal }, finish),
         done
@@ -49,7 +50,7 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
     },
     transact: (request, options, done) =>
       run<TransactionOutcome>(
-        transactionAction(request),
+        { action: transactionAction(request), request },
         options,
         (finish) => backend.transact(request, options, finish),
         (outcome) => {
@@ -59,11 +60,13 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
       ),
     lock: (spec, options, done) => {
       const start = (finish: typeof done) => backend.lock(spec, options, finish)
-      return spec.guard ? start(done) : run(acquireAction(spec), options, start, done)
+      return spec.guard
+        ? start(done)
+        : run({ action: acquireAction(spec), request: spec }, options, start, done)
     },
     writeFenced: (change, options, done) =>
       run<FencedOutcome>(
-        fencedAction(change),
+        { action: fencedAction(change), request: change },
         options,
         (finish) => backend.writeFenced(change, options, finish),
         done
@@ -104,10 +107,11 @@ function uncheckedMethodsOf(backend: Backend) {
 /**
  * Returns a function that authorizes, runs and audits an operation. The operation is cancelled if
  * the caller loses the permission.
+ * It counts towards the caller's rate, but only listeners refuse, so that a scan or upload does not fail halfway.
  */
 function runnerFor(caller: Caller) {
   return <O extends Outcome>(
-    action: Action,
+    { action, request }: { readonly action: Action; readonly request: object },
     { trace }: OperationOptions,
     start: (finish: (outcome: O) => void) => Cancel,
     done: (outcome: O | Refusal) => void
@@ -121,9 +125,12 @@ function runnerFor(caller: Caller) {
       refusal = revoked
       cancel()
     }
+    const isLimited = caller.rate !== undefined && isRateLimited(action)
+    if (isLimited) caller.charge(1, bytesIn(request))
     const stopChecking = caller.onRevoked(action, onRevoked, trace)
     const cancel = start((outcome) => {
       stopChecking()
+      if (isLimited) caller.charge(0, bytesIn(outcome))
       // Report the revoked permission only if the call was not applied, because a refusal tells the
       // caller that nothing was written.
       if (refusal !== undefined && !outcome.ok && outcome.failure.outcome === 'not_applied') {
@@ -135,6 +142,13 @@ function runnerFor(caller: Caller) {
     })
     return cancel
   }
+}
+
+/** The size of all keys and values in a request or an outcome. */
+function bytesIn(value: unknown): number {
+  if (typeof value !== 'object' || value === null) return 0
+  if (ArrayBuffer.isView(value)) return value.byteLength
+  return Object.values(value).reduce<number>((sum, field) => sum + bytesIn(field), 0)
 }
 
 function auditOutcomeOf(outcome: Outcome): string {

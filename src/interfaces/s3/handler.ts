@@ -75,6 +75,8 @@ export class S3Handler {
       form,
       trace
     )
+    const refusal = caller.throttle()
+    if (refusal !== undefined) throw errorOf(refusal)
     const kv = clientOf(guardBackend(this.#backend, caller), trace)
     const store = await this.#stores.open(kv, { prefix, response, input })
     await this.#hosts.check(store, request)

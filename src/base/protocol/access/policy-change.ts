@@ -16,6 +16,7 @@ import {
   readSecret,
   readToken,
   readUser,
+  roleFormat,
   type StoredToken,
   tokenFormat,
   type User,
@@ -65,6 +66,7 @@ const FORMAT_2 = 0x80
 export const policyChangeSince = ([type = 0]: Uint8Array): number => (type < FORMAT_2 ? 2 : 4)
 
 function formatOf(change: PolicyChange): PolicyFormat {
+  if ('role' in change) return roleFormat(change.role)
   if ('user' in change) return tokenFormat(change.user.token)
   if ('token' in change) return tokenFormat(change.token)
   return 'policy' in change ? policyFormat(change.policy) : 1

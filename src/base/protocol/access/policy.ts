@@ -12,6 +12,8 @@ export interface Role extends Readonly<Record<KeyPermission, readonly Uint8Array
   readonly monitor: boolean
   /** Includes all other permissions. */
   readonly admin: boolean
+  /** The most requests per second that a node serves for each user of this role. */
+  readonly rate?: number | undefined
 }
 
 export interface StoredToken {
@@ -69,6 +71,7 @@ export const NAME_RULE =
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._@+-]{0,63}$/
 const MONITOR = 1
 const ADMIN = 2
+const HAS_RATE = 4
 
 /** Format 2 needs cluster version 4. It is written only if format 1 cannot hold the data. */
 export type PolicyFormat = 1 | 2
@@ -76,8 +79,11 @@ export type PolicyFormat = 1 | 2
 export const tokenFormat = ({ issuerKey }: StoredToken): PolicyFormat =>
   issuerKey === undefined ? 1 : 2
 
-export function policyFormat({ users }: Policy): PolicyFormat {
-  return users.some(({ token }) => tokenFormat(token) === 2) ? 2 : 1
+export const roleFormat = ({ rate }: Role): PolicyFormat => (rate === undefined ? 1 : 2)
+
+export function policyFormat({ users, roles }: Policy): PolicyFormat {
+  const formats = [...users.map(({ token }) => tokenFormat(token)), ...roles.map(roleFormat)]
+  return formats.includes(2) ? 2 : 1
 }
 
 export const isName = (text: string): boolean => NAME.test(text)
@@ -109,6 +115,8 @@ export function decodePolicy(bytes: Uint8Array): Policy {
     users: readList(reader, () => readUser(reader, format)),
     listeners: readList(reader, readListener)
   }
+  if (policyFormat(policy) !== format)
+    throw new Malformed('the users and roles are marked with the wrong format')
   reader.end()
   return policy
 }
@@ -118,9 +126,12 @@ export function policyOf({ policy }: { readonly policy?: Uint8Array | undefined 
   return policy === undefined ? EMPTY_POLICY : decodePolicy(policy)
 }
 
-/** Layout: name · flags u8 · counted lists of read, write and lock prefixes. */
+/** Layout: name · flags u8 · [rate varint] · counted lists of read, write and lock prefixes. */
 export function writeRole(writer: ByteWriter, role: Role): void {
-  writer.text(role.name).u8((role.monitor ? MONITOR : 0) | (role.admin ? ADMIN : 0))
+  const flags = (role.monitor ? MONITOR : 0) | (role.admin ? ADMIN : 0)
+  writer.text(role.name)
+  if (role.rate === undefined) writer.u8(flags)
+  else writer.u8(flags | HAS_RATE).varint(role.rate)
   for (const permission of KEY_PERMISSIONS) {
     writeList(writer, role[permission], (to, prefix) => to.bytes(prefix))
   }
@@ -128,10 +139,12 @@ export function writeRole(writer: ByteWriter, role: Role): void {
 
 export function readRole(reader: ByteReader): Role {
   const name = readName(reader)
-  const flags = reader.flags(MONITOR | ADMIN)
+  const flags = reader.flags(MONITOR | ADMIN | HAS_RATE)
+  const limit = (flags & HAS_RATE) === 0 ? {} : { rate: reader.varint() }
+  if (limit.rate === 0) throw new Malformed('a rate must be at least 1')
   const prefixes = () => readList(reader, () => new Uint8Array(reader.bytes(KEY_BYTES_MAX)))
   const keys = { read: prefixes(), write: prefixes(), lock: prefixes() }
-  return { name, ...keys, monitor: (flags & MONITOR) !== 0, admin: (flags & ADMIN) !== 0 }
+  return { name, ...keys, ...limit, monitor: (flags & MONITOR) !== 0, admin: (flags & ADMIN) !== 0 }
 }
 
 /** Layout: name · counted role names · token. */

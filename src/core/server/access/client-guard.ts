@@ -2,6 +2,7 @@ import { ByteReader, ByteWriter } from '../../../base/protocol/bytes.ts'
 import { operationTypeOf } from '../../../base/protocol/command.ts'
 import { CODES, type Failure } from '../../../base/protocol/errors.ts'
 import { readSession } from '../../../base/protocol/ids.ts'
+import { ONLY_THIS_REQUEST } from '../../../base/protocol/rejection-reason.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { waitsIdly } from '../../../base/protocol/request.ts'
 import { readResult } from '../../../base/protocol/result.ts'
@@ -11,6 +12,7 @@ import { outcomeOfResult } from '../../auth/audit-log.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { checkHttpRights } from '../../auth/http-rights.ts'
 import type { Action } from '../../auth/permissions.ts'
+import { isRateLimited } from '../../auth/rate-limits.ts'
 import { actionOfRequest } from '../../auth/rules.ts'
 import { type ReplyContent, rejected } from '../../replication/replies.ts'
 import { requestIdOf } from './token-listener.ts'
@@ -36,8 +38,8 @@ interface ClientGuardDeps {
 export class ClientGuard {
   readonly #deps: ClientGuardDeps
   /**
-   * The function to call when an audited request or long poll ends, by request id. It receives the
-   * reply, if there is one.
+   * The function to call when a long poll, or an audited or rate-limited request, ends, by request
+   * id. It receives the reply, if there is one.
    */
   readonly #open = new Map<number, (answer?: ReplyContent) => void>()
   #session: { readonly id: string; readonly scoped: Uint8Array | undefined } | undefined
@@ -89,8 +91,11 @@ export class ClientGuard {
       refuse(request, rejected(refusal.code, refusal.message))
       return undefined
     }
+    const isLimited = caller.rate !== undefined && isRateLimited(action)
+    if (isLimited && this.#refusesBeyondRate(request)) return undefined
     const admitted = { ...request, principal, body: this.#withScopedSession(request) }
-    if (isLongPoll || caller.isAudited(action)) this.#track(admitted, action, requestId)
+    if (isLongPoll || isLimited || caller.isAudited(action))
+      this.#track(admitted, action, requestId)
     return admitted
   }
 
@@ -117,6 +122,18 @@ export class ClientGuard {
     return true
   }
 
+  #refusesBeyondRate(request: Request): boolean {
+    const { caller, refuse } = this.#deps
+    const refusal = caller.throttle()
+    if (refusal === undefined) {
+      caller.charge(1, request.body.length)
+      return false
+    }
+    const { code, message, retryAfterMs: waitMs = 0 } = refusal
+    refuse(request, rejected(code, message, { waitMs, applied: ONLY_THIS_REQUEST }))
+    return true
+  }
+
   #track(request: Request, action: Action, requestId: string): void {
     const { caller, refuse } = this.#deps
     const { id, kind } = request
@@ -129,6 +146,7 @@ export class ClientGuard {
     const stop = kind === 'mutate' ? undefined : caller.onRevoked(action, onRevoked, requestId)
     this.#open.set(id, (answer) => {
       stop?.()
+      if (answer !== undefined && isRateLimited(action)) caller.charge(0, answer.body.length)
       const outcome = outcomeOf(request, answer)
       if (outcome !== undefined) caller.record(action, outcome, requestId)
     })

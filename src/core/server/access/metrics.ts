@@ -19,6 +19,15 @@ export const ACCESS_METRICS: readonly Metric<MetricsSource>[] = [
     },
     ({ server }) => samplesOf(server.access.refusals)
   ),
+  labelled(
+    'counter',
+    {
+      name: 'keymesh_auth_throttled_total',
+      help: "Requests refused, and Redis connections paused, because of a user's rate.",
+      labels: ['user']
+    },
+    ({ server }) => samplesOf(server.access.throttled)
+  ),
   counter(
     'keymesh_audit_lines_total',
     'Audit lines written.',

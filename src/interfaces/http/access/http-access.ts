@@ -92,6 +92,18 @@ const WITHOUT_VISITORS: readonly (EndpointName | undefined)[] = [
   'listRedisKeys'
 ]
 
+/** A rate never refuses these, or the endpoints for monitors and admins. */
+const UNLIMITED: readonly EndpointName[] = [
+  'keepLock',
+  'unlock',
+  'watch',
+  'txnState',
+  'seeds',
+  'livez',
+  'healthz',
+  'readyz'
+]
+
 const CROSS_SITE = failure(
   'forbidden',
   'a cross-site request must send its token as Bearer, not as Basic'
@@ -132,7 +144,8 @@ export class HttpAccess {
     }
     // With an audit log, every request must go through `admit`, which assigns the request id.
     if (backend.access.audit !== undefined || isCrossSiteBasic(headers)) return undefined
-    return this.#validLogin(socket, headers.authorization ?? '')?.backend
+    const login = this.#validLogin(socket, headers.authorization ?? '')
+    return login?.caller.waitMs === 0 ? login.backend : undefined
   }
 
   /** Calls `next`, or sends the refusal. */
@@ -182,7 +195,7 @@ export class HttpAccess {
     ): void => {
       setLogin(raw, login)
       if (refusal !== undefined) login.caller.recordRefusal(action, refusal, requestId)
-      done(refusal ?? login.caller.authorize(action, requestId))
+      done(refusal ?? login.caller.authorize(action, requestId) ?? throttle(login.caller, request))
     }
     const known = this.#validLogin(raw.socket, authorization)
     if (known !== undefined) {
@@ -226,6 +239,12 @@ function actionOf(endpoint: EndpointName | undefined): Action {
   const needs = permission === 'user' ? [] : [{ permission }]
   const excludesVisitors = WITHOUT_VISITORS.includes(endpoint)
   return { call: endpoint ?? 'unknown', category: 'other', needs, excludesVisitors }
+}
+
+function throttle(caller: Caller, request: FastifyRequest): Failure | undefined {
+  const endpoint = caller.rate === undefined ? undefined : endpointOf(request)
+  const isLimited = endpoint && REQUIRED[endpoint] === 'user' && !UNLIMITED.includes(endpoint)
+  return isLimited ? caller.throttle() : undefined
 }
 
 const isClusterToken = (token: string): boolean =>

@@ -209,6 +209,7 @@ export class Connection implements ClientLink {
       count < COMMANDS_PER_TURN_MAX && !needsInput && this.#canStartCommand;
       count++
     ) {
+      if (this.client.caller.waitMs > 0) break
       needsInput = !this.#startNext()
     }
     this.#output.flush()
@@ -219,9 +220,12 @@ export class Connection implements ClientLink {
     if (this.#state === 'quitting' || this.#hasInputEnded) this.#endIfDone(needsInput)
   }
 
+  /** Also waits for the user's rate, because Redis clients do not retry a refusal. */
   #yieldToOthers(): void {
     this.#isSuspended = true
-    this.#server.timers.after(0, () => this.#resume())
+    this.#server.timers.after(this.client.caller.throttle()?.retryAfterMs ?? 0, () =>
+      this.#resume()
+    )
   }
 
   #resume(): void {
@@ -260,6 +264,8 @@ export class Connection implements ClientLink {
     try {
       argv = waiting?.argv ?? this.#input.parser.next(!client.needsLogin)
       if (argv === undefined) return false
+      if (waiting === undefined && client.caller.rate !== undefined)
+        client.caller.charge(1, memoryOf(argv))
       if (isHttp(argv)) this.disconnect('http_request')
       else this.#start(checkRequest(client, argv))
     } catch (error) {
@@ -346,6 +352,7 @@ export class Connection implements ClientLink {
     const command = this.#inFlight.shift() as InFlight
     const encoded = command.isMuted ? '' : encodeReply(reply, this.client.isResp3)
     this.#output.appendReply(encoded + command.laterOutput)
+    this.client.caller.charge(0, encoded.length)
     this.#inFlightBytes -= command.bytes
     this.#input.onAnswered()
     this.#window = Math.min(
