@@ -448,7 +448,8 @@ const set: ClientCommand = {
   split-size SIZE      amount of data at which a log is split
   leader-zones ZONES   zones whose replicas lead, such as a,b; '' for all
   placement MODE       sets (few logs) or partitions (less data moves)
-  spares on|off        nodes beyond a whole number of sets stay empty`,
+  spares on|off        nodes beyond a whole number of sets stay empty
+  joining MODE         open or approved; "auth status" shows if it is approved`,
   options: options(CLIENT_SETTINGS, [WAIT]),
   examples: [
     'keymesh cluster set',

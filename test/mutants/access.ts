@@ -56,5 +56,81 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
         to: 'span !== undefined'
       }
     ]
+  },
+  {
+    id: 'M2820',
+    detectedBy: 'test/processes/node/visitors.test.ts',
+    description: 'a visitor token needs no valid signature',
+    edits: [
+      {
+        file: 'src/core/auth/visitors.ts',
+        from: 'if (isValid) this.#verified',
+        to: 'this.#verified'
+      }
+    ]
+  },
+  {
+    id: 'M2821',
+    detectedBy: 'test/processes/node/visitors.test.ts',
+    description: 'a visitor may do more than its issuer',
+    edits: [
+      {
+        file: 'src/core/auth/visitors.ts',
+        from: 'covered(claimed, issuer)',
+        to: 'covered(claimed, claimed)'
+      }
+    ]
+  },
+  {
+    id: 'M2822',
+    detectedBy: 'test/processes/node/visitors.test.ts',
+    description: 'a visitor locks keys that it only reads',
+    edits: [
+      { file: 'src/core/auth/rules.ts', from: 'shared.length + spans.length > 0', to: 'false' }
+    ]
+  },
+  {
+    id: 'M2823',
+    detectedBy: 'test/processes/node/token-refresh.long.test.ts',
+    description: 'a visitor token outlives its expiry on an open link',
+    edits: [{ file: 'src/core/auth/visitors.ts', from: 'now < this.#lastExpiry', to: 'false' }]
+  },
+  {
+    id: 'M2824',
+    detectedBy: 'test/processes/node/token-refresh.long.test.ts',
+    description: 'a write is retried as another caller',
+    edits: [
+      {
+        file: 'src/client/auth/token-refresh.ts',
+        from: 'callerOf(token) !== callerOf(previous)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2825',
+    detectedBy: 'test/processes/node/rates.test.ts',
+    description: 'a rate delays the release of a lock',
+    edits: [{ file: 'src/core/auth/rate-limits.ts', from: "'release', ", to: '' }]
+  },
+  {
+    id: 'M2826',
+    detectedBy: 'test/simulation/access/joining.test.ts',
+    description: 'a node joins without admission',
+    edits: [
+      {
+        file: 'src/core/server/cluster/membership.ts',
+        from: 'this.#admitted.includes(nodeId)',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M2827',
+    detectedBy: 'test/simulation/access/joining.test.ts',
+    description: 'a refused node forms its own cluster',
+    edits: [
+      { file: 'src/core/server/cluster/formation.ts', from: 'this.#needsAdmission = true', to: '' }
+    ]
   }
 ]

@@ -7,6 +7,7 @@ import { withRouter } from '../connection.ts'
 import type { CommandResult, Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
 import { applyChange, doneWith, hostAndPort, membersOf } from './changes.ts'
+import { JOINING } from './joining.ts'
 
 interface NodeStatus {
   readonly id: NodeId
@@ -31,7 +32,7 @@ export async function disable(invocation: Invocation): Promise<CommandResult> {
 export function status({ connection, signal }: Invocation): Promise<CommandResult> {
   return withRouter(connection, signal, async (router) => {
     const map = await fetchFullMap(router, connection.timeoutMs)
-    const { isEnabled, users, roles, listeners } = policyOf(map)
+    const { isEnabled, users, roles, listeners, admitted } = policyOf(map)
     const statusOf = async (id: NodeId): Promise<NodeStatus> => {
       const report = await fetchClientReport(router, id, connection.timeoutMs)
       const addresses = listeners.find(({ node }) => node === id)?.addresses.map(hostAndPort) ?? []
@@ -40,9 +41,18 @@ export function status({ connection, signal }: Invocation): Promise<CommandResul
       return { id, state, addresses, withoutToken: report.clients }
     }
     const nodes = await Promise.all(membersOf(map).map(({ id }) => statusOf(id)))
+    const joining = admitted ? [JOINING.approved, ...admitted.map((id) => `admitted: ${id}`)] : []
     return doneWith(
-      { enabled: isEnabled, users: users.length, roles: roles.length, nodes },
-      [stateText(isEnabled), nodeTable(nodes), clientTable(nodes)].join('\n\n')
+      {
+        enabled: isEnabled,
+        users: users.length,
+        roles: roles.length,
+        nodes,
+        ...(admitted && { joining: 'approved', admitted })
+      },
+      [[stateText(isEnabled), ...joining].join('\n'), nodeTable(nodes), clientTable(nodes)].join(
+        '\n\n'
+      )
     )
   })
 }

@@ -38,6 +38,15 @@ export const ACCESS_GROUPS = {
 
 export const ACCESS_COMMANDS: readonly AccessCommand[] = [
   {
+    name: 'cluster admit',
+    args: [['ID', 'the whole id of the new node, from its log']],
+    summary: 'let a new node join',
+    description: 'Lets a node join after "cluster set joining approved".',
+    flags: [flag('revoke', 'withdraw the admission of a node that has not joined yet')],
+    examples: ['keymesh cluster admit 12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA'],
+    run: async (invocation) => (await import('./joining.ts')).admit(invocation)
+  },
+  {
     name: 'role add',
     args: ROLE,
     summary: 'create a role',

@@ -7,6 +7,7 @@ import { zonesProblem } from '../../base/protocol/preferences.ts'
 import { settingsStatus } from '../../core/placement/cluster-status.ts'
 import { candidateNodes } from '../../core/state/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
+import { setJoining } from '../access/joining.ts'
 import { permittedView, withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
@@ -68,7 +69,7 @@ const SETTINGS: Readonly<
 }
 
 const LEADER_ZONES = 'leader-zones'
-const NAMES = [...Object.keys(SETTINGS), LEADER_ZONES, 'placement', 'spares']
+const NAMES = [...Object.keys(SETTINGS), LEADER_ZONES, 'placement', 'spares', 'joining']
 
 /** Without arguments, lists the current settings. */
 export async function set(invocation: Invocation): Promise<CommandResult> {
@@ -78,6 +79,8 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
     const view = await withRouter(connection, signal, (router) => permittedView(router, connection))
     return settingsResult(view)
   }
+  if (name === 'joining')
+    return setJoining(parseChoice(name, value, ['open', 'approved'] as const), invocation)
   const settings = parseSetting(name, value)
   const { view } = await applyChange(invocation, () => ({ type: 'set', settings }))
   return settingsResult(view)

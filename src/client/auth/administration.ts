@@ -54,7 +54,7 @@ export async function fetchClientReport(
 /** Returns the users, roles and identity keys for a backup. */
 export async function exportUsers(router: Router, timeoutMs: number): Promise<Uint8Array> {
   const policy = policyOf(await fetchFullMap(router, timeoutMs))
-  return encodePolicy({ ...policy, isEnabled: false, listeners: [] })
+  return encodePolicy({ ...policy, isEnabled: false, listeners: [], admitted: undefined })
 }
 
 /** Adds exported users and roles atomically, and replaces those of the same name. */

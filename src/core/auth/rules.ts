@@ -349,6 +349,10 @@ function detailsOf(change: PolicyChange): Readonly<Record<string, unknown>> {
     case 'user remove':
     case 'role remove':
       return { name: change.name }
+    case 'cluster joining':
+      return { joining: change.needsApproval ? 'approved' : 'open' }
+    case 'cluster admit':
+      return { node: change.node, admitted: change.isAdmitted }
     case 'user import': {
       const { users, roles } = change.policy
       return { users: users.map(({ name }) => name), roles: roles.map(({ name }) => name) }

@@ -54,6 +54,7 @@ import {
   type LinkRefusal,
   LOST_MEMBER_ADDRESS,
   type Membership,
+  NOT_ADMITTED,
   type NodeLocation,
   readHello
 } from './cluster/membership.ts'
@@ -485,6 +486,7 @@ export class MessageHandler {
     this.#node.linkLog.onRefusedBy(peer, reason)
     if (nonce !== this.#bootNonce) return
     const { maps, membership } = this.#node
+    if (reason === NOT_ADMITTED) this.#node.formation.onNotAdmitted()
     if (reason === 'removed') maps.onRemoved()
     const older = decodeSupersededBy(reason)
     if (older !== undefined && membership.map?.nodes.some(({ id }) => id === peer))

@@ -18,6 +18,9 @@ const NO_ADMIN =
   'conflict: no user is an admin with a valid token; run "keymesh role add admin --admin" and ' +
   '"keymesh user add NAME --role admin" first'
 const LAST_ADMIN = 'conflict: no admin would be left; make another user an admin first'
+const APPROVAL_WITHOUT_TOKENS =
+  'conflict: approved joins need authentication, because the cluster key otherwise admits ' +
+  'clients; run "keymesh auth enable" or "keymesh cluster set joining open" first'
 
 interface Named {
   readonly name: string
@@ -76,8 +79,14 @@ function changedPolicy(policy: Policy, change: PolicyChange, map: ClusterMap): P
       const others = policy.listeners.filter(({ node }) => node !== change.listener.node)
       const members = new Set(memberIds(map))
       const listeners = [...others, change.listener].filter(({ node }) => members.has(node))
-      return { ...policy, listeners }
+      // Every node sends this change after it has joined, which uses up its admission.
+      const admitted = policy.admitted?.filter((node) => !members.has(node))
+      return { ...policy, listeners, admitted }
     }
+    case 'cluster joining':
+      return { ...policy, admitted: change.needsApproval ? (policy.admitted ?? []) : undefined }
+    case 'cluster admit':
+      return withAdmission(policy, change, map)
     default:
       return unreachable(change)
   }
@@ -93,6 +102,7 @@ function problemOf(policy: Policy): string | undefined {
   if (policy.identityKeys.length > IDENTITY_KEYS_MAX) {
     return `too_large: users can be restored from at most ${IDENTITY_KEYS_MAX} clusters`
   }
+  if (policy.admitted !== undefined && !policy.isEnabled) return APPROVAL_WITHOUT_TOKENS
   return policy.isEnabled && adminsOf(policy).length === 0 ? LAST_ADMIN : undefined
 }
 
@@ -109,6 +119,23 @@ function refuseEnabling(policy: Policy, map: ClusterMap, now: number): string | 
     `too_few_nodes: node ${node} does not accept tokens yet; start or remove it, or look in its ` +
     'log for why it cannot listen on its client address'
   )
+}
+
+function withAdmission(
+  policy: Policy,
+  { node, isAdmitted }: Extract<PolicyChange, { type: 'cluster admit' }>,
+  { nodes }: ClusterMap
+): Policy | string {
+  const { admitted } = policy
+  if (admitted === undefined)
+    return 'conflict: any node may join; run "keymesh cluster set joining approved" first'
+  const state = nodes.find(({ id }) => id === node)?.state
+  if (state === 'removed') return `conflict: node ${node} was removed and must join as a new one`
+  if (state !== undefined)
+    return isAdmitted ? policy : `conflict: node ${node} has joined; use "keymesh cluster remove"`
+  if (isAdmitted) return { ...policy, admitted: [...new Set([...admitted, node])] }
+  if (!admitted.includes(node)) return `not_found: node ${node} is not admitted`
+  return { ...policy, admitted: admitted.filter((other) => other !== node) }
 }
 
 function withoutRole(policy: Policy, role: Named): Policy | string {

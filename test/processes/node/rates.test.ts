@@ -9,10 +9,14 @@ const { node, change, open, http } = await securedNode()
 const LARGE = 'x'.repeat(1_000_000)
 
 const setRate = (name: string, rate: number | undefined) =>
-  change({ type: 'role set', role: { ...ownerRole(name), write: [utf8('')], rate } })
+  change({ type: 'role set', role: { ...ownerRole(name), read: [utf8('')], write: [utf8('')], rate } })
 
 const waitMsOf = (token: string) =>
-  new Promise((done) => node.server.access.login(token, { address: '', via: 'http' }, (result) => done(result.ok && result.caller.waitMs)))
+  new Promise((done) =>
+    node.server.access.login(token, { address: '', via: 'http' }, (result) =>
+      done(result.ok && result.caller.waitMs)
+    )
+  )
 
 test('large requests and replies use up the rate of their visitor alone', async () => {
   await setRate('ada', 1)
@@ -28,9 +32,7 @@ test('large requests and replies use up the rate of their visitor alone', async 
     const token = await visitorToken({ subject: `v${i}` })
     await use(token)
     expect(await waitMsOf(token)).toBeGreaterThan(1_000)
-    expect(await http(token, 'GET /v1/kv/ada/eve/none')).toMatch(
-      /^429.*rate of 1 /
-    )
+    expect(await http(token, 'GET /v1/kv/ada/eve/none')).toMatch(/^429.*rate of 1 /)
   }
   expect(await http(userToken('ada'), 'GET /v1/kv/ada/none')).toMatch(/^404/)
   expect(node.server.access.throttled).toEqual({ 'ada/*': 3 })

@@ -10,7 +10,7 @@ import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { type ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
 import { addressOf, type SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -31,10 +31,10 @@ export class SecuredCluster {
   readonly #sim: Simulator
   #admin: RequestRouter
 
-  constructor(seed: string) {
+  constructor(seed: string, options: Partial<ClusterOptions> = {}) {
     this.#sim = new Simulator(seed)
     const shape = { nodes: 4, spares: 1, replicas: 3, partitions: 2, clients: 1, limits: {} }
-    this.cluster = new SimulatedCluster(this.#sim, shape)
+    this.cluster = new SimulatedCluster(this.#sim, { ...shape, ...options })
     this.clientNetwork = new SimulatedNetwork(this.#sim)
     for (const node of this.cluster.nodes) this.#equip(node)
     this.cluster.boot()

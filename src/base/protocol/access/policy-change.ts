@@ -1,5 +1,6 @@
 import { unreachable } from '../../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
+import type { NodeId } from '../ids.ts'
 import {
   type ClientListener,
   decodePolicy,
@@ -12,6 +13,7 @@ import {
   readList,
   readListener,
   readName,
+  readNodeId,
   readRole,
   readSecret,
   readToken,
@@ -43,6 +45,8 @@ export type PolicyChange =
   | { readonly type: 'auth enable'; readonly now: number }
   | { readonly type: 'auth disable' }
   | { readonly type: 'listen'; readonly listener: ClientListener }
+  | { readonly type: 'cluster joining'; readonly needsApproval: boolean }
+  | { readonly type: 'cluster admit'; readonly node: NodeId; readonly isAdmitted: boolean }
 
 /** These values are encoded as their index, so never reorder them. */
 const TYPES: readonly PolicyChange['type'][] = [
@@ -56,7 +60,9 @@ const TYPES: readonly PolicyChange['type'][] = [
   'user import',
   'auth enable',
   'auth disable',
-  'listen'
+  'listen',
+  'cluster joining',
+  'cluster admit'
 ]
 
 /** Added to the type of a change in format 2, so that older readers reject it. */
@@ -66,6 +72,7 @@ const FORMAT_2 = 0x80
 export const policyChangeSince = ([type = 0]: Uint8Array): number => (type < FORMAT_2 ? 2 : 4)
 
 function formatOf(change: PolicyChange): PolicyFormat {
+  if (change.type === 'cluster joining' || change.type === 'cluster admit') return 2
   if ('role' in change) return roleFormat(change.role)
   if ('user' in change) return tokenFormat(change.user.token)
   if ('token' in change) return tokenFormat(change.token)
@@ -105,6 +112,12 @@ export function encodePolicyChange(change: PolicyChange): Uint8Array {
       break
     case 'listen':
       writeListener(writer, change.listener)
+      break
+    case 'cluster joining':
+      writer.u8(Number(change.needsApproval))
+      break
+    case 'cluster admit':
+      writer.text(change.node).u8(Number(change.isAdmitted))
       break
     default:
       unreachable(change)
@@ -151,6 +164,10 @@ function readFields(
       return { type }
     case 'listen':
       return { type, listener: readListener(reader) }
+    case 'cluster joining':
+      return { type, needsApproval: reader.boolean() }
+    case 'cluster admit':
+      return { type, node: readNodeId(reader), isAdmitted: reader.boolean() }
     default:
       return unreachable(type)
   }

@@ -51,6 +51,8 @@ export interface Policy {
   readonly roles: readonly Role[]
   readonly users: readonly User[]
   readonly listeners: readonly ClientListener[]
+  /** The nodes that may join. If undefined, any node with the cluster key may. */
+  readonly admitted?: readonly NodeId[] | undefined
 }
 
 export const EMPTY_POLICY: Policy = {
@@ -81,9 +83,9 @@ export const tokenFormat = ({ issuerKey }: StoredToken): PolicyFormat =>
 
 export const roleFormat = ({ rate }: Role): PolicyFormat => (rate === undefined ? 1 : 2)
 
-export function policyFormat({ users, roles }: Policy): PolicyFormat {
+export function policyFormat({ users, roles, admitted }: Policy): PolicyFormat {
   const formats = [...users.map(({ token }) => tokenFormat(token)), ...roles.map(roleFormat)]
-  return formats.includes(2) ? 2 : 1
+  return formats.includes(2) || admitted !== undefined ? 2 : 1
 }
 
 export const isName = (text: string): boolean => NAME.test(text)
@@ -91,7 +93,10 @@ export const isName = (text: string): boolean => NAME.test(text)
 export const isExpired = ({ expiresAt }: StoredToken, now: number): boolean =>
   expiresAt !== 0 && now >= expiresAt
 
-/** Layout: format u8 · isEnabled u8 · counted lists of identity keys, roles, users, listeners. */
+/**
+ * Layout: format u8 · isEnabled u8 · counted lists of identity keys, roles, users, listeners · in
+ * format 2: joins need approval u8 · [counted admitted nodes].
+ */
 export function encodePolicy(policy: Policy): Uint8Array {
   const format = policyFormat(policy)
   const writer = new ByteWriter(1024).u8(format).u8(policy.isEnabled ? 1 : 0)
@@ -99,6 +104,8 @@ export function encodePolicy(policy: Policy): Uint8Array {
   writeList(writer, policy.roles, writeRole)
   writeList(writer, policy.users, (to, user) => writeUser(to, user, format))
   writeList(writer, policy.listeners, writeListener)
+  if (policy.admitted !== undefined) writeTexts(writer.u8(1), policy.admitted)
+  else if (format === 2) writer.u8(0)
   return writer.finish()
 }
 
@@ -113,7 +120,8 @@ export function decodePolicy(bytes: Uint8Array): Policy {
     identityKeys: readList(reader, readSecret, IDENTITY_KEYS_MAX),
     roles: readList(reader, readRole),
     users: readList(reader, () => readUser(reader, format)),
-    listeners: readList(reader, readListener)
+    listeners: readList(reader, readListener),
+    ...(format === 2 && reader.boolean() && { admitted: readList(reader, readNodeId) })
   }
   if (policyFormat(policy) !== format)
     throw new Malformed('the users and roles are marked with the wrong format')
@@ -185,7 +193,7 @@ export function writeListener(writer: ByteWriter, listener: ClientListener): voi
 
 export function readListener(reader: ByteReader): ClientListener {
   return {
-    node: reader.text(ID_BYTES_MAX),
+    node: readNodeId(reader),
     addresses: readList(reader, () => reader.text(ADDRESS_BYTES_MAX), ADDRESSES_MAX),
     recoveryHash: readSecret(reader)
   }
@@ -196,6 +204,8 @@ export function readName(reader: ByteReader): string {
   if (!isName(name)) throw new Malformed(`a name must have ${NAME_RULE}`)
   return name
 }
+
+export const readNodeId = (reader: ByteReader): NodeId => reader.text(ID_BYTES_MAX)
 
 export const readSecret = (reader: ByteReader): Uint8Array =>
   new Uint8Array(reader.raw(SECRET_BYTES))

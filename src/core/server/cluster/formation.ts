@@ -56,11 +56,17 @@ export class Formation {
   readonly #reports = new Map<PeerId, Pick<Status, 'epoch' | 'peers'>>()
   #lastTick: number | undefined
   #listenedMs = 0
+  #needsAdmission = false
   #lastReason = ''
   #loggedReason = ''
 
   constructor(deps: FormationDeps) {
     this.#deps = deps
+  }
+
+  /** A cluster exists, so this node must not form one between its refused links. */
+  onNotAdmitted(): void {
+    this.#needsAdmission = true
   }
 
   onStatus(peer: PeerId, status: Pick<Status, 'epoch' | 'peers'>): void {
@@ -156,6 +162,8 @@ export class Formation {
     const { membership, options } = this.#deps
     const { clusterId } = membership.map ?? {}
     if (clusterId !== undefined) return { waitsFor: [`cluster ${clusterId} to admit this node`] }
+    if (this.#needsAdmission)
+      return { waitsFor: [`an admin to run: keymesh cluster admit ${membership.identity.nodeId}`] }
     const hellos = [...membership.hellos].sort((a, b) => (a.nodeId < b.nodeId ? -1 : 1))
     const member = hellos.find((hello) => this.#knowsCluster(hello))
     if (member !== undefined) return { waitsFor: [`the cluster map of node ${member.nodeId}`] }

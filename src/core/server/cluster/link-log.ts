@@ -7,6 +7,7 @@ import type { DialFailure, Link, PeerId } from '../../../base/transport/transpor
 const REFUSAL_EXPLANATIONS: Readonly<Record<string, string>> = {
   lost_member_address:
     'the node belongs to another cluster but has the address of a missing member',
+  not_admitted: 'joins need approval; see "keymesh cluster admit"',
   removed: 'the node was removed from the cluster and can rejoin only with an empty data directory',
   stale_disk: 'the data directory of the node is an older copy, or a copy of it runs elsewhere',
   store_mismatch: 'the node is registered with another data directory',

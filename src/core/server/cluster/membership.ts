@@ -1,6 +1,7 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Random } from '../../../base/platform/random.ts'
+import { policyOf } from '../../../base/protocol/access/policy.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import {
   ADDRESSES_MAX,
@@ -38,6 +39,9 @@ import { MOVE_DEFAULTS } from '../limits.ts'
  * cluster answers.
  */
 export const LOST_MEMBER_ADDRESS = 'lost_member_address'
+
+/** The reason for refusing a new node while joins need approval. */
+export const NOT_ADMITTED = 'not_admitted'
 
 const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/|dns[46]?\/localhost\/)/
 
@@ -109,6 +113,8 @@ export class Membership {
   #identity: Identity
   #map: ClusterMap | undefined
   #mapFrom: PeerId | undefined
+  /** The nodes that the last map lets join; see `Policy.admitted`. */
+  #admitted: readonly PeerId[] | undefined
   readonly rollbackDetector: RollbackDetector
   readonly version: number
   readonly #hellos = new Map<PeerId, Hello>()
@@ -126,6 +132,7 @@ export class Membership {
     // Ignore the stored map if the node crashed while joining, before it saved the cluster id.
     this.#map = identity.clusterId === '' ? undefined : deps.map
     if (this.#map !== deps.map) probe('server: restarts after an incomplete join')
+    this.#admitted = policyOf(this.#map ?? {}).admitted
     this.#formation = deps.formation
     this.rollbackDetector = deps.rollbackDetector
     this.version = deps.version
@@ -182,6 +189,7 @@ export class Membership {
   setMap(map: ClusterMap, from?: PeerId): void {
     this.#map = map
     this.#mapFrom = from
+    this.#admitted = policyOf(map).admitted
   }
 
   checkHandshake(link: Link): HandshakeResult {
@@ -202,7 +210,9 @@ export class Membership {
       return refuse('the node id in the hello differs from the peer id')
     if (!isNodeRecord(recordOf(hello)))
       return refuse('the addresses or names in the hello exceed the limits')
-    const reason = this.isMember ? this.#nodeRefusalReason(hello, link.address) : undefined
+    const reason = this.isMember
+      ? this.#nodeRefusalReason(hello, link.address)
+      : this.#unapprovedReason(hello)
     if (reason !== undefined) return refuse(reason, hello)
     if (this.wantsToForm && hello.bootstrap && this.expectedNodes > 1 && hello.expect > 1) {
       return { type: 'two-bootstrappers' }
@@ -263,11 +273,19 @@ export class Membership {
     return { type: 'accept', hello }
   }
 
-  /** Returns a refusal if a cluster upgrade has made the linked `peer` too old. */
+  /** Returns a refusal if the linked `peer` is too old for a new map, or is no longer approved. */
   refusalOf(peer: PeerId): LinkRefusal | undefined {
     const hello = this.#hellos.get(peer)
-    const reason = hello === undefined ? undefined : this.#outdatedReason(hello)
+    const reason = hello && (this.#unapprovedReason(hello) ?? this.#outdatedReason(hello))
     return reason === undefined ? undefined : refuse(reason, hello)
+  }
+
+  /** Relies only on the peer's id, which Noise has proved. Its epoch is merely a claim. */
+  #unapprovedReason({ nodeId }: Hello): string | undefined {
+    if (this.#admitted === undefined || this.#map === undefined) return undefined
+    const record = this.#map.nodes.find(({ id }) => id === nodeId)
+    if (record !== undefined) return record.state === 'removed' ? 'removed' : undefined
+    return this.#admitted.includes(nodeId) ? undefined : NOT_ADMITTED
   }
 
   #outdatedReason({ version }: Hello): string | undefined {
@@ -295,8 +313,8 @@ export class Membership {
       probe('server: refuses a removed node')
       return 'removed'
     }
-    const tooOld = this.#outdatedReason(hello)
-    if (tooOld !== undefined) return tooOld
+    const reason = this.#unapprovedReason(hello) ?? this.#outdatedReason(hello)
+    if (reason !== undefined) return reason
     // Refuse a node whose disk was restored from a copy: it could vote twice in a term and lose
     // acknowledged entries.
     if (!this.rollbackDetector.isStale(hello)) return undefined

@@ -1,0 +1,97 @@
+import { expect, test } from 'vitest'
+import type { PolicyChange } from '../../../src/base/protocol/access/policy-change.ts'
+import { encodeHello, type Hello } from '../../../src/base/protocol/handshake.ts'
+import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import type { NodeServer } from '../../../src/core/server/node.ts'
+import { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { IDENTITY_KEY, roleOf, USERS, userOf } from '../../unit/core/auth/users.ts'
+import { SecuredCluster } from './secured-cluster.ts'
+
+const APPROVED: PolicyChange = { type: 'cluster joining', needsApproval: true }
+const admit = (node: string, isAdmitted = true): PolicyChange => ({
+  type: 'cluster admit',
+  node,
+  isAdmitted
+})
+
+function approvingCluster(seed: string) {
+  const secured = new SecuredCluster(seed)
+  expect(secured.change(APPROVED)).toMatch(/need authentication/)
+  expect(secured.enable().change(APPROVED)).toBe('')
+  const { cluster } = secured
+  cluster.run(500)
+  return { secured, cluster, member: secured.servers[0] as NodeServer }
+}
+
+test('a node joins only once it is admitted, and stays out after its removal', () => {
+  const { secured, cluster, member } = approvingCluster('joining')
+  const spare = cluster.nodes[3] as SimulatedNode
+  const expectRefused = (): void => {
+    spare.boot()
+    expect(cluster.runTo(3_000, () => spare.server?.membership.map !== undefined)).toBe(false)
+    expect(spare.server?.formation.waitsFor.join()).toContain(`keymesh cluster admit ${spare.name}`)
+  }
+  expect(secured.change({ type: 'auth disable' })).toMatch(/need authentication/)
+  for (const isAdmitted of [true, false])
+    expect(secured.change(admit(spare.name, isAdmitted))).toBe('')
+  cluster.run(500)
+  expectRefused()
+  expect(secured.change(admit(spare.name))).toBe('')
+  expect(cluster.runTo(20_000, () => member.access.policy.listeners.length === 4)).toBe(true)
+  expect(member.access.policy.admitted).toEqual([])
+
+  secured.kill(spare)
+  const operation = {
+    type: 'change-cluster',
+    change: { type: 'remove', node: spare.name }
+  } as const
+  spare.removalRequests++
+  secured.call(secured.connect('root'), { kind: 'mutate', group: SYSTEM_GROUP, operation })
+  expect(cluster.runTo(60_000, () => member.membership.others?.length === 2)).toBe(true)
+  expect(secured.change(admit(spare.name))).toMatch(/was removed/)
+  spare.replace()
+  expectRefused()
+})
+
+test('a newer epoch admits no node, over a link or through a relay', () => {
+  const { membership } = approvingCluster('epoch').member
+  const hello = { ...(membership.hello('node2') as Hello), nodeId: 'other', epoch: 1_000 }
+  const link = {
+    peer: 'other',
+    role: 'node',
+    hello: encodeHello(hello),
+    address: undefined
+  } as const
+  expect(membership.checkHandshake(link)).toMatchObject({ reason: 'not_admitted' })
+  expect(membership.checkRelayed(hello)).toBe('not_admitted')
+})
+
+test('a refused node with --bootstrap forms no cluster of its own', () => {
+  const { secured, cluster } = approvingCluster('bootstrap')
+  secured.kill(cluster.nodes[0] as SimulatedNode)
+  const emptied = new SimulatedNode(cluster.sim, cluster.network, {
+    name: 'emptied',
+    at: 'node1',
+    seeds: [],
+    formation: { bootstrap: true, expect: 1, partitions: 2, replicas: 3 },
+    limits: {},
+    onFatal: (_, fault) => expect.fail(fault.message)
+  })
+  emptied.boot()
+  expect(cluster.runTo(15_000, () => emptied.server?.membership.isMember === true)).toBe(false)
+})
+
+test('approved joins, rates and issuers wait for cluster version 4', () => {
+  const secured = new SecuredCluster('version 3', { version: 3 }).enable()
+  const token = { ...userOf('ada').token, issuerKey: IDENTITY_KEY }
+  const role = roleOf('ada', { rate: 1 })
+  const changes: readonly PolicyChange[] = [
+    APPROVED,
+    admit('node4'),
+    { type: 'role set', role },
+    { type: 'user token', name: 'ada', token },
+    { type: 'user add', user: { name: 'shop', roles: [], token }, identityKey: IDENTITY_KEY },
+    { type: 'user import', policy: { ...USERS, roles: [role] } }
+  ]
+  for (const change of changes) expect(secured.change(change), change.type).toMatch(/version 4/)
+})
