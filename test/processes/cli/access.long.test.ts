@@ -39,7 +39,7 @@ test('an admin sets up an issuer with a rate, and approves a join', async () => 
   await keymesh('cluster set joining approved')
   expect(await keymesh('auth status')).toContain('may join only after')
   const second = sandbox.start('second', ['--seed', seed])
-  const advice = () => /cluster admit \w{52}/.exec(second.stderr)?.[0]
+  const advice = () => /cluster admit \w{52}/.exec(second.log)?.[0]
   await expect.poll(advice, { timeout: READY_MS_MAX }).toBeDefined()
   await keymesh(advice() ?? '')
   await second.ready(READY_MS_MAX)

@@ -9,7 +9,10 @@ const { node, change, open, http } = await securedNode()
 const LARGE = 'x'.repeat(1_000_000)
 
 const setRate = (name: string, rate: number | undefined) =>
-  change({ type: 'role set', role: { ...ownerRole(name), read: [utf8('')], write: [utf8('')], rate } })
+  change({
+    type: 'role set',
+    role: { ...ownerRole(name), read: [utf8('')], write: [utf8('')], rate }
+  })
 
 const waitMsOf = (token: string) =>
   new Promise((done) =>
