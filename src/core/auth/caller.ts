@@ -150,7 +150,8 @@ export class Caller {
     const { waitMs } = this
     if (waitMs === 0) return undefined
     this.#context.rates.onThrottled(this.principal)
-    const message = `user ${this.user} exceeds its rate of ${this.rate} requests per second; retry later`
+    const { user, rate } = this
+    const message = `user ${user} exceeds its rate of ${rate} requests per second; retry later`
     return { ...failure('overloaded', message), retryAfterMs: Math.min(waitMs, RATE_WAIT_MS_MAX) }
   }
 

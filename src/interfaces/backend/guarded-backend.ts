@@ -106,8 +106,8 @@ function uncheckedMethodsOf(backend: Backend) {
 
 /**
  * Returns a function that authorizes, runs and audits an operation. The operation is cancelled if
- * the caller loses the permission.
- * It counts towards the caller's rate, but only listeners refuse, so that a scan or upload does not fail halfway.
+ * the caller loses the permission. It counts towards the caller's rate, but only listeners refuse,
+ * so that a scan or upload does not fail halfway.
  */
 function runnerFor(caller: Caller) {
   return <O extends Outcome>(
