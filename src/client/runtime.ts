@@ -4,7 +4,7 @@ import { checkInteger, checkNames, checkSignal, describeArgument } from './argum
 import type { CallContext } from './operations/call-context.ts'
 
 /** The longest delay that `setTimeout` supports, almost 25 days. */
-const DELAY_MS_MAX = 0x7fff_ffff
+export const DELAY_MS_MAX = 0x7fff_ffff
 
 export function runtimeOf(deps: Pick<CallContext, 'clock' | 'timers' | 'random'>): Runtime {
   const { clock, timers } = deps

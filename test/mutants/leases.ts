@@ -66,8 +66,8 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M1811', 'the attempt of a worker that crashes is not counted', QUEUE_TEST, {
     file: CLAIM,
-    from: 'return this.#write([count], {',
-    to: 'return this.#write([{ delete: count.put }], {'
+    from: "const counts = [this.#put('tries', attempt)]",
+    to: "const counts = [this.#put('tries', 0)]"
   }),
   mutant('M1812', 'a job whose completion has failed is removed', QUEUE_TEST, {
     file: 'src/layers/queue/handler-call.ts',

@@ -15,7 +15,13 @@ export const JOB_KEYS = {
   /** The error of the last attempt, as text. */
   error: 'error/',
   /** The value of a job that has used up its attempts. */
-  dead: 'dead/'
+  dead: 'dead/',
+  /** The stack of a dead letter's error. It is outdated if the error has a higher revision. */
+  stack: 'stack/',
+  /** How many attempts in a row had not ended when the latest began, as decimal text. */
+  crash: 'crash/',
+  /** Followed by the `key` of a job instead of its id. The value is the id. */
+  key: 'key/'
 } as const
 
 /** Jobs per request. */

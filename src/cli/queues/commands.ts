@@ -13,9 +13,23 @@ export const QUEUE_COMMANDS: readonly CliCommand[] = [
     args: [QUEUE, ['VALUE', 'the job; - reads standard input']],
     summary: 'add a job',
     description: 'Adds a job for the workers of keymesh/queue, and prints its id.',
-    options: options(CLIENT_SETTINGS, [PREFIX, duration('delay', 'postpone the job')]),
+    options: options(CLIENT_SETTINGS, [
+      PREFIX,
+      duration('delay', 'postpone the job'),
+      anyText('key', 'K', 'add nothing while a job with this key is pending')
+    ]),
     examples: [`keymesh queue add charges '{"order":7}' --delay 5m`],
     run: async (invocation) => (await import('./jobs.ts')).add(invocation)
+  },
+  {
+    kind: 'client',
+    name: 'queue cancel',
+    args: [QUEUE, ['KEY', 'the key, as given to queue add']],
+    summary: 'cancel a job',
+    description: 'Removes the pending job with this key. Exits with 1 if there is none.',
+    options: options(CLIENT_SETTINGS, [PREFIX]),
+    examples: ['keymesh queue cancel charges order-7'],
+    run: async (invocation) => (await import('./jobs.ts')).cancel(invocation)
   },
   {
     kind: 'client',
@@ -45,8 +59,18 @@ export const QUEUE_COMMANDS: readonly CliCommand[] = [
     summary: 'retry dead letters',
     description: 'Gives dead letters all their attempts again. Exits with 1 if one does not exist.',
     options: options(CLIENT_SETTINGS, [PREFIX]),
-    examples: ['keymesh queue dead charges | cut -f1 | xargs keymesh queue retry charges'],
+    examples: ['keymesh queue retry charges 01a2b3c4d5e600008f3e5a7c9b1d2e4f'],
     run: async (invocation) => (await import('./jobs.ts')).removeDead('retry', invocation)
+  },
+  {
+    kind: 'client',
+    name: 'queue retry-all',
+    args: [QUEUE],
+    summary: 'retry all dead letters',
+    description: 'Gives every dead letter all its attempts again.',
+    options: options(CLIENT_SETTINGS, [PREFIX]),
+    examples: ['keymesh queue retry-all charges'],
+    run: async (invocation) => (await import('./jobs.ts')).retryAll(invocation)
   },
   {
     kind: 'client',

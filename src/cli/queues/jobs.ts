@@ -1,5 +1,5 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import type { CallOptions, KeyMesh } from '../../client/api.ts'
+import type { CallOptions } from '../../client/api.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import type { DeadLetter, Queue } from '../../layers/queue/api.ts'
 import { queue } from '../../layers/queue/queue.ts'
@@ -14,15 +14,11 @@ type Letter = DeadLetter<Uint8Array>
 
 function withQueue<T>(
   { args: [name = ''], values, connection, signal }: Invocation,
-  work: (
-    jobs: Queue<Uint8Array, Uint8Array>,
-    call: CallOptions,
-    kv: KeyMesh<Uint8Array>
-  ) => Promise<T>
+  work: (jobs: Queue<Uint8Array, Uint8Array>, call: CallOptions) => Promise<T>
 ): Promise<T> {
   const prefix = (values.get('prefix') as string | undefined) ?? ''
   const call = { signal, timeout: connection.timeoutMs }
-  return withClient(connection, signal, (kv) => work(queue(kv.namespace(prefix), name), call, kv))
+  return withClient(connection, signal, (kv) => work(queue(kv.namespace(prefix), name), call))
 }
 
 export async function add(invocation: Invocation): Promise<CommandResult> {
@@ -36,10 +32,27 @@ export async function add(invocation: Invocation): Promise<CommandResult> {
     text === '-'
       ? await readStdinValue(signal)
       : argumentBytes('VALUE', text, 'use - to read a binary value from standard input')
-  const id = await withQueue(invocation, (jobs, call, kv) =>
-    kv.transaction(async (tx) => jobs.add(tx, value, { delay }), call)
+  const key = values.get('key') as string | undefined
+  const id = await withQueue(invocation, (jobs, call) =>
+    jobs.add(value, { ...call, delay, ...(key !== undefined && { key }) })
   )
   return { json: () => ({ id }), plain: () => id, exitCode: EXIT.done }
+}
+
+export async function cancel(invocation: Invocation): Promise<CommandResult> {
+  const [, key = ''] = invocation.args
+  const cancelled = await withQueue(invocation, (jobs, call) => jobs.cancel(key, call))
+  return {
+    json: () => ({ cancelled }),
+    plain: () => (cancelled ? 'cancelled' : `no pending job has the key ${JSON.stringify(key)}`),
+    exitCode: cancelled ? EXIT.done : EXIT.no
+  }
+}
+
+export async function retryAll(invocation: Invocation): Promise<CommandResult> {
+  const retried = await withQueue(invocation, (jobs, call) => jobs.retryAll(call))
+  const plain = `retried ${formatCount(retried, 'dead letter')}`
+  return { json: () => ({ retried }), plain: () => plain, exitCode: EXIT.done }
 }
 
 export async function counts(invocation: Invocation): Promise<CommandResult> {
@@ -49,8 +62,8 @@ export async function counts(invocation: Invocation): Promise<CommandResult> {
 }
 
 export function dead(invocation: Invocation): Promise<StreamedResult> {
-  const asJson = ({ id, value, error }: Letter) =>
-    JSON.stringify({ id, value: jsonBytes(value), error })
+  const asJson = ({ id, value, error, stack }: Letter) =>
+    JSON.stringify({ id, value: jsonBytes(value), error, stack })
   const asText = ({ id, value, error }: Letter) =>
     [utf8(id), value, utf8(error)].map((field) => formatBytes(field)).join('\t')
   const format =

@@ -12,11 +12,28 @@ export interface AddOptions {
   delay?: number
 }
 
+/** Options of `add` for a job with a key. */
+export interface KeyedAddOptions extends AddOptions {
+  /** While a job with this key is pending, `add` only returns its id. Up to 256 bytes. */
+  key: string
+}
+
+/** The job that an error concerns. */
+export interface FailedJob {
+  readonly id: string
+  readonly attempt: number
+  /** Whether this error has made the job a dead letter. */
+  readonly dead: boolean
+}
+
 /** Options of `work`. */
 export interface WorkOptions {
   /** How many handlers run at once, up to 1,000. Default: 1. */
   concurrency?: number
-  /** After this many attempts, a job becomes a dead letter. A crash counts too. Default: 5. */
+  /**
+   * After this many attempts, a job becomes a dead letter. A crash counts too, but unless this is
+   * 1, it ends a job only if that ran alone. Default: 5.
+   */
   attempts?: number
   /**
    * Milliseconds between a failure and the second attempt. The delay doubles with each further
@@ -29,6 +46,18 @@ export interface WorkOptions {
   owner?: string
   /** Stops taking jobs. `work` resolves when the running handlers have ended. */
   signal?: AbortSignal
+  /** Milliseconds after which an attempt fails, and `job.signal` aborts. Default: no limit. */
+  timeout?: number
+  /**
+   * Milliseconds that running handlers get once the worker stops. Then `job.signal` aborts, and
+   * their jobs return to the queue without losing an attempt. Default: no limit.
+   */
+  grace?: number
+  /**
+   * Gets every error that the worker survives. Without it, they become process warnings, except
+   * for a failed attempt that will be repeated.
+   */
+  onError?: (error: unknown, job: FailedJob | undefined) => unknown
 }
 
 /** One attempt at a job. `V` is the value type of the client. */
@@ -38,11 +67,12 @@ export interface Job<T, V = unknown> {
   readonly value: T
   /** The number of this attempt, starting at 1. */
   readonly attempt: number
-  /** Aborted when the job's lock is lost or the client closes. Another worker then gets the job. */
+  /** Aborted when the job's lock is lost, `timeout` or `grace` passes, or the client closes. */
   readonly signal: AbortSignal
   /**
    * Runs a transaction that also removes the job, so its writes happen once. Rejects with `fenced`
    * or `lock_lost` if the job is no longer this worker's. Unless it commits, the attempt fails.
+   * Tables join it with `within(tx, db)`.
    */
   complete<R>(run: (tx: Tx<V>) => Promise<R> | R): Promise<R>
 }
@@ -54,6 +84,8 @@ export interface DeadLetter<T> {
   readonly value: T
   /** Why the last attempt failed. */
   readonly error: string
+  /** The stacks of that error and its causes, if the handler threw an Error. */
+  readonly stack?: string
 }
 
 /** Options of `deadLetters`. */
@@ -73,12 +105,23 @@ export interface JobCounts {
 
 /** A queue of jobs with values of type `T`. It is stored in one partition. */
 export interface Queue<T, V = unknown> {
+  /** Adds a job when `tx` commits, unless one with the key is pending. Resolves with its id. */
+  add<W>(tx: Tx<W>, value: T, options: KeyedAddOptions): Promise<string>
   /** Adds a job when `tx` commits, and returns its id. */
   add<W>(tx: Tx<W>, value: T, options?: AddOptions): string
+  /** Adds a job in a transaction of its own, and resolves with its id. */
+  add(value: T, options?: Partial<KeyedAddOptions> & CallOptions): Promise<string>
+  /**
+   * Removes the pending job with this key, and resolves with whether there was one. If its handler
+   * is running, that continues, but `job.complete` rejects with `conflict`.
+   */
+  cancel(key: string, options?: CallOptions): Promise<boolean>
+  /** Cancels a job when `tx` commits. */
+  cancel<W>(tx: Tx<W>, key: string): Promise<boolean>
   /**
    * Calls `handler` for each job that is due, until `signal` aborts or the client closes. A job is
    * complete when its handler returns. If the handler throws, the job is tried again. Rejects on a
-   * permanent error, such as `forbidden`, and if a handler throws after `job.complete`.
+   * permanent error, such as `forbidden`.
    */
   work(options: WorkOptions, handler: (job: Job<T, V>) => unknown): Promise<void>
   /** Counts the jobs, which takes as long as a scan of their keys. */
@@ -87,6 +130,8 @@ export interface Queue<T, V = unknown> {
   deadLetters(options?: DeadLetterOptions): AsyncIterableIterator<DeadLetter<T>>
   /** Gives a dead letter all its attempts again. Resolves with false if there is no such letter. */
   retry(id: string, options?: CallOptions): Promise<boolean>
+  /** Retries each dead letter once, and resolves with their number. `timeout` is per request. */
+  retryAll(options?: CallOptions): Promise<number>
   /** Deletes a dead letter. Resolves with false if there is no such letter. */
   discard(id: string, options?: CallOptions): Promise<boolean>
 }

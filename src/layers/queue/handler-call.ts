@@ -1,51 +1,88 @@
 import { invalid } from '../../base/protocol/errors.ts'
 import type { Tx } from '../../client/api.ts'
+import { followsAbort } from '../../client/promises.ts'
 import type { Job } from './api.ts'
 import type { Claim } from './claim.ts'
-import type { Store } from './store.ts'
 
 export type Handler<T, V> = (job: Job<T, V>) => unknown
 
+/** With `stopped`, the worker has ended the attempt, which then does not count. */
+export interface Interruption {
+  readonly type: 'failed' | 'stopped'
+  readonly error: unknown
+}
+
 /** With `returned`, the job has succeeded but is not removed yet. */
-export type HandlerOutcome =
-  | { readonly type: 'returned' | 'completed' }
-  | { readonly type: 'failed'; readonly error: unknown }
+export type HandlerOutcome = { readonly type: 'returned' | 'completed' } | Interruption
 
 const ROLLED_BACK: HandlerOutcome = {
   type: 'failed',
   error: 'the transaction of complete() was rolled back'
 }
 
-/** Runs one attempt. Rejects if the handler throws although it has completed its job. */
-export async function callHandler<T, V>(
-  handler: Handler<T, V>,
-  { values }: Store<T, V>,
-  claim: Claim<T, V>
-): Promise<HandlerOutcome> {
-  let completion: Promise<HandlerOutcome> | undefined
-  let mayComplete = true
-  const complete = <R>(run: (tx: Tx<V>) => Promise<R> | R): Promise<R> => {
+/** One call of a handler. */
+export class HandlerCall<T, V> {
+  readonly #claim: Claim<T, V>
+  readonly #onLateError: (error: unknown) => void
+  readonly #controller = new AbortController()
+  readonly #end = Promise.withResolvers<HandlerOutcome>()
+  #completion: Promise<HandlerOutcome> | undefined
+  #state: 'running' | 'interrupted' | 'ended' = 'running'
+  /** Resolves when the handler has ended, which can be long after an interruption. */
+  ended: Promise<void> | undefined
+
+  /** `onLateError` gets the errors that no longer change the outcome. */
+  constructor(claim: Claim<T, V>, onLateError: (error: unknown) => void) {
+    this.#claim = claim
+    this.#onLateError = onLateError
+  }
+
+  /** A completion that has begun is awaited even after an interruption, because it may commit. */
+  async run(handler: Handler<T, V>): Promise<HandlerOutcome> {
+    const { signal } = this.#claim.lock
+    signal.addEventListener('abort', () => this.#controller.abort(signal.reason), { once: true })
+    this.ended = this.#invoke(handler)
+    const end = await this.#end.promise
+    const completion = await this.#completion
+    if (end.type === 'returned') return completion ?? end
+    if (completion?.type !== 'completed') return end
+    if (end.type === 'failed') this.#onLateError(end.error)
+    return completion
+  }
+
+  /** Ends the attempt without waiting for the handler, which can no longer complete the job. */
+  interrupt(interruption: Interruption): void {
+    if (this.#state !== 'running') return
+    this.#state = 'interrupted'
+    this.#end.resolve(interruption)
+    this.#controller.abort(interruption.error)
+  }
+
+  async #invoke(handler: Handler<T, V>): Promise<void> {
+    const { signal } = this.#controller
+    const claim = this.#claim
+    try {
+      await handler({ ...claim.job, value: claim.decode(), signal, complete: this.#complete })
+      this.#end.resolve({ type: 'returned' })
+    } catch (error) {
+      if (this.#state === 'running') this.#end.resolve({ type: 'failed', error })
+      else if (!followsAbort(error, signal)) this.#onLateError(error)
+    }
+    this.#state = 'ended'
+  }
+
+  readonly #complete = <R>(run: (tx: Tx<V>) => Promise<R> | R): Promise<R> => {
     if (typeof run !== 'function') throw invalid('the argument of complete() must be a function')
-    if (!mayComplete) throw invalid('call complete() only once, and before the handler returns')
-    mayComplete = false
-    const committed = claim.complete(run)
+    if (this.#state === 'ended' || this.#completion !== undefined)
+      throw invalid('call complete() only once, and before the handler returns')
+    const { signal } = this.#controller
+    const committed = signal.aborted ? Promise.reject(signal.reason) : this.#claim.complete(run)
     const result = committed.then((outcome) => outcome.result)
     // This also handles the rejection of `result`, which a handler need not await.
-    completion = Promise.all([committed, result]).then(
+    this.#completion = Promise.all([committed, result]).then(
       ([{ isRolledBack }]) => (isRolledBack ? ROLLED_BACK : { type: 'completed' }),
       (error: unknown) => ({ type: 'failed', error })
     )
     return result
   }
-  try {
-    const stored = { value: claim.value, revision: 0 }
-    const { key: id, value } = values.decoderFor(claim.id).lazyEntry(stored)
-    await handler({ id, value, attempt: claim.attempt, signal: claim.lock.signal, complete })
-  } catch (error) {
-    mayComplete = false
-    if ((await completion)?.type === 'completed') throw error
-    return { type: 'failed', error }
-  }
-  mayComplete = false
-  return (await completion) ?? { type: 'returned' }
 }

@@ -2,8 +2,10 @@ export type {
   AddOptions,
   DeadLetter,
   DeadLetterOptions,
+  FailedJob,
   Job,
   JobCounts,
+  KeyedAddOptions,
   Queue,
   QueueOptions,
   WorkOptions

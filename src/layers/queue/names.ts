@@ -1,8 +1,12 @@
+import { utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
 import type { Runtime } from '../../client/api.ts'
 import { describeArgument } from '../../client/arguments.ts'
+
+const JOB_KEY_BYTES_MAX = 256
+const lenientUtf8 = new TextDecoder('utf-8', { ignoreBOM: true })
 
 /** Returns what the keys of a queue begin with. Throws invalid_argument. */
 export function prefixOfQueue(name: string): string {
@@ -25,3 +29,23 @@ export function newJobId(runtime: Runtime, delayMs: number, sequence: number): s
   const dueAt = digits(Math.max(0, Math.floor(runtime.now())) + delayMs, 12)
   return dueAt + digits(sequence % 2 ** 16, 4) + hex(runtime.randomBytes(8))
 }
+
+/** A job that was written as a plain key can have any bytes as its id. */
+export const idText = (id: Uint8Array): string => lenientUtf8.decode(id)
+
+/** Returns the time at which a job was first due, unless `newJobId` has not made its id. */
+export const dueTimeOf = (id: string): number | undefined =>
+  /^[0-9a-f]{32}(:|$)/.test(id) ? Number.parseInt(id.slice(0, 12), 16) : undefined
+
+/** The key becomes part of the id, which must fit into an HTTP header. Throws invalid_argument. */
+export function encodeJobKey(key: unknown): string {
+  const isText = typeof key === 'string' && key !== '' && key.isWellFormed()
+  if (isText && utf8(key).length <= JOB_KEY_BYTES_MAX) return encodeURIComponent(key)
+  throw invalid(
+    `the key of a job must be text of 1 to ${JOB_KEY_BYTES_MAX} bytes, not ${describeArgument(key)}`
+  )
+}
+
+export const withJobKey = (id: string, encodedKey: string): string => `${id}:${encodedKey}`
+
+export const encodedKeyOf = (id: string): string | undefined => /^[0-9a-f]{32}:(.+)/.exec(id)?.[1]

@@ -18,6 +18,8 @@ export class Slots {
   #busy = 0
   #averageMs: number | undefined
   #isClosed = false
+  /** Set while one job waits for all slots, or has them. */
+  #drained: PromiseWithResolvers<void> | undefined
 
   constructor(count: number, runtime: Runtime) {
     this.#count = count
@@ -26,19 +28,25 @@ export class Slots {
 
   /** How many jobs should be running or on their way to a slot. */
   get capacity(): number {
+    if (this.isExclusive) return 0
     const isShort = this.#averageMs !== undefined && this.#averageMs < SHORT_HANDLER_MS
     return isShort ? 2 * this.#count : this.#count
   }
 
+  get isExclusive(): boolean {
+    return this.#drained !== undefined
+  }
+
   tryAcquire(): boolean {
-    if (this.#busy === this.#count || this.#isClosed) return false
+    if (this.#busy === this.#count || this.#isClosed || this.isExclusive) return false
     this.#busy++
     return true
   }
 
   /** Resolves with false if no slot becomes free in time. */
   acquire(): Promise<boolean> {
-    if (this.#isClosed || this.tryAcquire()) return Promise.resolve(!this.#isClosed)
+    if (this.#isClosed || this.isExclusive) return Promise.resolve(false)
+    if (this.tryAcquire()) return Promise.resolve(true)
     return new Promise((resolve) => {
       const end = (isGranted: boolean): void => {
         cancel()
@@ -57,6 +65,19 @@ export class Slots {
     const [next] = this.#waiters
     if (next === undefined) this.#busy--
     else next(true)
+    if (this.#busy === 0) this.#drained?.resolve()
+  }
+
+  /** Waits for all slots and calls `run`, unless they are closed first. Calls must not overlap. */
+  async runExclusive(run: () => Promise<void>): Promise<void> {
+    this.#drained = Promise.withResolvers()
+    for (const end of this.#waiters) end(false)
+    try {
+      if (this.#busy > 0 && !this.#isClosed) await this.#drained.promise
+      if (!this.#isClosed) await run()
+    } finally {
+      this.#drained = undefined
+    }
   }
 
   recordHandler(ms: number): void {
@@ -66,6 +87,7 @@ export class Slots {
 
   close(): void {
     this.#isClosed = true
+    this.#drained?.resolve()
     for (const end of this.#waiters) end(false)
   }
 }

@@ -1,13 +1,16 @@
 import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
-import type { Codec, KeyMesh } from '../../client/api.ts'
+import type { Check, Codec, KeyMesh, Op } from '../../client/api.ts'
 import { bytes } from '../../client/codecs.ts'
 import { type ClientInternals, internalsOf } from '../../client/internals.ts'
 import type { Namespace } from '../../client/namespace.ts'
+import { runTransaction } from '../../client/operations/transactions/transaction.ts'
+import type { TransactionOutcome } from '../../client/operations/transactions/transaction-steps.ts'
 import { toPromise } from '../../client/promises.ts'
 import type { OnOutcome } from '../../client/routing/types.ts'
+import { parseChecks, parseSteps } from '../../client/transaction-arguments.ts'
 import type { QueueOptions } from './api.ts'
-import { checkOnePartition } from './names.ts'
+import { checkOnePartition, prefixOfQueue } from './names.ts'
 
 export const NO_BYTES: Uint8Array = new Uint8Array(0)
 const POLL_OPTIONS = { timeoutMs: JOB_POLL_MS + 1_000, admitted: true } as const
@@ -17,6 +20,7 @@ export const jobKey = (kind: keyof typeof JOB_KEYS, id: Uint8Array): Uint8Array 
 
 /** A client's access to the keys of one queue. */
 export class Store<T, V> {
+  readonly name: string
   readonly kv: KeyMesh<V>
   readonly client: ClientInternals<V>
   /** `raw` and `namespace` have the queue's prefix, and leave values encoded. */
@@ -25,7 +29,9 @@ export class Store<T, V> {
   readonly values: Namespace<T>
   readonly #prefix: Uint8Array
 
-  constructor(kv: KeyMesh<V>, prefix: string, options: QueueOptions<T>) {
+  constructor(kv: KeyMesh<V>, name: string, options: QueueOptions<T>) {
+    const prefix = prefixOfQueue(name)
+    this.name = name
     this.kv = kv
     this.client = internalsOf(kv, 'queue()')
     this.raw = kv.namespace(prefix, { codec: bytes })
@@ -37,6 +43,21 @@ export class Store<T, V> {
 
   get codec(): Codec<T> {
     return this.values.codec
+  }
+
+  /** Like `raw.txn`, but also works while the client closes. Returns whether it has committed. */
+  async write(
+    checks: readonly Check<Uint8Array>[],
+    ops: readonly Op<Uint8Array>[],
+    { signal, allowsLowDisk }: { readonly signal: AbortSignal; readonly allowsLowDisk: boolean }
+  ): Promise<boolean> {
+    const { context, timeoutMs } = this.client
+    const steps = parseSteps(this.namespace, ops, { allowGets: false }).map(({ step }) => step)
+    const request = { if: parseChecks(this.namespace, checks), steps, otherwise: [], allowsLowDisk }
+    const { committed } = await toPromise(signal, (done: (outcome: TransactionOutcome) => void) =>
+      runTransaction(context, request, { timeoutMs }, done)
+    )
+    return committed
   }
 
   /** A long poll does not look for the leader, because all other calls would wait for its reply. */

@@ -1,96 +1,105 @@
-import { isError } from '../../base/platform/errors.ts'
-import { invalid } from '../../base/protocol/errors.ts'
+import type { Cancel } from '../../base/platform/clock.ts'
+import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { JOBS_MAX } from '../../base/protocol/queue.ts'
-import type { LockOptions } from '../../client/api.ts'
-import { checkInteger, checkNames } from '../../client/arguments.ts'
-import { describeValue } from '../../client/codecs.ts'
-import { checkLockOptions } from '../../client/locks.ts'
 import { followsAbort, hasCode, isTemporary } from '../../client/promises.ts'
 import type { WorkOptions } from './api.ts'
 import { Claim } from './claim.ts'
-import { callHandler, type Handler, type HandlerOutcome } from './handler-call.ts'
+import { ErrorReporter } from './error-reporter.ts'
+import { type Handler, HandlerCall, type HandlerOutcome } from './handler-call.ts'
+import { runInTurn, treatmentOf } from './isolation.ts'
 import { Slots } from './slots.ts'
 import { jobKey, type Store } from './store.ts'
+import { BACKOFF_MS_MAX, checkWorkOptions, type WorkSettings } from './work-options.ts'
 
-const CONCURRENCY_MAX = 1_000
-const ATTEMPTS_DEFAULT = 5
-const BACKOFF_MS_DEFAULT = 1_000
-const BACKOFF_MS_MAX = 3_600_000
 const POLL_RETRY_MS = 200
 /** Limits the jobs that are only being removed or unlocked, as a multiple of the concurrency. */
 const UNFINISHED_PER_SLOT_MAX = 8
 const INTERRUPTED = 'the last attempt did not end: its worker crashed or lost the lock of the job'
+const STOPPED = failure('closed', 'the worker has stopped, so the job returns to its queue')
 
 /** One call of `work`. */
 export class Worker<T, V> {
   readonly #store: Store<T, V>
   readonly #handler: Handler<T, V>
-  readonly #concurrency: number
-  readonly #attempts: number
-  readonly #backoffMs: number
-  readonly #lockOptions: LockOptions
-  readonly #signal: AbortSignal | undefined
+  readonly #settings: WorkSettings
+  readonly #errors: ErrorReporter
   readonly #slots: Slots
   readonly #stopper = new AbortController()
+  readonly #stopped = Promise.withResolvers<void>()
+  readonly #calls = new Set<HandlerCall<T, V>>()
+  /** The calls that were running when the worker gave their jobs back. */
+  readonly #abandoned: HandlerCall<T, V>[] = []
   readonly #unfinished = new Set<Promise<void>>()
   /** The offers whose handlers have not ended yet. */
   readonly #taken = new Set<Uint8Array>()
   #failure: { readonly error: unknown } | undefined
   #knowsLeader = false
+  #failedPolls = 0
+  #cancelGrace: Cancel | undefined
   #wake = (): void => {}
 
   constructor(store: Store<T, V>, options: WorkOptions, handler: Handler<T, V>) {
-    checkNames(options, ['concurrency', 'attempts', 'backoff', 'ttl', 'owner', 'signal'])
+    this.#settings = checkWorkOptions(options)
     if (typeof handler !== 'function') throw invalid('the last argument of work must be a function')
     store.client.checkOpen()
-    const { concurrency, attempts, backoff, ...lockOptions } = options
-    const { signal, request } = checkLockOptions(lockOptions)
     this.#store = store
     this.#handler = handler
-    this.#concurrency = checkInteger(concurrency, 'concurrency', 1, CONCURRENCY_MAX) ?? 1
-    this.#attempts = checkInteger(attempts, 'attempts', 1) ?? ATTEMPTS_DEFAULT
-    this.#backoffMs = checkInteger(backoff, 'backoff', 0, BACKOFF_MS_MAX) ?? BACKOFF_MS_DEFAULT
-    this.#lockOptions = { ttl: request.ttlMs, owner: request.owner, wait: 0 }
-    this.#signal = signal
-    this.#slots = new Slots(this.#concurrency, store.kv.runtime)
+    this.#errors = new ErrorReporter(store.name, store.kv.runtime, this.#settings.onError)
+    this.#slots = new Slots(this.#settings.concurrency, store.kv.runtime)
   }
 
   async run(): Promise<void> {
-    if (this.#signal?.aborted) return
-    this.#signal?.addEventListener('abort', this.#stop, { once: true })
+    const { signal, graceMs } = this.#settings
+    if (signal?.aborted) return
+    signal?.addEventListener('abort', this.#stop, { once: true })
     const { watches } = this.#store.client
-    const endedByClose = { return: this.#stop }
+    const endedByClose = { return: this.#abandon }
     watches.add(endedByClose)
     while (!this.#stopper.signal.aborted) await this.#poll().catch(this.#onError)
     await Promise.all(this.#unfinished)
+    if (graceMs === undefined) await Promise.all(this.#abandoned.map(({ ended }) => ended))
+    this.#cancelGrace?.()
     watches.delete(endedByClose)
-    this.#signal?.removeEventListener('abort', this.#stop)
+    signal?.removeEventListener('abort', this.#stop)
     if (this.#failure !== undefined) throw this.#failure.error
   }
 
   readonly #stop = (): void => {
+    const { graceMs } = this.#settings
+    if (graceMs !== undefined)
+      this.#cancelGrace ??= this.#store.kv.runtime.after(graceMs, this.#abandon)
     this.#stopper.abort()
+    this.#stopped.resolve()
     this.#slots.close()
     this.#wake()
+  }
+
+  /** Gives back the jobs whose handlers are still running. */
+  readonly #abandon = (): void => {
+    this.#stop()
+    this.#abandoned.push(...this.#calls)
+    for (const call of this.#calls) call.interrupt({ type: 'stopped', error: errorOf(STOPPED) })
   }
 
   /**
    * Ends the worker, unless the error only means that it has lost a job. The leader then offers
    * that job again.
    */
-  readonly #onError = (error: unknown): void => {
-    const isExpected = hasCode(error, 'locked', 'contention')
-    if (!isExpected && !followsAbort(error, this.#stopper.signal)) this.#fail(error)
-  }
-
-  #fail(error: unknown): void {
+  readonly #onError = (error: unknown, job?: Claim<T, V>['job']): void => {
+    const { signal } = this.#stopper
+    const isStop = signal.aborted && (error === signal.reason || hasCode(error, 'closed'))
+    if (isStop || hasCode(error, 'locked')) return
+    if (hasCode(error, 'contention') || followsAbort(error, signal)) {
+      this.#errors.report('claim', error, job)
+      return
+    }
     this.#failure ??= { error }
     this.#stop()
   }
 
   async #poll(): Promise<void> {
     const { signal } = this.#stopper
-    const room = UNFINISHED_PER_SLOT_MAX * this.#concurrency - this.#unfinished.size
+    const room = UNFINISHED_PER_SLOT_MAX * this.#settings.concurrency - this.#unfinished.size
     const count = Math.min(this.#slots.capacity - this.#taken.size, room, JOBS_MAX)
     if (count <= 0) {
       await new Promise<void>((resolve) => {
@@ -102,10 +111,13 @@ export class Worker<T, V> {
       if (!this.#knowsLeader) await this.#store.findLeader(signal)
       const ids = await this.#store.awaitJobs(count, signal)
       this.#knowsLeader = ids.length > 0
+      this.#failedPolls = 0
       for (const id of ids) this.#start(id)
     } catch (error) {
       if (!isTemporary(error)) throw error
       this.#knowsLeader = false
+      // One failure is normal when the leader changes.
+      if (++this.#failedPolls > 1) this.#errors.report('poll', error)
       await this.#store.kv.runtime.sleep(POLL_RETRY_MS, { signal })
     }
   }
@@ -127,12 +139,14 @@ export class Worker<T, V> {
   }
 
   async #process(id: Uint8Array): Promise<void> {
-    const lock = await this.#store.raw.lock(jobKey('pending', id), this.#lockOptions)
+    const lock = await this.#store.raw.lock(jobKey('pending', id), this.#settings.lock)
     try {
       const claim = await Claim.read(this.#store, id, lock)
       if (claim === undefined) return
-      if (claim.attempt <= this.#attempts) await this.#attempt(claim)
-      else await claim.moveToDeadLetters(INTERRUPTED)
+      // `close` keeps the lock until the end of the attempt is stored.
+      await this.#store.client.pending
+        .track(() => this.#attempt(claim))
+        .catch((error: unknown) => this.#onError(error, claim.job))
     } finally {
       this.#makeRoom(id)
       await lock[Symbol.asyncDispose]()
@@ -140,46 +154,91 @@ export class Worker<T, V> {
   }
 
   async #attempt(claim: Claim<T, V>): Promise<void> {
+    const treatment = treatmentOf(claim.stored, this.#settings.attempts)
+    if (treatment === 'shared') await this.#runShared(claim)
+    else if (treatment === 'isolated') {
+      const run = () => this.#runIsolated(claim)
+      await runInTurn(this.#store.client.context, this.#stopped.promise, run)
+    } else if (await claim.moveToDeadLetters(INTERRUPTED)) {
+      const { id, attempt } = claim.job
+      this.#errors.report('dead', new Error(INTERRUPTED), { id, attempt: attempt - 1 })
+    }
+  }
+
+  async #runShared(claim: Claim<T, V>): Promise<void> {
     let hasBegun = false
     if (!this.#slots.tryAcquire()) {
+      if (this.#slots.isExclusive) return
       // A crash would use up this attempt for nothing, so only a first one is counted ahead.
-      if (claim.attempt === 1 && this.#attempts > 1) hasBegun = await claim.begin()
+      if (claim.job.attempt === 1 && this.#settings.attempts > 1) hasBegun = await claim.begin()
       if (!(await this.#slots.acquire())) return hasBegun ? claim.undo() : undefined
     }
     let outcome: HandlerOutcome
     try {
-      if (!(hasBegun || (await claim.begin())) || claim.lock.signal.aborted) return
+      if (!(hasBegun || (await claim.begin()))) return
       outcome = await this.#call(claim)
     } finally {
       this.#slots.release()
-      this.#makeRoom(claim.id)
+      this.#makeRoom(claim.stored.id)
     }
-    if (outcome.type === 'returned') await claim.remove()
-    if (outcome.type === 'failed') await this.#onFailure(claim, outcome.error)
+    await this.#settle(claim, outcome)
+  }
+
+  /**
+   * The job stays alone until its outcome is stored, or the next job's crash would count for it.
+   */
+  #runIsolated(claim: Claim<T, V>): Promise<void> {
+    const error = new Error(`the job ${claim.job.id} will run alone, because ${INTERRUPTED}`)
+    this.#errors.report('isolated', error, claim.job)
+    return this.#slots.runExclusive(async () => {
+      if (await claim.begin()) await this.#settle(claim, await this.#call(claim))
+    })
   }
 
   async #call(claim: Claim<T, V>): Promise<HandlerOutcome> {
+    claim.lock.signal.throwIfAborted()
+    if (this.#stopper.signal.aborted) return { type: 'stopped', error: errorOf(STOPPED) }
     const { runtime } = this.#store.kv
-    const startedAt = runtime.monotonic()
-    try {
-      return await callHandler(this.#handler, this.#store, claim)
-    } catch (error) {
-      this.#fail(error)
-      return { type: 'completed' }
-    } finally {
-      this.#slots.recordHandler(runtime.monotonic() - startedAt)
+    const { timeoutMs } = this.#settings
+    const call = new HandlerCall(claim, (error) => this.#errors.report('late', error, claim.job))
+    const timeOut = (): void => {
+      const message = `the handler did not end within its timeout of ${timeoutMs} ms`
+      call.interrupt({ type: 'failed', error: errorOf(failure('timeout', message)) })
     }
+    const cancelTimeout = timeoutMs === undefined ? undefined : runtime.after(timeoutMs, timeOut)
+    const startedAt = runtime.monotonic()
+    this.#calls.add(call)
+    const outcome = await call.run(this.#handler)
+    this.#calls.delete(call)
+    cancelTimeout?.()
+    this.#slots.recordHandler(runtime.monotonic() - startedAt)
+    return outcome
+  }
+
+  async #settle(claim: Claim<T, V>, outcome: HandlerOutcome): Promise<void> {
+    if (outcome.type === 'returned') await claim.remove()
+    if (outcome.type === 'stopped') await claim.undo()
+    if (outcome.type === 'failed') await this.#onFailure(claim, outcome.error)
   }
 
   async #onFailure(claim: Claim<T, V>, error: unknown): Promise<void> {
-    if (hasCode(error, 'unavailable') && (await claim.postponeIfUnavailable())) return
-    const { attempt } = claim
-    const text = isError(error) || typeof error === 'string' ? String(error) : describeValue(error)
-    if (attempt >= this.#attempts) return claim.moveToDeadLetters(text)
-    const doublings = Math.min(attempt - 1, Math.log2(BACKOFF_MS_MAX))
-    return claim.postpone(
-      text,
-      Math.min(BACKOFF_MS_MAX, Math.ceil(this.#backoffMs * 2 ** doublings))
-    )
+    const { signal, attempts, backoffMs } = this.#settings
+    const { attempt } = claim.job
+    // A handler may pass on the worker's own signal.
+    if (this.#stopper.signal.aborted && followsAbort(error, signal) && !isTemporary(error))
+      return await claim.undo()
+    let kind: 'attempt' | 'claim' | 'dead' = 'attempt'
+    try {
+      if (hasCode(error, 'unavailable') && (await claim.postponeIfUnavailable())) kind = 'claim'
+      else if (attempt < attempts) await claim.postpone(error, delayAfter(attempt, backoffMs))
+      else if (await claim.moveToDeadLetters(error)) kind = 'dead'
+    } finally {
+      this.#errors.report(kind, error, claim.job)
+    }
   }
+}
+
+function delayAfter(attempt: number, backoffMs: number): number {
+  const doublings = Math.min(attempt - 1, Math.log2(BACKOFF_MS_MAX))
+  return Math.min(BACKOFF_MS_MAX, Math.ceil(backoffMs * 2 ** doublings))
 }

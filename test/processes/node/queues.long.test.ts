@@ -53,7 +53,8 @@ test('HTTP adds and counts jobs, and lists, retries and discards dead letters', 
   const entries = ids.map((id, i) => ({
     id,
     value: `{"order":${i + 1}}`,
-    error: 'Error: no\tluck'
+    error: 'Error: no\tluck',
+    stack: expect.stringContaining('queues.long.test.ts')
   }))
   expect(await send(`GET ${at('dead', '&limit=2')}`)).toEqual({
     entries: entries.slice(0, 2),
@@ -127,4 +128,9 @@ test('the command line does the same', async () => {
   expect(await keymesh(`discard q ${second}`)).toBe('discarded 1 dead letter')
   expect(await keymesh('counts q')).toBe('2 pending (1 delayed), 0 dead')
   await keymesh('counts {q}', 2)
+  await failJobs(queue(node.kv.namespace('cli/'), 'q'), 1)
+  expect(await keymesh('retry-all q')).toBe('retried 1 dead letter')
+  expect(await keymesh('add q 4 --key k')).toMatch(/:k$/)
+  expect(await keymesh('cancel q k')).toBe('cancelled')
+  await keymesh('cancel q k', 1)
 })

@@ -2,26 +2,10 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/index.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
-import { type Queue, queue } from '../../../src/layers/queue/index.ts'
-import { type Simulation, simulate } from '../../../src/testing/index.ts'
+import { queue } from '../../../src/layers/queue/index.ts'
+import { simulate } from '../../../src/testing/index.ts'
 import { longTest } from '../../long-test.ts'
-
-const SMALL = { seed: 1, nodes: 1, partitions: 2 } as const
-
-async function until(sim: Simulation, condition: () => unknown): Promise<void> {
-  while (!(await condition())) await sim.sleep(50)
-}
-
-async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
-  const all: T[] = []
-  for await (const item of items) all.push(item)
-  return all
-}
-
-const keysOf = async (kv: KeyMesh) => (await collect(kv.scan())).map(({ key }) => key)
-
-const addAll = <T>(kv: KeyMesh, jobs: Queue<T>, ...values: T[]): Promise<string[]> =>
-  kv.transaction(async (tx) => values.map((value) => jobs.add(tx, value)))
+import { addAll, collect, keysOf, QUIET, SMALL, until } from './queue-fixture.ts'
 
 test('jobs commit with their transaction, run in order, and wait for their delay', async () => {
   await simulate(SMALL, async (sim) => {
@@ -59,7 +43,8 @@ test('a failing job backs off, becomes a dead letter, and is retried or discarde
       .put('queue/{q}/pending/z', 0)
     const times: number[] = []
     const stop = new AbortController()
-    const working = jobs.work({ attempts: 3, backoff: 400, signal: stop.signal }, async (job) => {
+    const options = { attempts: 3, backoff: 400, signal: stop.signal, ...QUIET }
+    const working = jobs.work(options, async (job) => {
       if (job.id === first && times.push(sim.monotonic()) > 3) return
       if (job.value === 1) throw new RangeError(`attempt ${job.attempt}`)
       // A handler cannot turn a failed completion into a success.
@@ -92,7 +77,8 @@ test('a completion that is rolled back fails its attempt', async () => {
     const jobs = queue<number>(kv, 'q')
     await addAll(kv, jobs, 1)
     const stop = new AbortController()
-    const working = jobs.work({ attempts: 2, backoff: 400, signal: stop.signal }, async (job) => {
+    const options = { attempts: 2, backoff: 400, signal: stop.signal, ...QUIET }
+    const working = jobs.work(options, async (job) => {
       await job.complete((tx) => tx.rollback())
       if (job.attempt === 1) throw new Error('declined')
     })
@@ -114,7 +100,7 @@ test('a job that crashes its workers becomes a dead letter', async () => {
     const attempts: number[] = []
     for (let i = 0; i < 3; i++) {
       const worker = await sim.cluster.connect()
-      void queue(worker, 'q').work({ attempts: 2, ttl: 200 }, ({ attempt }) => {
+      void queue(worker, 'q').work({ attempts: 2, ttl: 200, ...QUIET }, ({ attempt }) => {
         attempts.push(attempt)
         sim.cluster.killClient(worker)
       })
@@ -188,19 +174,59 @@ test('an idle worker finds the leader again after a restart', async () => {
   })
 })
 
-test('wrong arguments, and an error after the completion, reach the caller', async () => {
+test('wrong arguments reach the caller', async () => {
   await simulate(SMALL, async ({ clients: [kv] }) => {
     const jobs = queue(kv, 'q')
     expect(() => queue(kv, 'a}b')).toThrow('without braces')
     expect(() => queue(kv.namespace('{}'), 'q')).toThrow('empty tag')
     expect(() => jobs.add(kv as never, 1)).toThrow('kv.transaction')
     await expect(jobs.work({ concurrency: 0 }, () => {})).rejects.toThrow('concurrency must be')
-    await addAll(kv, jobs, 1)
-    const twice = jobs.work({}, async (job) => {
-      await job.complete(() => {})
-      await job.complete(() => {})
+    await expect(jobs.work({ timeout: 0 }, () => {})).rejects.toThrow('timeout must be')
+    await expect(jobs.work({ onError: 1 as never }, () => {})).rejects.toThrow('onError must be')
+    expect(() => jobs.add({}, { order: 7 } as never)).toThrow('unknown option order')
+    expect(() => jobs.add(1, { key: '' })).toThrow('1 to 256 bytes')
+    await expect(jobs.cancel(kv as never, 'k')).rejects.toThrow('kv.transaction')
+  })
+})
+
+test('a key admits one pending job, and cancels it', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [kv, other] = sim.clients
+    const jobs = queue<number>(kv, 'q')
+    const key = 'order 7'
+    const twice = kv.transaction((tx) => Promise.all([1, 2].map((n) => jobs.add(tx, n, { key }))))
+    const ids = await Promise.all([twice, queue(other, 'q').add(3, { key, delay: 9_000 })])
+    expect(new Set(ids.flat()).size).toBe(1)
+    expect([await jobs.cancel(key), await jobs.cancel(key)]).toEqual([true, false])
+    expect(await keysOf(kv)).toEqual([])
+    await kv.transaction(async (tx) => void jobs.add(tx, 4, { key }))
+    const errors: unknown[] = []
+    void jobs.work({ onError: (error) => errors.push(error) }, async ({ value, complete }) => {
+      if (value === 4)
+        await kv.transaction((tx) => Promise.all([jobs.cancel(tx, key), jobs.add(tx, 5, { key })]))
+      await complete((tx) => tx.put(`done ${value}`, true))
     })
-    await expect(twice).rejects.toThrow('only once')
+    await until(sim, () => kv.has('done 5'))
+    expect([await keysOf(kv), errors]).toMatchObject([['done 5'], [{ code: 'conflict' }]])
+  })
+})
+
+test('all dead letters are retried, and leave a key to a newer job', async () => {
+  await simulate(SMALL, async (sim) => {
+    const [kv] = sim.clients
+    const jobs = queue<number>(kv, 'q')
+    const old = await jobs.add(0, { key: 'k' })
+    await addAll(kv, jobs, ...new Array<number>(33).fill(1))
+    let isBroken = true
+    void jobs.work({ attempts: 1, concurrency: 34, ...QUIET }, () => {
+      if (isBroken) throw new Error('broken')
+    })
+    await until(sim, async () => (await jobs.counts()).dead === 34)
+    expect(await jobs.add(2, { key: 'k', delay: 60_000 })).not.toBe(old)
+    isBroken = false
+    expect([await jobs.retryAll(), await jobs.retryAll()]).toEqual([34, 0])
+    await until(sim, async () => (await jobs.counts()).pending === 1)
+    expect([await jobs.cancel('k'), await keysOf(kv)]).toEqual([true, []])
   })
 })
 

@@ -48,13 +48,15 @@ export class RecipeWorkload {
   start(kv: KeyMesh, name: string): void {
     const { signal } = this.#stop
     const options = { concurrency: 2, attempts: ATTEMPTS, backoff: 100, ttl: TTL_MS, signal }
+    // Handlers fail on purpose, and faults interrupt the workers.
+    const onError = (): void => {}
     this.#alive.add(name)
     Promise.all([
       hold(kv, `api/${name}`, { value: name, ttl: REGISTRY_TTL_MS }),
       this.#campaign(kv, name),
       this.#useSemaphore(kv, name),
       this.#order(kv, name),
-      queue<string>(kv, 'charges').work(options, (job) => this.#charge(kv, job))
+      queue<string>(kv, 'charges').work({ ...options, onError }, (job) => this.#charge(kv, job))
     ]).catch(this.#onError)
   }
 
@@ -120,7 +122,8 @@ export class RecipeWorkload {
   async #charge(kv: KeyMesh, job: Job<string>): Promise<void> {
     const { value: order, attempt } = job
     const before = this.#attempts.get(order) ?? []
-    if (attempt > ATTEMPTS || before.includes(attempt))
+    // A last attempt that was interrupted beside other jobs is repeated once, alone.
+    if (attempt > ATTEMPTS + 1 || before.includes(attempt))
       throw this.#fail(`${order} has attempt ${attempt} after ${before}`)
     this.#attempts.set(order, [...before, attempt])
     const { random, sleep } = kv.runtime

@@ -120,7 +120,8 @@ export const QUEUE_ENDPOINTS = {
               items: strictObject(['id', 'value', 'error'], {
                 id: { type: 'string' },
                 value: bytes,
-                error: { type: 'string', description: 'Why the last attempt failed.' }
+                error: { type: 'string', description: 'Why the last attempt failed.' },
+                stack: { type: 'string', description: 'The stacks of that error and its causes.' }
               })
             },
             next: { type: 'string', description: 'Absent on the last page.' }

@@ -114,12 +114,12 @@ export class QueueRoutes {
       const entries: { readonly id: string }[] = []
       let size = 0
       const start = after === undefined ? {} : { after }
-      for await (const { id, value, error } of jobs.deadLetters({ ...options, ...start })) {
+      for await (const { id, value, error, stack } of jobs.deadLetters({ ...options, ...start })) {
         if (entries.length === limit || size >= PAGE_BYTES)
           return { entries, next: entries.at(-1)?.id }
-        const entry = { id, value: jsonBytes(value), error }
+        const entry = { id, value: jsonBytes(value), error, stack }
         entries.push(entry)
-        size += id.length + value.length + error.length
+        size += id.length + value.length + error.length + (stack?.length ?? 0)
       }
       return { entries }
     })

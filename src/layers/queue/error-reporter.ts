@@ -1,0 +1,51 @@
+import type { Runtime } from '../../client/api.ts'
+import type { FailedJob, WorkOptions } from './api.ts'
+import { summaryOf } from './failures.ts'
+
+/** A worker repeats a warning of one kind at most this often. */
+const WARNING_INTERVAL_MS = 60_000
+
+/** An attempt that will be repeated needs no warning. */
+const WARNINGS = {
+  attempt: undefined,
+  dead: 'a job has become a dead letter',
+  late: 'a handler has failed after the end of its job',
+  isolated: 'the worker takes no other jobs for now',
+  claim: 'the worker could not take or finish a job',
+  poll: 'the worker gets no jobs, and keeps trying',
+  hook: 'onError has thrown'
+} as const
+
+type Kind = keyof typeof WARNINGS
+
+/** Passes the errors that a worker survives to `onError`, or else prints warnings. */
+export class ErrorReporter {
+  readonly #queueName: string
+  readonly #runtime: Runtime
+  readonly #onError: WorkOptions['onError']
+  readonly #warnedAt = new Map<Kind, number>()
+
+  constructor(queueName: string, runtime: Runtime, onError: WorkOptions['onError']) {
+    this.#queueName = queueName
+    this.#runtime = runtime
+    this.#onError = onError
+  }
+
+  report(kind: Kind, error: unknown, job?: Omit<FailedJob, 'dead'>): void {
+    const onError = this.#onError
+    const call = async () => await onError?.(error, job && { ...job, dead: kind === 'dead' })
+    if (onError === undefined) this.#warn(kind, error)
+    else call().catch((thrown: unknown) => this.#warn('hook', thrown))
+  }
+
+  #warn(kind: Kind, error: unknown): void {
+    const now = this.#runtime.monotonic()
+    const isRecent = now - (this.#warnedAt.get(kind) ?? -Infinity) < WARNING_INTERVAL_MS
+    if (WARNINGS[kind] === undefined || isRecent) return
+    this.#warnedAt.set(kind, now)
+    const message = `in the queue ${this.#queueName}, ${WARNINGS[kind]}: ${summaryOf(error)}`
+    const { process, console } = globalThis
+    if (typeof process?.emitWarning !== 'function') console.warn(message)
+    else process.emitWarning(message, { type: 'KeyMeshWarning', code: 'KEYMESH_QUEUE' })
+  }
+}

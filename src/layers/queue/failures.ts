@@ -1,0 +1,31 @@
+import { isError } from '../../base/platform/errors.ts'
+import { describeValue } from '../../client/codecs.ts'
+
+const CAUSES_MAX = 8
+const ERROR_LENGTH_MAX = 2_000
+
+const shorten = (text: string): string => text.slice(0, ERROR_LENGTH_MAX).toWellFormed()
+
+/** Describes anything that a handler may throw. */
+export const summaryOf = (error: unknown): string =>
+  shorten(isError(error) || typeof error === 'string' ? String(error) : describeValue(error))
+
+/** The stacks of an error and its causes, among which are the parts of an AggregateError. */
+export function stackOf(error: unknown): string | undefined {
+  if (!isError(error)) return undefined
+  const chain = new Set<unknown>([error])
+  for (const link of chain) {
+    if (!isError(link)) continue
+    const parts = 'errors' in link && Array.isArray(link.errors) ? link.errors : []
+    for (const cause of [link.cause, ...parts.slice(0, CAUSES_MAX)])
+      if (cause !== undefined && chain.size <= CAUSES_MAX) chain.add(cause)
+  }
+  return Array.from(chain, ownStackOf).join('\nCaused by: ')
+}
+
+/** Only V8 begins a stack with the message. A long message must not displace the frames. */
+function ownStackOf(error: unknown): string {
+  if (!isError(error) || typeof error.stack !== 'string') return summaryOf(error)
+  const frames = error.stack.replace(`${error}\n`, '')
+  return `${summaryOf(error)}\n${shorten(frames)}`
+}
