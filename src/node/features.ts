@@ -7,6 +7,7 @@ import { type LoadRedis, RedisFeature } from '../interfaces/redis/feature.ts'
 export interface Features {
   readonly redis: RedisFeature
   readonly inspection: InspectionFeature
+  readonly queues: QueueFeature
 }
 
 /**
@@ -19,10 +20,12 @@ export function addFeatures(
   process?: NodeProcess
 ): Features {
   const redis = new RedisFeature(server, loadRedis)
-  const features = {
-    redis,
-    inspection: new InspectionFeature(server, () => redis.databaseSizes, process)
+  const queues = new QueueFeature(server)
+  const sources = {
+    databaseSizes: () => redis.databaseSizes,
+    reportQueues: queues.statistics.report.bind(queues.statistics)
   }
-  server.features.push(...Object.values(features), new QueueFeature(server))
+  const features = { redis, inspection: new InspectionFeature(server, sources, process), queues }
+  server.features.push(...Object.values(features))
   return features
 }

@@ -24,6 +24,7 @@ import type { Backend } from '../interfaces/backend/backend.ts'
 import { createBackend } from '../interfaces/backend/node-backend.ts'
 import { metricsText } from '../interfaces/http/metrics.ts'
 import type { NodeProcess } from '../interfaces/inspection/ports.ts'
+import { MEASURED_QUEUES_MAX, QUEUE_METRICS } from '../interfaces/queues/metrics.ts'
 import { type LoadRedis, REDIS_DATABASE_METRICS } from '../interfaces/redis/feature.ts'
 import { awaitListening } from './await-listening.ts'
 import { linkSocketLimit } from './connection-limits.ts'
@@ -188,6 +189,7 @@ function renderMetrics(
   const source = { server, disk, certificates, logLinesDropped: logger.linesDropped ?? 0 }
   return [
     metricsText(NODE_METRICS, { ...source, traffic: transport.traffic() }),
+    metricsText(QUEUE_METRICS, features.queues.statistics.report(MEASURED_QUEUES_MAX)),
     metricsText(REDIS_DATABASE_METRICS, features.redis),
     ...Array.from(listeners.values(), (listener) => listener.metrics?.() ?? '')
   ].join('')

@@ -8,6 +8,7 @@ import { NODE_METRICS } from '../../src/core/server/metrics.ts'
 import { API } from '../../src/interfaces/http/api/table.ts'
 import type { Endpoint } from '../../src/interfaces/http/api/types.ts'
 import { HTTP_METRICS } from '../../src/interfaces/http/metrics.ts'
+import { QUEUE_METRICS } from '../../src/interfaces/queues/metrics.ts'
 import { CommandTable } from '../../src/interfaces/redis/evaluation/commands.ts'
 import { REDIS_DATABASE_METRICS } from '../../src/interfaces/redis/feature.ts'
 import { scriptCommands } from '../../src/interfaces/redis/scripting/commands.ts'
@@ -28,6 +29,7 @@ const SECTION = /(<!-- generated: (\S+) -->\n).*?(<!-- end generated -->)/gs
 const METRICS = [
   ...HTTP_METRICS,
   ...NODE_METRICS,
+  ...QUEUE_METRICS,
   ...REDIS_DATABASE_METRICS,
   ...REDIS_SERVER_METRICS
 ]

@@ -11,6 +11,7 @@ import { LOG_MUTANTS } from './logs.ts'
 import { MQTT_MUTANTS } from './mqtt.ts'
 import type { Mutant } from './mutant.ts'
 import { PLACEMENT_MUTANTS } from './placement.ts'
+import { QUEUE_MUTANTS } from './queues.ts'
 import { RAFT_MUTANTS } from './raft.ts'
 import { RANGE_MUTANTS } from './ranges.ts'
 import { READ_MUTANTS } from './reads.ts'
@@ -52,6 +53,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...HEALTH_MUTANTS,
   ...INSPECTION_MUTANTS,
   ...LOCK_MUTANTS,
+  ...QUEUE_MUTANTS,
   ...LEASE_MUTANTS,
   ...LOG_MUTANTS,
   ...LINK_MUTANTS,

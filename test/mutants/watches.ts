@@ -23,7 +23,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/keys.ts',
-        from: 'listener?.({ position, rowKey, record, revision: next.revision, expired: false })',
+        from: 'listener?.({ position, rowKey, record, revision: next.revision, expired: false }, isCreated)',
         to: `const { revision: own } = next
     listener?.({ position: own, rowKey, record, revision: own, expired: false })`
       }

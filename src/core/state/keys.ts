@@ -110,7 +110,8 @@ export interface KeyChange {
 }
 
 /** Called for each change in apply order. The changes of one command are consecutive. */
-export type ChangeListener = (change: KeyChange) => void
+/** With `isCreated`, the key was absent, or its expiry was the previous change. */
+export type ChangeListener = (change: KeyChange, isCreated?: boolean) => void
 
 export class Keys {
   /** The number of stored keys, including expired and flushed ones that await their sweep. */
@@ -306,7 +307,8 @@ export class Keys {
     }
     if (next.created === next.revision) this.creations.record(key, context.index)
     const record = this.#write(rowKey, stored, next)
-    listener?.({ position, rowKey, record, revision: next.revision, expired: false })
+    const isCreated = stored === undefined || isExpired
+    listener?.({ position, rowKey, record, revision: next.revision, expired: false }, isCreated)
   }
 
   #write(rowKey: Uint8Array, stored: Uint8Array | undefined, record: KeyRecord): Uint8Array {

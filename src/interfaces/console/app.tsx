@@ -19,6 +19,7 @@ import { Navigation, TITLES } from './navigation.tsx'
 import { Overview } from './overview/overview.tsx'
 import { savePreference } from './preferences.ts'
 import { QueryView } from './query/query-view.tsx'
+import { QueuesView } from './queues/queues-view.tsx'
 import { RedisView } from './redis/redis-view.tsx'
 import { type Parameters, useRoute, type ViewName } from './route.ts'
 import { SignIn } from './sign-in.tsx'
@@ -38,6 +39,7 @@ const VIEWS: Readonly<Record<ViewName, View>> = {
   tables: [TablesView, () => ({ topics: [] })],
   files: [FilesView, () => ({ topics: [] })],
   redis: [RedisView, () => ({ topics: [] })],
+  queues: [QueuesView, () => ({ topics: ['queues'] })],
   locks: [LocksView, locksSubscription],
   cluster: [ClusterView, () => ({ topics: ['stats', 'load', 'plan', 'slow', 'events'] })],
   query: [QueryView, () => ({ topics: [] })]

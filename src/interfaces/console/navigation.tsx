@@ -12,6 +12,7 @@ export const TITLES: Readonly<Record<ViewName, string>> = {
   tables: 'Tables',
   files: 'Files',
   redis: 'Redis',
+  queues: 'Queues',
   locks: 'Locks',
   cluster: 'Cluster',
   query: 'Query'

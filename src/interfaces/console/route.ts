@@ -12,6 +12,7 @@ const VIEW_NAMES = [
   'tables',
   'files',
   'redis',
+  'queues',
   'locks',
   'cluster',
   'query'
@@ -50,6 +51,7 @@ export function viewsFor(
     tables: mayRead(STORES.tables),
     files: mayRead(STORES.files),
     redis: mayReadIn('{redis:') || mayReadIn('redis:'),
+    queues: monitor,
     locks: monitor || lock.length > 0,
     cluster: monitor,
     query: true

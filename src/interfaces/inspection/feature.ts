@@ -20,7 +20,7 @@ export class InspectionFeature implements Feature {
 
   constructor(
     node: NodeServer,
-    databaseSizes: ReporterDeps['databaseSizes'],
+    otherFeatures: Pick<ReporterDeps, 'databaseSizes' | 'reportQueues'>,
     process?: NodeProcess
   ) {
     const { peerLinks, requestLog, services } = node
@@ -48,7 +48,7 @@ export class InspectionFeature implements Feature {
       recentLoad: () => node.health.load.latest,
       diskSpace: () => store.space(),
       processFigures: () => this.#processFigures(),
-      databaseSizes
+      ...otherFeatures
     }
   }
 

@@ -4,8 +4,10 @@ import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { NodeLoad, NodeStats } from '../../base/protocol/inspection/api.ts'
+import type { QueueReport } from '../../base/protocol/queue.ts'
 import type { DatabaseSize } from '../../client/redis/messages.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
+import type { Replica } from '../../core/replication/replica.ts'
 import type { ReplicaHost } from '../../core/replication/replica-host.ts'
 import type { EventLog } from '../../core/server/recording/events.ts'
 import type { RequestRecords } from '../../core/server/recording/requests.ts'
@@ -52,6 +54,7 @@ export interface ReporterDeps extends ClusterDeps {
   diskSpace(): DiskSpace
   processFigures(): Pick<NodeStats, 'cpu' | 'memoryBytes' | 'urls'>
   mayLead(node: NodeId, group: GroupId): boolean
+  reportQueues(limit: number, replicas: readonly Replica[]): QueueReport
   /** The sizes of the single-partition Redis databases whose partition this node leads. */
   databaseSizes(): Iterable<readonly [database: number, size: DatabaseSize]>
 }

@@ -9,6 +9,7 @@ import type {
   NodeStats,
   OpenTransaction
 } from '../../base/protocol/inspection/api.ts'
+import type { QueueReport } from '../../base/protocol/queue.ts'
 import type { RecordedEvent } from '../../core/server/recording/events.ts'
 import type { SlowRecord } from '../../core/server/recording/requests.ts'
 import type { Counts, HourReport } from '../../core/server/recording/traffic.ts'
@@ -65,6 +66,7 @@ export interface Queries {
   readonly sizes: Groups
   readonly locks: Groups & LockFilter
   readonly transactions: Groups & { readonly limit: number }
+  readonly queues: Groups & { readonly limit: number }
   readonly list: Groups & ListFilter
   readonly count: Groups & { readonly tasks: readonly CountTask[] }
   /**
@@ -119,6 +121,7 @@ export interface Reports {
     readonly parts: readonly TransactionRow[]
     readonly decisions: readonly (readonly [id: string, state: OpenTransaction['state']])[]
   }
+  readonly queues: QueueReport
   /** `keys` counts all keys of the groups, and `unfinished` the groups that were not fully read. */
   readonly list: {
     readonly rows: readonly (EntryRow | FolderRow)[]

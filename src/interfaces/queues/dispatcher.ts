@@ -176,7 +176,8 @@ export class Dispatcher {
 
 const keyOf = (prefix: Uint8Array, id: string): Uint8Array => concatBytes([prefix, bytesOf(id)])
 
-function bytesOf(id: string): Uint8Array {
+/** Reverses `keyText`. */
+export function bytesOf(id: string): Uint8Array {
   const bytes = new Uint8Array(id.length)
   for (let i = 0; i < id.length; i++) bytes[i] = id.charCodeAt(i)
   return bytes

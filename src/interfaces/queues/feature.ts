@@ -9,6 +9,7 @@ import { runUnlessDamaged } from '../../core/state/damage.ts'
 import type { KeyChange } from '../../core/state/keys.ts'
 import { keyText } from '../../core/state/row-keys.ts'
 import { Dispatcher } from './dispatcher.ts'
+import { QueueStatistics } from './statistics.ts'
 
 /** Limits per partition. Each write to the partition is compared with all its queues. */
 const QUEUES_MAX = 256
@@ -31,12 +32,14 @@ interface Partition {
 
 /** Serves `await-jobs` at the leader of a queue's partition. It keeps nothing on disk. */
 export class QueueFeature implements Feature {
+  readonly statistics: QueueStatistics
   readonly #node: NodeServer
   readonly #partitions = new Map<Replica, Partition>()
   readonly #woken = new Set<Queue>()
 
   constructor(node: NodeServer) {
     this.#node = node
+    this.statistics = new QueueStatistics(node)
   }
 
   serve(active: ActiveRequest, replica: Replica | undefined): boolean {
@@ -55,6 +58,7 @@ export class QueueFeature implements Feature {
       const { index: applied } = replica.state.applied
       active.respond(rejected('overloaded', message, { waitMs: 1_000, applied }))
     } else {
+      this.statistics.onPoll(replica, request.prefix)
       queue.polledAt = this.#node.deps.clock.monotonic()
       queue.dispatcher.poll(request.countMax, active, queue.polledAt)
     }
@@ -62,6 +66,7 @@ export class QueueFeature implements Feature {
   }
 
   tick(now: number): void {
+    this.statistics.tick(now)
     for (const replica of this.#partitions.keys()) {
       const queues = this.#current(replica)?.queues
       for (const [name, { dispatcher, polledAt }] of queues ?? []) {

@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type { KeyListing } from '../../../src/base/protocol/inspection/api.ts'
 import { connect, msgpack } from '../../../src/client/index.ts'
+import { queue } from '../../../src/layers/queue/queue.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import {
   button,
@@ -213,6 +214,18 @@ test('a semaphore shows its limit, and a release says that it deletes leased key
   await expectText(page.getByRole('dialog'), 'This deletes 1 leased key.')
   await button(page, 'Release the lock').click()
   await expect.poll(() => kv.has('{renderers}ada')).toBe(false)
+})
+
+test('queues show their jobs, and lead to their keys', async () => {
+  await using kv = await connect({ seeds: await node.listening() })
+  const mails = queue(kv.namespace('shop/'), 'mails')
+  await mails.add(1)
+  const page = await open(`${url}/ui/#queues`)
+  await mails.add(2, { delay: 600_000 })
+  await expectText(page.getByRole('row', { name: 'shop/mails' }), /mails 2 1 \d+\ss 0$/)
+  await expectAccessible(page)
+  await page.getByRole('link', { name: 'shop/mails' }).click()
+  await expectText(page.getByRole('main'), 'pending/')
 })
 
 test('the pages of locks say which rows they show, and Next stays in its place', async () => {

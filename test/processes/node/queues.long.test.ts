@@ -70,6 +70,13 @@ test('HTTP adds and counts jobs, and lists, retries and discards dead letters', 
     await send(`DELETE ${at('dead', `&id=${ids[1]}`)}`)
   ]).toEqual([true, true, false, true].map((existed) => ({ existed })))
   expect(await jobs.counts()).toEqual({ pending: 2, delayed: 1, dead: 1 })
+  const get = (path: string) => fetch(new URL(path, node.http))
+  await expect
+    .poll(async () => (await get('/v1/cluster/queues')).json())
+    .toMatchObject({ queues: [{ prefix: 'app/', name: 'é/dead', ...(await jobs.counts()) }] })
+  expect(await (await get('/metrics')).text()).toContain(
+    'keymesh_queue_dead_letters{prefix="app/",queue="é/dead"} 1'
+  )
 })
 
 test('a repeated request adds its job once, also after the job has run', async () => {

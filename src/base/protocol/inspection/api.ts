@@ -8,6 +8,7 @@ import type {
   LOCKS,
   NODE_LOAD,
   PLAN,
+  QUEUES,
   SLOW_REQUESTS,
   STATS,
   TRANSACTIONS
@@ -44,6 +45,8 @@ export type ListedLock = LockList['locks'][number]
 export type LockParty = ListedLock['holders'][number]
 export type TransactionList = ValueOf<typeof TRANSACTIONS>
 export type OpenTransaction = TransactionList['transactions'][number]
+export type QueueList = ValueOf<typeof QUEUES>
+export type ListedQueue = QueueList['queues'][number]
 export type KeyCount = ValueOf<typeof LISTING_FIELDS.total>
 export type KeyLocation = ValueOf<typeof LOCATION>
 export type TableList = ValueOf<typeof TABLES>
@@ -119,6 +122,7 @@ export interface LiveTopics {
   readonly locks: LockList
   readonly lock: LockList
   readonly transactions: TransactionList
+  readonly queues: QueueList
   /** The newest changes since the previous event, oldest first. `skipped` counts the others. */
   readonly changes: { readonly changes: readonly KeyChange[]; readonly skipped: number }
 }

@@ -268,6 +268,22 @@ export const TRANSACTIONS = object({
   missingPartitions
 })
 
+export const QUEUES = object({
+  time,
+  queues: list(
+    object({
+      name: text,
+      prefix: described(text, 'The namespace of the queue.'),
+      pending: described(count, 'The jobs that are waiting, delayed or running.'),
+      delayed: count,
+      dead: count,
+      ageMs: described(count, 'The time since the oldest pending job was first due.')
+    })
+  ),
+  total: described(count, 'The number of queues, including those beyond `limit`.'),
+  missingPartitions: described(count, 'The number of partitions whose queues are not all counted.')
+})
+
 /** Large numbers are estimated from a sample of the partitions. */
 const keyCount = { keys: count, accuracy: choice(['exact', 'estimate', 'at-least']) }
 

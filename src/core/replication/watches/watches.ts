@@ -92,7 +92,7 @@ interface Budget {
  */
 export class Watches {
   /** Called while an entry is applied, for each change on a leader. They must not write. */
-  readonly listeners = new Set<(replica: Replica, change: KeyChange) => void>()
+  readonly listeners = new Set<(replica: Replica, change: KeyChange, isCreated?: boolean) => void>()
   /**
    * `delivered` counts the changes sent to watchers. `compacted` counts the requested positions
    * that were no longer in the history.
@@ -167,10 +167,11 @@ export class Watches {
     const { state } = replica
     const openedAt = state.counter
     const history = new History(openedAt)
-    state.listener = (change) => {
+    state.listener = (change, isCreated) => {
       // The rest of a chunked write that began earlier is of no use, or part of a saved history.
       if (change.position > openedAt) history.add(change)
-      if (replica.isLeader) for (const listener of this.listeners) listener(replica, change)
+      if (replica.isLeader)
+        for (const listener of this.listeners) listener(replica, change, isCreated)
     }
     this.#memory.add(history)
     const seen = { term: state.applied.term, configurationIndex: state.configurationIndex }

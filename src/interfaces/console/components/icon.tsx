@@ -16,6 +16,7 @@ const SHAPES = {
   tables: ['', 'M2 3h12v10H2zM2 6.5h12M6.5 3v10'],
   files: ['', 'M3.5 1.8H9l3.5 3.5v8.9h-9zM9 1.8v3.5h3.5'],
   redis: ['', 'M8 2.2 14 5 8 7.8 2 5zM2 8l6 2.8L14 8M2 11l6 2.8 6-2.8'],
+  queues: ['', 'M2 4v8M5 4v8M8 8h6M11 5l3 3-3 3'],
   locks: ['', 'M3 7h10v7H3zM5 7V4.8a3 3 0 0 1 6 0V7M8 9.8v1.6'],
   cluster: [
     '',

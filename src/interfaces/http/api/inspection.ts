@@ -8,6 +8,7 @@ import {
   LOCATION,
   LOCKS,
   PLAN,
+  QUEUES,
   SLOW_REQUESTS,
   STATS,
   TRANSACTIONS
@@ -34,6 +35,7 @@ const TOPICS: readonly (keyof LiveTopics)[] = [
   'locks',
   'lock',
   'transactions',
+  'queues',
   'changes'
 ]
 
@@ -108,6 +110,13 @@ export const INSPECTION_API = {
     summary: 'List the open transactions and what they block',
     query: { ...KEY_QUERY, limit: limitOf(LISTED_MAX) },
     responses: respondsWith('The transactions that hold keys, oldest first.', TRANSACTIONS)
+  },
+  listQueues: {
+    ...READ,
+    path: '/v1/cluster/queues',
+    summary: 'List the queues with their depth, age and dead letters',
+    query: { timeout, limit: limitOf(LISTED_MAX) },
+    responses: respondsWith('The queues, those with the most jobs first.', QUEUES)
   },
   stats: {
     ...READ,
@@ -246,6 +255,7 @@ export const INSPECTION_PERMISSIONS = {
   locate: 'user',
   live: 'user',
   listTransactions: 'monitor',
+  listQueues: 'monitor',
   stats: 'monitor',
   history: 'monitor',
   load: 'monitor',

@@ -8,6 +8,7 @@ import { clusterStatus } from '../../../core/placement/cluster-status.ts'
 import {
   readChanges,
   readLocks,
+  readQueues,
   readSlowRequests,
   readTransactions
 } from '../../inspection/cluster/activity.ts'
@@ -137,6 +138,12 @@ export const TOPICS: { readonly [Name in TopicName]: Topic<LiveTopics[Name]> } =
     rounds: 2,
     variant: displayOf,
     read: ({ viewer, survey }) => readTransactions(survey, viewer.limit, viewer)
+  },
+  queues: {
+    action: () => monitorAction('list queues'),
+    rounds: 2,
+    variant: ({ limit }) => limit,
+    read: ({ viewer, survey }) => readQueues(survey, viewer.limit)
   },
   changes: {
     action: ({ prefix }) => rangeAction('watch', spanOfPrefix(keyBytes(prefix))),

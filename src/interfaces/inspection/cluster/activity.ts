@@ -3,10 +3,12 @@ import type {
   JsonKey,
   LiveTopics,
   LockList,
+  QueueList,
   SlowRequests,
   TransactionList
 } from '../../../base/protocol/inspection/api.ts'
 import { partitionOf, partitionOfPrefix } from '../../../base/protocol/partitioning.ts'
+import { byBacklog } from '../../../base/protocol/queue.ts'
 import { LISTED_KEYS_MAX } from '../node/transactions.ts'
 import { LOCK_ORDERS } from '../ordering.ts'
 import { type KeyText, keyBytes, type LockFilter, type Reports } from '../queries.ts'
@@ -102,6 +104,18 @@ export async function readTransactions(
     blockedMs: Math.round(Math.max(...parts.map(({ blockedMs }) => blockedMs)))
   }))
   return { time: survey.deps.time(), transactions, missingPartitions: missing.length }
+}
+
+export async function readQueues(survey: Survey, limit: number): Promise<QueueList> {
+  const queryFor = (groups: readonly GroupId[]) => ({ groups, limit })
+  const { reports, missing } = await survey.groups(survey.allGroups, 'queues', queryFor)
+  const queues = reports.flatMap((report) => report.queues).sort(byBacklog)
+  return {
+    time: survey.deps.time(),
+    queues: queues.slice(0, limit),
+    total: reports.reduce((sum, { total }) => sum + total, 0),
+    missingPartitions: reports.reduce((sum, one) => sum + one.missingPartitions, missing.length)
+  }
 }
 
 export async function readSlowRequests(

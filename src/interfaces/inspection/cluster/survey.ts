@@ -1,7 +1,11 @@
 import { assert } from '../../../base/platform/assert.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { errorOf, type Failure, failure } from '../../../base/protocol/errors.ts'
-import { INSPECTION_SINCE, upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
+import {
+  INSPECTION_SINCE,
+  QUEUE_REPORTS_SINCE,
+  upgradeRequiredMessage
+} from '../../../base/protocol/formats.ts'
 import {
   type GroupId,
   groupName,
@@ -67,11 +71,9 @@ export class Survey {
     waitMs = PARTIAL_WAIT_MS
   ): Promise<Reports[T] | undefined> {
     const { clusterVersion } = this.map
-    if (clusterVersion < INSPECTION_SINCE) {
-      throw errorOf(
-        failure('too_few_nodes', upgradeRequiredMessage(INSPECTION_SINCE, clusterVersion))
-      )
-    }
+    const since = type === 'queues' ? QUEUE_REPORTS_SINCE : INSPECTION_SINCE
+    if (clusterVersion < since)
+      throw errorOf(failure('too_few_nodes', upgradeRequiredMessage(since, clusterVersion)))
     if (!this.deps.isLinked(node)) return undefined
     const body = encodeJson({ type, ...query })
     // Bypass the throttle, because an overloaded node is the one that operators need to see.

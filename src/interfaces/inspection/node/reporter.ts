@@ -116,6 +116,7 @@ export class Reporter {
       this.#sizes.report(reader, replicas, this.#deps.clock.monotonic(), done),
     locks: (filter, { replicas, done }) => done(reportLocks(replicas, filter)),
     transactions: ({ limit }, { replicas, done }) => done(reportTransactions(replicas, limit)),
+    queues: ({ limit }, { replicas, done }) => done(this.#deps.reportQueues(limit, replicas)),
     changes: (query, { replicas, done }) =>
       done(reportChanges(this.#deps.host.watches, replicas, query)),
     list: (filter, { reader, replicas, done }) => {

@@ -5,6 +5,7 @@ import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { NODE_METRICS } from '../../../../src/core/server/metrics.ts'
 import { DiskCounts } from '../../../../src/core/storage/disk-metrics.ts'
 import { HTTP_METRICS, metricsText } from '../../../../src/interfaces/http/metrics.ts'
+import { QUEUE_METRICS } from '../../../../src/interfaces/queues/metrics.ts'
 import { REDIS_DATABASE_METRICS } from '../../../../src/interfaces/redis/feature.ts'
 import { REDIS_SERVER_METRICS } from '../../../../src/interfaces/redis/server/metrics.ts'
 import { SimulatedCluster } from '../../../../src/testing/simulation/cluster.ts'
@@ -15,6 +16,7 @@ const ALL: readonly Pick<Metric<never>, 'name' | 'type' | 'labels' | 'help'>[] =
   ...HTTP_METRICS,
   ...REDIS_SERVER_METRICS,
   ...NODE_METRICS,
+  ...QUEUE_METRICS,
   ...REDIS_DATABASE_METRICS
 ]
 

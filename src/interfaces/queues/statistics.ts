@@ -1,0 +1,237 @@
+import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import type { ListedQueue } from '../../base/protocol/inspection/api.ts'
+import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
+import { byBacklog, JOB_KEYS, type QueueReport } from '../../base/protocol/queue.ts'
+import type { Replica } from '../../core/replication/replica.ts'
+import type { NodeServer } from '../../core/server/node.ts'
+import { changedKey, hasShortHeader, type KeyChange, withoutValue } from '../../core/state/keys.ts'
+import { dataKey, keyText, userKeyOf } from '../../core/state/row-keys.ts'
+import { bytesOf } from './dispatcher.ts'
+import { endOfFolder, JobCounter, type KeyRead, parseCountedKey } from './job-counter.ts'
+
+/** Per node. */
+const QUEUES_MAX = 10_000
+/** An empty queue is forgotten when it has had neither a job nor a worker for this long. */
+const IDLE_MS = 600_000
+const REFRESH_MS = 1_000
+/** The keys of the queues without a namespace. */
+const ROOT = { start: 'queue/{', end: 'queue/|' } as const
+const MARKER = utf8(ROOT.start)
+const OPENING_BRACE = 0x7b
+
+interface Queue extends Pick<ListedQueue, 'name' | 'prefix'> {
+  readonly counter: JobCounter
+  usedAt: number
+}
+
+/** The queues of a partition during one term of this node's leadership, by their key prefix. */
+interface Partition extends Pick<Replica, 'term' | 'state'> {
+  readonly replica: Replica
+  readonly queues: Map<string, Queue>
+  /** Where the search for unused queues continues. */
+  searchFrom: string | undefined
+  hasOverflowed: boolean
+}
+
+/**
+ * Keeps the figures of the queues whose partitions this node leads, in memory. They come from the
+ * keys themselves, so they are right whichever program writes those.
+ */
+export class QueueStatistics {
+  readonly #node: NodeServer
+  readonly #partitions = new Map<Replica, Partition>()
+  /** The counters and searches that wait to read. One read runs at a time. */
+  readonly #waiting = new Map<JobCounter | Partition, Partition>()
+  #isReading = false
+  #queueCount = 0
+  #refreshedAt: number
+  /** Partitions are searched only on a node that somebody monitors. */
+  #isMonitored = false
+
+  constructor(node: NodeServer) {
+    this.#node = node
+    this.#refreshedAt = node.deps.clock.monotonic()
+    node.host.watches.listeners.add(this.#onChange)
+  }
+
+  onPoll(replica: Replica, prefix: Uint8Array): void {
+    this.#discover(this.#partitionOf(replica), keyText(prefix))
+  }
+
+  /** Returns the `limit` queues with the most jobs. It reads no keys. */
+  report(limit: number, replicas: readonly Replica[] = this.#ledReplicas()): QueueReport {
+    this.#isMonitored = true
+    const time = this.#node.time.now()
+    const queues: ListedQueue[] = []
+    let missingPartitions = replicas.length
+    for (const replica of replicas.filter(leads)) {
+      const partition = this.#partitionOf(replica)
+      if (partition.searchFrom !== undefined) this.#waiting.set(partition, partition)
+      const counted = [...partition.queues.values()].filter(({ counter }) => counter.isComplete)
+      for (const queue of counted) queues.push(figuresOf(queue, time))
+      const knowsAll = partition.searchFrom === undefined && !partition.hasOverflowed
+      if (knowsAll && counted.length === partition.queues.size) missingPartitions--
+    }
+    const total = queues.length
+    return { queues: queues.sort(byBacklog).slice(0, limit), total, missingPartitions }
+  }
+
+  tick(now: number): void {
+    if (now - this.#refreshedAt >= REFRESH_MS) {
+      this.#refreshedAt = now
+      if (this.#isMonitored) for (const replica of this.#ledReplicas()) this.#partitionOf(replica)
+      for (const partition of this.#partitions.values()) {
+        if (this.#isCurrent(partition)) this.#refresh(partition)
+        else this.#drop(partition)
+      }
+    }
+    this.#readNext()
+  }
+
+  #refresh(partition: Partition): void {
+    if (this.#isMonitored) this.#waiting.set(partition, partition)
+    for (const [prefix, { counter, usedAt }] of partition.queues) {
+      const { pending, dead } = counter.counts
+      if (counter.needsRead) this.#waiting.set(counter, partition)
+      else if (pending + dead === 0 && this.#refreshedAt - usedAt >= IDLE_MS) {
+        partition.queues.delete(prefix)
+        this.#queueCount--
+      }
+    }
+  }
+
+  readonly #onChange = (replica: Replica, change: KeyChange, isCreated?: boolean): void => {
+    if (!(isCreated || change.record === undefined) || !hasMarker(change.rowKey)) return
+    const changed = parseCountedKey(keyText(changedKey(change)))
+    if (changed === undefined) return
+    const counter = this.#counterOf(this.#partitionOf(replica), changed.prefix)
+    counter?.onChange(changed, isCreated ? 1 : -1)
+  }
+
+  #ledReplicas(): readonly Replica[] {
+    return [...this.#node.host.replicas()].filter(leads)
+  }
+
+  /** Only a leader is told of changes, so the counts of an earlier term are wrong. */
+  #isCurrent(partition: Partition): boolean {
+    const { replica, term, state } = partition
+    const isSameTerm = replica.term === term && replica.state === state
+    return leads(replica) && isSameTerm && this.#partitions.get(replica) === partition
+  }
+
+  #partitionOf(replica: Replica): Partition {
+    const known = this.#partitions.get(replica)
+    if (known !== undefined && this.#isCurrent(known)) return known
+    if (known !== undefined) this.#drop(known)
+    const { term, state } = replica
+    const progress = { searchFrom: ROOT.start, hasOverflowed: false }
+    const partition = { replica, term, state, queues: new Map(), ...progress }
+    this.#partitions.set(replica, partition)
+    return partition
+  }
+
+  #drop({ replica, queues }: Partition): void {
+    this.#partitions.delete(replica)
+    this.#queueCount -= queues.size
+  }
+
+  /** Returns whether `prefix` is that of a queue. */
+  #discover(partition: Partition, prefix: string): boolean {
+    const isQueue = parseCountedKey(prefix + JOB_KEYS.pending)?.prefix === prefix
+    if (isQueue) this.#counterOf(partition, prefix)
+    return isQueue
+  }
+
+  #counterOf(partition: Partition, prefix: string): JobCounter | undefined {
+    const known = partition.queues.get(prefix)
+    if (known !== undefined) {
+      known.usedAt = this.#refreshedAt
+      return known.counter
+    }
+    const names = namesOf(bytesOf(prefix))
+    if (names === undefined) return undefined
+    if (this.#queueCount >= QUEUES_MAX) {
+      partition.hasOverflowed = true
+      return undefined
+    }
+    const counter = new JobCounter(prefix)
+    partition.queues.set(prefix, { ...names, counter, usedAt: this.#refreshedAt })
+    this.#queueCount++
+    this.#waiting.set(counter, partition)
+    return counter
+  }
+
+  #readNext(): void {
+    for (const [task, partition] of this.#waiting) {
+      if (this.#isReading) return
+      this.#waiting.delete(task)
+      if (!this.#isCurrent(partition)) continue
+      const read =
+        task instanceof JobCounter ? task.needsRead && task.nextRead() : this.#search(task)
+      if (read) this.#read(task, partition, read)
+    }
+  }
+
+  #read(task: JobCounter | Partition, partition: Partition, read: KeyRead): void {
+    const textOf = (rowKey: Uint8Array): string => keyText(userKeyOf(rowKey))
+    const span = { gte: dataKey(bytesOf(read.start)), lt: dataKey(bytesOf(read.end)) }
+    const range = { ...span, reverse: false, isHeadEnough: hasShortHeader }
+    const options = { range, limit: read.limit, project: withoutValue }
+    this.#isReading = true
+    partition.replica.tryPeek()?.range(options, (page) => {
+      this.#node.deps.timers.soon(() => {
+        this.#isReading = false
+        this.#readNext()
+      })
+      if (!this.#isCurrent(partition)) return
+      if (page === undefined) return this.#drop(partition)
+      const keys = page.entries.map(([rowKey]) => textOf(rowKey))
+      const continues = read.onPage({ keys, next: page.next && textOf(page.next) })
+      if (continues) this.#waiting.set(task, partition)
+    })
+  }
+
+  /** Reads the first keys of each queue, and skips the others. */
+  #search(partition: Partition): KeyRead | undefined {
+    const { searchFrom: start } = partition
+    const onPage: KeyRead['onPage'] = ({ keys, next }) => {
+      partition.searchFrom = next
+      for (const key of keys) {
+        const prefix = key.slice(0, key.indexOf('}/') + 2)
+        if (this.#discover(partition, prefix) && next?.startsWith(prefix))
+          partition.searchFrom = endOfFolder(prefix)
+      }
+      return next !== undefined
+    }
+    return start === undefined ? undefined : { start, end: ROOT.end, limit: 1, onPage }
+  }
+}
+
+const leads = ({ group, isLeader, hasState }: Replica): boolean =>
+  group !== SYSTEM_GROUP && isLeader && hasState
+
+/** It runs for every key that is created or deleted, so it allocates nothing. */
+function hasMarker(key: Uint8Array): boolean {
+  for (let at = key.indexOf(OPENING_BRACE); at >= 0; at = key.indexOf(OPENING_BRACE, at + 1)) {
+    const start = at + 1 - MARKER.length
+    let same = 0
+    while (start >= 0 && same < MARKER.length && key[start + same] === MARKER[same]) same++
+    if (same === MARKER.length) return true
+  }
+  return false
+}
+
+/** Returns undefined if the keys are not text, or not in one partition. */
+function namesOf(keyPrefix: Uint8Array): Pick<ListedQueue, 'name' | 'prefix'> | undefined {
+  const text = utf8Text(keyPrefix)
+  if (text === undefined || partitionOfPrefix(keyPrefix, 1) === undefined) return undefined
+  const at = text.lastIndexOf(ROOT.start)
+  return { prefix: text.slice(0, at), name: text.slice(at + ROOT.start.length, -2) }
+}
+
+function figuresOf({ name, prefix, counter }: Queue, time: number): ListedQueue {
+  const { pending, delay: delayed, dead } = counter.counts
+  const ageMs = pending === 0 ? 0 : Math.max(0, Math.round(time - (counter.firstDueAt ?? time)))
+  return { name, prefix, pending, delayed, dead, ageMs }
+}

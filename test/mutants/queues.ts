@@ -1,0 +1,65 @@
+import type { Mutant } from './mutant.ts'
+
+const FAILURES = 'test/simulation/recipes/queue-failures.test.ts'
+const STATISTICS = 'test/simulation/recipes/queue-statistics.test.ts'
+
+export const QUEUE_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M2860',
+    description: 'a transaction does not wait for the writes of its tables',
+    detectedBy: 'test/simulation/tables/within.test.ts',
+    edits: [
+      { file: 'src/client/transaction-callback.ts', from: 'extensions.length > 0', to: 'false' }
+    ]
+  },
+  {
+    id: 'M2861',
+    description: 'a job that has crashed its worker runs beside others',
+    detectedBy: FAILURES,
+    edits: [{ file: 'src/layers/queue/claim.ts', from: 'Number(hasCrashed)', to: '0' }]
+  },
+  {
+    id: 'M2862',
+    description: 'the isolated jobs of two queues run together',
+    detectedBy: FAILURES,
+    edits: [
+      { file: 'src/layers/queue/isolation.ts', from: 'new Semaphore(1)', to: 'new Semaphore(2)' }
+    ]
+  },
+  {
+    id: 'M2863',
+    description: 'a stop uses up an attempt',
+    detectedBy: FAILURES,
+    edits: [
+      {
+        file: 'src/layers/queue/worker.ts',
+        from: "if (outcome.type === 'stopped') await claim.undo()",
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2864',
+    description: 'a retried job deletes the key of a newer job',
+    detectedBy: 'test/simulation/recipes/queue.test.ts',
+    edits: [{ file: 'src/layers/queue/claim.ts', from: 'equalBytes(holder.value, id)', to: 'true' }]
+  },
+  {
+    id: 'M2865',
+    description: 'the changes during a read are not counted',
+    detectedBy: STATISTICS,
+    edits: [{ file: 'src/interfaces/queues/job-counter.ts', from: 'this.#missed = []', to: '' }]
+  },
+  {
+    id: 'M2866',
+    description: 'a leader keeps the job counts of an earlier term',
+    detectedBy: STATISTICS,
+    edits: [
+      {
+        file: 'src/interfaces/queues/statistics.ts',
+        from: 'leads(replica) && isSameTerm &&',
+        to: ''
+      }
+    ]
+  }
+]

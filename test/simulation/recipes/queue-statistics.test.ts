@@ -1,0 +1,68 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { JobCounter, parseCountedKey } from '../../../src/interfaces/queues/job-counter.ts'
+import { awaitResult, startCluster } from '../harness/cluster.ts'
+
+const idAt = (time: number): string =>
+  Math.floor(time).toString(16).padStart(12, '0').padEnd(32, '0')
+
+test('the figures follow the keys, also those that another leader has written', () => {
+  const cluster = startCluster('statistics', 3, 0, { partitions: 1 })
+  // The balancer moves the first leader.
+  cluster.run(5_000)
+  const write = (type: 'put' | 'delete', ...keys: string[]): void => {
+    const writes = keys.map((key) => ({ type, key: utf8(key), value: utf8('') }))
+    const operation = { kind: 'transact', checks: [], writes, inOrder: false } as const
+    const outcome = awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 9_000, done))
+    expect(outcome).toMatchObject({ ok: true })
+  }
+  const reports = () => cluster.nodes.map(({ features }) => features?.queues.statistics.report(9))
+  const figures = (): string[] => {
+    reports()
+    cluster.run(1_500)
+    expect(reports().map((report) => report?.missingPartitions)).toEqual([0, 0, 0])
+    return reports()
+      .flatMap((report) => report?.queues ?? [])
+      .map(({ ageMs, ...rest }) => [...Object.values(rest), Math.round(ageMs / 60_000)].join())
+  }
+  const now = cluster.nodes[0]?.server?.time.now() ?? 0
+  const job = (minutes: number) => `queue/{q}/pending/${idAt(now - minutes * 60_000)}`
+  write('put', job(5), job(3), 'queue/{q}/delay/x', 'queue/{r}/dead/x', 'é/queue/{s}/dead/x')
+  expect(figures()).toEqual(['q,,2,1,0,5', 'r,,0,0,1,0', 's,é/,0,0,1,0'])
+  write('put', job(3), job(1), job(1))
+  write('delete', job(5), job(9), 'é/queue/{s}/dead/x')
+  expect(figures()).toEqual(['q,,2,1,0,3', 'r,,0,0,1,0', 's,é/,0,0,0,0'])
+  const logs = cluster.nodes.map(({ server }) => server?.host.logOf(1))
+  const [first, second] = [true, false].map((leads) => logs.find((log) => log?.isLeader === leads))
+  first?.transfer(second?.id ?? 0)
+  expect(cluster.runTo(1_000, () => second?.mayServe === true)).toBe(true)
+  write('delete', job(3))
+  cluster.run(150)
+  second?.transfer(first?.id ?? 0)
+  expect(figures()).toEqual(['q,,1,1,0,1', 'r,,0,0,1,0'])
+})
+
+test('a counter is exact although jobs change during its reads, and reads each key once', () => {
+  const keyOf = (time: number): string => `queue/{q}/pending/${idAt(time)}`
+  const times = new Set(Array.from({ length: 2_000 }, (_, i) => 2 * i))
+  const counter = new JobCounter('queue/{q}/')
+  const toggle = (time: number): void => {
+    const changed = parseCountedKey(keyOf(time))
+    const existed = times.delete(time)
+    if (!existed) times.add(time)
+    if (changed !== undefined) counter.onChange(changed, existed ? -1 : 1)
+  }
+  let keysRead = 0
+  for (let round = 0; counter.needsRead; round++) {
+    const { start, limit, onPage } = counter.nextRead()
+    const keys = Array.from(times, keyOf)
+      .filter((key) => key >= start)
+      .sort()
+    if (round < 9) for (let time = round; time < 4_000; time += 98) toggle(time)
+    if (round < 9) toggle(Math.min(...times))
+    keysRead += Math.min(limit, keys.length)
+    onPage({ keys: keys.slice(0, limit), next: keys[limit] })
+  }
+  expect([counter.counts.pending, counter.firstDueAt]).toEqual([times.size, Math.min(...times)])
+  expect(keysRead).toBeLessThan(2_100)
+})
