@@ -1,4 +1,5 @@
 import { realClock, systemRandom } from '../base/platform/system.ts'
+import { emitWarning } from '../base/platform/warnings.ts'
 import { errorOf, failure, invalid } from '../base/protocol/errors.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
@@ -98,7 +99,9 @@ export async function connect<V>(
   checkNames(options, OPTIONS)
   const codec = checkCodec(options.codec) ?? jsonOrText<V>()
   const { router, defaults } = await openClient(options)
-  return openKeyMesh(backendOf(router), defaults, codec)
+  const backend = backendOf(router)
+  backend.context.warn = emitWarning
+  return openKeyMesh(backend, defaults, codec)
 }
 
 export async function openClient(

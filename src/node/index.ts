@@ -1,5 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { emitWarning } from '../base/platform/warnings.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import type { Codec, KeyMesh } from '../client/api.ts'
 import { jsonOrText } from '../client/codecs.ts'
@@ -43,6 +44,7 @@ export async function createNode<V = unknown>(
   // Give `kv` its own locks and transaction queues, so that closing `kv` does not affect the HTTP
   // API.
   const context = createLocalContext(server)
+  context.warn = emitWarning
   const stopNode = (): Promise<void> => {
     context.locks.end(STOPPING, () => {})
     return stop()

@@ -23,7 +23,11 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     description: 'the isolated jobs of two queues run together',
     detectedBy: FAILURES,
     edits: [
-      { file: 'src/layers/queue/isolation.ts', from: 'new Semaphore(1)', to: 'new Semaphore(2)' }
+      {
+        file: 'src/client/operations/call-context.ts',
+        from: 'new Semaphore(1)',
+        to: 'new Semaphore(2)'
+      }
     ]
   },
   {

@@ -22,7 +22,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/layers/tables/table-transaction.ts',
-        from: 'if (!writtenShards.has(shard))',
+        from: 'if (!this.#writtenShards.has(shard))',
         to: 'if (false)'
       }
     ]

@@ -23,9 +23,8 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/keys.ts',
-        from: 'listener?.({ position, rowKey, record, revision: next.revision, expired: false }, isCreated)',
-        to: `const { revision: own } = next
-    listener?.({ position: own, rowKey, record, revision: own, expired: false })`
+        from: '{ position, rowKey, record, revision: next.revision,',
+        to: '{ position: next.revision, rowKey, record, revision: next.revision,'
       }
     ]
   },

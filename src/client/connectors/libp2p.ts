@@ -1,6 +1,7 @@
 import { errorMessage } from '../../base/platform/errors.ts'
 import { realClock, realTimers } from '../../base/platform/system.ts'
 import { TaskQueues } from '../../base/platform/task-queues.ts'
+import { emitWarning } from '../../base/platform/warnings.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { openLibp2p } from '../../base/transport/libp2p.ts'
 import { isDialable, verifySignature } from '../../base/transport/libp2p-host.ts'
@@ -71,7 +72,7 @@ function warnOutOfReach(addresses: readonly string[]): void {
     `some nodes cannot be dialled from here (${list}${more}). Other nodes forward requests ` +
     'to them, which is slower. If these nodes are running, check the firewall, or start them ' +
     'with --announce and addresses that clients can dial'
-  globalThis.process?.emitWarning(message, { type: 'KeyMeshWarning', code: 'KEYMESH_OUT_OF_REACH' })
+  emitWarning(message, 'KEYMESH_OUT_OF_REACH')
 }
 
 function checkToken(text: string): void {

@@ -28,6 +28,10 @@ export interface CallContext extends BaseContext {
   readonly keyQueues: KeyQueues
   readonly contendedKeys: ContendedKeys
   readonly locks: LockManager
+  /** Admits one of the jobs that may have crashed the process, whatever their queues. */
+  readonly isolatedJobs: Semaphore
+  /** Reports trouble that no call can throw. A simulated client prints nothing. */
+  warn?: (message: string, code: string) => void
 }
 
 export function createCallContext(
@@ -50,6 +54,7 @@ export function createCallContext(
     keyQueues: new KeyQueues(),
     contendedKeys: new ContendedKeys(),
     locks: new LockManager(base),
+    isolatedJobs: new Semaphore(1),
     get view() {
       return router.view
     },

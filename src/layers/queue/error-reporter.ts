@@ -1,4 +1,4 @@
-import type { Runtime } from '../../client/api.ts'
+import type { CallContext } from '../../client/operations/call-context.ts'
 import type { FailedJob, WorkOptions } from './api.ts'
 import { summaryOf } from './failures.ts'
 
@@ -21,13 +21,13 @@ type Kind = keyof typeof WARNINGS
 /** Passes the errors that a worker survives to `onError`, or else prints warnings. */
 export class ErrorReporter {
   readonly #queueName: string
-  readonly #runtime: Runtime
+  readonly #context: CallContext
   readonly #onError: WorkOptions['onError']
   readonly #warnedAt = new Map<Kind, number>()
 
-  constructor(queueName: string, runtime: Runtime, onError: WorkOptions['onError']) {
+  constructor(queueName: string, context: CallContext, onError: WorkOptions['onError']) {
     this.#queueName = queueName
-    this.#runtime = runtime
+    this.#context = context
     this.#onError = onError
   }
 
@@ -39,13 +39,11 @@ export class ErrorReporter {
   }
 
   #warn(kind: Kind, error: unknown): void {
-    const now = this.#runtime.monotonic()
+    const now = this.#context.clock.monotonic()
     const isRecent = now - (this.#warnedAt.get(kind) ?? -Infinity) < WARNING_INTERVAL_MS
     if (WARNINGS[kind] === undefined || isRecent) return
     this.#warnedAt.set(kind, now)
     const message = `in the queue ${this.#queueName}, ${WARNINGS[kind]}: ${summaryOf(error)}`
-    const { process, console } = globalThis
-    if (typeof process?.emitWarning !== 'function') console.warn(message)
-    else process.emitWarning(message, { type: 'KeyMeshWarning', code: 'KEYMESH_QUEUE' })
+    this.#context.warn?.(message, 'KEYMESH_QUEUE')
   }
 }

@@ -1,9 +1,5 @@
 import { assert } from '../../base/platform/assert.ts'
-import { Semaphore } from '../../base/platform/semaphore.ts'
-import type { CallContext } from '../../client/operations/call-context.ts'
-
-/** A registered symbol, so that the workers of all copies of this package share the semaphore. */
-const ISOLATED_JOBS: unique symbol = Symbol.for('keymesh.queue.isolated')
+import type { Semaphore } from '../../base/platform/semaphore.ts'
 
 export interface AttemptHistory {
   /** The number of the attempt to come. */
@@ -23,17 +19,12 @@ export function treatmentOf({ attempt, crashes }: AttemptHistory, attempts: numb
   return attempt === attempts + 1 && crashes === 1 && attempts > 1 ? 'isolated' : 'dead'
 }
 
-/**
- * Runs the isolated jobs of all queues of a client one at a time, because a crash ends all its
- * workers. Omits `run` if `stopped` resolves first.
- */
+/** Calls `run` with a slot of `semaphore`, unless `stopped` resolves first. */
 export async function runInTurn(
-  context: CallContext & { [ISOLATED_JOBS]?: Semaphore },
+  semaphore: Semaphore,
   stopped: Promise<void>,
   run: () => Promise<void>
 ): Promise<void> {
-  context[ISOLATED_JOBS] ??= new Semaphore(1)
-  const semaphore = context[ISOLATED_JOBS]
   const granted = Promise.withResolvers<void>()
   const slot = semaphore.acquire(granted.resolve)
   assert(slot !== undefined, 'a semaphore without a limit of waiters is full')

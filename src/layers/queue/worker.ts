@@ -44,7 +44,7 @@ export class Worker<T, V> {
     store.client.checkOpen()
     this.#store = store
     this.#handler = handler
-    this.#errors = new ErrorReporter(store.name, store.kv.runtime, this.#settings.onError)
+    this.#errors = new ErrorReporter(store.name, store.client.context, this.#settings.onError)
     this.#slots = new Slots(this.#settings.concurrency, store.kv.runtime)
   }
 
@@ -114,6 +114,8 @@ export class Worker<T, V> {
       this.#failedPolls = 0
       for (const id of ids) this.#start(id)
     } catch (error) {
+      // An embedded node can stop although its client was not closed.
+      if (hasCode(error, 'closed')) this.#abandon()
       if (!isTemporary(error)) throw error
       this.#knowsLeader = false
       // One failure is normal when the leader changes.
@@ -158,7 +160,7 @@ export class Worker<T, V> {
     if (treatment === 'shared') await this.#runShared(claim)
     else if (treatment === 'isolated') {
       const run = () => this.#runIsolated(claim)
-      await runInTurn(this.#store.client.context, this.#stopped.promise, run)
+      await runInTurn(this.#store.client.context.isolatedJobs, this.#stopped.promise, run)
     } else if (await claim.moveToDeadLetters(INTERRUPTED)) {
       const { id, attempt } = claim.job
       this.#errors.report('dead', new Error(INTERRUPTED), { id, attempt: attempt - 1 })

@@ -1,5 +1,7 @@
+import { once } from 'node:events'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { connect } from '../../../src/client/connect.ts'
 import type { Queue } from '../../../src/layers/queue/api.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
 import { createNode, type Node } from '../../../src/node/index.ts'
@@ -33,7 +35,7 @@ async function send(line: string, body: string | null = null, headers = {}) {
 async function failJobs(jobs: Queue<unknown>, count: number): Promise<unknown[]> {
   const stop = new AbortController()
   const values: unknown[] = []
-  await jobs.work({ attempts: 1, signal: stop.signal }, ({ value }) => {
+  await jobs.work({ attempts: 1, onError: () => {}, signal: stop.signal }, ({ value }) => {
     if (values.push(value) === count) stop.abort()
     throw new Error('no\tluck')
   })
@@ -62,10 +64,10 @@ test('HTTP adds and counts jobs, and lists, retries and discards dead letters', 
   })
   expect(await send(`GET ${at('dead', `&after=${ids[1]}`)}`)).toEqual({ entries: entries.slice(2) })
   const retry = `POST ${at('retry', `&id=${ids[0]}`)}`
-  const once = { 'idempotency-key': 'retry' }
+  const repeatable = { 'idempotency-key': 'retry' }
   expect([
-    await send(retry, null, once),
-    await send(retry, null, once),
+    await send(retry, null, repeatable),
+    await send(retry, null, repeatable),
     await send(retry),
     await send(`DELETE ${at('dead', `&id=${ids[1]}`)}`)
   ]).toEqual([true, true, false, true].map((existed) => ({ existed })))
@@ -140,4 +142,16 @@ test('the command line does the same', async () => {
   expect(await keymesh('add q 4 --key k')).toMatch(/:k$/)
   expect(await keymesh('cancel q k')).toBe('cancelled')
   await keymesh('cancel q k', 1)
+})
+
+test.each(['remote', 'embedded'])('a worker warns, and ends with its %s client', async (name) => {
+  const data = join(sandbox.directory, name)
+  await using own = await createNode({ data, listen: '127.0.0.1:0', http: 0, bootstrap: true })
+  await own.ready
+  const kv = name === 'remote' ? await connect({ seeds: own.p2p, timeout: 30_000 }) : own.kv
+  await queue(kv, name).add(1)
+  const working = queue(kv, name).work({ attempts: 1 }, () => Promise.reject(new Error('broken')))
+  expect(await once(process, 'warning')).toMatchObject([{ code: 'KEYMESH_QUEUE' }])
+  await (name === 'remote' ? kv.close() : own.stop())
+  await working
 })

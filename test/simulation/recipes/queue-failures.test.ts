@@ -1,8 +1,9 @@
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, test } from 'vitest'
+import { internalsOf } from '../../../src/client/internals.ts'
 import { type Job, queue, type WorkOptions } from '../../../src/layers/queue/index.ts'
 import { type Simulation, simulate } from '../../../src/testing/index.ts'
 import { longTest } from '../../long-test.ts'
-import { addAll, collect, keysOf, QUIET, SMALL, until } from './queue-fixture.ts'
+import { addAll, collect, keysOf, SMALL, until } from './queue-fixture.ts'
 
 const never = (): Promise<never> => new Promise(() => {})
 
@@ -27,7 +28,7 @@ async function survive(sim: Simulation, values: readonly string[][], options: Wo
       sim.cluster.killClient(worker)
       await never()
     }
-    const all = { concurrency: 4, ttl: 300, backoff: 0, ...QUIET, ...options }
+    const all = { concurrency: 4, ttl: 300, backoff: 0, ...options }
     for (const i of values.keys()) void queue<string>(worker, `q${i}`).work(all, handler)
     await until(sim, async () => crashes > before || (await isDone()))
   }
@@ -105,11 +106,9 @@ test('a worker reports timeouts, throws and late throws, and continues', async (
 
 test('errors become warnings without a hook, or if the hook throws', async () => {
   const warnings: string[] = []
-  const onWarning = ({ message }: Error) => warnings.push(message)
-  process.on('warning', onWarning)
-  onTestFinished(() => void process.off('warning', onWarning))
   await simulate(SMALL, async (sim) => {
     const [kv] = sim.clients
+    internalsOf(kv, 'test').context.warn = (message) => void warnings.push(message)
     const fail = () => Promise.reject(new Error('broken'))
     for (const [name, hook] of Object.entries({ a: {}, b: { onError: fail } })) {
       const jobs = queue(kv, name)
@@ -118,12 +117,10 @@ test('errors become warnings without a hook, or if the hook throws', async () =>
       await until(sim, async () => (await jobs.counts()).dead === 2)
     }
   })
-  await expect
-    .poll(() => warnings)
-    .toEqual([
-      'in the queue a, a job has become a dead letter: Error: broken',
-      'in the queue b, onError has thrown: Error: broken'
-    ])
+  expect(warnings).toEqual([
+    'in the queue a, a job has become a dead letter: Error: broken',
+    'in the queue b, onError has thrown: Error: broken'
+  ])
 })
 
 longTest('a worker beyond the limit of queues says why it gets no jobs', async () => {

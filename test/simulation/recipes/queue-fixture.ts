@@ -3,8 +3,6 @@ import type { Queue } from '../../../src/layers/queue/index.ts'
 import type { Simulation } from '../../../src/testing/index.ts'
 
 export const SMALL = { seed: 1, nodes: 1, partitions: 2 } as const
-/** For workers whose jobs fail on purpose. */
-export const QUIET = { onError: (): void => {} } as const
 
 export async function until(sim: Simulation, condition: () => unknown): Promise<void> {
   while (!(await condition())) await sim.sleep(50)

@@ -5,7 +5,7 @@ import { internalsOf } from '../../../src/client/internals.ts'
 import { queue } from '../../../src/layers/queue/index.ts'
 import { simulate } from '../../../src/testing/index.ts'
 import { longTest } from '../../long-test.ts'
-import { addAll, collect, keysOf, QUIET, SMALL, until } from './queue-fixture.ts'
+import { addAll, collect, keysOf, SMALL, until } from './queue-fixture.ts'
 
 test('jobs commit with their transaction, run in order, and wait for their delay', async () => {
   await simulate(SMALL, async (sim) => {
@@ -43,7 +43,7 @@ test('a failing job backs off, becomes a dead letter, and is retried or discarde
       .put('queue/{q}/pending/z', 0)
     const times: number[] = []
     const stop = new AbortController()
-    const options = { attempts: 3, backoff: 400, signal: stop.signal, ...QUIET }
+    const options = { attempts: 3, backoff: 400, signal: stop.signal }
     const working = jobs.work(options, async (job) => {
       if (job.id === first && times.push(sim.monotonic()) > 3) return
       if (job.value === 1) throw new RangeError(`attempt ${job.attempt}`)
@@ -77,7 +77,7 @@ test('a completion that is rolled back fails its attempt', async () => {
     const jobs = queue<number>(kv, 'q')
     await addAll(kv, jobs, 1)
     const stop = new AbortController()
-    const options = { attempts: 2, backoff: 400, signal: stop.signal, ...QUIET }
+    const options = { attempts: 2, backoff: 400, signal: stop.signal }
     const working = jobs.work(options, async (job) => {
       await job.complete((tx) => tx.rollback())
       if (job.attempt === 1) throw new Error('declined')
@@ -100,7 +100,7 @@ test('a job that crashes its workers becomes a dead letter', async () => {
     const attempts: number[] = []
     for (let i = 0; i < 3; i++) {
       const worker = await sim.cluster.connect()
-      void queue(worker, 'q').work({ attempts: 2, ttl: 200, ...QUIET }, ({ attempt }) => {
+      void queue(worker, 'q').work({ attempts: 2, ttl: 200 }, ({ attempt }) => {
         attempts.push(attempt)
         sim.cluster.killClient(worker)
       })
@@ -218,7 +218,7 @@ test('all dead letters are retried, and leave a key to a newer job', async () =>
     const old = await jobs.add(0, { key: 'k' })
     await addAll(kv, jobs, ...new Array<number>(33).fill(1))
     let isBroken = true
-    void jobs.work({ attempts: 1, concurrency: 34, ...QUIET }, () => {
+    void jobs.work({ attempts: 1, concurrency: 34 }, () => {
       if (isBroken) throw new Error('broken')
     })
     await until(sim, async () => (await jobs.counts()).dead === 34)

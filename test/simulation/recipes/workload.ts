@@ -48,15 +48,13 @@ export class RecipeWorkload {
   start(kv: KeyMesh, name: string): void {
     const { signal } = this.#stop
     const options = { concurrency: 2, attempts: ATTEMPTS, backoff: 100, ttl: TTL_MS, signal }
-    // Handlers fail on purpose, and faults interrupt the workers.
-    const onError = (): void => {}
     this.#alive.add(name)
     Promise.all([
       hold(kv, `api/${name}`, { value: name, ttl: REGISTRY_TTL_MS }),
       this.#campaign(kv, name),
       this.#useSemaphore(kv, name),
       this.#order(kv, name),
-      queue<string>(kv, 'charges').work({ ...options, onError }, (job) => this.#charge(kv, job))
+      queue<string>(kv, 'charges').work(options, (job) => this.#charge(kv, job))
     ]).catch(this.#onError)
   }
 
