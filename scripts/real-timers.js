@@ -18,7 +18,8 @@ export const setImmediate = original('setImmediate')
 export const clearImmediate = original('clearImmediate')
 export const queueMicrotask = original('queueMicrotask')
 export const performance = original('performance')
-const { now } = original('Date')
+// No destructuring: esbuild makes it an assignment, whose effect on an export Turbopack overlooks.
+const now = original('Date').now
 const nextTick = original('nextTick', original('process'))
 
 export { nextTick as 'process.nextTick', now as 'Date.now' }
