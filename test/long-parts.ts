@@ -62,6 +62,10 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     // Each file loads two cores fully, and limits the latency of other calls.
     args: ['--maxWorkers=1']
   },
+  frameworks: {
+    paths: [...PACKAGE, ...src('client', 'core/auth', 'layers/queue')],
+    packages: ['chromium']
+  },
   installed: { paths: [...PACKAGE, 'README.md', ...src('client/browser', 'client/connectors')] },
   mqtt: { paths: src('layers/aedes') },
   node: { paths: src('node', 'core/auth', 'interfaces/backend', 'interfaces/queues'), shards: 2 },

@@ -7,6 +7,7 @@ import { waitForLeaders } from '../../../cluster/nodes.ts'
 import { outputPattern, parseExamples } from '../../docs/examples.ts'
 import { substitute } from '../docs/terminal.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { installPacked } from '../install.ts'
 
 // Runs the first example of the README and of each layer's page in a new project outside the
 // checkout. npm installs the package there, so a dependency that is declared only for development
@@ -22,14 +23,10 @@ const sandbox = new NodeSandbox()
 const project = sandbox.directory
 
 beforeAll(async () => {
-  // Skip the scripts: a build would empty `dist`, which other tests are using.
-  const pack = ['pack', '--ignore-scripts', '--silent', '--pack-destination', project]
-  const tarball = join(project, (await run('npm', pack)).stdout.trim())
   const { devDependencies } = JSON.parse(readFileSync('package.json', 'utf8'))
   const others = PACKAGES.map((name) => `${name}@${devDependencies[name]}`)
-  const flags = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund']
   await run('npm', ['init', '-y'], { cwd: project })
-  await run('npm', ['install', ...flags, tarball, ...others], { cwd: project })
+  await installPacked(project, others)
 }, INSTALL_MS_MAX)
 afterAll(() => sandbox[Symbol.asyncDispose]())
 

@@ -1,0 +1,20 @@
+import { randomUUID } from 'node:crypto'
+import { within } from 'keymesh/tables'
+import { listOf } from '../../../lib/schema.js'
+import { currentCustomer } from '../../../lib/session.js'
+import { store } from '../../../lib/store.js'
+
+const PRICE = 7
+
+export async function POST() {
+  const customer = await currentCustomer()
+  if (customer === undefined) return new Response(null, { status: 401 })
+  const { kv, db, payments } = await store()
+  const id = randomUUID()
+  await kv.transaction(async (tx) => {
+    await within(tx, db).orders.insert({ customer, id, price: PRICE, status: 'open' })
+    tx.put(listOf(customer) + id, 'open')
+    payments.add(tx, { customer, id })
+  })
+  return new Response(id, { status: 201 })
+}

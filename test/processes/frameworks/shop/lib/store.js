@@ -1,0 +1,16 @@
+import { connect } from 'keymesh'
+import { openShop } from './schema.js'
+
+let opened
+
+/** Next.js bundles this module and the package several times. All bundles share one client. */
+export function store() {
+  const { SHOP_SEEDS, SHOP_TOKEN } = process.env
+  globalThis.client ??= connect({
+    seeds: SHOP_SEEDS.split(','),
+    token: SHOP_TOKEN,
+    timeout: 60_000
+  })
+  opened ??= globalThis.client.then(openShop)
+  return opened
+}
