@@ -150,9 +150,9 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: COORDINATOR,
-        from: `    notify(running, clientOutcome(outcome))
+        from: ` ?? clientOutcome(outcome))
 `,
-        to: `    notify(running, clientOutcome(outcome))
+        to: ` ?? clientOutcome(outcome))
     const first = decisionCommand(running.id, { type: 'forget', transactions: [running.id] })
     running.anchor.propose(first, () => {})
 `

@@ -53,6 +53,8 @@ interface ActiveTransaction {
   created: boolean
   phase: 'preparing' | 'deciding' | 'resolving'
   unresolved: number
+  /** The anchor's answer to this attempt's CREATE, DECIDE or DECLINE. */
+  anchorOutcome: CommandOutcome | undefined
 }
 
 export type CommandOutcome =
@@ -164,7 +166,8 @@ export class Coordinator {
       sent: 0,
       created: false,
       phase: 'preparing',
-      unresolved: others.length
+      unresolved: others.length,
+      anchorOutcome: undefined
     }
     this.#running.set(running)
     this.counts.started++
@@ -245,6 +248,7 @@ export class Coordinator {
 
   #onCreated(running: ActiveTransaction, command: Transact, outcome: CommandOutcome): void {
     if (!this.#isCurrent(running, 'preparing')) return
+    running.anchorOutcome = outcome
     if (outcome.type === 'result' && outcome.result.type === 'prepared') {
       running.created = true
       this.#advance(running, command)
@@ -313,6 +317,7 @@ export class Coordinator {
     running.phase = 'deciding'
     anchor.propose(encodeCommand({ ...command, operation }), (outcome) => {
       if (!this.#isCurrent(running, 'deciding')) return
+      running.anchorOutcome = outcome
       const isDecided = outcome.type === 'result' && decisionOf(outcome.result) !== undefined
       // Without a decision, send ABORT to get one: even after a refusal, another copy of the
       // request may have committed.
@@ -356,7 +361,7 @@ export class Coordinator {
     // keys.
     for (const { group } of running.others) this.#resolve(running, group, decision)
     if (running.others.length === 0) this.#onResolved(running)
-    notify(running, clientOutcome(outcome))
+    notify(running, expiryOf(running, outcome) ?? clientOutcome(outcome))
   }
 
   /**
@@ -428,7 +433,8 @@ export class Coordinator {
       sent: others.length,
       created: true,
       phase: 'preparing',
-      unresolved: others.length
+      unresolved: others.length,
+      anchorOutcome: undefined
     }
     this.#running.set(running)
     if (state === 'pending') this.#abort(running, 'ended')
@@ -484,6 +490,19 @@ function abortReasonOf(outcome: CommandOutcome): AbortReason {
   if (outcome.type === 'result')
     return outcome.result.type === 'aborted' ? outcome.result.why : 'ended'
   return outcome.type === 'refused' && outcome.code === 'overloaded' ? 'overloaded' : 'ended'
+}
+
+/**
+ * The refusal of an attempt whose session has expired, unless the anchor still knows an outcome.
+ * This attempt can never commit. As with a single write, the client repeats the transaction in a
+ * new session only if all its other attempts were rejected too.
+ */
+function expiryOf(
+  { anchorOutcome: own }: ActiveTransaction,
+  decision: CommandOutcome
+): CommandOutcome | undefined {
+  const isGone = decision.type === 'result' && decision.result.type === 'gone'
+  return isGone && own?.type === 'refused' && own.code === 'session_expired' ? own : undefined
 }
 
 function clientOutcome(outcome: CommandOutcome): CommandOutcome {

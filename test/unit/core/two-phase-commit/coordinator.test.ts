@@ -259,16 +259,19 @@ test('a retry of an acknowledged transaction is rejected as stale', () => {
   expectSettled(harness, '2')
 })
 
-test('a retry gets unknown while a forgotten transaction is being resolved', () => {
+test.each([
+  ['session_expired', refused('session_expired')],
+  ['overloaded', { type: 'unknown' }]
+])('a retry gets unknown while a forgotten transaction is resolved after %s', (code, outcome) => {
   const harness = new Harness(2)
   const command = transfer(1, [1, 2])
   const first = harness.begin(command)
   harness.immediateOutcome = ({ operation: { type } }) =>
     type === 'abort' ? { type: 'result', result: { type: 'gone' }, applied: 9 } : undefined
-  harness.take('create').refuse('session_expired')
+  harness.take('create').refuse(code)
   expect(harness.inFlight).toEqual(['prepare@2', 'resolve@2'])
   const again = harness.begin(command)
-  expect([first, again]).toEqual([[{ type: 'unknown' }], [{ type: 'unknown' }]])
+  expect([first, again]).toEqual([[outcome], [{ type: 'unknown' }]])
 })
 
 test('an abort is forgotten even if a participant is unreachable', () => {
