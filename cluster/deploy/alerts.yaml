@@ -110,6 +110,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} stalled for {{ $value | humanizeDuration }}"
 
+      - alert: KeyMeshTableFull
+        expr: keymesh_tables_full > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} tables that are full for some callers; see keymesh status"
+
       - alert: KeyMeshSessions
         expr: keymesh_group_sessions_kept_max > 8000
         labels: { severity: warning }

@@ -21,6 +21,7 @@ import { ROUND_MUTANTS } from './rounds.ts'
 import { ROUTING_MUTANTS } from './routing.ts'
 import { SCAN_MUTANTS } from './scans.ts'
 import { SERVER_MUTANTS } from './server.ts'
+import { SHARE_MUTANTS } from './shares.ts'
 import { SPACE_MUTANTS } from './space.ts'
 import { STATE_MUTANTS } from './state.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
@@ -44,6 +45,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...FILE_MUTANTS,
   ...ROUTING_MUTANTS,
   ...SERVER_MUTANTS,
+  ...SHARE_MUTANTS,
   ...PLACEMENT_MUTANTS,
   ...TRANSACTION_MUTANTS,
   ...RANGE_MUTANTS,

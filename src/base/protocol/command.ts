@@ -15,7 +15,7 @@ import {
   SWEEP_CODEC,
   type SweepOperation
 } from './key-operation.ts'
-import { COMMAND_BYTES_MAX } from './limits.ts'
+import { COMMAND_BYTES_MAX, EVICTION_BATCH_MAX } from './limits.ts'
 import { LOCK_CODECS, type LockOperation } from './lock.ts'
 import type { LogOperation } from './log-change.ts'
 import { LOG_CODEC } from './log-change.ts'
@@ -53,6 +53,7 @@ export type Operation =
   /** Changes no data, but advances the group's time to the time of its log entry. */
   | { readonly type: 'tick' }
   | CloseSession
+  | EvictSessions
   /** System group only: admits a node, or changes its addresses. Body: an encoded NodeRecord. */
   | { readonly type: 'register-node'; readonly node: Uint8Array }
   | TransactionOperation
@@ -68,6 +69,13 @@ export type Operation =
 /** The sender has ended. Its session may soon be evicted, if the group needs the space. */
 export interface CloseSession {
   readonly type: 'close-session'
+}
+
+/** Evicts those of `sessions` that were not used after `index`. Proposed by the leader. */
+export interface EvictSessions {
+  readonly type: 'evict-sessions'
+  readonly index: number
+  readonly sessions: readonly SessionId[]
 }
 
 export type DecisionType = 'commit' | 'abort' | 'resolve' | 'forget'
@@ -88,6 +96,19 @@ const CODEC = new UnionCodec<Operation>({
     size: () => 0,
     write: () => {},
     read: () => ({ type: 'close-session' })
+  },
+  'evict-sessions': {
+    tags: [97],
+    size: ({ sessions }) => (sessions.length + 1) * SESSION_BYTES,
+    write(writer, { index, sessions }) {
+      writer.varint(index).varint(sessions.length)
+      for (const session of sessions) writeSession(writer, session)
+    },
+    read: (reader) => ({
+      type: 'evict-sessions',
+      index: reader.varint(),
+      sessions: reader.list(EVICTION_BATCH_MAX, () => readSession(reader))
+    })
   },
   'register-node': {
     tags: [5],

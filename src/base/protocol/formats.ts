@@ -197,6 +197,11 @@ export const LEASES_SINCE = 3
 
 export const CLOSE_SESSION_SINCE = OPERATIONS['close-session'].since
 
+export const SESSION_EVICTION_SINCE = OPERATIONS['evict-sessions'].since
+
+/** The first version in which the holders and waiters of a lock have a principal. */
+export const LOCK_PRINCIPALS_SINCE = 4
+
 const LEADER_ZONES_SINCE = 3
 
 /** The first version of a node that reads the discarded logs in a status. */
@@ -222,6 +227,8 @@ export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?
 export function commandSince(operation: Operation): number {
   if (operation.type === 'transact' && operation.allowsLowDisk) return LOW_DISK_TRANSACTIONS_SINCE
   if ('why' in operation && typeof operation.why !== 'string') return BOUNDS_SINCE
+  if (operation.type === 'acquire' && operation.principal !== undefined)
+    return LOCK_PRINCIPALS_SINCE
   if (operation.type === 'acquire' && operation.limit !== undefined) return LEASES_SINCE
   if (operation.type === 'renew' && operation.entries.some(({ checksKey }) => checksKey))
     return LEASES_SINCE

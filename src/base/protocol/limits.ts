@@ -47,6 +47,9 @@ export const COMMAND_BYTES_MAX =
   TRANSACTION_BYTES_MAX + PESSIMISTIC_LOCKS_MAX * KEY_BYTES_MAX + 256 * 1024
 /** Keys per `sweep` command. */
 export const SWEEP_BATCH_MAX = 1_024
+/** Sessions per `evict-sessions` command. */
+export const EVICTION_BATCH_MAX = 512
+export const PRINCIPAL_LENGTH_MAX = 256
 export const SCAN_ENTRIES_MAX = 4_096
 /** The size limit of a scan page. A page with a single entry may exceed it. */
 export const SCAN_BYTES_MAX = 1024 * 1024

@@ -6,6 +6,7 @@ import {
   LOCK_OWNER_BYTES_MAX,
   LOCK_TTL_MS_MAX,
   LOCK_TTL_MS_MIN,
+  PRINCIPAL_LENGTH_MAX,
   SEMAPHORE_LIMIT_MAX
 } from './limits.ts'
 import type { Codecs } from './operation-codec.ts'
@@ -58,6 +59,8 @@ export type LockOperation =
       readonly ttlMs: number
       /** A name that is shown to other clients. */
       readonly owner: string
+      /** Whose share of the lock table it uses. The leader sets this from the request. */
+      readonly principal?: string
     })
   /** Restarts the TTL of each holder or waiter. All their locks must be in the same group. */
   | { readonly type: 'renew'; readonly entries: readonly Renewal[] }
@@ -75,6 +78,7 @@ const GUARD = 1
 const SHARED = 2
 const WAIT = 4
 const HAS_LIMIT = 8
+const HAS_PRINCIPAL = 16
 const HAS_TTL = 2
 const CHECKS_KEY = 4
 
@@ -162,20 +166,23 @@ export const LOCK_CODECS: Codecs<LockOperation> = {
   acquire: {
     tags: [16],
     size: ({ key, owner }) => key.length + owner.length * 3 + 16,
-    write(writer, { guard, shared, wait, key, ttlMs, owner, limit }) {
+    write(writer, { guard, shared, wait, key, ttlMs, owner, limit, principal }) {
       const mode = (guard ? GUARD : 0) | (shared ? SHARED : 0) | (wait ? WAIT : 0)
-      writer.u8(limit === undefined ? mode : mode | HAS_LIMIT)
+      const flags = principal === undefined ? mode : mode | HAS_PRINCIPAL
+      writer.u8(limit === undefined ? flags : flags | HAS_LIMIT)
       writer.bytes(key).varint(ttlMs).text(owner)
+      if (principal !== undefined) writer.text(principal)
       if (limit !== undefined) writer.varint(limit)
     },
     read(reader) {
-      const flags = reader.flags(GUARD | SHARED | WAIT | HAS_LIMIT)
+      const flags = reader.flags(GUARD | SHARED | WAIT | HAS_LIMIT | HAS_PRINCIPAL)
       const is = (flag: number): boolean => (flags & flag) !== 0
       const key = readKey(reader)
       const ttlMs = readTtl(reader)
       const owner = reader.text(LOCK_OWNER_BYTES_MAX)
       const mode = { guard: is(GUARD), shared: is(SHARED), wait: is(WAIT) }
-      const acquire = { type: 'acquire', key, ...mode, ttlMs, owner } as const
+      const share = is(HAS_PRINCIPAL) && { principal: reader.text(PRINCIPAL_LENGTH_MAX) }
+      const acquire = { type: 'acquire', key, ...mode, ttlMs, owner, ...share } as const
       if (!is(HAS_LIMIT)) return acquire
       if (mode.guard || !mode.shared) throw new Malformed('only a shared lock can have a limit')
       return { ...acquire, limit: readLimit(reader) }

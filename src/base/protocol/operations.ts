@@ -78,6 +78,7 @@ export const OPERATIONS = {
   sweep: { ...INTERNAL, since: 1, sender: 'trusted', space: 'frees' },
   'register-node': { ...INTERNAL, since: 1, sender: 'trusted' },
   'close-session': { ...CLIENT, since: 3, space: 'frees' },
+  'evict-sessions': { ...INTERNAL, since: 4, space: 'frees' },
   'change-cluster': { ...CLIENT, since: 1 },
   'change-log': { ...DECISION, since: 3 },
 

@@ -2,7 +2,7 @@ import { Malformed } from './bytes.ts'
 import { CODES, type Code, type RoutingCode } from './errors.ts'
 import { encodeFrame, FRAME } from './frame.ts'
 import type { ClusterId, GroupId, NodeId } from './ids.ts'
-import { TIMEOUT_MS_MAX } from './limits.ts'
+import { PRINCIPAL_LENGTH_MAX, TIMEOUT_MS_MAX } from './limits.ts'
 import { asArray, asChoice, asHexId, asInteger, asText, asTuple } from './msgpack.ts'
 
 export type Consistency = 'strong' | 'session' | 'eventual'
@@ -36,7 +36,7 @@ export const REQUESTS = {
   get: { ...REPLICA, tag: 0, since: 1, limit: 'reads' },
   /** Keys of one log → their records at one moment, from the leader; see encodeReads. */
   'get-many': { ...REPLICA, tag: 18, since: 4, limit: 'reads' },
-  /** Command, which the leader appends unchanged → Result. See also OPERATIONS. */
+  /** Command → Result. See also OPERATIONS. */
   mutate: { ...REPLICA, tag: 1, since: 1, limit: 'mutations' },
   /** Fetches the applied index of any replica, for `Command.knownApplied`. */
   basis: { ...REPLICA, tag: 2, since: 1 },
@@ -180,7 +180,6 @@ const NEWER_CODES: { readonly [code in AnyCode]?: NewerCode } = {
 const GROUP_MAX = 0xffff_ffff
 const CODE_LENGTH_MAX = 64
 const MESSAGE_LENGTH_MAX = 4_096
-const PRINCIPAL_LENGTH_MAX = 256
 const TRACE_LENGTH_MAX = 128
 const NODE_ID_LENGTH_MAX = 128
 

@@ -21,8 +21,8 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
     'the token has expired or been replaced, or its user has been removed; the user behind a ' +
     'visitor token also needs --issuer',
   'no-socket':
-    'the WebSocket was not opened: no node is ready there, its certificate is not trusted, or ' +
-    "its --allow-origin lacks this page's origin",
+    'the WebSocket was not opened: no node is ready there, it has too many, its certificate is ' +
+    "not trusted, or its --allow-origin lacks this page's origin",
   'no-token': 'pass the token option',
   'stale-token': 'the token was refused, and there is no new one yet'
 }

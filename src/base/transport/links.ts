@@ -191,6 +191,10 @@ export class Links implements Transport {
     return this.#host.handshakes.hasOlderThan(ms)
   }
 
+  get clientsMax(): number {
+    return this.#bounds.clientsMax
+  }
+
   hostOf(peer: PeerId): string | undefined {
     const parts = this.#links.get(peer)?.connection.remoteAddr.getComponents()
     return parts?.find(({ name }) => name === 'ip4' || name === 'ip6')?.value

@@ -126,6 +126,8 @@ export interface Transport {
    * and has made progress within HANDSHAKE_GAP_MS.
    */
   hasHandshakeOlderThan?(ms: number): boolean
+  /** How many clients may be linked at once. */
+  readonly clientsMax?: number
   /** The IP address of a linked peer. */
   hostOf?(peer: PeerId): string | undefined
   /**

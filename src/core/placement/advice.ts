@@ -2,7 +2,8 @@
 
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/health/delays.ts'
-import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import type { FullTable, SharedTable } from '../../base/protocol/health/full-tables.ts'
+import { groupName, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { DelayStatus, NodeStatus, Warning } from '../../base/protocol/inspection/api.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import { Majorities } from './majorities.ts'
@@ -42,6 +43,21 @@ const ADVICE: Readonly<Record<DelayCause, readonly [reason: string, remedy: stri
   ]
 }
 
+const TABLE_REMEDIES: Readonly<Record<SharedTable, string>> = {
+  sessions: 'reuse clients, or spread their writes over more partitions',
+  'stored results': 'make fewer writes at a time',
+  locks: 'release locks, or use shorter TTLs; those of a removed user end with their TTL',
+  'pessimistic locks': 'run fewer conflicting transactions at a time',
+  'idempotency keys': 'send fewer requests with an Idempotency-Key; each is kept for 12 minutes',
+  backups: 'run fewer backups at a time',
+  queues: 'use fewer queues, or spread them over more partitions',
+  watches: 'watch fewer keys and ranges, or add nodes',
+  'waiting requests': 'look for locks and transactions that block many requests',
+  WebSockets: 'spread the clients over more nodes, or raise a low limit on open files',
+  'HTTP watches': 'spread the watches over more nodes, or use the client over a WebSocket',
+  'client links': 'reuse clients, or connect them over WebSockets'
+}
+
 /** Each node knows its own repairs, and only the leader of the system group all other work. */
 export function delaysOf({ reports, leaders }: ClusterView): readonly DelayStatus[] {
   return [...(reports ?? [])].flatMap(([node, { delays = [] }]) =>
@@ -58,7 +74,19 @@ function explain(delay: Delay): DelayStatus {
 }
 
 export function warningsOf(view: ClusterView, nodes: readonly NodeStatus[]): readonly Warning[] {
-  return [...nodes.flatMap(slowDiskWarning), ...zoneWarnings(view)]
+  const tables = [...(view.reports ?? [])].flatMap(([node, { fullTables = [] }]) =>
+    fullTables.map((full) => fullTableWarning(node, full))
+  )
+  return [...nodes.flatMap(slowDiskWarning), ...zoneWarnings(view), ...tables]
+}
+
+function fullTableWarning(node: NodeId, full: FullTable): Warning {
+  const { table, group, capacity, used, user, isOfVisitors, held } = full
+  const place = `${group === undefined ? '' : `${groupName(group)} on `}node ${node}`
+  const holder = user === '' ? 'no known user' : `${isOfVisitors ? 'visitors of ' : ''}user ${user}`
+  const usage = `${used} of ${capacity} are in use, ${held} by ${holder}`
+  const reason = `${place} is short of room for ${table}: ${usage}`
+  return { type: 'full-table', node, reason, remedy: TABLE_REMEDIES[table] }
 }
 
 function slowDiskWarning({ id, slowSyncMs }: NodeStatus): readonly Warning[] {

@@ -58,6 +58,7 @@ import type { LinkOutput } from './requests/link-output.ts'
 import { mapQueries } from './requests/map-queries.ts'
 import { RequestHandler } from './requests/request-handler.ts'
 import { RequestLog } from './requests/request-log.ts'
+import { Shares } from './shares/shares.ts'
 
 const STATUS_MS = 1_000
 /**
@@ -89,6 +90,7 @@ export class NodeServer implements NodeComponents {
   readonly formation: Formation
   readonly versions: Versions
   readonly requestHandler: RequestHandler
+  readonly shares: Shares
   readonly forwarder: Forwarder
   readonly input: InputBudget
   readonly output: OutputBudget
@@ -160,7 +162,8 @@ export class NodeServer implements NodeComponents {
     this.formation = new Formation({ ...options, options: formation, membership, peerLinks })
     this.maps = this.#createMapManager(fatal)
     this.access = createAccessControl(options, () => this.time.now())
-    this.clientLinks = new ClientLinks(options, this.access)
+    this.shares = new Shares(this.access, clock)
+    this.clientLinks = new ClientLinks(options, this.access, this.shares)
     this.input = new InputBudget(options.limits.inputBytesMax, timers)
     this.output = new OutputBudget(options.limits.outputBytesMax, clock, timers)
     this.#messages = new MessageHandler(this, this.#bootNonce)
@@ -322,6 +325,7 @@ export class NodeServer implements NodeComponents {
       timers,
       scans: this.services.scans,
       backupReads: this.services.backupReads,
+      shares: this.shares,
       features: this.features,
       map: () => this.membership.map,
       clientReport: (from) => this.clientLinks.report(from),

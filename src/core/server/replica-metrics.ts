@@ -107,18 +107,18 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   replicaMax(
     'keymesh_group_sessions_kept_max',
     'Highest number of client sessions in one replica, counting only replicas whose sessions ' +
-      'were all used in the last ten minutes and so cannot be evicted.',
+      'were all used in the last ten minutes.',
     ({ state, clock }) => state.sessions.activeCount(clock.peek())
   ),
   replicaSum(
     'keymesh_idempotency_keys',
     'Idempotency keys in the replicas on this node.',
-    ({ state }) => state.idempotencyKeyCount
+    ({ state }) => state.idempotencyKeys.count
   ),
   replicaMax(
     'keymesh_group_idempotency_keys_max',
     'Highest number of idempotency keys in one replica on this node; the limit is 50,000.',
-    ({ state }) => state.idempotencyKeyCount
+    ({ state }) => state.idempotencyKeys.count
   ),
   replicaMax(
     'keymesh_raft_term_max',

@@ -132,6 +132,19 @@ export class IdempotencyKeys {
     return this.#next - this.#first
   }
 
+  /** What counts towards `idempotencyBytesMax`. */
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  has(key: Uint8Array, time: number): boolean {
+    return this.#find(key, time) !== undefined
+  }
+
+  hasExpired(time: number): boolean {
+    return time > this.#due
+  }
+
   /** Evicts up to `max` expired keys. Called before the commands of every entry. */
   evict(time: number, max = EVICTIONS_PER_ENTRY): void {
     if (time <= this.#due) return

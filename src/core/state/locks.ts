@@ -1,7 +1,8 @@
 import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
+import { Tally } from '../../base/platform/tally.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
-import { LOCK_OWNER_BYTES_MAX } from '../../base/protocol/limits.ts'
+import { LOCK_OWNER_BYTES_MAX, PRINCIPAL_LENGTH_MAX } from '../../base/protocol/limits.ts'
 import type {
   Granted,
   LockCheckpoint,
@@ -69,6 +70,7 @@ export interface LockEntry {
   /** Set for a semaphore. All shared holders and waiters of a lock have the same limit. */
   readonly limit?: number | undefined
   readonly owner: string
+  readonly principal?: string
   ttlMs: number
   renewals: number
   /** How much of the TTL was left at the last checkpoint; undefined if renewed since. */
@@ -94,6 +96,7 @@ const VERSION = 1
 const SHARED = 1
 const HAS_CHECKPOINT = 2
 const HAS_LIMIT = 4
+const HAS_PRINCIPAL = 8
 /** A record with more holders and waiters than this is corrupt. */
 const STORED_ENTRIES_MAX = 100_000
 
@@ -105,6 +108,8 @@ const STORED_ENTRIES_MAX = 100_000
  * conflicts with the holders.
  */
 export class Locks {
+  /** The holders and waiters that have a principal. */
+  readonly byPrincipal = new Tally()
   readonly #limits: LockLimits
   readonly #nextNumber: () => number
   readonly #leases: Leases
@@ -137,6 +142,7 @@ export class Locks {
       this.#holders += lock.holders.length
       this.#waiters += lock.queue.length
     }
+    for (const [, entry] of this.entries()) this.#count(entry, 1)
   }
 
   get counts(): { readonly holders: number; readonly waiters: number } {
@@ -229,9 +235,11 @@ export class Locks {
     }
     if (this.#isFull(found)) return QUEUE_FULL
     const lock = found ?? this.#create(request)
-    const { owner, ttlMs } = request
+    const { owner, ttlMs, principal } = request
     const mode = limit === undefined ? { shared } : { shared, limit }
-    const entry = { ticket: number, token: 0, ...mode, owner, ttlMs, renewals: 0, since: time }
+    const names = principal === undefined ? { owner } : { owner, principal }
+    const entry = { ticket: number, token: 0, ...mode, ...names, ttlMs, renewals: 0, since: time }
+    this.#count(entry, 1)
     if (isFree) return this.#grant(lock, entry, time)
     lock.queue.push(entry)
     this.#waiters++
@@ -313,6 +321,7 @@ export class Locks {
     for (const name of this.#locks.keys()) this.#rows.markChanged(name, undefined)
     this.#locks.clear()
     this.#free.clear()
+    this.byPrincipal.clear()
     this.#pessimisticLocks = 0
     this.#holders = 0
     this.#waiters = 0
@@ -337,6 +346,10 @@ export class Locks {
     const lock = { ...own, name, token: 0, freed: 0, holders: [], queue: [] }
     this.#locks.set(name, lock)
     return lock
+  }
+
+  #count({ principal }: LockEntry, change: 1 | -1): void {
+    if (principal !== undefined) this.byPrincipal.add(principal, change)
   }
 
   #isFull(lock: LockRecord | undefined): boolean {
@@ -379,6 +392,7 @@ export class Locks {
   }
 
   #end(lock: LockRecord, entry: LockEntry, time: number, why: 'released' | 'expired'): void {
+    this.#count(entry, -1)
     if (entry.token > 0) {
       lock.holders.splice(lock.holders.indexOf(entry), 1)
       this.#holders--
@@ -462,7 +476,7 @@ function firstHolder({ holders }: LockRecord, time: number): LockHolder {
 /**
  * Layout: version u8 · token, freed, holder count, waiter count varints · entries.
  * Entry: flags u8 · ticket, token, ttlMs, renewals, since varints · owner with its length ·
- * [remainingMs varint] · [limit varint].
+ * [principal with its length] · [remainingMs varint] · [limit varint].
  */
 function lockRow(lock: LockRecord): Row {
   const { token, freed, holders, queue } = lock
@@ -511,20 +525,24 @@ function checkLock({ token, freed, holders, queue }: LockRecord): void {
 }
 
 function writeEntry(writer: ByteWriter, entry: LockEntry): void {
-  const { ticket, token, ttlMs, renewals, since, owner, remainingMs, limit } = entry
-  const mode = (entry.shared ? SHARED : 0) | (limit === undefined ? 0 : HAS_LIMIT)
+  const { ticket, token, ttlMs, renewals, since, owner, principal, remainingMs, limit } = entry
+  const mode =
+    (entry.shared ? SHARED : 0) |
+    (limit === undefined ? 0 : HAS_LIMIT) |
+    (principal === undefined ? 0 : HAS_PRINCIPAL)
   writer
     .u8(mode | (remainingMs === undefined ? 0 : HAS_CHECKPOINT))
     .varint(ticket)
     .varint(token)
     .varint(ttlMs)
   writer.varint(renewals).varint(since).text(owner)
+  if (principal !== undefined) writer.text(principal)
   if (remainingMs !== undefined) writer.varint(remainingMs)
   if (limit !== undefined) writer.varint(limit)
 }
 
 function readEntry(reader: ByteReader): LockEntry {
-  const flags = reader.flags(SHARED | HAS_CHECKPOINT | HAS_LIMIT)
+  const flags = reader.flags(SHARED | HAS_CHECKPOINT | HAS_LIMIT | HAS_PRINCIPAL)
   const entry = {
     shared: (flags & SHARED) !== 0,
     ticket: reader.varint(),
@@ -532,7 +550,8 @@ function readEntry(reader: ByteReader): LockEntry {
     ttlMs: reader.varint(),
     renewals: reader.varint(),
     since: reader.varint(),
-    owner: reader.text(LOCK_OWNER_BYTES_MAX)
+    owner: reader.text(LOCK_OWNER_BYTES_MAX),
+    ...((flags & HAS_PRINCIPAL) !== 0 && { principal: reader.text(PRINCIPAL_LENGTH_MAX) })
   }
   const stored = flags & HAS_CHECKPOINT ? { ...entry, remainingMs: reader.varint() } : entry
   return flags & HAS_LIMIT ? { ...stored, limit: readLimit(reader) } : stored

@@ -1,6 +1,7 @@
 import {
   type CloseSession,
   type DecisionType,
+  type EvictSessions,
   isDecisionType,
   type Operation
 } from '../../base/protocol/command.ts'
@@ -11,10 +12,12 @@ import type { ExpiryOperation } from './partition-commands.ts'
 
 export type DecisionOperation = Extract<TransactionOperation, { readonly type: DecisionType }>
 
+export type SessionEnd = CloseSession | EvictSessions
+
 /** Operations that the session table deduplicates. */
 export type SessionOperation = Exclude<
   Operation,
-  DecisionOperation | ExpiryOperation | EvaluationOperation | LogOperation | CloseSession
+  DecisionOperation | ExpiryOperation | EvaluationOperation | LogOperation | SessionEnd
 >
 
 export function isDecision(operation: Operation): operation is DecisionOperation {

@@ -1,7 +1,8 @@
 import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
+import { Tally } from '../../base/platform/tally.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
-import type { Command } from '../../base/protocol/command.ts'
+import type { Command, EvictSessions } from '../../base/protocol/command.ts'
 import { hex, type SessionId, writeSession } from '../../base/protocol/ids.ts'
 import { SESSION_INDEX_WINDOW } from '../../base/protocol/limits.ts'
 import { type Result, readResult, writeResult } from '../../base/protocol/result.ts'
@@ -67,6 +68,8 @@ export interface Session {
    * evicted while it has any.
    */
   pins: number
+  /** Known only to a node that has admitted one of its commands, so no result may depend on it. */
+  principal: string | undefined
 }
 
 /** Up to this many results, rebuilding a session's result map is cheaper than deleting from it. */
@@ -87,9 +90,11 @@ const REPLY_BYTES_PER_KEY = 16
  * - Expiry happens after u + indexWindow, and the minimum is at least index - indexWindow.
  * - Eviction for space permanently raises the group's minimum to the session's last use.
  *
- * Closing a session only lets the second kind of eviction happen sooner.
+ * `close-session` and `evict-sessions` only let the second kind of eviction happen sooner.
  */
 export class Sessions {
+  /** Counts the sessions whose principal is known, and their results. */
+  readonly byPrincipal = { sessions: new Tally(), results: new Tally() } as const
   readonly #limits: SessionLimits
   /** Least recently used first. */
   readonly #sessions = new Map<SessionId, Session>()
@@ -126,6 +131,15 @@ export class Sessions {
     return this.#sessions.size
   }
 
+  get resultCount(): number {
+    return this.#results
+  }
+
+  /** The size of the table without the share that is reserved for nodes. */
+  get clientSessionsMax(): number {
+    return Math.ceil(this.#limits.sessionsMax * (1 - SHARE_RESERVED_FOR_NODES))
+  }
+
   /**
    * The number of sessions, or 0 if an idle session can be evicted to make room. Monitoring uses it
    * to show how close the group is to refusing new sessions.
@@ -136,7 +150,7 @@ export class Sessions {
 
   /** Whether the session table is full except for the share that is reserved for nodes. */
   get isNearlyFull(): boolean {
-    return this.#sessions.size >= this.#limits.sessionsMax * (1 - SHARE_RESERVED_FOR_NODES)
+    return this.#sessions.size >= this.clientSessionsMax
   }
 
   /**
@@ -159,6 +173,27 @@ export class Sessions {
 
   find(id: SessionId): Session | undefined {
     return this.#sessions.get(id)
+  }
+
+  /** Least recently used first. */
+  all(): Iterable<Session> {
+    return this.#sessions.values()
+  }
+
+  /** Sets the principal of a session that has none. This changes no replicated state. */
+  attribute(id: SessionId, principal: string): void {
+    const session = this.#sessions.get(id)
+    if (session === undefined || session.principal !== undefined) return
+    session.principal = principal
+    this.byPrincipal.sessions.add(principal, 1)
+    this.byPrincipal.results.add(principal, session.results.size)
+  }
+
+  evictListed({ sessions, index }: EvictSessions): void {
+    for (const id of sessions) {
+      const session = this.#sessions.get(id)
+      if (session?.pins === 0 && session.lastUsed.index <= index) this.#evictEarly(session)
+    }
   }
 
   /** Drops expired sessions. Called before the commands of every entry. */
@@ -202,7 +237,7 @@ export class Sessions {
   storeResult(session: Session, seq: number, result: Result): void {
     session.results.set(seq, result)
     session.keys += keysIn(result)
-    this.#results++
+    this.#countResults(session, 1)
   }
 
   /**
@@ -312,10 +347,19 @@ export class Sessions {
       const [oldest] = this.#evictable(context.time, session)
       if (oldest === undefined) return false
       probe('state: an idle session is evicted for space')
-      this.#minKnownApplied = Math.max(this.#minKnownApplied, oldest.lastUsed.index)
-      this.#drop(oldest)
+      this.#evictEarly(oldest)
     }
     return true
+  }
+
+  #evictEarly(session: Session): void {
+    this.#minKnownApplied = Math.max(this.#minKnownApplied, session.lastUsed.index)
+    this.#drop(session)
+  }
+
+  #countResults({ principal }: Session, change: number): void {
+    this.#results += change
+    if (principal !== undefined) this.byPrincipal.results.add(principal, change)
   }
 
   /** The sessions that may be evicted for space, idle ones before closed ones. */
@@ -340,7 +384,8 @@ export class Sessions {
   }
 
   #drop(session: Session): void {
-    this.#results -= session.results.size
+    this.#countResults(session, -session.results.size)
+    if (session.principal !== undefined) this.byPrincipal.sessions.add(session.principal, -1)
     if (session.recordHash !== undefined) this.#hash.remove(session.recordHash)
     this.#sessions.delete(session.id)
     if (this.#closed.delete(session) && session.closedRank === this.#closedRankMax)
@@ -401,9 +446,24 @@ export class Sessions {
     } else {
       for (const seq of results.keys()) if (seq <= upTo) drop(seq)
     }
-    this.#results -= before - session.results.size
+    this.#countResults(session, session.results.size - before)
   }
 }
+
+/** The members that change no replicated state. */
+export type SessionsView = Pick<
+  Sessions,
+  | 'count'
+  | 'resultCount'
+  | 'activeCount'
+  | 'clientSessionsMax'
+  | 'isNearlyFull'
+  | 'admitsClient'
+  | 'find'
+  | 'all'
+  | 'attribute'
+  | 'byPrincipal'
+>
 
 /** The stored result of command `seq`, or `stale_request` if the client has acknowledged it. */
 export function storedResult(session: Session, seq: number): Result | 'stale_request' | undefined {
@@ -422,7 +482,8 @@ function newSession(id: SessionId, minKnownApplied: number, context: CommandPosi
     results: new Map(),
     keys: 0,
     recordHash: undefined,
-    pins: 0
+    pins: 0,
+    principal: undefined
   }
 }
 
@@ -482,7 +543,8 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
     results,
     keys,
     recordHash: hashItem(key, value, 0),
-    pins: 0
+    pins: 0,
+    principal: undefined
   }
 }
 

@@ -28,7 +28,12 @@ import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
 import { encodeMeta, type SavedState } from './meta.ts'
 import { NOT_A_PARTITION, NOT_SINGLE_GROUP, NOT_SYSTEM } from './misplaced-commands.ts'
 import type { MultisetHash } from './multiset-hash.ts'
-import { type DecisionOperation, isDecision, type SessionOperation } from './operation-kinds.ts'
+import {
+  type DecisionOperation,
+  isDecision,
+  type SessionEnd,
+  type SessionOperation
+} from './operation-kinds.ts'
 import { isExpiry, type Parts, runBackup, runExpiry, runLock } from './partition-commands.ts'
 import { runEvaluation } from './redis/batches.ts'
 import { ChunkedWrite, runsBesideChunks } from './redis/chunked-write.ts'
@@ -42,6 +47,7 @@ import {
   type Session,
   type SessionLimits,
   Sessions,
+  type SessionsView,
   storedResult
 } from './sessions.ts'
 import { type Blocked, type Blocker, Transactions } from './transactions.ts'
@@ -101,7 +107,7 @@ const STATE_LIMITS: StateLimits = {
  * The replicated state machine of one group. It is deterministic: replicas that applied the same
  * entries have the same state, regardless of flushes, restarts and snapshots.
  *
- * Every command but `close-session`, even a rejected one, takes the next value of the group's
+ * Every command but a SessionEnd, even a rejected one, takes the next value of the group's
  * counter, which becomes the revision of the keys it writes. Each lock grant takes another value as
  * its token.
  */
@@ -114,6 +120,7 @@ export class StateMachine {
   readonly #idempotencyKeys: IdempotencyKeys
   readonly #cluster: ClusterMapState | undefined
   readonly group: GroupId
+  readonly limits: StateLimits
   readonly transactions: Transactions
   readonly locks: Locks
   readonly leases: Leases
@@ -148,6 +155,7 @@ export class StateMachine {
     })
     this.chunks = new ChunkedWrite({ ...options, hash: this.#hash, keys: this.#keys }, meta?.chunks)
     const limits = { ...STATE_LIMITS, ...options.limits }
+    this.limits = limits
     this.#sessions = new Sessions(limits, saved.sessions, meta?.minKnownApplied ?? 0)
     this.#idempotencyKeys = new IdempotencyKeys(options.table, this.#hash, limits)
     this.#cluster = this.#system ? new ClusterMapState(options.table, this.#hash) : undefined
@@ -236,12 +244,12 @@ export class StateMachine {
     return this.#keys.pages
   }
 
-  get sessions(): Pick<Sessions, 'isNearlyFull' | 'count' | 'admitsClient' | 'activeCount'> {
+  get sessions(): SessionsView {
     return this.#sessions
   }
 
-  get idempotencyKeyCount(): number {
-    return this.#idempotencyKeys.count
+  get idempotencyKeys(): Pick<IdempotencyKeys, 'count' | 'bytes' | 'has' | 'hasExpired'> {
+    return this.#idempotencyKeys
   }
 
   /** Initializes an empty state at the bootstrap snapshot of its group. */
@@ -430,7 +438,8 @@ export class StateMachine {
       return { type: 'result', result: runExpiry(this.#parts, operation, this.#nextContext()) }
     if (isEvaluation(operation)) return this.#runEvaluation(operation, this.#nextContext())
     if (operation.type === 'change-log') return { type: 'skipped' }
-    if (operation.type === 'close-session') return this.#closeSession(command.session)
+    if (operation.type === 'close-session' || operation.type === 'evict-sessions')
+      return this.#endSessions(command.session, operation)
     const admission = this.admit(command)
     if ('type' in admission) return admission
     const result = this.#execute(command, operation, admission.context)
@@ -462,8 +471,9 @@ export class StateMachine {
   }
 
   /** Idempotent. It takes no revision, so that short-lived clients leave no gaps between them. */
-  #closeSession(id: SessionId): FinalResult {
-    this.#sessions.close(id)
+  #endSessions(sender: SessionId, operation: SessionEnd): FinalResult {
+    if (operation.type === 'close-session') this.#sessions.close(sender)
+    else this.#sessions.evictListed(operation)
     return { type: 'result', result: DONE }
   }
 

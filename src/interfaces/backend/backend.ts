@@ -21,14 +21,16 @@ import type { RequestOptions } from '../../client/routing/types.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import type { Caller } from '../../core/auth/caller.ts'
 import type { SocketClients } from '../../core/server/access/socket-clients.ts'
+import type { Shares } from '../../core/server/shares/shares.ts'
 import type { ClusterDeps } from '../inspection/ports.ts'
 
 /** The timeout covers the whole operation, including its retries. */
-export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'mayHold'>
+export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'mayHold' | 'principal'>
 
 export interface Backend {
   /** Undefined while the node is starting. */
   readonly access?: AccessControl | undefined
+  readonly shares?: Shares | undefined
   readonly nodeId?: NodeId | undefined
   readonly input: InputBudget
   readonly output: OutputBudget

@@ -33,6 +33,7 @@ interface Refusal {
  */
 export function guardBackend(backend: Backend, caller: Caller): Required<Backend> {
   const run = runnerFor(caller)
+  const { principal } = caller
   return {
     caller,
     inspection: backend.inspection,
@@ -44,7 +45,7 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
       return run<Parameters<typeof done>[0]>(
         { action: caller.withKeys(actionOfCall(call)), request: call },
         options,
-        (finish) => backend.call(own, { ...options, principal: caller.principal }, finish),
+        (finish) => backend.call(own, { ...options, principal }, finish),
         done
       )
     },
@@ -52,14 +53,14 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
       run<TransactionOutcome>(
         { action: transactionAction(request), request },
         options,
-        (finish) => backend.transact(request, options, finish),
+        (finish) => backend.transact(request, { ...options, principal }, finish),
         (outcome) => {
           const id = 'id' in outcome ? outcome.id : undefined
           done({ ...outcome, id: id && toggleMask(caller, id) })
         }
       ),
     lock: (spec, options, done) => {
-      const start = (finish: typeof done) => backend.lock(spec, options, finish)
+      const start = (finish: typeof done) => backend.lock(spec, { ...options, principal }, finish)
       return spec.guard
         ? start(done)
         : run({ action: acquireAction(spec), request: spec }, options, start, done)
@@ -68,7 +69,7 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
       run<FencedOutcome>(
         { action: fencedAction(change), request: change },
         options,
-        (finish) => backend.writeFenced(change, options, finish),
+        (finish) => backend.writeFenced(change, { ...options, principal }, finish),
         done
       ),
     watch: (spec, onUpdate, trace = '') => {
@@ -87,6 +88,7 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
 function uncheckedMethodsOf(backend: Backend) {
   return {
     access: backend.access,
+    shares: backend.shares,
     nodeId: backend.nodeId,
     input: backend.input,
     output: backend.output,

@@ -24,6 +24,7 @@ export function createBackend(server: NodeServer): NodeBackend {
   const { locks } = context
   return {
     access: server.access,
+    shares: server.shares,
     nodeId: server.membership.identity.nodeId,
     input: server.input,
     output: server.output,

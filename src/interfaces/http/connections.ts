@@ -16,7 +16,9 @@ const DRAIN_MS = 250
 const LINGER_MS = 500
 const LINGER_MS_MAX = 10_000
 
-/** Above this share of `maxConnections`, each new connection evicts an idle one. */
+/** WebSockets may take this share of `maxConnections`. */
+const UPGRADED_SHARE_MAX = 7 / 8
+/** Above this share of what WebSockets leave, each new connection evicts an idle one. */
 const EVICTION_THRESHOLD = 7 / 8
 
 /** The default listen backlog of Node.js. */
@@ -55,11 +57,12 @@ export function finalResponse(failed: Failure): string {
 export class Connections {
   readonly #server: Server
   readonly #pipeline: RequestPipeline
-  /** Ordered from least to most recently used. */
+  /** The HTTP connections, from least to most recently used. */
   readonly #open = new Set<Socket>()
   /** The TCP sockets, including those that have not completed the TLS handshake. */
   readonly #accepted = new Set<Socket>()
   #acceptedCount = 0
+  #upgradedCount = 0
   #isEnding = false
 
   constructor(server: Server, pipeline: RequestPipeline) {
@@ -75,7 +78,8 @@ export class Connections {
     server.on(server instanceof TlsServer ? 'secureConnection' : 'connection', (socket: Socket) => {
       watchHalfClosed(socket, pipeline)
       this.#open.add(socket)
-      if (this.#open.size > server.maxConnections * EVICTION_THRESHOLD) this.#evictIdle()
+      const room = server.maxConnections - this.#upgradedCount
+      if (this.#open.size > room * EVICTION_THRESHOLD) this.#evictIdle()
       // Node.js closes with `destroySoon`. Delay that close if the client is still sending a body.
       const close = socket.destroySoon.bind(socket)
       socket.destroySoon = () =>
@@ -109,6 +113,17 @@ export class Connections {
     await closed
     clearInterval(idleTimer)
     clearTimeout(timer)
+  }
+
+  get upgradedMax(): number {
+    return Math.floor(this.#server.maxConnections * UPGRADED_SHARE_MAX)
+  }
+
+  /** A WebSocket is never evicted, because its client would return at once and evict another. */
+  markUpgraded(socket: Socket): void {
+    if (!this.#open.delete(socket)) return
+    this.#upgradedCount++
+    socket.on('close', () => this.#upgradedCount--)
   }
 
   markUsed(socket: Socket): void {

@@ -1,3 +1,4 @@
+import { Tally } from '../../base/platform/tally.ts'
 import { decodeJobRequest } from '../../base/protocol/queue.ts'
 import { isLost } from '../../core/replication/quarantine-rules.ts'
 import type { Replica } from '../../core/replication/replica.ts'
@@ -5,6 +6,7 @@ import { decodeOrReject, rejected } from '../../core/replication/replies.ts'
 import type { Feature } from '../../core/server/feature.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import type { ActiveRequest } from '../../core/server/requests/active-request.ts'
+import { usageOf } from '../../core/server/shares/shares.ts'
 import { runUnlessDamaged } from '../../core/state/damage.ts'
 import type { KeyChange } from '../../core/state/keys.ts'
 import { keyText } from '../../core/state/row-keys.ts'
@@ -21,6 +23,8 @@ const SCAN_TIMEOUT_MS = 2_000
 
 interface Queue {
   readonly dispatcher: Dispatcher
+  /** Whose worker came first. */
+  readonly principal: string
   polledAt: number
 }
 
@@ -50,11 +54,12 @@ export class QueueFeature implements Feature {
       active.respond(replica.notLeader())
       return true
     }
-    const queue = this.#queueOf(replica, request.prefix)
+    const { principal } = active.request
+    const refusal = this.#shareRefusal(replica, request.prefix, principal)
+    const queue = refusal ? undefined : this.#queueOf(replica, request.prefix, principal)
     if (queue === undefined || queue.dispatcher.pollCount >= POLLS_PER_QUEUE_MAX) {
       const message =
-        `the partition has reached its limit of ${QUEUES_MAX} queues with workers, or of ` +
-        `${POLLS_PER_QUEUE_MAX} idle workers per queue`
+        refusal ?? `the queue has reached its limit of ${POLLS_PER_QUEUE_MAX} idle workers`
       const { index: applied } = replica.state.applied
       active.respond(rejected('overloaded', message, { waitMs: 1_000, applied }))
     } else {
@@ -87,11 +92,20 @@ export class QueueFeature implements Feature {
     return undefined
   }
 
-  #queueOf(replica: Replica, prefix: Uint8Array): Queue | undefined {
+  #shareRefusal(replica: Replica, prefix: Uint8Array, principal: string): string | undefined {
+    const queues = this.#current(replica)?.queues
+    if (queues === undefined || queues.has(keyText(prefix))) return undefined
+    const held = new Tally()
+    for (const queue of queues.values()) held.add(queue.principal, 1)
+    const usage = { ...usageOf('queues', QUEUES_MAX, held), group: replica.group }
+    return this.#node.shares.refusal(usage, principal)
+  }
+
+  #queueOf(replica: Replica, prefix: Uint8Array, principal: string): Queue {
     const partition = this.#current(replica) ?? { term: replica.term, queues: new Map() }
     this.#partitions.set(replica, partition)
     const known = partition.queues.get(keyText(prefix))
-    if (known !== undefined || partition.queues.size >= QUEUES_MAX) return known
+    if (known !== undefined) return known
     const { host, localClient, deps } = this.#node
     host.watches.listeners.add(this.#onChange)
     const { group, state } = replica
@@ -115,7 +129,7 @@ export class QueueFeature implements Feature {
         })
       }
     })
-    const queue: Queue = { dispatcher, polledAt: 0 }
+    const queue: Queue = { dispatcher, principal, polledAt: 0 }
     partition.queues.set(keyText(prefix), queue)
     return queue
   }

@@ -28,6 +28,8 @@ export class SecuredCluster {
   /** The audit lines of all nodes. */
   readonly audit: Record<string, unknown>[] = []
   isAuditDiskFull = false
+  /** The limit that the client addresses state. Set it before `enable`. */
+  clientsMax = 1_024
   readonly #sim: Simulator
   #admin: RequestRouter
 
@@ -111,8 +113,15 @@ export class SecuredCluster {
       audit: { output, reads: false, writes: true, hashesKeys: false, isRequired: true },
       clientAddress: {
         recoveryHash: sha256(tokenOf(node.name).secret),
-        open: (done) =>
-          done(this.clientNetwork.endpoint(process, node.name, 'node', clientAddressOf(node)))
+        open: (done) => {
+          const endpoint = this.clientNetwork.endpoint(
+            process,
+            node.name,
+            'node',
+            clientAddressOf(node)
+          )
+          done(Object.assign(endpoint, { clientsMax: this.clientsMax }))
+        }
       }
     })
   }

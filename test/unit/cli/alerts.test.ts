@@ -190,6 +190,12 @@ const CASES: Readonly<Record<string, Case>> = {
     summary: 'a stalled for 2s',
     at: '2m'
   },
+  KeyMeshTableFull: {
+    series: gauge('keymesh_tables_full', 2),
+    labels: NODE,
+    summary: 'a has 2 tables that are full for some callers; see keymesh status',
+    at: '2m'
+  },
   KeyMeshSessions: {
     series: gauge('keymesh_group_sessions_kept_max', 8500),
     labels: NODE,

@@ -1,8 +1,11 @@
 import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import type { GroupId, LogId, NodeId } from '../ids.ts'
 import { type Delay, readDelay, writeDelay } from './delays.ts'
+import { type FullTable, readFullTable, writeFullTable } from './full-tables.ts'
 
-/** The first version that reads the times of syncs and flushes, delays and snapshots. */
+/**
+ * The first version that reads the times of syncs and flushes, delays, snapshots and full tables.
+ */
 export const SYNC_TIMES_SINCE = 4
 
 /** The bounds of the time that a disk has recently taken for a sync, in whole ms. */
@@ -44,6 +47,7 @@ export interface HealthReport {
   readonly flushMs?: number
   /** The snapshots that it is sending. */
   readonly snapshots?: readonly SnapshotTransfer[]
+  readonly fullTables?: readonly FullTable[]
 }
 
 /** The report that is assumed for a linked node of an older version. */
@@ -65,20 +69,21 @@ const FLAGS = {
   slow: 16,
   delays: 32,
   flush: 64,
-  snapshots: 128
+  lists: 128
 } as const
 
 /**
  * Layout: flags u8 · count, node ids · count, unlinked nodes ·
  * count, lagging groups · count, moving groups (group · count, sets (count, nodes)) ·
  * verifiedEpoch · leastMs, mostMs · slowSyncMs · count, delays · flushMs · count, snapshots (id,
- * log, node). The last six parts are present if their flags are set. A node is an index into the
- * ids. Readers ignore any further bytes.
+ * log, node) · count, full tables. The parts from verifiedEpoch on are present if their flags are
+ * set; the last two share one. A node is an index into the ids. Readers ignore any further bytes.
  */
 export function encodeHealthReport(report: HealthReport, reader: number): Uint8Array {
   const { isStalled, isStopping, unlinked, lagging, voters, verifiedEpoch = 0 } = report
   const newer = reader >= SYNC_TIMES_SINCE ? report : NO_PROBLEMS
-  const { syncTime, slowSyncMs, delays, flushMs, snapshots = [] } = newer
+  const { syncTime, slowSyncMs, delays, flushMs, snapshots = [], fullTables = [] } = newer
+  const hasLists = snapshots.length + fullTables.length > 0
   const flags =
     (isStalled ? FLAGS.stalled : 0) |
     (isStopping ? FLAGS.stopping : 0) |
@@ -87,7 +92,7 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
     (slowSyncMs ? FLAGS.slow : 0) |
     (delays ? FLAGS.delays : 0) |
     (flushMs ? FLAGS.flush : 0) |
-    (snapshots.length > 0 ? FLAGS.snapshots : 0)
+    (hasLists ? FLAGS.lists : 0)
   const receivers = snapshots.map(({ node }) => node)
   const ids = [...new Set([...unlinked, ...[...voters.values()].flat(2), ...receivers])]
   const indexes = new Map(ids.map((id, index) => [id, index]))
@@ -112,8 +117,10 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
   if (delays) writer.varint(delays.length)
   for (const delay of delays ?? []) writeDelay(writer, delay)
   if (flushMs) writer.varint(flushMs)
-  if (snapshots.length > 0) writer.varint(snapshots.length)
+  if (hasLists) writer.varint(snapshots.length)
   for (const { id, log, node } of snapshots) writer.varint(id).varint(log).varint(indexOf(node))
+  if (hasLists) writer.varint(fullTables.length)
+  for (const full of fullTables) writeFullTable(writer, full)
   return writer.finish()
 }
 
@@ -144,6 +151,9 @@ export function decodeHealthReport(bytes: Uint8Array): HealthReport {
     ...(has(FLAGS.slow) && { slowSyncMs: reader.varint() }),
     ...(has(FLAGS.delays) && { delays: list(() => readDelay(reader)) }),
     ...(has(FLAGS.flush) && { flushMs: reader.varint() }),
-    ...(has(FLAGS.snapshots) && { snapshots: list(readTransfer) })
+    ...(has(FLAGS.lists) && {
+      snapshots: list(readTransfer),
+      fullTables: list(() => readFullTable(reader))
+    })
   }
 }

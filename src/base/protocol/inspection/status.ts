@@ -176,7 +176,7 @@ const advice = {
 }
 
 const warning = object(
-  { type: choice(['slow-disk', 'critical-zone']), ...advice },
+  { type: choice(['slow-disk', 'critical-zone', 'full-table']), ...advice },
   { node, zone: text }
 )
 

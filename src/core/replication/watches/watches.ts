@@ -23,9 +23,9 @@ import { HistoryBudget, type HistoryLimits } from './history-budget.ts'
 import { WatchEncoder } from './watch-encoder.ts'
 import { History, type HistoryCopy, type HistoryEntry } from './watch-history.ts'
 
-const WAITING_MAX = 10_000
+export const POLLS_MAX = 10_000
 /** The maximum number of watched groups, summed over all pending watches. */
-const WATCHED_GROUPS_MAX = 200_000
+export const WATCHED_GROUPS_MAX = 200_000
 /**
  * The maximum number of polls examined or answered per turn. A large poll counts as several: each
  * amount in POLL_COST counts as one more poll.
@@ -125,6 +125,10 @@ export class Watches {
 
   get waiting(): number {
     return this.#waiting.size
+  }
+
+  get watchedGroups(): number {
+    return this.#watchedGroups
   }
 
   get historySize(): { readonly changes: number; readonly bytes: number } {
@@ -237,7 +241,7 @@ export class Watches {
 
   /** Replies as soon as there is something to report, or after `holdMs`. */
   poll(request: WatchQuery, responder: Responder): void {
-    if (this.#limiter.waiting >= WAITING_MAX) responder.respond(tooManyWatches())
+    if (this.#limiter.waiting >= POLLS_MAX) responder.respond(tooManyWatches())
     else this.#runInTime(responder, () => this.#examine(request, responder))
   }
 
@@ -275,7 +279,7 @@ export class Watches {
     const { pages, isPartial } = this.#pages(request)
     const isReady = isPartial || pages.some(isReportable) || this.#isSatisfiedProbe(request)
     const isFull =
-      this.#waiting.size >= WAITING_MAX ||
+      this.#waiting.size >= POLLS_MAX ||
       this.#watchedGroups + request.positions.length > WATCHED_GROUPS_MAX
     if (request.holdMs === 0 || isReady) this.#respond(responder, pages)
     else if (isFull) responder.respond(tooManyWatches())
@@ -472,7 +476,7 @@ export class Watches {
 
 function tooManyWatches(): ReplyContent {
   const message =
-    `too many watches are waiting on this node; the maximum is ${WAITING_MAX} requests or ` +
+    `too many watches are waiting on this node; the maximum is ${POLLS_MAX} requests or ` +
     `${WATCHED_GROUPS_MAX} watched partitions`
   return rejected('overloaded', message, { waitMs: RETRY_MS })
 }

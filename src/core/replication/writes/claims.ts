@@ -17,6 +17,7 @@ export interface Claim {
 export interface HeldSet extends Claim {
   readonly request: LockSetAcquire
   readonly bytes: number
+  readonly principal: string
   expiresAt: number
   /** When it left the queue; Infinity until then. */
   blocksSince: number

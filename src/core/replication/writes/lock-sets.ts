@@ -28,8 +28,8 @@ import type { IntentWaits } from './intent-waits.ts'
 import type { Write } from './write.ts'
 
 /** Limits per group. */
-const SETS_MAX = 4_096
-const BYTES_MAX = 32 * 1024 * 1024
+export const LOCK_SETS_MAX = 4_096
+export const LOCK_SET_BYTES_MAX = 32 * 1024 * 1024
 const WRITES_MAX = 10_000
 /** A waiting `acquire` is answered after this time, before its caller would try another node. */
 const POLL_MS = 400
@@ -111,8 +111,12 @@ export class LockSets {
     }
   }
 
+  find({ priority: { id }, number }: LockSetAcquire): HeldSet | undefined {
+    return this.#sets.find((set) => set.priority.id === id && set.request.number === number)
+  }
+
   /** Serves a `lock-set` request. */
-  handle(body: Uint8Array, responder: Responder): void {
+  handle(body: Uint8Array, responder: Responder, principal = ''): void {
     if (!this.#replica.mayServe) {
       responder.respond(this.#replica.notLeader())
       return
@@ -121,7 +125,7 @@ export class LockSets {
     const request = decodeOrReject(new Uint8Array(body), decodeLockSetRequest, responder)
     if (request === undefined) return
     if (request.type === 'acquire') {
-      this.#acquire(request, body.length, responder)
+      this.#acquire(request, body.length, responder, principal)
       return
     }
     if (request.type === 'renew') this.#renew(request.id)
@@ -195,10 +199,9 @@ export class LockSets {
     for (const { waitsFor, write } of writes) if (waitsFor) write.responder.respond(reply)
   }
 
-  #acquire(request: LockSetAcquire, bytes: number, responder: Responder): void {
+  #acquire(request: LockSetAcquire, bytes: number, responder: Responder, principal: string): void {
     const { id } = request.priority
-    const isSame = (set: HeldSet) => set.priority.id === id && set.request.number === request.number
-    const set = this.#sets.find(isSame) ?? this.#add(request, bytes)
+    const set = this.find(request) ?? this.#add(request, bytes, principal)
     if (set === undefined) {
       responder.respond(this.#overloaded('pessimistic locks'))
       return
@@ -211,10 +214,10 @@ export class LockSets {
   }
 
   /** Returns undefined if the group has too many locks. */
-  #add(request: LockSetAcquire, bytes: number): HeldSet | undefined {
+  #add(request: LockSetAcquire, bytes: number, principal: string): HeldSet | undefined {
     const sets = this.#sets
     const total = sets.reduce((sum, set) => sum + set.bytes, bytes)
-    if (sets.length >= SETS_MAX || total > BYTES_MAX) return undefined
+    if (sets.length >= LOCK_SETS_MAX || total > LOCK_SET_BYTES_MAX) return undefined
     const { time, id } = request.priority
     if (time === 0) this.#time = Math.max(this.#time + 1, this.#replica.clock.peek())
     const priority = { time: time || this.#time, id }
@@ -224,6 +227,7 @@ export class LockSets {
       isEnded: false,
       request,
       bytes,
+      principal,
       expiresAt: 0,
       blocksSince: Number.POSITIVE_INFINITY,
       state: 'queued',

@@ -10,6 +10,7 @@ import { AccessControl, isAnonymous, tokenRequired } from '../../auth/access-con
 import { AuditLog } from '../../auth/audit-log.ts'
 import type { ReplyContent } from '../../replication/replies.ts'
 import type { NodeDeps } from '../ports.ts'
+import type { Shares } from '../shares/shares.ts'
 import { ClientGuard, type Refuse } from './client-guard.ts'
 import { isSocketPeer, SocketClients } from './socket-clients.ts'
 import { isTokenPeer, TokenListener } from './token-listener.ts'
@@ -22,28 +23,24 @@ export class ClientLinks {
   readonly self: PeerId
   readonly #deps: NodeDeps
   readonly #access: AccessControl
+  readonly #shares: Shares
   readonly #guards = new Map<PeerId, ClientGuard>()
   #listener: TokenListener | undefined
   /** Undefined until the node has opened its replicas. */
   sockets: SocketClients | undefined
 
-  constructor(deps: NodeDeps, access: AccessControl) {
+  constructor(deps: NodeDeps, access: AccessControl, shares: Shares) {
     this.self = deps.transport.self
     this.#deps = deps
     this.#access = access
+    this.#shares = shares
   }
 
   start(handlers: TransportHandlers, call: RequestRouter['call']): void {
-    this.sockets = new SocketClients({ ...this.#deps, access: this.#access, handlers })
+    const deps = { ...this.#deps, access: this.#access, shares: this.#shares, handlers }
+    this.sockets = new SocketClients(deps)
     const address = this.#deps.access?.clientAddress
-    if (address === undefined) return
-    this.#listener = new TokenListener({
-      ...this.#deps,
-      address,
-      access: this.#access,
-      handlers,
-      call
-    })
+    if (address !== undefined) this.#listener = new TokenListener({ ...deps, address, call })
   }
 
   /**

@@ -1,4 +1,5 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import { Tally } from '../../../base/platform/tally.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { frameSince } from '../../../base/protocol/formats.ts'
 import { fragmentsOf } from '../../../base/protocol/fragments.ts'
@@ -18,6 +19,7 @@ import { LOGIN_TIMEOUT_MS } from '../../../client/auth/token-transport.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { readHello } from '../cluster/membership.ts'
+import { type Shares, usageOf } from '../shares/shares.ts'
 import { LINGER_MS, publicHello, requestIdOf } from './token-listener.ts'
 
 const PEER_PREFIX = 'socket/'
@@ -54,6 +56,7 @@ export interface SocketEvents {
 
 interface SocketClientsDeps {
   readonly access: AccessControl
+  readonly shares: Shares
   readonly clock: Clock
   readonly timers: Timers
   readonly handlers: TransportHandlers
@@ -62,6 +65,7 @@ interface SocketClientsDeps {
 interface SocketClient {
   readonly peer: PeerId
   readonly socket: ClientSocket
+  readonly socketsMax: number
   hasSentLogin: boolean
   /** Undefined until the login has succeeded. */
   caller: Caller | undefined
@@ -78,17 +82,31 @@ export const isSocketPeer = (peer: PeerId): boolean => peer.startsWith(PEER_PREF
 export class SocketClients {
   readonly #deps: SocketClientsDeps
   readonly #clients = new Map<PeerId, SocketClient>()
+  readonly #loggedIn = new Tally()
   #isStopped = false
 
   constructor(deps: SocketClientsDeps) {
     this.#deps = deps
   }
 
-  accept(socket: ClientSocket): SocketEvents {
+  /** Why a listener with room for `socketsMax` must refuse another socket, whoever opens it. */
+  refusal(socketsMax: number): string | undefined {
+    const usage = usageOf('WebSockets', socketsMax, this.#loggedIn)
+    return this.#deps.shares.refusal({ ...usage, used: this.#clients.size }, '')
+  }
+
+  accept(socket: ClientSocket, socketsMax = Number.POSITIVE_INFINITY): SocketEvents {
     const { clock, handlers } = this.#deps
     const peer = PEER_PREFIX + socket.id
     const closeAt = clock.monotonic() + LOGIN_TIMEOUT_MS
-    const client: SocketClient = { peer, socket, hasSentLogin: false, caller: undefined, closeAt }
+    const client: SocketClient = {
+      peer,
+      socket,
+      socketsMax,
+      hasSentLogin: false,
+      caller: undefined,
+      closeAt
+    }
     if (this.#isStopped) socket.close()
     else this.#clients.set(peer, client)
     return {
@@ -132,6 +150,7 @@ export class SocketClients {
     this.#clients.delete(peer)
     client.socket.close()
     if (client.caller === undefined) return
+    this.#loggedIn.add(client.caller.principal, -1)
     timers.soon(() => {
       if (!this.#isStopped) handlers.down(peer, reason)
     })
@@ -183,6 +202,11 @@ export class SocketClients {
     const { handlers } = this.#deps
     const { peer, socket } = client
     if (!this.#clients.has(peer)) return
+    const usage = usageOf('WebSockets', client.socketsMax, this.#loggedIn)
+    const refusal = this.#deps.shares.refusal(usage, caller.principal)
+    // Without a verdict, clients of all versions try again later or at another node.
+    if (refusal !== undefined) return this.close(peer, refusal)
+    this.#loggedIn.add(caller.principal, 1)
     client.caller = caller
     client.closeAt = Number.POSITIVE_INFINITY
     client.readsFragments = (readHello(hello)?.version ?? 0) >= frameSince(FRAME.fragment)

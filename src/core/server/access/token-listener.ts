@@ -1,5 +1,6 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
+import { Tally } from '../../../base/platform/tally.ts'
 import { equalBytes, utf8Text } from '../../../base/protocol/bytes.ts'
 import { CLIENT_HELLO, decodeHello, encodeHello } from '../../../base/protocol/handshake.ts'
 import type {
@@ -21,6 +22,7 @@ import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { locationOf } from '../cluster/membership.ts'
 import type { ClientAddress } from '../ports.ts'
+import { type Shares, usageOf } from '../shares/shares.ts'
 
 /**
  * Prefixed to the peer ids of token clients. They choose their own ids, and must not pass for a
@@ -37,6 +39,7 @@ export const LINGER_MS = 1_000
 interface TokenListenerDeps {
   readonly address: ClientAddress
   readonly access: AccessControl
+  readonly shares: Shares
   readonly handlers: TransportHandlers
   readonly call: RequestRouter['call']
   readonly clock: Clock
@@ -63,6 +66,7 @@ export class TokenListener {
   readonly #deps: TokenListenerDeps
   readonly #byPeer = new Map<PeerId, TokenLink>()
   readonly #byId = new Map<PeerId, TokenLink>()
+  readonly #loggedIn = new Tally()
   #transport: Transport | undefined
   #signatures: readonly Uint8Array[] = []
   /**
@@ -173,7 +177,9 @@ export class TokenListener {
       down: (peer, reason) => {
         const client = this.#byPeer.get(peer)
         this.#byPeer.delete(peer)
-        if (client !== undefined && this.#byId.delete(client.id)) handlers.down(client.id, reason)
+        if (client?.caller === undefined || !this.#byId.delete(client.id)) return
+        this.#loggedIn.add(client.caller.principal, -1)
+        handlers.down(client.id, reason)
       },
       dialFailed: () => {}
     }
@@ -203,17 +209,22 @@ export class TokenListener {
   }
 
   #login(transport: Transport, client: TokenLink, frame: Uint8Array): void {
-    const { access, clock, handlers } = this.#deps
+    const { access, clock, handlers, shares } = this.#deps
     const { link, id } = client
     const token = frame.length <= VISITOR_TOKEN_LENGTH_MAX ? (utf8Text(frame) ?? '') : ''
     const address = transport.hostOf?.(link.peer) ?? link.peer
     client.hasSentToken = true
     access.login(token, { address, via: 'client', requestId: requestIdOf(id, 0) }, (result) => {
       if (this.#byPeer.get(link.peer) !== client) return
+      const { clientsMax = Number.POSITIVE_INFINITY } = transport
+      const usage = usageOf('client links', clientsMax, this.#loggedIn)
+      const refusal = result.ok ? shares.refusal(usage, result.caller.principal) : undefined
+      if (refusal !== undefined) return transport.close(link.peer, refusal)
       transport.send(link.peer, [result.ok ? LOGIN_ACCEPTED : LOGIN_REFUSED])
       client.closeAt = result.ok ? Number.POSITIVE_INFINITY : clock.monotonic() + LINGER_MS
       if (!result.ok) return
       client.caller = result.caller
+      this.#loggedIn.add(result.caller.principal, 1)
       this.#byId.set(id, client)
       handlers.up({ ...link, peer: id })
     })

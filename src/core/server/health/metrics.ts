@@ -32,6 +32,11 @@ export const HEALTH_METRICS: readonly Metric<MetricsSource>[] = [
     'Whether the disk is much slower than those of its peers (1), or not (0).',
     ({ server }) => Number(server.health.hasSlowDisk(server.deps.transport.self))
   ),
+  gauge(
+    'keymesh_tables_full',
+    'Shared tables, such as sessions or locks, that were full for some caller in the last minute.',
+    ({ server }) => server.shares.fullTables.length
+  ),
   gauge('keymesh_zones_critical', 'Zones whose loss would stop some Raft group.', ({ server }) => {
     const view = server.view()
     return view && new Majorities(view).groupsByCriticalZone().size

@@ -28,6 +28,7 @@ import type { Versions } from '../cluster/versions.ts'
 import type { DiskMonitor } from '../data/disk-monitor.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
 import type { NodeDeps } from '../ports.ts'
+import type { Shares } from '../shares/shares.ts'
 import type { FailureDetector } from './failure-detector.ts'
 import type { LinkMonitor } from './link-monitor.ts'
 import { type LoadSources, RecentLoad } from './recent-load.ts'
@@ -60,6 +61,7 @@ interface Node extends LoadSources {
   readonly placementLoop: PlacementLoop
   readonly relays: Relays
   readonly services: ReplicaServices
+  readonly shares: Shares
   readonly stopping: boolean
   readonly syncTimer: SyncTimer
   readonly versions: Versions
@@ -202,7 +204,8 @@ export class NodeHealth {
       slowSyncMs: this.#slowDisk.slowSyncMs,
       delays: this.delays,
       flushMs: Math.floor(services.flusher.recentFlushMs),
-      snapshots: services.snapshots.transfers
+      snapshots: services.snapshots.transfers,
+      fullTables: this.#node.shares.fullTables
     }
   }
 

@@ -51,6 +51,7 @@ export class ActiveRequest implements Responder {
   /** Undefined once the request has finished. */
   #respond: Respond | undefined
   #isCancelled = false
+  #endListeners: Respond[] | undefined
 
   constructor(tracker: RequestTracker, { from, request, respond, now }: Arrival) {
     this.#tracker = tracker
@@ -78,9 +79,17 @@ export class ActiveRequest implements Responder {
     if (respond === undefined) return
     this.#respond = undefined
     this.#tracker.onFinished(this, answer)
+    if (this.#endListeners !== undefined)
+      for (const listener of this.#endListeners) listener(answer)
     if (this.#isCancelled) return
     const { spreadMs } = this
     respond(spreadMs > 0 && answer.outcome === 'ok' ? { ...answer, waitMs: spreadMs } : answer)
+  }
+
+  /** Calls `listener` before the reply is sent, even if the request was cancelled. */
+  onEnd(listener: Respond): void {
+    this.#endListeners ??= []
+    this.#endListeners.push(listener)
   }
 
   park(options?: ParkOptions): void {

@@ -1,4 +1,6 @@
+import { Tally } from '../../../base/platform/tally.ts'
 import { TransientMap } from '../../../base/platform/transient-map.ts'
+import { issuerOf } from '../../../base/protocol/access/principal.ts'
 import { COMMAND_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { type ReplyContent, rejected } from '../../replication/replies.ts'
 import { isLargeWrite } from '../../replication/writes/large-writes.ts'
@@ -79,6 +81,11 @@ export function overloaded(
   )
 }
 
+/**
+ * A caller with less than this part of the work in flight may exceed the limit by the same part.
+ */
+const RESERVE_SHARE = 1 / 4
+
 const RISE_WEIGHT = 0.5
 const FALL_WEIGHT = 0.3
 /** How fast the measured rate decays to the initial rate while the node is not busy. */
@@ -123,6 +130,7 @@ type Fits<T> = (request: T, runningBytes: number) => boolean
  */
 export class AdmissionLimiter {
   readonly #bounds: AdmissionBounds
+  readonly #byPrincipal = new Tally()
   #inFlight = 0
   #limit: number
   /** Completions per second, smoothed. */
@@ -148,6 +156,22 @@ export class AdmissionLimiter {
 
   get limit(): number {
     return this.#limit
+  }
+
+  /** Records a change in how much of `inFlight` belongs to `principal`. */
+  attribute(principal: string, change: number): void {
+    this.#byPrincipal.add(principal, change)
+  }
+
+  /**
+   * The part of the limit by which `principal` may exceed it, so that those who overload the node
+   * are rejected first. Visitors get none, because there can be any number of them.
+   */
+  reserveOf(principal: string): number {
+    const { total } = this.#byPrincipal
+    if (total === 0 || issuerOf(principal) !== undefined) return 0
+    const own = principal === '' ? this.#inFlight - total : this.#byPrincipal.of(principal)
+    return own < RESERVE_SHARE * this.#inFlight ? RESERVE_SHARE : 0
   }
 
   /** A large request fits as soon as half of the limit is free, so that it cannot starve. */

@@ -2,6 +2,7 @@ import type { ServerResponse } from 'node:http'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realTimers } from '../../../base/platform/system.ts'
+import { Tally } from '../../../base/platform/tally.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { groupOfPartition } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
@@ -10,6 +11,7 @@ import { groupsOf } from '../../../client/arguments.ts'
 import type { OpenWatch } from '../../../client/operations/watches/initial-watcher.ts'
 import type { PollSender, Sender } from '../../../client/operations/watches/watch-polls.ts'
 import type { WatchSpec } from '../../../client/operations/watches/watcher.ts'
+import { usageOf } from '../../../core/server/shares/shares.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
@@ -26,6 +28,7 @@ import { traceOf } from '../tracing.ts'
 import { decodeUrlKey, type Encoding } from '../url-keys.ts'
 
 const WATCHES_MAX = 1_000
+const TOO_MANY = `this node has reached its limit of ${WATCHES_MAX} open watches; use another node`
 /** Backpressure is checked after each chunk of this size. */
 const CHUNK_CHARACTERS = 64 * 1024
 /** A client that reads nothing for this long is disconnected; it can resume from its cursor. */
@@ -49,6 +52,7 @@ const read = requestReader(API.watch)
 export class WatchRoutes {
   readonly #backend: BackendOf
   readonly #streams = new Set<EventStream>()
+  readonly #byPrincipal = new Tally()
   readonly #polls = new SharedPolls(realTimers)
   #isClosed = false
 
@@ -66,6 +70,8 @@ export class WatchRoutes {
       startEventStream(reply).end()
       return
     }
+    const { shares, caller } = this.#backend(request)
+    const principal = caller?.principal ?? ''
     const stream = new EventStream(reply, {
       encoding,
       output: () => ResponseOutput.of(targetOf(this.#backend(request).output, reply.raw)),
@@ -75,18 +81,18 @@ export class WatchRoutes {
         const senders = { sendPoll, sendScan: sendWithinBudget }
         return this.#backend(request).watch({ ...spec, ...senders }, onUpdate, traceOf(request))
       },
-      onEnd: () => this.#streams.delete(stream)
+      onEnd: () => {
+        if (this.#streams.delete(stream)) this.#byPrincipal.add(principal, -1)
+      }
     })
+    const usage = usageOf('HTTP watches', WATCHES_MAX, this.#byPrincipal)
+    const refusal = shares?.refusal(usage, principal)
     if (this.#isClosed) stream.end()
-    else if (this.#streams.size >= WATCHES_MAX) {
-      stream.fail(
-        failure(
-          'overloaded',
-          `this node has reached its limit of ${WATCHES_MAX} open watches; use another node`
-        )
-      )
-    } else {
+    else if (usage.used >= WATCHES_MAX) stream.fail(failure('overloaded', TOO_MANY))
+    else if (refusal !== undefined) stream.fail(failure('overloaded', refusal))
+    else {
       this.#streams.add(stream)
+      this.#byPrincipal.add(principal, 1)
       stream.begin()
     }
   }

@@ -4,6 +4,7 @@ import { WebSocketServer } from 'ws'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { FRAME_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { SOCKET_PATH } from '../../../base/protocol/socket-login.ts'
+import type { SocketClients } from '../../../core/server/access/socket-clients.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import { quoteValue } from '../bad-request.ts'
 import { type Connections, closeGracefully } from '../connections.ts'
@@ -71,7 +72,8 @@ export class SocketUpgrades {
     const refusal =
       checkFraming(request) ??
       this.#checkOrigin(request) ??
-      (needsToken ? undefined : anonymousRefusal)
+      (needsToken ? undefined : anonymousRefusal) ??
+      this.#checkRoom(clients)
     if (refusal !== undefined || clients === undefined) {
       closeGracefully(socket, refusal ?? NO_MAP)
       return
@@ -80,9 +82,14 @@ export class SocketUpgrades {
       const client = new NodeSocket(webSocket, socket, !needsToken)
       this.#open.add(client)
       webSocket.on('close', () => this.#open.delete(client))
-      client.start(clients.accept(client), input)
-      socket.on('data', () => connections.markUsed(socket))
+      client.start(clients.accept(client, connections.upgradedMax), input)
+      connections.markUpgraded(socket)
     })
+  }
+
+  #checkRoom(clients: SocketClients | undefined): Failure | undefined {
+    const refusal = clients?.refusal(this.#deps.connections.upgradedMax)
+    return refusal === undefined ? undefined : failure('overloaded', `${refusal}; use another node`)
   }
 
   /** Browsers let any page open a WebSocket to any host, but they always send its origin. */

@@ -40,6 +40,7 @@ type Unchecked =
   | 'claim'
   | 'tick'
   | 'close-session'
+  | 'evict-sessions'
   | 'register-node'
   | 'change-cluster'
   | 'sweep'

@@ -88,6 +88,7 @@ const operation = fc.oneof(
   shape('once', { idempotency, operation: data }),
   shape('tick', {}),
   shape('close-session', {}),
+  shape('evict-sessions', { index: count, sessions: fc.array(session, { maxLength: 3 }) }),
   shape('register-node', { node: fc.uint8Array({ maxLength: 60 }) }),
   transactionOperations(arbitraries),
   lockOperations(arbitraries)

@@ -142,7 +142,7 @@ test('a claim reserves the key without running the request', () => {
   expect(first).toMatchObject({ type: 'counted', value: 1 })
   expect(fixture.claim('a')).toEqual({ type: 'done' })
   expect(fixture.count('a')).toEqual(first)
-  expect(fixture.machine.idempotencyKeyCount).toBe(1)
+  expect(fixture.machine.idempotencyKeys.count).toBe(1)
 })
 
 test('each retry extends the retention', () => {
@@ -205,7 +205,7 @@ test('at the limit, new keys are refused and known keys are answered', () => {
   expect(fixture.count('b')).toMatchObject({ type: 'counted' })
   fixture.time += 12 * MINUTE + 1
   fixture.run({ type: 'tick' })
-  expect(fixture.machine.idempotencyKeyCount).toBe(0)
+  expect(fixture.machine.idempotencyKeys.count).toBe(0)
   expect(fixture.count('d')).toMatchObject({ type: 'counted' })
 })
 
@@ -218,17 +218,17 @@ test('expired keys are evicted gradually and leave no rows', () => {
   fixture.run(fixture.counting('k0'), fixture.counting('k50'))
   expect(rowCount()).toBe(200)
   fixture.time += 6 * MINUTE + 1
-  const counts = [fixture.machine.idempotencyKeyCount]
+  const counts = [fixture.machine.idempotencyKeys.count]
   for (let i = 0; i < 20; i++) {
     fixture.run({ type: 'tick' })
     if (i % 5 === 0) fixture.restart()
-    counts.push(fixture.machine.idempotencyKeyCount)
+    counts.push(fixture.machine.idempotencyKeys.count)
   }
   expect(counts[1]).toBeGreaterThan(80)
   expect(counts.at(-1)).toBe(2)
   fixture.time += 6 * MINUTE + 1
   fixture.run({ type: 'tick' })
-  expect(fixture.machine.idempotencyKeyCount).toBe(0)
+  expect(fixture.machine.idempotencyKeys.count).toBe(0)
   expect(rowCount()).toBe(0)
 })
 
@@ -238,7 +238,7 @@ test('a burst of new keys evicts enough expired ones', () => {
   fixture.time += 12 * MINUTE + 1
   const results = fixture.run(...Array.from({ length: 500 }, (_, i) => fixture.counting(`new${i}`)))
   expect(results.filter(({ type }) => type !== 'counted')).toEqual([])
-  expect(fixture.machine.idempotencyKeyCount).toBeLessThanOrEqual(500)
+  expect(fixture.machine.idempotencyKeys.count).toBeLessThanOrEqual(500)
 })
 
 test('an expired key can be reused before it is evicted', () => {
@@ -247,7 +247,7 @@ test('an expired key can be reused before it is evicted', () => {
   fixture.time += 12 * MINUTE + 1
   expect(fixture.count('k39', 2)).toMatchObject({ type: 'counted', value: 41 })
   for (let i = 0; i < 10; i++) fixture.run({ type: 'tick' })
-  expect(fixture.machine.idempotencyKeyCount).toBe(1)
+  expect(fixture.machine.idempotencyKeys.count).toBe(1)
   expect(fixture.count('k39', 2)).toMatchObject({ type: 'counted', value: 41 })
 })
 
@@ -279,5 +279,5 @@ test('the system group refuses idempotency keys', () => {
   const command = { session: SESSION, seq: 1, ackedUpTo: 0, knownApplied: 0, operation }
   const body = encodeBody(START, [encodeCommand(command)])
   expect(machine.apply(1, 1, body)).toMatchObject([{ result: { type: 'refused' } }])
-  expect(machine.idempotencyKeyCount).toBe(0)
+  expect(machine.idempotencyKeys.count).toBe(0)
 })

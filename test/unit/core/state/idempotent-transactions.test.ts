@@ -204,7 +204,7 @@ describe('limits', () => {
     fixture.time += 12 * MINUTE_MS + 1
     fixture.run(2, { type: 'tick' })
     fixture.run(1, commit)
-    expect([fixture.text('n'), fixture.machine.idempotencyKeyCount]).toEqual(['1', 0])
+    expect([fixture.text('n'), fixture.machine.idempotencyKeys.count]).toEqual(['1', 0])
     fixture.restart()
   })
 

@@ -4,7 +4,7 @@ import { encodeCommand } from '../../../../src/base/protocol/command.ts'
 import { leaderCommand } from '../../../../src/core/replication/replies.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
-import { CLOSED_MS_MIN, type SessionLimits } from '../../../../src/core/state/sessions.ts'
+import { CLOSED_MS_MIN, type SessionLimits, Sessions } from '../../../../src/core/state/sessions.ts'
 import { type ApplyResult, StateMachine } from '../../../../src/core/state/state-machine.ts'
 import { MapTable } from './fixture.ts'
 
@@ -370,4 +370,25 @@ test('closing takes no revision, opens no session, and does not depend on restar
     return group.machine.digest()
   })
   expect(digests[1]).toBe(digests[0])
+})
+
+test('an eviction skips a session that was used since, and lets no duplicate run', () => {
+  const limits = { ...LIMITS, indexWindow: 1_000 }
+  const group = new Group(limits)
+  for (const session of [A, B]) group.send(session, 1)
+  const eviction = leaderCommand({ type: 'evict-sessions', index: 2, sessions: [A, B, C] })
+  group.send(B, 2)
+  group.machine.apply(4, 1, encodeBody(group.time, [eviction]))
+  group.restart(false, limits)
+  expect([group.machine.counter, group.machine.sessions.count]).toEqual([3, 1])
+  expect(group.send(A, 1, { knownApplied: 0 })).toMatchObject({ code: 'session_expired' })
+  expect(group.send(B, 2)).toEqual(counted(3, 3))
+})
+
+test('an eviction skips a session with an open transaction', () => {
+  const sessions = new Sessions(LIMITS, [], 0)
+  sessions.storeDecision({ session: A, seq: 1 }, { type: 'done' }, { index: 1, time: 1, number: 1 })
+  sessions.pin(A)
+  sessions.evictListed({ type: 'evict-sessions', index: 1, sessions: [A] })
+  expect(sessions.count).toBe(1)
 })

@@ -35,13 +35,31 @@ test('a truncated report or an unknown node is malformed', () => {
   expect(() => decodeHealthReport(Uint8Array.of(0, 0, 1, 0, 0, 0))).toThrow('invalid node index')
 })
 
-test('times, delays and snapshots are sent only to readers of version 4', () => {
+test('times, delays, snapshots and full tables are sent only to readers of version 4', () => {
   const delays = [
     { work: 'merge', count: 300, cause: 'slow-disk', node: 'a' },
     { work: 'move', count: 1, cause: 'queued' }
   ] as const
   const times = { syncTime: { leastMs: 0, mostMs: 500 }, slowSyncMs: 400, flushMs: 900 }
-  const report = { ...REPORT, ...times, delays, snapshots: [{ id: 200, log: 7, node: 'e' }] }
+  const fullTables = [
+    {
+      table: 'locks',
+      group: 3,
+      capacity: 200,
+      used: 190,
+      user: 'ada',
+      isOfVisitors: true,
+      held: 150
+    },
+    { table: 'watches', capacity: 10, used: 9, user: '', isOfVisitors: false, held: 8 }
+  ] as const
+  const report = {
+    ...REPORT,
+    ...times,
+    delays,
+    fullTables,
+    snapshots: [{ id: 200, log: 7, node: 'e' }]
+  }
   expect(decodeHealthReport(encodeHealthReport(report, 4))).toEqual(report)
   expect(encodeHealthReport(report, 3)).toEqual(encodeHealthReport(REPORT, 3))
 })

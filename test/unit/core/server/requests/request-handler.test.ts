@@ -26,6 +26,7 @@ const STEPS: readonly Operation[] = [
   { type: 'decline', why: 'moved' },
   { type: 'abort', why: 'ended', knownApplied: 0 },
   { type: 'resolve', committed: true },
+  { type: 'evict-sessions', index: 1, sessions: [SESSION] },
   { type: 'forget', transactions: [{ session: SESSION, seq: 1 }] },
   { type: 'expire', entries: [{ key: utf8('key'), guard: false, number: 1, renewals: 0 }] },
   {

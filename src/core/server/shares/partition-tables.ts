@@ -1,0 +1,171 @@
+import { Tally } from '../../../base/platform/tally.ts'
+import { BACKUPS_MAX } from '../../../base/protocol/backup/operation.ts'
+import type { Command, Operation } from '../../../base/protocol/command.ts'
+import { SESSION_EVICTION_SINCE } from '../../../base/protocol/formats.ts'
+import type { SharedTable } from '../../../base/protocol/health/full-tables.ts'
+import type { SessionId } from '../../../base/protocol/ids.ts'
+import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../base/protocol/limits.ts'
+import type { Replica } from '../../replication/replica.ts'
+import { LOCK_SET_BYTES_MAX, LOCK_SETS_MAX } from '../../replication/writes/lock-sets.ts'
+import { entriesFor, type Usage } from './shares.ts'
+
+/** The entries that a request would add to one table. */
+export interface Demand {
+  readonly usage: Usage
+  readonly count: number
+  /** Counts the entries while the request runs, because the table does not have them yet. */
+  readonly pending?: Tally
+  /** These two are called only if the request is admitted. */
+  readonly onStart?: () => void
+  readonly onEnd?: (isServed: boolean) => void
+}
+
+/** Idempotency keys are counted per period, so that the leader needs no memory for each key. */
+const PERIOD_MS = 60_000
+
+/**
+ * Who holds how much of one partition's tables. Locks last for up to a day, so their principals are
+ * replicated. All other entries end within minutes, and only the leader that admitted them knows
+ * theirs.
+ */
+export class PartitionTables {
+  readonly #replica: Replica
+  readonly #pending = {
+    sessions: new Tally(),
+    locks: new Tally(),
+    backups: new Tally(),
+    keys: new Tally()
+  } as const
+  /** The sessions whose first command is running. Their further commands need no other one. */
+  readonly #opening = new Set<SessionId>()
+  /** By backup id. */
+  #backupPrincipals = new Map<string, string>()
+  /** The new idempotency keys of each period, by the group time at which that began. */
+  readonly #recentKeys = new Map<number, Tally>()
+
+  constructor(replica: Replica) {
+    this.#replica = replica
+  }
+
+  /** The tables that can stay full without further requests. */
+  get usages(): readonly Usage[] {
+    const usages = [this.#locks(), this.#backups(), this.#idempotencyKeys()]
+    return this.#evictsSessions ? [...usages, this.#sessions(), this.#results()] : usages
+  }
+
+  /** What a client's command needs for its session and its result. */
+  sessionDemands({ session: id, ackedUpTo }: Command): readonly Demand[] {
+    if (!this.#evictsSessions) return []
+    const session = this.#replica.state.sessions.find(id)
+    // A command that acknowledges a result must pass, or the client could never free any.
+    for (const seq of session?.results.keys() ?? []) if (seq <= ackedUpTo) return []
+    const result = { usage: this.#results(), count: 1 }
+    if (session !== undefined || this.#opening.has(id)) return [result]
+    const onStart = (): void => void this.#opening.add(id)
+    const onEnd = (): void => void this.#opening.delete(id)
+    const pending = this.#pending.sessions
+    return [result, { usage: this.#sessions(), count: 1, pending, onStart, onEnd }]
+  }
+
+  demandOf(operation: Operation, principal: string): Demand | undefined {
+    switch (operation.type) {
+      case 'acquire':
+        return { usage: this.#locks(), count: 1, pending: this.#pending.locks }
+      case 'backup': {
+        if (operation.step !== 'begin') return undefined
+        const onEnd = (): void => void this.#backupPrincipals.set(operation.id, principal)
+        return { usage: this.#backups(), count: 1, pending: this.#pending.backups, onEnd }
+      }
+      case 'claim':
+      case 'once':
+        return this.#keyDemand(operation.idempotency.key, 0, principal)
+      case 'transact': {
+        if (operation.idempotent === undefined) return undefined
+        const { idempotency, responseData } = operation.idempotent
+        return this.#keyDemand(idempotency.key, responseData.length, principal)
+      }
+      default:
+        return undefined
+    }
+  }
+
+  lockSetDemand(bytes: number): Demand {
+    const countOf = (size: number): number => entriesFor(size, LOCK_SET_BYTES_MAX, LOCK_SETS_MAX)
+    const held = new Tally()
+    for (const set of this.#replica.lockSets.all) held.add(set.principal, countOf(set.bytes))
+    const usage = this.#usage('pessimistic locks', LOCK_SETS_MAX, held.total, [held])
+    return { usage, count: countOf(bytes) }
+  }
+
+  /**
+   * Before that version, the table keeps idle sessions until it is full, so its size says little.
+   */
+  get #evictsSessions(): boolean {
+    return this.#replica.clusterVersion >= SESSION_EVICTION_SINCE
+  }
+
+  #keyDemand(key: Uint8Array, bytes: number, principal: string): Demand | undefined {
+    const { state, clock } = this.#replica
+    if (state.idempotencyKeys.has(key, clock.peek())) return undefined
+    const count = Math.max(1, this.#keysFor(bytes))
+    const onEnd = (isServed: boolean): void => {
+      if (!isServed) return
+      const period = Math.floor(clock.peek() / PERIOD_MS) * PERIOD_MS
+      const tally = this.#recentKeys.get(period) ?? new Tally()
+      tally.add(principal, count)
+      this.#recentKeys.set(period, tally)
+    }
+    return { usage: this.#idempotencyKeys(), count, pending: this.#pending.keys, onEnd }
+  }
+
+  #keysFor(bytes: number): number {
+    const { idempotencyBytesMax, idempotencyKeysMax } = this.#replica.state.limits
+    return entriesFor(bytes, idempotencyBytesMax, idempotencyKeysMax)
+  }
+
+  #idempotencyKeys(): Usage {
+    const { idempotencyKeys: keys, limits } = this.#replica.state
+    const time = this.#replica.clock.peek()
+    const keptMs = PERIOD_MS + IDEMPOTENT_REQUEST_TTL_MS + limits.retentionMs
+    for (const period of this.#recentKeys.keys())
+      if (time > period + keptMs) this.#recentKeys.delete(period)
+    const holdings = [...this.#recentKeys.values()]
+    // Only commands evict expired keys, so refusing commands because of those would never end.
+    const used = keys.hasExpired(time)
+      ? holdings.reduce((sum, { total }) => sum + total, 0)
+      : Math.max(keys.count, this.#keysFor(keys.bytes))
+    return this.#usage('idempotency keys', limits.idempotencyKeysMax, used, holdings)
+  }
+
+  #sessions(): Usage {
+    const { clientSessionsMax, count, byPrincipal } = this.#replica.state.sessions
+    return this.#usage('sessions', clientSessionsMax, count, [byPrincipal.sessions])
+  }
+
+  #results(): Usage {
+    const { sessions, limits } = this.#replica.state
+    const holdings = [sessions.byPrincipal.results]
+    return this.#usage('stored results', limits.resultsMax, sessions.resultCount, holdings)
+  }
+
+  #locks(): Usage {
+    const { locks, limits } = this.#replica.state
+    const { holders, waiters } = locks.counts
+    return this.#usage('locks', limits.lockEntriesMax, holders + waiters, [locks.byPrincipal])
+  }
+
+  #backups(): Usage {
+    const { state, clock } = this.#replica
+    const open = state.backups.all
+      .filter(({ expiresAt }) => clock.peek() < expiresAt)
+      .map(({ id }) => [id, this.#backupPrincipals.get(id) ?? ''] as const)
+    this.#backupPrincipals = new Map(open)
+    const held = new Tally()
+    for (const [, principal] of open) held.add(principal, 1)
+    return this.#usage('backups', BACKUPS_MAX, held.total, [held])
+  }
+
+  #usage(table: SharedTable, capacity: number, used: number, holdings: readonly Tally[]): Usage {
+    return { table, group: this.#replica.group, capacity, used, holdings }
+  }
+}

@@ -1,0 +1,112 @@
+import type { Mutant } from './mutant.ts'
+
+export const SHARE_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M2840',
+    detectedBy: 'test/unit/core/state/sessions.test.ts',
+    description: 'an evicted session can run a command again',
+    edits: [
+      {
+        file: 'src/core/state/sessions.ts',
+        from: '<= index) this.#evictEarly(session)',
+        to: '<= index) this.#drop(session)'
+      }
+    ]
+  },
+  {
+    id: 'M2841',
+    detectedBy: 'test/unit/core/state/sessions.test.ts',
+    description: 'a session with an open transaction is evicted',
+    edits: [
+      {
+        file: 'src/core/state/sessions.ts',
+        from: 'session?.pins === 0 &&',
+        to: 'session !== undefined &&'
+      }
+    ]
+  },
+  {
+    id: 'M2842',
+    detectedBy: 'test/unit/core/server/shares/session-eviction.test.ts',
+    description: 'visitors displace the session of their backend',
+    edits: [
+      {
+        file: 'src/core/server/shares/session-eviction.ts',
+        from: 'maySpare && isOfSmallUser(state, session)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2843',
+    detectedBy: 'test/unit/core/server/shares/request-shares.test.ts',
+    description: 'a retry is refused for its share',
+    edits: [
+      {
+        file: 'src/core/server/shares/request-shares.ts',
+        from: 'lookupResult(replica.state, command) !== undefined',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2844',
+    detectedBy: 'test/unit/core/server/shares/request-shares.test.ts',
+    description: 'requests in flight do not count against a share',
+    edits: [
+      {
+        file: 'src/core/server/shares/request-shares.ts',
+        from: 'refusal(withPending(demand),',
+        to: 'refusal(demand.usage,'
+      }
+    ]
+  },
+  {
+    id: 'M2845',
+    detectedBy: 'test/unit/core/server/shares/request-shares.test.ts',
+    description: 'a restart forgets whose locks fill the table',
+    edits: [
+      {
+        file: 'src/core/state/locks.ts',
+        from: 'of this.entries()) this.#count(entry, 1)',
+        to: 'of this.entries()) void entry'
+      }
+    ]
+  },
+  {
+    id: 'M2846',
+    detectedBy: 'test/unit/core/server/shares/request-shares.test.ts',
+    description: 'expired idempotency keys keep users out',
+    edits: [
+      {
+        file: 'src/core/server/shares/partition-tables.ts',
+        from: 'keys.hasExpired(time)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2847',
+    detectedBy: 'test/processes/node/shares.long.test.ts',
+    description: 'new connections evict WebSockets',
+    edits: [
+      {
+        file: 'src/interfaces/http/sockets/upgrades.ts',
+        from: 'connections.markUpgraded(socket)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2848',
+    detectedBy: 'test/simulation/client/eviction.long.test.ts',
+    description: 'a transaction after an eviction has an unknown outcome',
+    edits: [
+      {
+        file: 'src/core/two-phase-commit/coordinator.ts',
+        from: 'expiryOf(running, outcome) ?? ',
+        to: ''
+      }
+    ]
+  }
+]
