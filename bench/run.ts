@@ -48,6 +48,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   restart: { about: 'latency while a node restarts' },
   idle: { about: 'CPU time and memory of idle nodes' },
   fairness: { about: 'how much large jobs delay another client' },
+  visitors: { about: 'a backend beside 50,000 short visits and a user who hoards locks' },
   elastic: { about: 'adding and removing nodes under load' },
   growth: { about: 'throughput of 3 to 9 nodes on emulated machines, or of a running cluster' },
   'growth:plot': {

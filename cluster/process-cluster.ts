@@ -106,16 +106,17 @@ export class ProcessCluster {
     return this
   }
 
-  /** Runs a `keymesh` command against this cluster. */
-  async run(...args: readonly string[]): Promise<void> {
+  /** Runs a `keymesh` command against this cluster, and resolves to its standard output. */
+  async run(...args: readonly string[]): Promise<string> {
     const seeds = this.seeds.flatMap((seed) => ['--seed', seed])
     const program = fileURLToPath(this.#options.program ?? PROGRAM)
     const env = { ...process.env, ...this.#options.environment }
-    await promisify(execFile)(process.execPath, [program, ...args, ...seeds], { env })
+    const argv = [program, ...args, ...seeds]
+    return (await promisify(execFile)(process.execPath, argv, { env })).stdout
   }
 
-  setLogs(logs: number): Promise<void> {
-    return this.run('cluster', 'set', 'logs', String(logs), '--wait', '--timeout', '60s')
+  async setLogs(logs: number): Promise<void> {
+    await this.run('cluster', 'set', 'logs', String(logs), '--wait', '--timeout', '60s')
   }
 
   /** Starts one more node, and returns its id as soon as it listens. */
