@@ -5,32 +5,34 @@ import { join, relative, resolve, sep } from 'node:path'
 import { build } from 'esbuild'
 import { bundledPackages } from './bundled-packages.js'
 import { bundleConsole } from './console.js'
+import { embeddedFiles } from './embedded-files.js'
 import { licenseNotices } from './licenses.js'
 import { billOfMaterials } from './sbom.js'
 
 const DIST = resolve(process.argv[2])
 const SRC = resolve('src')
 const manifest = JSON.parse(readFileSync('package.json', 'utf8'))
-const { dependencies, exports } = manifest
+const { dependencies, optionalDependencies, exports } = manifest
 const sourceOf = (file) => file?.replace(/^\.\/dist\/(?:browser\/)?(.*)\.js$/, 'src/$1.ts') ?? []
 const entryPointsFor = (condition) =>
   Object.values(exports).flatMap((files) => sourceOf(files[condition]))
+const THREAD = 'interfaces/redis/long-calls/thread-main'
 /** Loaded by path, by bin/keymesh.js, as child processes or as threads. */
 const SCRIPTS = [
   'cli/run-bundle',
   'cli/hang-up',
   'cli/keys/lock-watchdog',
   'cli/node/dev-member',
-  'interfaces/redis/long-calls/thread-main'
+  THREAD
 ]
 
 const COMMON = {
   bundle: true,
   platform: 'node',
   target: 'node22',
-  // Packages in `dependencies` stay in node_modules. All others are bundled, so that users run
+  // These packages stay in node_modules. All others are bundled, so that users run
   // the versions that were tested.
-  external: Object.keys(dependencies),
+  external: Object.keys({ ...dependencies, ...optionalDependencies }),
   // The `paths` of tsconfig.json are for types only.
   tsconfigRaw: { compilerOptions: { verbatimModuleSyntax: true } },
   outbase: SRC,
@@ -49,8 +51,7 @@ const LIBRARY = {
 
 /**
  * Gives each file the `import.meta.url` that it would have unbundled, so that relative paths still
- * work. Its bundle must be in a folder directly below DIST. `new URL` would be simpler, but webpack
- * takes that for an import.
+ * work. Its bundle must be in a folder directly below DIST.
  */
 const originalUrls = {
   name: 'original-urls',
@@ -82,14 +83,27 @@ const localLocks = {
  * One build for all entry points puts each module into exactly one file, so they share the error
  * classes and all other state. What the sources import lazily gets files of its own.
  */
-function bundleLibrary() {
-  return build({
+async function bundleLibrary() {
+  const files = { consoleDirectory: join(DIST, 'console'), threadCode: await bundleThread() }
+  return await build({
     ...LIBRARY,
     entryPoints: entryPointsFor('default'),
     sourcemap: true,
     sourcesContent: false,
-    plugins: [originalUrls, localLocks]
+    plugins: [embeddedFiles(files), localLocks]
   })
+}
+
+async function bundleThread() {
+  const { outputFiles } = await build({
+    ...COMMON,
+    entryPoints: [`src/${THREAD}.ts`],
+    format: 'iife',
+    banner: { js: '"use strict";' },
+    minifyWhitespace: true,
+    write: false
+  })
+  return outputFiles[0].text
 }
 
 /** Puts the files of src/client/browser in the place of modules that are unfit for browsers. */
@@ -153,13 +167,13 @@ function bundleScripts() {
   return build({ ...COMMON, entryPoints, format: 'esm' })
 }
 
+const consoleResult = await bundleConsole(DIST)
 const results = await Promise.all([
   bundleLibrary(),
   bundleForBrowsers(),
   bundleCommand(),
-  bundleScripts(),
-  bundleConsole(DIST)
+  bundleScripts()
 ])
-const packages = bundledPackages(results)
+const packages = bundledPackages([consoleResult, ...results])
 writeFileSync(join(DIST, 'licenses.txt'), licenseNotices(packages))
 writeFileSync(join(DIST, 'sbom.cdx.json'), billOfMaterials(manifest, packages))

@@ -49,7 +49,8 @@ export class Consumer implements Disposable {
     this.#tarball = join(this.directory, stdout.trim())
     const modules = join(this.directory, 'node_modules')
     mkdirSync(modules)
-    const { dependencies } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
+    const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
+    const dependencies = { ...manifest.dependencies, ...manifest.optionalDependencies }
     const needed = [...Object.keys(dependencies), '@types']
     for (const name of allPackages ? readdirSync(join(ROOT, 'node_modules')) : needed) {
       symlinkSync(join(ROOT, 'node_modules', name), join(modules, name))

@@ -57,7 +57,7 @@ export const PURE_FILES: ReadonlySet<string> = new Set([
 /** The files that the package exports, runs as a process, or substitutes in the browser build. */
 export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
-  ...['byte-string', 'diagnostics-channel', 'libp2p', 'msgpack-writer', 'xxhash'].map(
+  ...['byte-string', 'diagnostics-channel', 'libp2p', 'msgpack-writer'].map(
     (name) => `src/client/browser/${name}.ts`
   ),
   'src/layers/files/index.ts',
@@ -82,7 +82,7 @@ export const ENTRIES: readonly string[] = [
 export const ADAPTER_PATHS: readonly RegExp[] = [
   /^src\/(base\/platform|core\/storage|interfaces\/(console|http|s3)|cli)\//,
   /^src\/interfaces\/redis\/server\/(listener|socket-input)\.ts$/,
-  /^src\/interfaces\/redis\/long-calls\/(threads|thread-main)\.ts$/,
+  /^src\/interfaces\/redis\/long-calls\/(threads|thread-main|thread-script)\.ts$/,
   /^src\/layers\/tokens\//,
   /^src\/base\/transport\/(?!(transport|traffic|errors)\.ts$)/
 ]
@@ -102,7 +102,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^@rgrove\/parse-xml$/, /^src\/interfaces\/s3\/xml\.ts$/],
   [/^jose(\/.*)?$/, /^src\/(layers\/tokens\/|node\/verify-token\.ts$)/],
   [/^mrmime$/, /^src\/layers\/files\/arguments\.ts$/],
-  [/^classic-level$/, /^src\/core\/storage\/level\/(database|pages)\.ts$/],
+  [/^classic-level$/, /^src\/core\/storage\/level\/(addon|pages)\.ts$/],
   [/^snappyjs$/, /^src\/core\/storage\//],
   [/^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/, /^src\/base\/transport\//],
   [/^(fastify|ws)$/, /^src\/interfaces\/http\//],

@@ -68,7 +68,7 @@ export class StoreNewer extends Error {
   override readonly name = 'StoreNewer'
 }
 
-/** The file system lacks a feature that the store needs. */
+/** The platform or the file system lacks a feature that the store needs. */
 export class StoreUnsupported extends Error {
   override readonly name = 'StoreUnsupported'
 }

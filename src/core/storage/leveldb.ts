@@ -82,6 +82,7 @@ export async function openLevel(
 }
 
 export function toOpenError(directory: string, error: unknown): Error {
+  if (error instanceof StoreUnsupported) return error
   const cause = isError(error) ? error.cause : undefined
   if (isError(cause) && errorCode(cause) === 'LEVEL_LOCKED') {
     return new StoreLocked(`${directory} is in use by ${lockHolder(cause)}`, { cause })

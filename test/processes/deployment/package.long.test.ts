@@ -150,13 +150,15 @@ test.each(['client', 'layers/files', 'layers/queue', 'layers/tables'])(
   }
 )
 
-test('a node loads Redis, S3 and inspection only when they are used', () => {
+test('a node loads LevelDB, Redis, S3 and inspection only when they are used', () => {
   const { sources, external } = loadedBy('node')
-  expect(external).toContain('classic-level')
+  expect(external).toContain('node:fs')
+  expect(external).not.toContain('classic-level')
   expect(sources).toContain('src/core/raft/raft.ts')
   const lazy =
     /redis\/(lua|scripting|engine\/commands)\/|s3\/operations\/|inspection\/node\/reporter/
   expect(sources.filter((file) => lazy.test(file))).toEqual([])
+  expect(sources.filter((file) => /thread-script|console-assets/.test(file))).toEqual([])
 })
 
 const ENTRY_POINTS = `

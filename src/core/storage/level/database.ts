@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn, setTimeout as wait } from 'node:timers/promises'
-import { ClassicLevel } from 'classic-level'
 import { assert } from '../../../base/platform/assert.ts'
 import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
+import { loadLevel } from './addon.ts'
 import { toDiskFault } from './faults.ts'
 import { type Entry, type Level, readPage, toUint8Array } from './pages.ts'
 import type { LevelReader } from './run-finder.ts'
@@ -76,6 +76,7 @@ export class Database {
   }
 
   static async open(directory: string, options: DatabaseOptions): Promise<Database> {
+    const ClassicLevel = await loadLevel()
     const level: Level = new ClassicLevel<Uint8Array, Uint8Array>(directory, {
       keyEncoding: 'view',
       valueEncoding: 'view',

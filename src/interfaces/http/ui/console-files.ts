@@ -1,5 +1,4 @@
 import { hash, randomBytes } from 'node:crypto'
-import { readFile } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
@@ -85,7 +84,8 @@ function refuse(reply: FastifyReply, refusal: Failure): FastifyReply {
 
 async function load(name: string): Promise<LoadedFile | undefined> {
   try {
-    const plain = await readFile(new URL(`../../../../dist/console/${name}`, import.meta.url))
+    const { readAsset } = await import('./console-assets.ts')
+    const plain = await readAsset(name)
     const etag = `W/"${hash('sha256', plain, 'base64url')}"`
     return { plain, gzipped: await promisify(gzip)(plain), etag }
   } catch (error) {

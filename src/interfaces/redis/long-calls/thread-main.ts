@@ -38,8 +38,7 @@ function transferable({ outcome }: JobResult): ArrayBuffer[] {
   return outcome.length === outcome.buffer.byteLength ? [outcome.buffer as ArrayBuffer] : []
 }
 
-await loadHash()
-parentPort?.on('message', (job: Job) => {
+function runJob(job: Job): void {
   try {
     const result = evaluateJob(job, ask, deps)
     post({ result }, transferable(result))
@@ -47,4 +46,7 @@ parentPort?.on('message', (job: Job) => {
     if (!(error instanceof Interruption)) throw error
     post({})
   }
-})
+}
+
+// The embedded form of this program is no module, so it cannot use `await`.
+void loadHash().then(() => parentPort?.on('message', runJob))

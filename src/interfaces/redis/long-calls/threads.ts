@@ -1,8 +1,8 @@
-import { existsSync } from 'node:fs'
 import { MessageChannel, type MessagePort, Worker } from 'node:worker_threads'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { errorMessage } from '../../../base/platform/errors.ts'
 import type { Answer, Job, JobOwner, JobResult, Question, Workers } from './job.ts'
+import { threadScript } from './thread-script.ts'
 
 /** An idle thread ends after this time, which frees its memory. Starting one takes about 100 ms. */
 const IDLE_MS_MAX = 10_000
@@ -91,11 +91,11 @@ export class Threads implements Workers {
   }
 
   #start(): Thread {
-    const built = new URL('thread-main.js', import.meta.url)
-    const script = existsSync(built) ? built : new URL('thread-main.ts', import.meta.url)
+    const script = threadScript()
     const { port1, port2 } = new MessageChannel()
     const signal = new Int32Array(new SharedArrayBuffer(4))
     const worker = new Worker(script, {
+      eval: typeof script === 'string',
       execArgv: ['--no-warnings'],
       env: {},
       resourceLimits: { stackSizeMb: STACK_MIB },
