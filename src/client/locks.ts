@@ -215,7 +215,13 @@ class LockSet implements Locks {
 
   constructor(all: readonly Lock[]) {
     this.all = all
-    this.signal = AbortSignal.any(all.map(({ signal }) => signal))
+    // The edge runtime of Next.js lacks AbortSignal.any.
+    const anyLost = new AbortController()
+    for (const { signal } of all) {
+      if (signal.aborted) anyLost.abort(signal.reason)
+      else signal.addEventListener('abort', () => anyLost.abort(signal.reason), { once: true })
+    }
+    this.signal = anyLost.signal
   }
 
   /** Tries to release every lock, even if some releases fail. */

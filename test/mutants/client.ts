@@ -2,6 +2,8 @@ import type { Edit, Mutant } from './mutant.ts'
 
 const COUNTERS = 'test/simulation/client/counters.test.ts'
 const MIRROR = 'test/simulation/client/mirror.test.ts'
+const HOLD = 'test/simulation/recipes/hold.test.ts'
+const STACKS = 'test/simulation/client/stacks.test.ts'
 const LOAD = 'src/client/operations/watches/watch-load.ts'
 
 const mutant = (id: string, description: string, detectedBy: string, edit: Edit): Mutant => ({
@@ -11,7 +13,7 @@ const mutant = (id: string, description: string, detectedBy: string, edit: Edit)
   edits: [edit]
 })
 
-/** Counters with bounds, watches that begin with the current keys, and mirrors. */
+/** Counters with bounds, watches that begin with the current keys, mirrors and errors. */
 export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('M1850', 'an increment ignores its maximum', COUNTERS, {
     file: 'src/base/protocol/key-operation.ts',
@@ -79,5 +81,20 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'src/client/operations/watches/watcher.ts',
     from: 'if (this.#spec.checksPermission)',
     to: 'if (false)'
+  }),
+  mutant('M2800', 'hold ends on an unknown error after the loss of its lock', HOLD, {
+    file: 'src/client/hold.ts',
+    from: 'isLost && !BUG_NAMES',
+    to: 'false && !BUG_NAMES'
+  }),
+  mutant('M2801', 'a stopped hold hides an error of its callback', HOLD, {
+    file: 'src/client/hold.ts',
+    from: 'isLost && !BUG_NAMES',
+    to: '!BUG_NAMES'
+  }),
+  mutant('M2802', 'an error is created before its promise leads to the caller', STACKS, {
+    file: 'src/client/callers.ts',
+    from: 'await Promise.resolve().then()',
+    to: 'await Promise.resolve()'
   })
 ]

@@ -32,6 +32,7 @@ function unsupported(): never {
 }
 
 const EDGE_GLOBALS = {
+  AbortSignal: { abort: AbortSignal.abort, timeout: AbortSignal.timeout },
   EdgeRuntime: 'edge-runtime',
   MessageChannel: unsupported,
   setImmediate: unsupported,

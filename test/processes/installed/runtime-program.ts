@@ -1,4 +1,4 @@
-import { type ConnectOptions, connect, hold, KeyMeshError, mirror, msgpack } from 'keymesh'
+import { type ConnectOptions, connect, hold, KeyMeshError, lockAll, mirror, msgpack } from 'keymesh'
 import { queue } from 'keymesh/queue'
 import { defineTable, openTables } from 'keymesh/tables'
 import { z } from 'zod'
@@ -58,11 +58,12 @@ async function useKeys(kv: Client) {
 
 async function useLocks(kv: Client) {
   await using lock = await kv.lock('lock')
+  await using both = await lockAll(kv, ['left', 'right'])
   const locked = await kv.lock('lock', { wait: 0 }).catch(codeOf)
   await using config = await mirror(kv, { prefix: 'config/' })
   const changes = config.changes()
   const changed = changes.next()
-  await kv.put('config/mode', 'new', { fence: lock })
+  await kv.put('config/mode', 'new', { fence: lock, signal: both.signal })
   await changed
   let leader: unknown
   await hold(kv, 'leader', { value: 'me' }, async () => {

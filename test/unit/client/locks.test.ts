@@ -329,6 +329,13 @@ test('within re-enters a lock, which is released with its last handle', async ()
   await expect(settle(kv.lock('other', { within: other, ttl: 500 }))).rejects.toMatchObject(invalid)
 })
 
+test('the signal of lockAll aborts with the reason of its locks', async () => {
+  const { kv, settle } = open()
+  const { signal } = await settle(lockAll(kv, ['a', 'b']))
+  await settle(kv.close())
+  expect(signal.reason).toMatchObject({ code: 'closed' })
+})
+
 test('lockAll locks in key order, and releases all locks on failure', async () => {
   const { store, kv, settle } = open()
   const pairs = Array.from({ length: 20 }, async (_, i) => {
