@@ -20,6 +20,7 @@ import { NodeServer } from '../core/server/node.ts'
 import { DiskCounts, meteredDisk } from '../core/storage/disk-metrics.ts'
 import { StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { openFiles, spaceUnder } from '../core/storage/files.ts'
+import { loadLevel } from '../core/storage/level/addon.ts'
 import type { Backend } from '../interfaces/backend/backend.ts'
 import { createBackend } from '../interfaces/backend/node-backend.ts'
 import { metricsText } from '../interfaces/http/metrics.ts'
@@ -227,6 +228,7 @@ async function prepareStart(options: NodeOptions, logger: Logger): Promise<Check
   for (const seed of checked.seeds) checkDialable('seed', seed)
   for (const address of checked.announce) checkDialable('announce', address)
   await loadHash()
+  await loadLevel()
   checkDataDirectory(checked.data)
   createDataDirectory(checked.data)
   return checked

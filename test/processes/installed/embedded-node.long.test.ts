@@ -1,4 +1,4 @@
-import { cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { Consumer } from '../consumer.ts'
@@ -55,6 +55,7 @@ test('without LevelDB or its binary, the client works and a node names the cause
       code: 2,
       stderr: expect.stringMatching(message)
     })
+    expect(existsSync(data)).toBe(false)
   }
   const level = join(consumer.directory, 'node_modules', 'classic-level')
   rmSync(level)
