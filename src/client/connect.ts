@@ -13,6 +13,7 @@ import {
   checkTimeout
 } from './arguments.ts'
 import { TokenRefresh } from './auth/token-refresh.ts'
+import { throwWithCallers } from './callers.ts'
 import { jsonOrText } from './codecs.ts'
 import type { Connector } from './connectors/connector.ts'
 import { libp2pConnector } from './connectors/libp2p.ts'
@@ -98,7 +99,7 @@ export async function connect<V>(
 ): Promise<KeyMesh<V>> {
   checkNames(options, OPTIONS)
   const codec = checkCodec(options.codec) ?? jsonOrText<V>()
-  const { router, defaults } = await openClient(options)
+  const { router, defaults } = await openClient(options).catch(throwWithCallers)
   const backend = backendOf(router)
   backend.context.warn = emitWarning
   return openKeyMesh(backend, defaults, codec)

@@ -61,7 +61,7 @@ export class TurnEnd {
  * The edge runtime of Next.js and Vercel defines `setImmediate`, `MessageChannel` and the functions
  * of `process`, but they throw.
  */
-const IS_EDGE_RUNTIME = 'EdgeRuntime' in globalThis
+export const IS_EDGE_RUNTIME = 'EdgeRuntime' in globalThis
 
 const elapsedTime = new SuspendAwareClock({
   running: () => performance.now(),

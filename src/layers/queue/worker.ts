@@ -1,6 +1,7 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { JOBS_MAX } from '../../base/protocol/queue.ts'
+import { withCallers } from '../../client/callers.ts'
 import { followsAbort, hasCode, isTemporary } from '../../client/promises.ts'
 import type { WorkOptions } from './api.ts'
 import { Claim } from './claim.ts'
@@ -61,7 +62,7 @@ export class Worker<T, V> {
     this.#cancelGrace?.()
     watches.delete(endedByClose)
     signal?.removeEventListener('abort', this.#stop)
-    if (this.#failure !== undefined) throw this.#failure.error
+    if (this.#failure !== undefined) throw withCallers(this.#failure.error)
   }
 
   readonly #stop = (): void => {

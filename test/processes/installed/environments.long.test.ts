@@ -1,5 +1,5 @@
 import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { createContext, runInContext } from 'node:vm'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { Consumer } from '../consumer.ts'
@@ -36,7 +36,7 @@ const EDGE_GLOBALS = {
   EdgeRuntime: 'edge-runtime',
   MessageChannel: unsupported,
   setImmediate: unsupported,
-  process: { getBuiltinModule: unsupported, nextTick: unsupported }
+  process: { emitWarning: unsupported, getBuiltinModule: unsupported, nextTick: unsupported }
 }
 
 test.each([
@@ -50,6 +50,16 @@ test.each([
   runInContext(await bundle(consumer, PROGRAM, { ...options, conditions: [name] }), context)
   const { useClient, EXPECTED } = context.program
   expect(await useClient({ seeds: seeds.WebSocket }, `${name}/`)).toEqual(EXPECTED)
+})
+
+test('a warning goes to the console of an edge runtime', async () => {
+  const warnings: string[] = []
+  const console = { warn: (message: string) => warnings.push(message) }
+  const file = JSON.stringify(resolve('src/base/platform/warnings.ts'))
+  const source = `import { emitWarning } from ${file}; emitWarning('a job has failed', 'CODE')`
+  const context = createContext({ ...EDGE_GLOBALS, console, performance })
+  runInContext(await bundle(consumer, source), context)
+  expect(warnings).toEqual(['a job has failed'])
 })
 
 const FAKE_TIMERS = "vi.useFakeTimers({ now: 0, toNotFake: ['nextTick'] })"

@@ -16,6 +16,13 @@ test('without a node, connect times out and names the seed', async () => {
   expect(performance.now() - start).toBeLessThan(3_000)
 })
 
+test('the stack of the error names the caller', async () => {
+  async function startApplication(): Promise<void> {
+    await connect({ seeds: DEAD_ADDRESS, wait: false })
+  }
+  expect(await startApplication().catch(({ stack }) => stack)).toContain('startApplication')
+})
+
 test('the error lists every seed with its failure', async () => {
   const silent = createServer(() => {}).listen(0, '127.0.0.1')
   await once(silent, 'listening')
