@@ -9,7 +9,7 @@ import type {
 } from '../../base/transport/transport.ts'
 import { type BackOffPolicy, backOff } from '../routing/retry.ts'
 import type { RouterTransport, TokenEvents } from '../routing/types.ts'
-import type { TokenSource } from './token.ts'
+import { isWellFormedToken, type TokenSource } from './token.ts'
 import { unverifiedClaims, VISITOR_TTL_MS_MAX } from './visitor-token.ts'
 
 /** The part of a token's lifetime after which it is replaced. */
@@ -162,7 +162,11 @@ export class TokenRefresh implements TokenEvents {
     this.#attempts++
     this.#stopTimer()
     this.#stopTimer = timers.after(delayMs, () => {
-      void readToken(signal).then((token) => this.#adopt(token), onError)
+      void readToken(signal).then((token) => {
+        // An error page must not replace a working token. Only an HTTP token can be any text.
+        if (isWellFormedToken(token) || !isWellFormedToken(this.#token)) this.#adopt(token)
+        else onError(new Error('its result is not the token of a user or visitor'))
+      }, onError)
     })
   }
 

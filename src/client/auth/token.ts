@@ -2,6 +2,7 @@ import { SECRET_BYTES } from '../../base/protocol/access/policy.ts'
 import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { fromBase64Url, toBase64Url } from './base64url.ts'
+import { unverifiedClaims } from './visitor-token.ts'
 
 export interface Token {
   /** The cluster's public key. A client sends the token only to nodes that this key has signed. */
@@ -28,6 +29,10 @@ export function parseToken(text: string): Token | undefined {
   const token = { identity: bytes.subarray(0, SECRET_BYTES), secret: bytes.subarray(SECRET_BYTES) }
   return formatToken(token) === text ? token : undefined
 }
+
+/** Whether `text` has the form of a user's or a visitor's token. */
+export const isWellFormedToken = (text: string): boolean =>
+  (parseToken(text) ?? unverifiedClaims(text)) !== undefined
 
 /** What the cluster's identity key signs for each of its nodes. */
 export const membershipOf = (node: NodeId): Uint8Array => utf8(`keymesh/1/member/${node}`)

@@ -11,8 +11,8 @@ import {
   parseClusterKeys,
   type Transport
 } from '../../base/transport/transport.ts'
-import { parseToken, TOKEN_LENGTH, TOKEN_PREFIX, type TokenSource } from '../auth/token.ts'
-import { isVisitorToken, unverifiedClaims } from '../auth/visitor-token.ts'
+import { isWellFormedToken, TOKEN_LENGTH, TOKEN_PREFIX, type TokenSource } from '../auth/token.ts'
+import { isVisitorToken } from '../auth/visitor-token.ts'
 import type { RouterTransport } from '../routing/types.ts'
 import type { Connector, ConnectorOptions } from './connector.ts'
 
@@ -76,7 +76,7 @@ function warnOutOfReach(addresses: readonly string[]): void {
 }
 
 function checkToken(text: string): void {
-  if ((parseToken(text) ?? unverifiedClaims(text)) !== undefined) return
+  if (isWellFormedToken(text)) return
   if (isVisitorToken(text))
     throw errorOf(failure('unauthenticated', 'the visitor token is malformed'))
   const message =

@@ -98,3 +98,18 @@ describe.each(TRANSPORTS)('over %s', (via) => {
     await expect(connect({ ...hangs, timeout: 10 })).rejects.toThrow('took over 10 ms')
   })
 })
+
+test.each(TRANSPORTS)('an error page in place of a token ends no watch: %s', async (via) => {
+  let calls = 0
+  await using kv = await open(
+    () => (++calls > 1 && calls < 6 ? '<h1>Bad Gateway</h1>' : visitorToken({ ttl: 3_000 })),
+    via
+  )
+  const key = `ada/eve/page/${via}`
+  const watch = kv.watch({ prefix: key })
+  await watch.next()
+  await expect.poll(() => calls, { timeout: 30_000 }).toBeGreaterThan(5)
+  await using backend = await open(userToken('ada'))
+  await backend.put(key, 1)
+  expect(await nextChange(watch)).toMatchObject({ key })
+})
