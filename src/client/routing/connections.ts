@@ -157,6 +157,8 @@ export class Connections {
     // dials too, because any seed address may belong to this node.
     for (const dial of this.#dials.values()) {
       if (!dial.dialling || (dial.node !== node && dial.node !== undefined)) continue
+      // A single link comes from a seed, whose back-off would otherwise grow with each new token.
+      if (this.#hasSingleLink && history?.flaps === 0) dial.failures = 0
       this.#fail(dial, now, 'link lost')
     }
   }

@@ -41,3 +41,20 @@ test('a client with a single link leaves a node that is cut off or killed', asyn
     expect(await direct.getMany(keys)).toEqual(keys.map(() => 3))
   })
 })
+
+test('the time to replace a link, as for a new token, does not grow', async () => {
+  await runProgram('replaced link', {}, async ({ cluster: { sim, network, nodes }, runtime }) => {
+    const { name, server } = nodes[0] as (typeof nodes)[number]
+    const options = { seeds: [addressOf(name)], hasSingleLink: true }
+    const { router } = new SimulatedClient(sim, network, 'page', options)
+    while (router.view === undefined) await runtime.sleep(10)
+    const kv = openKeyMesh(backendOf(router), { timeoutMs: 250, consistency: 'strong' })
+    for (let i = 0; i < 8; i++) {
+      await runtime.sleep(1_100)
+      server?.clientLinks.close('page', 'replaced')
+      const outcome = kv.get('k').catch(String)
+      await runtime.sleep(300)
+      expect(await outcome, `link ${i}`).toBeUndefined()
+    }
+  })
+})
