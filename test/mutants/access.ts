@@ -132,5 +132,29 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       { file: 'src/core/server/cluster/formation.ts', from: 'this.#needsAdmission = true', to: '' }
     ]
+  },
+  {
+    id: 'M2828',
+    detectedBy: 'test/simulation/client/single-link.test.ts',
+    description: 'each replaced link delays the next one more',
+    edits: [
+      {
+        file: 'src/client/routing/connections.ts',
+        from: 'this.#hasSingleLink && history?.flaps === 0',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M2829',
+    detectedBy: 'test/processes/node/rates.test.ts',
+    description: 'HTTP requests without keys are not counted',
+    edits: [
+      {
+        file: 'src/interfaces/http/access/http-access.ts',
+        from: 'refusal === undefined && isKeyless',
+        to: 'false'
+      }
+    ]
   }
 ]

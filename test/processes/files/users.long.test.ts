@@ -48,6 +48,18 @@ beforeAll(async () => {
 })
 afterAll(() => node.sandbox[Symbol.asyncDispose]())
 
+test('an upload beyond the rate is completed, and the next request must slow down', async () => {
+  await node.keymesh('role add slow --read slow/ --write slow/')
+  await node.keymesh('user add slow --role slow')
+  const client = s3(await keyOf('slow', 'slow/'))
+  await client.createBucket({ Bucket: 'bucket' })
+  await node.keymesh('role set slow --read slow/ --write slow/ --rate 1')
+  await client.putObject({ ...object, Body: contentOf('a', 2_000_000) })
+  await fails(client.putObject(object), 'SlowDown')
+  await node.keymesh('role set slow --read slow/ --write slow/')
+  expect(await client.headObject(object)).toMatchObject({ ContentLength: 2_000_000 })
+})
+
 test('a role on a prefix admits to that store only', async () => {
   await using writer = await connect({ seeds, token: tokens.writer, timeout: 30_000 })
   await using reader = await connect({ seeds, token: tokens.reader, timeout: 30_000 })

@@ -55,6 +55,15 @@ test('a throttled user waits, but releases its locks', async () => {
   await waiting
 })
 
+test('HTTP requests that read no key count too', async () => {
+  await setRate('ada', 1)
+  for (const path of ['/v1/whoami', '/v1/locks?prefix=ada/eve/']) {
+    const token = await visitorToken({ subject: path })
+    const replies = await Promise.all(Array.from({ length: 20 }, () => http(token, `GET ${path}`)))
+    expect(new Set(replies.map((reply) => reply.slice(0, 3)))).toEqual(new Set(['200', '429']))
+  }
+})
+
 test('a Redis connection is paused until the rate allows its next command', async () => {
   await setRate('ada', 1)
   using redis = new RawClient(new URL(String(node.urls.redis)))

@@ -244,7 +244,12 @@ function actionOf(endpoint: EndpointName | undefined): Action {
 function throttle(caller: Caller, request: FastifyRequest): Failure | undefined {
   const endpoint = caller.rate === undefined ? undefined : endpointOf(request)
   const isLimited = endpoint && REQUIRED[endpoint] === 'user' && !UNLIMITED.includes(endpoint)
-  return isLimited ? caller.throttle() : undefined
+  if (!isLimited) return undefined
+  const refusal = caller.throttle()
+  // The guarded backend counts the calls of the other endpoints.
+  const isKeyless = endpoint in INSPECTION_PERMISSIONS || endpoint === 'openapi'
+  if (refusal === undefined && isKeyless) caller.charge(1, 0)
+  return refusal
 }
 
 const isClusterToken = (token: string): boolean =>
