@@ -1,12 +1,11 @@
 import { formatRoundedDuration } from '../../base/platform/units.ts'
 import type { TokenlessClient } from '../../base/protocol/access/client-report.ts'
-import { policyOf } from '../../base/protocol/access/policy.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { fetchClientReport, fetchFullMap } from '../../client/auth/administration.ts'
 import { withRouter } from '../connection.ts'
 import type { CommandResult, Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
-import { applyChange, doneWith, hostAndPort, membersOf } from './changes.ts'
+import { applyChange, currentPolicyOf, doneWith, hostAndPort, membersOf } from './changes.ts'
 import { JOINING } from './joining.ts'
 
 interface NodeStatus {
@@ -32,7 +31,7 @@ export async function disable(invocation: Invocation): Promise<CommandResult> {
 export function status({ connection, signal }: Invocation): Promise<CommandResult> {
   return withRouter(connection, signal, async (router) => {
     const map = await fetchFullMap(router, connection.timeoutMs)
-    const { isEnabled, users, roles, listeners, admitted } = policyOf(map)
+    const { isEnabled, users, roles, listeners, admitted } = currentPolicyOf(map)
     const statusOf = async (id: NodeId): Promise<NodeStatus> => {
       const report = await fetchClientReport(router, id, connection.timeoutMs)
       const addresses = listeners.find(({ node }) => node === id)?.addresses.map(hostAndPort) ?? []

@@ -1,5 +1,11 @@
 import { setTimeout as delay } from 'node:timers/promises'
-import { isName, NAME_RULE, type Policy, policyOf } from '../../base/protocol/access/policy.ts'
+import {
+  isName,
+  NAME_RULE,
+  type Policy,
+  policyOf,
+  unusedAdmissions
+} from '../../base/protocol/access/policy.ts'
 import type { PolicyChange } from '../../base/protocol/access/policy-change.ts'
 import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster-map.ts'
 import { isDenial, KeyMeshError } from '../../base/protocol/errors.ts'
@@ -79,11 +85,15 @@ export async function awaitEnforcement(
   return map
 }
 
-/** Leaves out the client addresses of nodes that were removed, or lost before a recovery. */
+/**
+ * Leaves out the client addresses of nodes that were removed, or lost before a recovery, and the
+ * admissions that have been used.
+ */
 export function currentPolicyOf(map: ClusterMap): Policy {
   const policy = policyOf(map)
   const members = new Set(membersOf(map).map(({ id }) => id))
-  return { ...policy, listeners: policy.listeners.filter(({ node }) => members.has(node)) }
+  const listeners = policy.listeners.filter(({ node }) => members.has(node))
+  return { ...policy, listeners, admitted: unusedAdmissions(policy, map) }
 }
 
 const notConfirmed = (node: NodeId): string =>

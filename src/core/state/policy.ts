@@ -6,7 +6,8 @@ import {
   POLICY_BYTES_MAX,
   type Policy,
   policyOf,
-  type User
+  type User,
+  unusedAdmissions
 } from '../../base/protocol/access/policy.ts'
 import { decodePolicyChange, type PolicyChange } from '../../base/protocol/access/policy-change.ts'
 import { equalBytes, Malformed } from '../../base/protocol/bytes.ts'
@@ -80,8 +81,7 @@ function changedPolicy(policy: Policy, change: PolicyChange, map: ClusterMap): P
       const members = new Set(memberIds(map))
       const listeners = [...others, change.listener].filter(({ node }) => members.has(node))
       // Every node sends this change after it has joined, which uses up its admission.
-      const admitted = policy.admitted?.filter((node) => !members.has(node))
-      return { ...policy, listeners, admitted }
+      return { ...policy, listeners, admitted: unusedAdmissions(policy, map) }
     }
     case 'cluster joining':
       return { ...policy, admitted: change.needsApproval ? (policy.admitted ?? []) : undefined }

@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
+import { encodePolicy, policyOf } from '../../../src/base/protocol/access/policy.ts'
 import type { PolicyChange } from '../../../src/base/protocol/access/policy-change.ts'
+import type { ClusterMap, NodeRecord } from '../../../src/base/protocol/cluster-map.ts'
 import { encodeHello, type Hello } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { currentPolicyOf } from '../../../src/cli/access/changes.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { IDENTITY_KEY, roleOf, USERS, userOf } from '../../unit/core/auth/users.ts'
@@ -51,6 +54,14 @@ test('a node joins only once it is admitted, and stays out after its removal', (
   expect(secured.change(admit(spare.name))).toMatch(/was removed/)
   spare.replace()
   expectRefused()
+})
+
+test('a node that was removed before it announced its client address is no longer admitted', () => {
+  const map = approvingCluster('removed early').member.membership.map as ClusterMap
+  const record = { ...(map.nodes[0] as NodeRecord), id: 'gone', state: 'removed' } as const
+  const policy = encodePolicy({ ...policyOf(map), admitted: [record.id] })
+  const later = { ...map, nodes: [...map.nodes, record], policy }
+  expect(currentPolicyOf(later).admitted).toEqual([])
 })
 
 test('a newer epoch admits no node, over a link or through a relay', () => {

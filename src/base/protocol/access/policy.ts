@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
-import { ADDRESS_BYTES_MAX, ADDRESSES_MAX, ID_BYTES_MAX } from '../cluster-map.ts'
+import { ADDRESS_BYTES_MAX, ADDRESSES_MAX, type ClusterMap, ID_BYTES_MAX } from '../cluster-map.ts'
 import type { NodeId } from '../ids.ts'
 import { KEY_BYTES_MAX } from '../limits.ts'
 
@@ -78,6 +78,9 @@ const HAS_RATE = 4
 /** Format 2 needs cluster version 4. It is written only if format 1 cannot hold the data. */
 export type PolicyFormat = 1 | 2
 
+/** The version that is needed to read an encoded policy. */
+export const policySince = ([format]: Uint8Array): number => (format === 1 ? 2 : 4)
+
 export const tokenFormat = ({ issuerKey }: StoredToken): PolicyFormat =>
   issuerKey === undefined ? 1 : 2
 
@@ -87,6 +90,10 @@ export function policyFormat({ users, roles, admitted }: Policy): PolicyFormat {
   const formats = [...users.map(({ token }) => tokenFormat(token)), ...roles.map(roleFormat)]
   return formats.includes(2) || admitted !== undefined ? 2 : 1
 }
+
+/** The admitted nodes that have never joined. */
+export const unusedAdmissions = ({ admitted }: Policy, { nodes }: ClusterMap): Policy['admitted'] =>
+  admitted?.filter((node) => !nodes.some(({ id }) => id === node))
 
 export const isName = (text: string): boolean => NAME.test(text)
 
