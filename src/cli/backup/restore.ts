@@ -21,7 +21,7 @@ import { incomplete } from './incomplete.ts'
 import { type Chain, InputFiles, requireComplete } from './input-files.ts'
 import { type Choice, NAME_ADVICE, readChoice, requireSaved } from './names.ts'
 import { STANDARD_STREAM } from './output-file.ts'
-import { pagedValueCheck, readPrefix, type Target, targetOf } from './target.ts'
+import { checkUsers, pagedValueCheck, readPrefix, type Target, targetOf } from './target.ts'
 
 interface Job extends Invocation, Choice {
   readonly chain: Chain
@@ -64,6 +64,7 @@ async function run(
   const { backup, selection, named, values, connection, signal } = job
   const { timeoutMs } = target
   const users = usersToRestore(job)
+  if (users !== undefined) checkUsers(users, target)
   const restorer = new Restorer(router, target)
   let skipped = 0
   const onSkipped = (message: string): void => {

@@ -1,3 +1,4 @@
+import { policySince } from '../../base/protocol/access/policy.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import {
   BACKUPS_SINCE,
@@ -42,11 +43,20 @@ export function targetOf({ view }: RequestRouter, invocation: Invocation): Targe
 export function pagedValueCheck(clusterVersion: number): RestoreRequest['checkPagedValue'] {
   return (key, head) => {
     const since = isOlderVersion(clusterVersion) ? valueSince(head) : 0
-    if (since <= clusterVersion) return
-    const reason = upgradeRequiredMessage(since, clusterVersion)
-    const message = `cannot restore the Redis key ${quoteKey(key)}: ${reason}. Nothing was changed`
-    throw errorOf(failure('too_few_nodes', message))
+    if (since > clusterVersion)
+      throw tooNew(`the Redis key ${quoteKey(key)}`, since, clusterVersion)
   }
+}
+
+/** Throws KeyMeshError if the cluster is too old for the users of a backup. */
+export function checkUsers(users: Uint8Array, { clusterVersion }: Target): void {
+  const since = policySince(users)
+  if (since > clusterVersion) throw tooNew('users with issuers or rates', since, clusterVersion)
+}
+
+function tooNew(what: string, since: number, clusterVersion: number): Error {
+  const reason = upgradeRequiredMessage(since, clusterVersion)
+  return errorOf(failure('too_few_nodes', `cannot restore ${what}: ${reason}. Nothing was changed`))
 }
 
 /** Throws InvalidOptions. */

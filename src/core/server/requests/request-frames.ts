@@ -1,8 +1,9 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { ABORT_MESSAGES, type InputBudget } from '../../../base/platform/input-budget.ts'
 import type { OutputBudget } from '../../../base/platform/output-budget.ts'
+import { policySince } from '../../../base/protocol/access/policy.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { decodeNodeRecord } from '../../../base/protocol/cluster-map.ts'
+import { decodeClusterMap, decodeNodeRecord } from '../../../base/protocol/cluster-map.ts'
 import { isOperatorChange } from '../../../base/protocol/cluster-operation.ts'
 import { decodeCommand } from '../../../base/protocol/command.ts'
 import {
@@ -269,9 +270,10 @@ export class RequestFrames {
   }
 
   #encode(peer: PeerId, request: Request, answer: Answer): readonly Uint8Array[] {
-    this.#node.clientLinks.onFinished(peer, request.id, answer)
     const version = this.#node.versions.of(peer) ?? 1
-    return encodeReply(this.#toReply(version, request, answer), version)
+    const sent = request.kind === 'policy' ? readablePolicy(version, answer) : answer
+    this.#node.clientLinks.onFinished(peer, request.id, sent)
+    return encodeReply(this.#toReply(version, request, sent), version)
   }
 
   /** A reply forwarded from another node keeps that node's map epoch. */
@@ -281,4 +283,16 @@ export class RequestFrames {
     const { outcome, code, message, applied, leader, waitMs } = answer
     return { id, outcome, code, message, applied, leader, epoch, waitMs, body }
   }
+}
+
+/** Refuses instead of downgrading, because a backup or a change would drop the omitted fields. */
+function readablePolicy(version: number, answer: Answer): Answer {
+  if (answer.outcome !== 'ok' || !isOlderVersion(version)) return answer
+  const { policy } = decodeClusterMap(answer.body)
+  if (policy === undefined || policySince(policy) <= version) return answer
+  return rejected(
+    'invalid_argument',
+    `the cluster has issuers, rates or approved joins, which version ${version} cannot read; ` +
+      'update this program to manage, back up or restore users'
+  )
 }
