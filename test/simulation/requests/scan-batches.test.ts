@@ -129,7 +129,7 @@ test('a node that leads all partitions sends only the limit, in one reply', () =
 
 test('a merged scan skips no key when large values end the pages at different keys', () => {
   const cluster = startCluster('short pages', 1, 0, { replicas: 1 })
-  const keys = Array.from({ length: 24 }, (_, i) => `k${10 + i}{${i % 3 === 0 ? 'a' : 'b'}}`)
+  const keys = Array.from({ length: 24 }, (_, i) => `k${10 + i}{${i % 6 === 0 ? 'a' : 'b'}}`)
   for (const key of keys)
     write(cluster, { type: 'put', key: utf8(key), value: new Uint8Array(1_000) })
   const router = cluster.clients[0]?.router as RequestRouter
