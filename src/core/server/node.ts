@@ -213,6 +213,7 @@ export class NodeServer implements NodeComponents {
       broadcastDigests: (claims) => this.#messages.broadcastDigests(claims),
       isDamaged: (peer, group) => this.peerLinks.isDamaged(peer, group),
       copyOn: (peer, log) => this.health.copyOn(peer, log),
+      isStalled: (peer) => this.detector.reportOf(peer)?.isStalled === true,
       files: () => this.maps.files,
       marks: () => this.membership.identity,
       saveMarks: (marks) => this.maps.updateIdentity(() => marks),

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { DISCONNECTED_MS_MAX } from '../../../src/core/replication/snapshots/snapshot-sender.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { longTest } from '../../long-test.ts'
@@ -78,7 +79,7 @@ test('a transfer starts over when the receiver restarts', () => {
   expect(cluster.divergence).toBe(undefined)
 })
 
-longTest('a receiver with a hung disk does not block transfers to other nodes', () => {
+longTest('a receiver with a hung disk loses its transfers, and blocks no others', () => {
   const cluster = new SimulatedCluster(new Simulator('hung'), {
     nodes: 5,
     replicas: 5,
@@ -99,4 +100,8 @@ longTest('a receiver with a hung disk does not block transfers to other nodes', 
   sound?.boot()
   const isWhole = (): boolean => sound?.server?.services.incoming.counts.received === 8
   expect(cluster.runTo(8_000, isWhole)).toBe(true)
+  // Each transfer keeps entries in the log of its sender.
+  cluster.run(DISCONNECTED_MS_MAX + 5_000)
+  const isSending = () => cluster.nodes.some(({ server }) => server?.services.snapshots.sending)
+  expect(cluster.runTo(10_000, isSending)).toBe(false)
 })

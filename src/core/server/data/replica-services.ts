@@ -1,7 +1,7 @@
 import type { RestorableFile } from '../../../base/platform/disk.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import {
   type DigestClaim,
   encodeStalenessQuery,
@@ -89,6 +89,7 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly startQueued: () => boolean
   readonly map: () => ClusterMap | undefined
   readonly files: () => readonly RestorableFile[]
+  readonly isStalled: (peer: NodeId) => boolean
   readonly isClosed: () => boolean
   readonly localReplicas: () => LogListener & PartitionOwners
 }
@@ -257,7 +258,7 @@ function createSnapshots(
     damaged
   }: Pick<ReplicaServices, 'host' | 'cache' | 'flusher' | 'damaged'>,
   { clock, timers, limits, stateLimits }: NodeDeps,
-  { fatal, relays, map, isClosed, localReplicas, copyOn }: ReplicaServicesDeps
+  { fatal, relays, map, isClosed, localReplicas, copyOn, isStalled }: ReplicaServicesDeps
 ): Pick<ReplicaServices, 'snapshots' | 'incoming'> {
   const incoming = new IncomingSnapshots({
     host,
@@ -286,7 +287,8 @@ function createSnapshots(
     timers,
     bytesPerSecond: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,
     send: (node, parts) => relays.send(node, parts, 'bulk'),
-    isLinked: (node) => relays.isConnected(node),
+    // A node whose disk hangs may keep replying, and would hold its transfers for ever.
+    isLinked: (node) => relays.isConnected(node) && !isStalled(node),
     onReadFault: (fault) => damaged.onFault(fault),
     limits
   })
