@@ -113,6 +113,16 @@ test('a node without room for a second copy catches up with one transfer', () =>
   expect(serverOf(node).diskMonitor.level).toBe('ok')
 })
 
+test('a rebuilt replica acknowledges its snapshot only after its log has synced', () => {
+  const fixture = new Fixture('slow sync')
+  const [node] = fixture.followers
+  fixture.outrun([node])
+  fixture.until(() => isDiscarded(node))
+  // The invariants compare each acknowledgement with the disk.
+  node.disk.syncDelayMs = 700
+  fixture.expectCurrent()
+})
+
 test('a node with room keeps its state until the snapshot is complete', () => {
   const fixture = new Fixture('roomy')
   const [node] = fixture.followers

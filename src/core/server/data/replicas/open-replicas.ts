@@ -138,14 +138,22 @@ function addReplica(
   const { host, damaged, fatal, isClosed } = deps
   const { group } = spec.placement
   const add = (states: LogState): void => {
+    let replica: LogReplica
     try {
-      host.add(openReplica(deps, spec, states))
+      replica = openReplica(deps, spec, states)
     } catch (error) {
       if (!(error instanceof UnusableData)) throw error
-      fatal(error)
-      return
+      return fatal(error)
     }
-    done()
+    const serve = (fault?: Error): void => {
+      if (fault !== undefined) fatal(fault)
+      if (isClosed()) return
+      host.add(replica)
+      done()
+    }
+    // Raft takes the log with which it starts for durable, and acknowledges it without a sync.
+    if (spec.origin === 'log' && needsReset(spec.known.start, states)) deps.log.commit(serve)
+    else serve()
   }
   const openDamaged = (known: RecoveredGroup, damage?: StateDamaged): void => {
     host.add(replicaWithoutState(deps, spec, known))
@@ -271,6 +279,9 @@ function initialSnapshot({ bootstrapMap }: OpenDeps, group: GroupId): SnapshotMe
   return { ...INITIAL_POSITION, configuration: { members: placement?.members ?? [] } }
 }
 
+const needsReset = (start: RecoveredGroup['start'], { applied }: LogState): boolean =>
+  termAt(start, applied.index) !== applied.term
+
 function recoveredStart(
   { log }: OpenDeps,
   { group, start }: RecoveredGroup,
@@ -283,9 +294,9 @@ function recoveredStart(
         'directory was lost or restored from a copy. Start with an empty data directory to rejoin'
     )
   }
-  if (termAt(start, applied.index) === applied.term) return { ...start, applied: applied.index }
-  // The node crashed after installing a snapshot but before resetting the log. The log's entries do
-  // not match the snapshot and are discarded.
+  if (!needsReset(start, states)) return { ...start, applied: applied.index }
+  // A snapshot has repaired the replica, or the node crashed between installing one and resetting
+  // the log. The log's entries do not match the snapshot and are discarded.
   probe('server: recovers a snapshot that the log does not record')
   const snapshot = { ...applied, configuration: decodeConfiguration(states.host.configuration) }
   log.reset(group, snapshot)
