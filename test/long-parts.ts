@@ -66,7 +66,9 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     paths: [...PACKAGE, ...src('client', 'core/auth', 'layers/queue')],
     packages: ['chromium']
   },
-  installed: { paths: [...PACKAGE, 'README.md', ...src('client/browser', 'client/connectors')] },
+  installed: {
+    paths: [...PACKAGE, 'README.md', ...src('client/browser', 'client/connectors', 'base/platform')]
+  },
   mqtt: { paths: src('layers/aedes') },
   node: { paths: src('node', 'core/auth', 'interfaces/backend', 'interfaces/queues'), shards: 2 },
   redis: { paths: REDIS },
@@ -74,7 +76,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
     paths: REDIS,
     packages: ['lua5.1', 'python3-celery', 'python3-redis', 'redis-tools', 'ruby-sidekiq']
   },
-  releases: { paths: [...FORMATS, ...src('client', 'cli', 'interfaces/http')] },
+  releases: { paths: [...FORMATS, ...src('client', 'cli', 'interfaces/http', 'layers/queue')] },
   storage: { paths: STORAGE },
   tables: { paths: src('layers/tables', 'cli/tables') },
   tools: { paths: ['bench/', 'cluster/'] },
