@@ -56,6 +56,20 @@ for (const victims of ['a follower', 'all nodes']) {
   }
 }
 
+test('a node whose store has lost the flush of a split gets both logs back', () => {
+  const fixture = new LogsFixture('lost split', 1, { logEntriesKept: 1_000 })
+  const { follower, cluster } = fixture
+  cluster.run(2_000)
+  const before = follower.store.image()
+  fixture.setLogs(2)
+  fixture.expectLogs(2)
+  follower.kill()
+  follower.store.restore(before)
+  follower.boot()
+  fixture.expectLogs(2)
+  expect(fixture.probes).toContain(DAMAGE)
+})
+
 test('a new log takes no part in Raft on a node that has not flushed the split', () => {
   const fixture = new LogsFixture('dormant', 1)
   const { follower, cluster } = fixture

@@ -113,7 +113,13 @@ export class DamagedReplicas {
     this.#mark(group, { reason, foundIn, isRepairable: false })
   }
 
-  /** Call for a log that was opened without its state, because an earlier process has marked it. */
+  /** Like `mark`, before the log is opened. */
+  markUnopened(log: LogId): void {
+    const marks = this.#deps.marks()
+    if (!this.isMarked(log)) this.#saveMarks({ ...marks, damaged: [...marks.damaged, log] })
+  }
+
+  /** Call for a log that was opened without its state, because it was marked before. */
   restoreMark(log: LogId): void {
     const reason = `the replica of ${groupName(log)} on this node is marked as damaged`
     this.#mark(log, { reason, foundIn: [], isRepairable: !this.isDistrusted(log) })

@@ -10,6 +10,7 @@ import type { LogState } from '../../../state/log-state.ts'
 import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
 import type { NodeLog } from '../../../storage/log/log.ts'
 import type { DamagedReplicas } from '../integrity/damaged-replicas.ts'
+import { hasLostSplit } from './lost-splits.ts'
 import type { ReplicaFactoryDeps } from './open-replicas.ts'
 import { splitReplica, startOfSplit } from './open-replicas.ts'
 import { storedMeta } from './stored-states.ts'
@@ -109,6 +110,11 @@ export class LogHandover {
   reconcile(stored: readonly GroupId[]): void {
     const { cache, log, damaged } = this.#deps
     const metas = new Map(stored.map((group) => [group, storedMeta(cache, group)]))
+    const known = new Map(log.groups().map((one) => [one.group, one]))
+    for (const [host, meta] of metas) {
+      if (typeof meta?.role === 'object' && hasLostSplit(log, known, host, meta.role))
+        damaged.markUnopened(host)
+    }
     const guests = new Set(
       [...metas].flatMap(([host, meta]) =>
         typeof meta?.role === 'object' && !damaged.isMarked(host)
@@ -116,13 +122,12 @@ export class LogHandover {
           : []
       )
     )
-    const live = new Map(log.groups().map(({ group, replica }) => [group, replica]))
     for (const group of stored) {
       const { role, configuration } = metas.get(group) ?? {}
       if (role === undefined || configuration === undefined) continue
       const isNew = role !== 'guest' && role.createdAt === role.applied.index
       const id = isNew ? this.#unusedId(group, configuration) : undefined
-      const old = live.get(group) ?? 0
+      const old = known.get(group)?.replica ?? 0
       if (old > 0 && ((role === 'guest' && guests.has(group)) || id !== undefined)) {
         probe('server: finishes a merge after a restart')
         log.tombstone(group, old + 1)
