@@ -20,7 +20,7 @@ import { queue } from 'keymesh/queue'
 import { kv } from './shared.js'
 `
 /** The other names that the examples in doc comments use. */
-const FRAGMENT_PRELUDE = `${PRELUDE}import { connect, type Lock } from 'keymesh'
+const FRAGMENT_PRELUDE = `${PRELUDE}import { connect, hasCode, type Lock } from 'keymesh'
 declare const address: string, signal: AbortSignal, schedule: (lock: Lock) => void
 `
 /** The declarations of the package `mqtt` refer to these. */
@@ -83,12 +83,15 @@ test('the programs compile against the package and work as shown', async () => {
     write(`example-${i}.ts`, code.startsWith('import ') ? code : PRELUDE + code)
     main.push(`await import('./example-${i}.js')`, `console.log('${SEPARATOR}')`)
   }
-  // Fragments are only compiled, so nothing calls these functions.
-  const fragments = examples
-    .filter(({ kind }) => kind === 'fragment')
-    .map(({ code }, i) => `export async function fragment${i}() {\n${code}}`)
-  writeFileSync(join(consumer.directory, 'fragments.ts'), FRAGMENT_PRELUDE + fragments.join('\n'))
-  main.push("import type {} from './fragments.js'")
+  // Fragments are only compiled, so they are imported for their types.
+  for (const [i, { code }] of examples.filter(({ kind }) => kind === 'fragment').entries()) {
+    const wrapped = `${FRAGMENT_PRELUDE}export async function fragment() {\n${code}}`
+    writeFileSync(
+      join(consumer.directory, `fragment-${i}.ts`),
+      code.startsWith('import ') ? code : wrapped
+    )
+    main.push(`import type {} from './fragment-${i}.js'`)
+  }
   await consumer.compile('main', [...main, 'await kv.close()'].join('\n'))
   const outputs = (await consumer.start('main', [], 90_000)).split(`${SEPARATOR}\n`)
   expect(programs).not.toEqual([])
