@@ -109,8 +109,10 @@ export interface KeyChange {
   readonly expired: boolean
 }
 
-/** Called for each change in apply order. The changes of one command are consecutive. */
-/** With `isCreated`, the key was absent, or its expiry was the previous change. */
+/**
+ * Called for each change in apply order. The changes of one command are consecutive. With
+ * `isCreated`, the key was absent, or its expiry was the previous change.
+ */
 export type ChangeListener = (change: KeyChange, isCreated?: boolean) => void
 
 export class Keys {
