@@ -55,13 +55,6 @@ export class Semaphore {
     this.grantQueued()
   }
 
-  /** Grants a queued slot even beyond the capacity, without calling its `onGranted`. */
-  grantNow(slot: Slot): void {
-    this.#queue.delete(slot)
-    this.#holders++
-    slot.state = 'granted'
-  }
-
   /** Grants free slots to queued calls. Does not recurse if a callback releases its slot. */
   grantQueued(): void {
     // Avoid iterating needlessly: a Set is slow to iterate after many deletions.
@@ -69,7 +62,9 @@ export class Semaphore {
     this.#isGranting = true
     try {
       for (const slot of this.#queue) {
-        this.grantNow(slot)
+        this.#queue.delete(slot)
+        this.#holders++
+        slot.state = 'granted'
         slot.onGranted()
         if (this.#holders >= this.capacity) return
       }
