@@ -201,8 +201,8 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/routing/request-router.ts',
-        from: 'isArriving && POLLS',
-        to: 'false && POLLS'
+        from: 'isArriving && outlastsTransfer',
+        to: 'false && outlastsTransfer'
       }
     ]
   },

@@ -4,7 +4,13 @@ import type { Semaphore, Slot } from '../../base/platform/semaphore.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import { type BackOffPolicy, backOff } from '../routing/retry.ts'
-import type { CallKind, CallOf, OnOutcome, RequestOptions } from '../routing/types.ts'
+import type {
+  CallKind,
+  CallOf,
+  OnOutcome,
+  OutcomeWaiter,
+  RequestOptions
+} from '../routing/types.ts'
 
 /** Random back-off, added to the retry time that the node requests. */
 const BACK_OFF: BackOffPolicy = { firstMs: 20, maxMs: 500, jitter: 'full' }
@@ -29,6 +35,7 @@ export class QueuedCall<Kind extends CallKind> {
   readonly #caller: Caller
   readonly #operation: CallOf<Kind>
   readonly #done: OnOutcome<Kind>
+  readonly #waiter: OutcomeWaiter | undefined
   #rejections = 0
   #slot: Slot | undefined
   #isInFlight = false
@@ -36,7 +43,13 @@ export class QueuedCall<Kind extends CallKind> {
   #cancel: Cancel = () => {}
   #stopTimer: Cancel = () => {}
 
-  constructor(caller: Caller, operation: CallOf<Kind>, done: OnOutcome<Kind>) {
+  constructor(
+    caller: Caller,
+    operation: CallOf<Kind>,
+    done: OnOutcome<Kind>,
+    waiter?: OutcomeWaiter
+  ) {
+    this.#waiter = waiter
     this.#caller = caller
     this.#operation = operation
     this.#done = done
@@ -78,7 +91,7 @@ export class QueuedCall<Kind extends CallKind> {
     this.#isInFlight = true
     this.#cancel = context.call(
       this.#operation,
-      { ...options, timeoutMs: remainingMs },
+      { ...options, timeoutMs: remainingMs, waiter: this.#waiter },
       (outcome) => {
         this.#isInFlight = false
         this.#releaseSlot()

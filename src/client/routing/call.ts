@@ -8,7 +8,14 @@ import type { CallSlot } from './call-limiter.ts'
 import type { Ticket } from './session.ts'
 import type { TimerEntry } from './timer-queue.ts'
 import type { Plan } from './transaction-plan.ts'
-import type { CallKind, CallOf, CallOperation, CallOutcome, MinApplied } from './types.ts'
+import type {
+  CallKind,
+  CallOf,
+  CallOperation,
+  CallOutcome,
+  MinApplied,
+  OutcomeWaiter
+} from './types.ts'
 
 const EMPTY = new Uint8Array(0)
 const NO_MINIMUM: MinApplied = { applied: 0 }
@@ -45,6 +52,11 @@ export interface Call extends TimerEntry {
   readonly admitted: boolean
   readonly queues: boolean
   readonly keepsWaiting: ((isLeaderBusy: boolean) => boolean) | undefined
+  readonly waiter: OutcomeWaiter | undefined
+  /** Whether it continues beyond its timeout, for `waiter`. */
+  isOverdue: boolean
+  /** The consecutive deadlines at which its last reply was `overloaded`. */
+  overloadedTimeouts: number
   state: CallState
   /** The call's slot in the concurrency limiter. Used only if `queues` is true. */
   limiterSlot: CallSlot | undefined
@@ -54,7 +66,7 @@ export interface Call extends TimerEntry {
    */
   route: GroupRoute | undefined
   plan: Plan | undefined
-  /** Encoded once, so that every retry sends the same bytes. */
+  /** Encoded once, so that every retry sends the same bytes, unless `waiter` withdraws it. */
   body: Uint8Array | undefined
   /** The session and sequence number. Set when a mutation is first sent. */
   ticket: Ticket | undefined

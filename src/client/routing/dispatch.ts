@@ -1,12 +1,12 @@
 import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import { TransientMap } from '../../base/platform/transient-map.ts'
-import { encodeCommand } from '../../base/protocol/command.ts'
+import { decodeCommand, encodeCommand } from '../../base/protocol/command.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { LOW_DISK_TRANSACTIONS_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { type NodeId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import { TIMEOUT_MS_MAX } from '../../base/protocol/limits.ts'
+import { TIMEOUT_MS_MAX, transferMsMax } from '../../base/protocol/limits.ts'
 import {
   type Call,
   cancelFailure,
@@ -38,6 +38,8 @@ const HEDGE_MS_MAX = 4_000
  * its last results for at least a million log entries and ten minutes.
  */
 const RETIRE_EVERY_MS = 60_000
+/** The timeout of each further attempt to learn an outcome, without the time of the transfer. */
+const OUTCOME_TIMEOUT_MS = 10_000
 
 /** A queued call is sent only if this fraction of its timeout remains to wait for the reply. */
 const REMAINING_SHARE_MIN = 1 / 4
@@ -384,6 +386,31 @@ export class Dispatcher {
     this.retryLater(call, now)
   }
 
+  /**
+   * Sends a write that has timed out again, with a new deadline. Its earlier requests count as
+   * lost, because nodes drop an expired request without a reply.
+   */
+  askForOutcome(call: Call, now: number): void {
+    const { route, body, ticket } = call
+    assert(route !== undefined && body !== undefined, 'a write in doubt was never sent')
+    for (const copy of call.copies) {
+      this.#deps.requests.forget(copy)
+      this.dropCopy(call, route, copy)
+    }
+    call.inDoubt = true
+    call.isOverdue = true
+    const isOverloaded = call.rejection?.code === 'overloaded'
+    call.overloadedTimeouts = isOverloaded ? call.overloadedTimeouts + 1 : 0
+    call.rejection = undefined
+    const operation = call.waiter?.withdraw?.()
+    call.body =
+      operation === undefined ? body : encodeCommand({ ...decodeCommand(body), operation })
+    call.deadline = now + OUTCOME_TIMEOUT_MS + transferMsMax(call.body.length)
+    // The write's groups, of which some may be healthy, keep all later results of its session.
+    if (ticket?.session === this.#session) this.#retireSession(now)
+    this.send(call, route, now)
+  }
+
   cancel(call: Call, now: number): void {
     probe('routing: a call is cancelled')
     for (const copy of call.copies) this.#deps.links.cancel(copy)
@@ -425,14 +452,18 @@ export class Dispatcher {
     const isUnknown = !outcome.ok && outcome.failure.outcome === 'unknown'
     if (isUnknown && operation.kind === 'transact') {
       if (session !== this.#session) return
-      if (now >= this.#retireFrom) {
-        this.#retireFrom = now + RETIRE_EVERY_MS
-        this.#session = new Session(this.#deps.random)
-        return
-      }
+      if (this.#retireSession(now)) return
       this.#sessionInDoubt = session
     }
     session.end(ticket)
+  }
+
+  /** Gives new mutations another session. Returns false if it is too early for that. */
+  #retireSession(now: number): boolean {
+    if (now < this.#retireFrom) return false
+    this.#retireFrom = now + RETIRE_EVERY_MS
+    this.#session = new Session(this.#deps.random)
+    return true
   }
 }
 

@@ -22,6 +22,7 @@ import { type GroupsQuery, mergeableGroups } from './merged-scans.ts'
 import { type LinkHandlers, NodeLinks } from './node-links.ts'
 import { ReplicaSelector } from './replica-selection.ts'
 import { ReplyHandler } from './reply-handler.ts'
+import { OVERLOADED_TIMEOUTS_MAX } from './retry.ts'
 import { Throttle } from './throttle.ts'
 import { TimerQueue } from './timer-queue.ts'
 import type {
@@ -65,10 +66,10 @@ interface Startup {
 /**
  * Sends each call to the leader or a replica of its group, and retries until the deadline. The
  * client library, the local client of a node and the simulator all use this class. Every retry of a
- * mutation is identical, so the group applies it at most once. A failure is `not_applied` only if
- * every attempt was rejected. Each event (call, reply, link change, timer) updates the state before
- * it runs the `done` callbacks, so a callback may start or cancel calls, close the router, or
- * throw.
+ * mutation has one sequence number, so the group applies it at most once. A failure is
+ * `not_applied` only if every attempt was rejected. Each event (call, reply, link change, timer)
+ * updates the state before it runs the `done` callbacks, so a callback may start or cancel calls,
+ * close the router, or throw.
  */
 export class RequestRouter {
   readonly clock: Clock
@@ -367,10 +368,14 @@ export class RequestRouter {
     const isArriving = call.copies.some(
       (it) => this.#deps.links.isReceiving(it, now - SILENCE_MS) && now - it.sentAt < TIMEOUT_MS_MAX
     )
-    if (isArriving && POLLS.has(call.operation.kind)) {
+    const isAwaited = call.waiter?.isAbandoned === false && mayApply(call)
+    const outlastsTransfer = POLLS.has(call.operation.kind) || (isAwaited && call.isOverdue)
+    if (isArriving && outlastsTransfer) {
       call.deadline = now + SILENCE_MS
       this.#dispatcher.schedule(call)
-    } else this.#dispatcher.fail(call, deadlineFailure(call, this.connectionProblem), now)
+    } else if (isAwaited && call.overloadedTimeouts < OVERLOADED_TIMEOUTS_MAX)
+      this.#dispatcher.askForOutcome(call, now)
+    else this.#dispatcher.fail(call, deadlineFailure(call, this.connectionProblem), now)
   }
 
   #handle(event: (now: number) => void): void {

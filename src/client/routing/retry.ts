@@ -8,6 +8,12 @@ export interface BackOffPolicy {
   readonly jitter: 'full' | 'equal'
 }
 
+/**
+ * After this many timeouts with `overloaded` in a row, the outcome of a write remains unknown. The
+ * results of later commands may have filled its session, and only its end would free them.
+ */
+export const OVERLOADED_TIMEOUTS_MAX = 12
+
 const DEFAULT_BACK_OFF: BackOffPolicy = { firstMs: 20, maxMs: 500, jitter: 'equal' }
 
 /** Exponential back-off with jitter, in milliseconds. `attempt` counts from 0. */

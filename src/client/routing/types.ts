@@ -301,6 +301,16 @@ export interface RouterOptions {
  */
 export type MayHold = (bytes: number, expectedBytes?: number) => boolean
 
+/** A caller that cannot repeat a write safely, and so must learn its outcome. */
+export interface OutcomeWaiter {
+  readonly isAbandoned: boolean
+  /**
+   * Returns an operation without effect, which replaces the write in further requests. Both have
+   * one sequence number, so the reply is that of whichever the log has first.
+   */
+  withdraw?(): Operation
+}
+
 export interface RequestOptions {
   readonly timeoutMs: number
   readonly trace?: string
@@ -318,6 +328,8 @@ export interface RequestOptions {
    * A busy leader has the request, or has answered `overloaded`.
    */
   readonly keepsWaiting?: (isLeaderBusy: boolean) => boolean
+  /** Until this is abandoned, a write that may have been applied does not time out. */
+  readonly waiter?: OutcomeWaiter | undefined
   /** Reads of several keys consult this as values arrive, and fail if it returns false. */
   readonly mayHold?: MayHold
 }

@@ -62,7 +62,11 @@ export class Connection {
   }
 
   exec(...commands: readonly CommandText[]): PlainReply {
-    return this.start((done) => this.session.exec(this.database, commands.map(argvOf), done)).wait()
+    return this.sendExec(...commands).wait()
+  }
+
+  sendExec(...commands: readonly CommandText[]): Pending {
+    return this.start((done) => this.session.exec(this.database, commands.map(argvOf), done))
   }
 
   watch(...keys: readonly string[]): PlainReply {
@@ -122,6 +126,15 @@ export function homeLeader({ nodes }: SimulatedCluster): {
       return { leader, replica, others: nodes.filter((node) => node !== leader) }
   }
   throw new Error('the partition has no leader')
+}
+
+/** Keys of database 0 in different partitions, none of which is its home partition. */
+export function keysApart(partitions: number, count: number): string[] {
+  const layout = new KeyLayout(NO_PLACEMENTS, partitions)
+  const keys = numbered('', 100).map((tag) => `{${tag}}`)
+  const byGroup = new Map(keys.map((key) => [layout.groupOf(0, key), key]))
+  byGroup.delete(layout.homeGroup(0))
+  return [...byGroup.values()].slice(0, count)
 }
 
 export const numbered = (prefix: string, count: number): string[] =>

@@ -13,6 +13,7 @@ import type {
   CallOf,
   CallOutcome,
   OnOutcome,
+  OutcomeWaiter,
   RequestOptions,
   Transacted
 } from '../../routing/types.ts'
@@ -73,6 +74,8 @@ const ABORT_TEXTS: Readonly<Record<AbortCode, string>> = {
 type Commit = Work & {
   readonly idempotent?: IdempotentTransaction | undefined
   readonly allowsLowDisk?: boolean | undefined
+  /** See `RequestOptions.waiter`. A commit without writes times out nevertheless. */
+  readonly waiter?: OutcomeWaiter | undefined
 }
 
 interface Pause {
@@ -185,16 +188,21 @@ export class TransactionRetries {
     }
   }
 
-  call<Kind extends CallKind>(operation: CallOf<Kind>, done: OnOutcome<Kind>): Cancel {
+  call<Kind extends CallKind>(
+    operation: CallOf<Kind>,
+    done: OnOutcome<Kind>,
+    waiter?: OutcomeWaiter
+  ): Cancel {
     const error = this.#stopReason()
     if (error !== undefined) {
       done({ ok: false, failure: error })
       return () => {}
     }
-    const call = new QueuedCall(this.#caller, operation, (outcome) => {
+    const onOutcome: OnOutcome<Kind> = (outcome) => {
       this.#calls.delete(call)
       done(this.#explainTimeout(outcome))
-    })
+    }
+    const call = new QueuedCall(this.#caller, operation, onOutcome, waiter)
     this.#calls.add(call)
     call.start()
     return () => {
@@ -236,7 +244,7 @@ export class TransactionRetries {
   }
 
   #commit(
-    { checks, writes, idempotent, allowsLowDisk }: Commit,
+    { checks, writes, idempotent, allowsLowDisk, waiter }: Commit,
     done: OnOutcome<'transact'>
   ): void {
     if (this.#lastAbort !== undefined && !this.#isCancelled && this.remainingMs < COMMIT_MS_MIN) {
@@ -273,7 +281,8 @@ export class TransactionRetries {
         const isReadOnly = isUnknown && writes.length === 0 && idempotent === undefined
         if (isReadOnly) done({ ok: false, failure: failure('timeout', outcome.failure.message) })
         else done(outcome)
-      }
+      },
+      writes.length > 0 ? waiter : undefined
     )
   }
 

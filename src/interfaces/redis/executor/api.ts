@@ -51,7 +51,10 @@ export interface RedisSession {
   exec(database: number, commands: readonly Argv[], done: OnReply): void
   watch(database: number, keys: readonly ByteString[], done: OnReply): void
   unwatch(): void
-  /** Ends a blocking command with `reply`, or as if it had timed out. False if none is waiting. */
+  /**
+   * Ends the wait of the first unanswered blocking command with `reply`, or as if it had timed out,
+   * even if that wait has yet to begin. Returns false if there is no such command.
+   */
   unblock(reply?: Reply): boolean
   /** Drops the commands that have not started. No callback is called afterwards. */
   close(): void

@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Failure } from '../../../base/protocol/errors.ts'
+import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { LARGE_PARTS_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
@@ -25,7 +25,7 @@ import {
 import type { Steps } from '../../../client/redis/steps.ts'
 import { ITEMS_PER_STEP, runSteps } from '../../../client/redis/steps.ts'
 import { groupOf } from '../../../client/routing/transaction-plan.ts'
-import type { AbortCause, MayHold } from '../../../client/routing/types.ts'
+import type { AbortCause, MayHold, OutcomeWaiter } from '../../../client/routing/types.ts'
 import { commandKeys } from '../engine/command.ts'
 import { Evaluation, INTERNAL_ERROR, newSeed } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
@@ -51,10 +51,12 @@ const UNTIMED_ATTEMPTS_MAX = 4
 const COSTLY_ATTEMPT_MS = 1_000
 /** How long a worker may keep locks. The commands that wait for them time out after 10 s. */
 const LONG_HOLD_MS = 8_000
+const CLOSED = failure('closed', 'the connection was closed')
 
 interface Caller {
   /** If this refuses the rows, the call fails before it commits anything. */
   readonly mayHold: MayHold
+  readonly waiter: OutcomeWaiter
   /** See `Job.isResp3`. */
   readonly isResp3: boolean | undefined
 }
@@ -238,8 +240,11 @@ export class DistributedCall {
   }
 
   #transact(work: Work, outcome: Outcome): void {
+    const { waiter } = this.#caller
+    // Nobody would receive what the call pops.
+    if (waiter.isAbandoned) return this.#fail(CLOSED)
     // The evaluation has checked the disks for each command.
-    this.#loop.transact({ ...work, allowsLowDisk: true }, (result) => {
+    this.#loop.transact({ ...work, allowsLowDisk: true, waiter }, (result) => {
       if (!result.ok) return this.#fail(result.failure)
       if (result.decision.type === 'committed') this.#finish(outcome)
       else this.#retry(result.decision.why)

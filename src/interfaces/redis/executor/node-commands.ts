@@ -17,6 +17,7 @@ import {
   OK,
   type Reply
 } from '../../../client/redis/reply.ts'
+import type { OutcomeWaiter } from '../../../client/routing/types.ts'
 import { flushDenial } from '../evaluation/call-runner.ts'
 import { isStatus, parseFlush, parseScan, type ScanOptions } from '../evaluation/commands.ts'
 import { arrayOfEncoded, encodeItems } from '../server/reply-encoder.ts'
@@ -26,11 +27,13 @@ import { KeyScan, type KeySelection, type OnEnded } from './key-scan.ts'
 import { CALL_OPTIONS, failureReply, forAll } from './partition-client.ts'
 import { SCAN_START, segmentOf } from './scan-cursors.ts'
 
+type NodeCall = Call & { readonly waiter: OutcomeWaiter }
+
 /**
  * Runs a command on the node that received it. May throw a ReplyError, but only before starting any
  * work.
  */
-export type NodeCommand = (deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply) => void
+export type NodeCommand = (deps: ExecutorDeps, call: NodeCall, argv: Argv, done: OnReply) => void
 
 export type Scope = Omit<KeySelection, 'pattern'>
 
@@ -140,7 +143,7 @@ export function storedCount(
 const readsWhole = (deps: ExecutorDeps, principal: string, section: Section): boolean =>
   deps.denial(principal, 'read', toByteString(prefixOfSection(section))) === undefined
 
-function flush(deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply): void {
+function flush(deps: ExecutorDeps, call: NodeCall, argv: Argv, done: OnReply): void {
   const databases = [...parseFlush(argv, call.database)]
   const [denial] = databases.flatMap((index) => flushDenial(deps, call.principal, index) ?? [])
   const flushNext: OnEnded = (error) => {
@@ -151,7 +154,7 @@ function flush(deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply): void 
   const onSettings = (failed: Failure | undefined): void => {
     if (failed !== undefined) done(failureReply(failed))
     else if (deps.clusterVersion() < SECTIONS_SINCE) flushNext()
-    else flushSections(deps, databases, done)
+    else flushSections(deps, databases, call.waiter, done)
   }
   if (denial !== undefined) done(errorReply(denial))
   else deps.settings.refresh(onSettings)
@@ -161,13 +164,14 @@ function flush(deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply): void 
 function flushSections(
   { context, settings }: ExecutorDeps,
   databases: readonly number[],
+  waiter: OutcomeWaiter,
   done: OnReply
 ): void {
   const { layout } = settings
   const sections = databases.flatMap((database) => layout.sectionsOf(database))
   const operation = { type: 'flush-sections', sections } as const
   const flushIn = (group: GroupId, onEnded: (failed?: Failure) => void): void => {
-    context.call({ kind: 'mutate', group, operation }, CALL_OPTIONS, (outcome) =>
+    context.call({ kind: 'mutate', group, operation }, { ...CALL_OPTIONS, waiter }, (outcome) =>
       onEnded(outcome.ok ? undefined : outcome.failure)
     )
   }

@@ -1,7 +1,8 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { LARGE_BYTES_MIN, LargeKeys } from '../../../base/platform/large-keys.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
-import type { Failure } from '../../../base/protocol/errors.ts'
+import type { Operation } from '../../../base/protocol/command.ts'
+import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { REPLY_RESERVATIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { LARGE_WRITE_BYTES, transferMsMax } from '../../../base/protocol/limits.ts'
@@ -11,6 +12,7 @@ import { type Call, completed, type Outcome, TICKET } from '../../../client/redi
 import {
   decodeOutcomes,
   decodeOutcomesInSteps,
+  encodeProgram,
   encodeQuery,
   type Outcomes,
   outcomeBytes,
@@ -27,7 +29,7 @@ import { errorReply, type Reply } from '../../../client/redis/reply.ts'
 import type { Settings } from '../../../client/redis/settings.ts'
 import type { Steps } from '../../../client/redis/steps.ts'
 import { runSteps } from '../../../client/redis/steps.ts'
-import type { CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
+import type { CallOutcome, OutcomeWaiter, RequestOptions } from '../../../client/routing/types.ts'
 import type { ReplicaView } from '../../../core/replication/replica-view.ts'
 import { decodeFetchedRows, type FetchedRows } from '../evaluation/fetched-rows.ts'
 
@@ -49,6 +51,10 @@ const GATHER_MS_MAX = 100
 /** How long a large write waits for a busy leader or a thin link, before its timeout begins. */
 const OVERLOAD_WAIT_MS_MAX = 120_000
 const TEMPORARY_CODES = new Set(['unavailable', 'timeout', 'overloaded', 'contention', 'closed'])
+const WITHDRAWN: Fallible<never> = {
+  ok: false,
+  failure: failure('timeout', 'the leader did not run the command in time. Nothing was changed')
+}
 
 /** Consecutive calls of one connection for one partition. */
 export interface Run {
@@ -84,6 +90,30 @@ interface OpenRequest {
   readonly isReadOnly: boolean
   readonly runs: Run[]
   bytes: number
+}
+
+/**
+ * The connections that wait for one request. Repeating its calls after the timeout could overwrite
+ * what a client that has reconnected has written since, so the request is withdrawn instead.
+ */
+class RequestWaiter implements OutcomeWaiter {
+  hasWithdrawn = false
+  readonly #runs: readonly Run[]
+  readonly #settings: Settings
+
+  constructor(runs: readonly Run[], settings: Settings) {
+    this.#runs = runs
+    this.#settings = settings
+  }
+
+  get isAbandoned(): boolean {
+    return this.#runs.every(({ isAbandoned }) => isAbandoned)
+  }
+
+  withdraw(): Operation {
+    this.hasWithdrawn = true
+    return { type: 'evaluate', program: encodeProgram({ settings: this.#settings, runs: [] }) }
+  }
 }
 
 /**
@@ -242,11 +272,15 @@ export class PartitionClient {
     this.#unanswered.set(slot, (this.#unanswered.get(slot) ?? 0) + 1)
     const isLarge = !isReadOnly && sentBytes >= LARGE_WRITE_BYTES
     const options = isLarge ? this.largeWriteOptions(runs) : this.#options
-    this.#context.call(operation, options, (outcome) => {
+    const waiter = isReadOnly ? undefined : new RequestWaiter(runs, program.settings)
+    this.#context.call(operation, waiter ? { ...options, waiter } : options, (outcome) => {
       this.#unanswered.set(slot, (this.#unanswered.get(slot) as number) - 1)
       this.#sendGathered(slot)
       const bytes = 'body' in outcome ? outcome.body.length : 0
-      const deliver = (answer: Fallible<Outcomes>): void => this.#deliver(runs, answer, bytes)
+      const deliver = (answer: Fallible<Outcomes>): void => {
+        const isWithdrawn = waiter?.hasWithdrawn && answer.ok && answer.value.length === 0
+        this.#deliver(runs, isWithdrawn ? WITHDRAWN : answer, bytes)
+      }
       if (isReadOnly || !outcome.ok || bytes < OWN_TURN_BYTES_MIN)
         deliver(decodeAnswer(outcome, decodeOutcomes))
       else runSteps(this.#context.timers, decodeLarge(outcome.body), deliver)
@@ -282,13 +316,17 @@ function* decodeLarge(body: Uint8Array): Steps<Fallible<Outcomes>> {
 
 const firstKeyOf = (call: Call | undefined): string => call?.commands[0]?.[1] ?? ''
 
+/** Whether the call had no effect, and may succeed if it is repeated. */
+export const isTemporary = ({ code, outcome }: Failure): boolean =>
+  outcome === 'not_applied' && TEMPORARY_CODES.has(code)
+
 /**
  * Converts a failure to a Redis error. Uses `TRYAGAIN` only if the command had no effect, because
  * Redis Cluster clients then repeat it.
  */
-export function failureReply({ code, message, outcome }: Failure): Reply {
-  const isTemporary = outcome === 'not_applied' && TEMPORARY_CODES.has(code)
-  return errorReply(toByteString(utf8(`${isTemporary ? 'TRYAGAIN' : 'ERR'} ${code}: ${message}`)))
+export function failureReply(failed: Failure): Reply {
+  const prefix = isTemporary(failed) ? 'TRYAGAIN' : 'ERR'
+  return errorReply(toByteString(utf8(`${prefix} ${failed.code}: ${failed.message}`)))
 }
 
 /**

@@ -152,7 +152,9 @@ export class Pipeline implements RedisSession, TaskOwner {
       if (denial !== undefined) task.reply = errorReply(denial)
     }
     const nodeCommand = NODE_COMMANDS.get(command.spec.name)
-    if (nodeCommand) task.action = (onReply) => nodeCommand(this.deps, task.call, argv, onReply)
+    if (nodeCommand)
+      task.action = (onReply) =>
+        nodeCommand(this.deps, { ...task.call, waiter: task }, argv, onReply)
   }
 
   exec(database: number, commands: readonly Argv[], done: OnReply): void {
@@ -178,9 +180,9 @@ export class Pipeline implements RedisSession, TaskOwner {
   }
 
   unblock(reply?: Reply): boolean {
-    if (!this.isBlocked) return false
-    const task = this.#tasks[this.#head]
-    this.deps.context.timers.soon(() => task?.unblock(reply))
+    const task = this.#tasks.find(({ mayBlock }) => mayBlock)
+    if (task === undefined) return false
+    this.deps.context.timers.soon(() => task.unblock(reply))
     return true
   }
 
@@ -383,7 +385,7 @@ export class Pipeline implements RedisSession, TaskOwner {
     }
     // Take over the reservation even if the call no longer needs it, because the call may block.
     if (task.wasRefused) mayHold(heldBytes + 1)
-    const caller = { mayHold, isResp3: this.protocol?.isResp3 }
+    const caller = { mayHold, waiter: task, isResp3: this.protocol?.isResp3 }
     new DistributedCall(this.deps, task.call, caller, (outcome) => {
       for (const reservation of held) reservation.release()
       task.wasRefused = isRefused

@@ -28,17 +28,21 @@ export function submitRun(deps: ExecutorDeps, run: Run): void {
   }
   const options =
     run.bytes < LARGE_WRITE_BYTES ? CALL_OPTIONS : deps.client.largeWriteOptions([run])
-  deps.context.call(operation, options, (outcome) => {
-    if (!outcome.ok) {
-      const fail = (): void => run.onOutcomes([completed(failureReply(outcome.failure))])
-      // Report the failure asynchronously, so that a long pipeline of failing calls cannot overflow
-      // the stack.
-      deps.context.timers.soon(fail)
-    } else if (outcome.kind !== 'get') run.onOutcomes([completed(OK)])
-    else if (outcome.record?.attributes?.pageSet !== undefined) deps.client.submit(run)
-    else if (outcome.record === undefined) run.onOutcomes([MISS])
-    else run.onOutcomes([completed(toByteString(outcome.record.value), HIT)])
-  })
+  deps.context.call(
+    operation,
+    run.isReadOnly ? options : { ...options, waiter: run },
+    (outcome) => {
+      if (!outcome.ok) {
+        const fail = (): void => run.onOutcomes([completed(failureReply(outcome.failure))])
+        // Report the failure asynchronously, so that a long pipeline of failing calls cannot
+        // overflow the stack.
+        deps.context.timers.soon(fail)
+      } else if (outcome.kind !== 'get') run.onOutcomes([completed(OK)])
+      else if (outcome.record?.attributes?.pageSet !== undefined) deps.client.submit(run)
+      else if (outcome.record === undefined) run.onOutcomes([MISS])
+      else run.onOutcomes([completed(toByteString(outcome.record.value), HIT)])
+    }
+  )
 }
 
 /**

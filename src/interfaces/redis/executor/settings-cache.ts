@@ -12,6 +12,9 @@ import { CALL_OPTIONS } from './partition-client.ts'
 
 type Done = (failed: Failure | undefined) => void
 
+/** Updates do not pile up during an outage, because each begins with a read. */
+const UPDATE_OPTIONS = { ...CALL_OPTIONS, waiter: { isAbandoned: false } }
+
 /**
  * This node's copy of the Redis settings. A database's placement (one partition or spread) never
  * changes once set, so a command needs a refresh only if this copy has no placement for its
@@ -49,7 +52,7 @@ export class SettingsCache {
   }
 
   update(change: (settings: Settings) => Settings, done: Done): void {
-    updateSettings(this.#context, CALL_OPTIONS, change, (outcome) => done(this.#adopt(outcome)))
+    updateSettings(this.#context, UPDATE_OPTIONS, change, (outcome) => done(this.#adopt(outcome)))
   }
 
   #adopt(outcome: SettingsOutcome): Failure | undefined {

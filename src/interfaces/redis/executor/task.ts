@@ -1,4 +1,5 @@
 import { unreachable } from '../../../base/platform/assert.ts'
+import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Reservation } from '../../../base/platform/output-budget.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
@@ -14,6 +15,7 @@ import {
 } from '../../../client/redis/call.ts'
 import { callBytes } from '../../../client/redis/messages.ts'
 import {
+  type Blocked,
   type ByteString,
   errorReply,
   isArrayReply,
@@ -66,9 +68,8 @@ interface Blocking {
   /** When the call first blocked, on the Raft group's clock. */
   readonly since: number
   /** When the call times out, on the monotonic clock. */
-  deadline: number
-  timeoutReply: Reply
-  wait: Wait | undefined
+  readonly deadline: number
+  readonly timeoutReply: Reply
 }
 
 /**
@@ -97,6 +98,10 @@ export class Task {
   #heldRetries = 0
   #serverCommands = 0
   #blocking: Blocking | undefined
+  #currentWait: Wait | undefined
+  #stopTimer: Cancel | undefined
+  /** Set once the call must not wait any longer. `reply` replaces the reply of a timeout. */
+  #unblocked: { readonly reply: Reply | undefined } | undefined
   #isAbandoned = false
 
   constructor(owner: TaskOwner, call: Call, done: OnReply) {
@@ -111,6 +116,21 @@ export class Task {
 
   get isBlocked(): boolean {
     return this.#blocking !== undefined && this.reply === undefined
+  }
+
+  /** Whether the call is unanswered, and waits if it finds no data. */
+  get mayBlock(): boolean {
+    if (this.reply !== undefined || this.call.watched !== undefined) return false
+    const [argv = []] = this.call.commands
+    const spec = this.#owner.deps.commands.find(argv[0])?.spec
+    if (!spec?.flags.includes('blocking')) return false
+    if (spec.group !== 'stream') return true
+    const options = argv.slice(0, -2 * commandKeys(spec, argv).length)
+    return options.some((option) => option.toLowerCase() === 'block')
+  }
+
+  get isAbandoned(): boolean {
+    return this.#isAbandoned
   }
 
   /**
@@ -144,11 +164,8 @@ export class Task {
   }
 
   unblock(reply?: Reply): void {
-    const blocking = this.#blocking
-    if (blocking === undefined) return
-    blocking.deadline = Number.NEGATIVE_INFINITY
-    if (reply !== undefined) blocking.timeoutReply = reply
-    blocking.wait?.end()
+    this.#unblocked = { reply: reply ?? this.#unblocked?.reply }
+    this.#currentWait?.end()
   }
 
   /**
@@ -246,36 +263,39 @@ export class Task {
   #wait(waiting: Waiting): void {
     const { deps } = this.#owner
     const { blocked, time, applied } = waiting
-    const now = deps.clock.monotonic()
-    const deadline = now + (blocked.timeoutMs || Number.POSITIVE_INFINITY)
-    this.#blocking ??= {
-      since: time,
-      deadline,
-      timeoutReply: blocked.timeoutReply,
-      wait: undefined
-    }
-    const blocking = this.#blocking
-    if (now >= blocking.deadline || this.#isAbandoned) {
-      this.settle(blocking.timeoutReply)
-      return
-    }
+    const { since } = this.#block(blocked, time)
+    if (this.#remainingMs <= 0) return this.#onWaitEnded(undefined)
     this.#amend({ commands: [blocked.retry], resumes: blocked })
     this.#heldRetries = 0
-    const waitMs = Math.min(WAIT_MS_MAX, Math.ceil(blocking.deadline - now))
-    const stopTimer = deps.context.timers.after(waitMs, () => blocking.wait?.end())
-    const onEnded: OnWaitEnded = (outcome) => {
-      stopTimer()
-      blocking.wait = undefined
-      if (outcome !== undefined || deps.clock.monotonic() < blocking.deadline)
-        this.onOutcome(outcome)
-      else this.settle(blocking.timeoutReply)
-    }
+    const waitMs = Math.min(WAIT_MS_MAX, this.#remainingMs)
+    this.#stopTimer = deps.context.timers.after(waitMs, () => this.#currentWait?.end())
+    const onEnded: OnWaitEnded = (outcome) => this.#onWaitEnded(outcome)
     const group = this.isReadOnly || applied === 0 ? undefined : this.group()
-    blocking.wait =
+    this.#currentWait =
       group === undefined
         ? awaitChange(deps, this.call.database, waiting, onEnded)
-        : new LeaderWait(deps, { group, call: this.call, since: blocking.since, applied }, onEnded)
+        : new LeaderWait(deps, { group, call: this.call, since, applied, waiter: this }, onEnded)
     this.#owner.onBlocked?.()
+  }
+
+  #block({ timeoutMs, timeoutReply }: Blocked, since: number): Blocking {
+    const deadline = this.#owner.deps.clock.monotonic() + (timeoutMs || Number.POSITIVE_INFINITY)
+    this.#blocking ??= { since, deadline, timeoutReply }
+    return this.#blocking
+  }
+
+  /** How long the call may still wait. */
+  get #remainingMs(): number {
+    if (this.#blocking === undefined) return Number.POSITIVE_INFINITY
+    if (this.#unblocked !== undefined) return 0
+    return Math.ceil(this.#blocking.deadline - this.#owner.deps.clock.monotonic())
+  }
+
+  #onWaitEnded(outcome: Outcome | undefined): void {
+    this.#stopTimer?.()
+    this.#currentWait = undefined
+    if (outcome !== undefined || this.#remainingMs > 0) this.onOutcome(outcome)
+    else this.settle(this.#unblocked?.reply ?? this.#blocking?.timeoutReply)
   }
 
   /**

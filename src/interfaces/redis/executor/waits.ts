@@ -5,9 +5,10 @@ import { type Call, completed, type Outcome, type Waiting } from '../../../clien
 import { decodeOutcomes, encodeQuery, type Query } from '../../../client/redis/messages.ts'
 import { decodeAnswer } from '../../../client/redis/remote-call.ts'
 import { unknownOutcome } from '../../../client/routing/call.ts'
-import type { CallFailure, CallOutcome } from '../../../client/routing/types.ts'
+import { OVERLOADED_TIMEOUTS_MAX } from '../../../client/routing/retry.ts'
+import type { CallFailure, CallOutcome, OutcomeWaiter } from '../../../client/routing/types.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { CALL_OPTIONS, failureReply, groupBy } from './partition-client.ts'
+import { CALL_OPTIONS, failureReply, groupBy, isTemporary } from './partition-client.ts'
 import type { Lease } from './session-pool.ts'
 
 const RETRY_MS = 100
@@ -26,6 +27,7 @@ interface BlockedCall {
   /** When the call first blocked, on the Raft group's clock. */
   readonly since: number
   readonly applied: number
+  readonly waiter: OutcomeWaiter
 }
 
 /**
@@ -55,11 +57,21 @@ export class LeaderWait implements Wait {
     if (!this.#isPolling) return
     this.#isPolling = false
     this.#cancelPoll()
-    const { group } = this.#blocked
+    this.#withdraw(0)
+  }
+
+  /** Only the leader knows whether a poll has popped an element, so this asks until it answers. */
+  #withdraw(overloadedTimeouts: number): void {
+    const { group, waiter } = this.#blocked
+    const { context } = this.#deps
     const body = encodeQuery(this.#query([]))
-    this.#deps.context.call({ kind: 'evaluate', group, body }, CALL_OPTIONS, (outcome) =>
-      this.#finish(outcome)
-    )
+    context.call({ kind: 'evaluate', group, body }, CALL_OPTIONS, (outcome) => {
+      if (outcome.ok || outcome.isSessionExpired || !isTemporary(outcome.failure))
+        return this.#finish(outcome)
+      const timeouts = outcome.failure.code === 'overloaded' ? overloadedTimeouts + 1 : 0
+      if (waiter.isAbandoned || timeouts > OVERLOADED_TIMEOUTS_MAX) this.#finish(outcome)
+      else context.timers.after(RETRY_MS, () => this.#withdraw(timeouts))
+    })
   }
 
   #poll(): void {

@@ -167,7 +167,8 @@ export class Connection implements ClientLink {
     if (this.#state !== 'open' || this.#output.isUnread) return this.disconnect('input_budget')
     this.#countDisconnect('input_budget')
     const reply = errorReply(`ERR ${ABORT_MESSAGES[reason]}`)
-    if (!this.client.session.unblock(reply)) this.#reply(reply)
+    if (this.client.session.isBlocked) this.client.session.unblock(reply)
+    else this.#reply(reply)
     this.quit()
   }
 
@@ -241,7 +242,7 @@ export class Connection implements ClientLink {
     } else if (!this.#hasInputEnded) {
       // Cut any blocking command short, but wait for its reply. Closing now could lose an element
       // that it has just popped.
-      this.client.session.unblock()
+      if (this.client.session.isBlocked) this.client.session.unblock()
     } else if (this.client.session.isBlocked) {
       // End the connection, so that the blocking command does not take an element for a client that
       // may be gone.

@@ -83,3 +83,43 @@ test('a plain write with an unknown outcome keeps the session', () => {
   call(node, DELETE, 2_000)
   expect(lastTicket(node)).toEqual({ session, seq: seq + 2, ackedUpTo: seq + 1 })
 })
+
+/** Returns once the timeout of a write with a waiter has passed without a reply. */
+function startOverdue() {
+  const node = startNode()
+  const waiter = { isAbandoned: false }
+  const outcomes: CallOutcome[] = []
+  node.silent = true
+  node.driver.call(DELETE, { timeoutMs: 500, waiter }, (outcome) => outcomes.push(outcome))
+  const ticket = lastTicket(node)
+  node.run(1_000)
+  return { node, waiter, outcomes, ticket }
+}
+
+test('an overdue write keeps its sequence number, and later ones use another session', () => {
+  const { node, outcomes, ticket } = startOverdue()
+  node.silent = false
+  node.run(10_000)
+  expect([outcomes, lastTicket(node)]).toMatchObject([[{ ok: true }], ticket])
+  call(node, DELETE, 100)
+  expect(lastTicket(node).session).not.toBe(ticket.session)
+})
+
+test('an overdue write ends when its waiter has gone', () => {
+  const { node, waiter, outcomes } = startOverdue()
+  node.run(300_000)
+  expect(outcomes).toEqual([])
+  waiter.isAbandoned = true
+  node.run(10_000)
+  expect(outcomes).toMatchObject([{ failure: { outcome: 'unknown' } }])
+})
+
+test('an overdue write that is refused for minutes has an unknown outcome', () => {
+  const { node, outcomes } = startOverdue()
+  node.silent = false
+  node.rejections = Number.POSITIVE_INFINITY
+  node.run(100_000)
+  expect(outcomes).toEqual([])
+  node.run(100_000)
+  expect(outcomes).toMatchObject([{ failure: { outcome: 'unknown' } }])
+})
