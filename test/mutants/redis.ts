@@ -10,6 +10,7 @@ const ROUND_TRIPS = 'test/simulation/redis/round-trips.test.ts'
 const PIPELINES = 'test/simulation/redis/pipelines.test.ts'
 const CHUNKS = 'test/simulation/redis/chunked-writes.test.ts'
 const CHUNK_STATE = 'test/unit/core/state/redis/chunked-write.test.ts'
+const MESSAGES = 'test/simulation/redis/message-order.test.ts'
 const READS = 'test/unit/interfaces/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
@@ -117,6 +118,21 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     file: 'src/core/state/state-machine.ts',
     from: 'chunks: this.chunks.pending,',
     to: ''
+  }),
+  mutant('M2920', 'messages are delivered in their order of arrival', MESSAGES, {
+    file: 'src/interfaces/redis/executor/message-order.ts',
+    from: 'return !hasGap && ',
+    to: 'return '
+  }),
+  mutant('M2921', 'a call across partitions does not number its messages', MESSAGES, {
+    file: 'src/interfaces/redis/executor/sequence-numbers.ts',
+    from: 'outcome.messages.every(isEvent)',
+    to: 'true'
+  }),
+  mutant('M2922', 'PUBLISH overtakes the held messages of its connection', MESSAGES, {
+    file: 'src/interfaces/redis/executor/broadcast.ts',
+    from: 'afterSerial = this.#serial',
+    to: 'afterSerial = 0'
   }),
   mutant('M1902', 'keys are readable between two chunks', CHUNKS, {
     file: 'src/core/replication/reads/read-view.ts',

@@ -180,6 +180,9 @@ export const SECTIONS_SINCE = OPERATIONS['flush-sections'].since
 /** The first version in which a leader may ask for subscriptions, or for a reply such as `INFO`. */
 export const NODE_INPUTS_SINCE = 3
 
+/** The first version in which Redis calls number their messages in the order of their commits. */
+export const MESSAGE_ORDER_SINCE = 4
+
 /** The first version with expiring hash fields, and with commands such as `DELEX`. */
 export const FIELD_EXPIRY_SINCE = 3
 

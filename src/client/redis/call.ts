@@ -1,3 +1,4 @@
+import type { GroupId } from '../../base/protocol/ids.ts'
 import type { RedisKey } from './key-layout.ts'
 import type { Argv, Blocked, ByteString, Reply } from './reply.ts'
 
@@ -57,6 +58,12 @@ export interface Message {
   readonly replyIndex?: number | undefined
 }
 
+/** The place of a call among those that have published messages in a partition, counted from 1. */
+export interface SequenceNumber {
+  readonly group: GroupId
+  readonly number: number
+}
+
 /** How many keys the reading commands have found, and not found. */
 export interface Lookups {
   readonly hits: number
@@ -68,6 +75,8 @@ export interface Completed {
   readonly reply: Reply
   /** The Pub/Sub messages to publish once the call has taken effect. */
   readonly messages: readonly Message[]
+  /** One for each partition in which the messages have an order. From cluster version 4 on. */
+  readonly sequence?: readonly SequenceNumber[]
   readonly hasChangedCatalog: boolean
   readonly lookups?: Lookups | undefined
 }

@@ -3,7 +3,7 @@ import { Malformed } from '../../base/protocol/bytes.ts'
 import { readSession, writeSession } from '../../base/protocol/ids.ts'
 import type { Confirmation } from '../../base/protocol/read.ts'
 import type { Answer } from '../../base/protocol/redis/operations.ts'
-import type { Completed, Lookups } from './call.ts'
+import type { Completed, Lookups, SequenceNumber } from './call.ts'
 import { type Call, ELSEWHERE, type Message, type Outcome, type WatchedKey } from './call.ts'
 import {
   Decoder,
@@ -118,7 +118,7 @@ const QUERIES: readonly Query['type'][] = [
   'count',
   'new-keys'
 ]
-const OUTCOMES: readonly (Outcome['type'] | 'completed-with-lookups')[] = [
+const OUTCOMES: readonly (Outcome['type'] | 'completed-with-lookups' | 'sequence')[] = [
   'completed',
   'waiting',
   'catalog',
@@ -131,7 +131,8 @@ const OUTCOMES: readonly (Outcome['type'] | 'completed-with-lookups')[] = [
   'command',
   'subscriptions',
   'completed-with-lookups',
-  'running'
+  'running',
+  'sequence'
 ]
 const FETCH_MODES: readonly FetchMode[] = ['heads', 'revisions', 'watch']
 const BLOCKED_TYPES: readonly Blocked['type'][] = ['list', 'zset', 'stream']
@@ -257,7 +258,7 @@ export function outcomeBytes(outcome: Outcome): number {
   if (outcome.type !== 'completed') return encodeOutcomes([[outcome]]).length
   let bytes = replyBytes(outcome.reply) + (outcome.lookups === undefined ? 8 : 20)
   for (const { channel, payload } of outcome.messages) bytes += channel.length + payload.length + 16
-  return bytes
+  return bytes + 16 * (outcome.sequence?.length ?? 0)
 }
 
 function writeProgram(encoder: Encoder, { settings, runs, reservedBytes }: Program): Encoder {
@@ -358,15 +359,24 @@ export function readMessage(decoder: Decoder): Message {
   }
 }
 
-function writeWithLookups(encoder: Encoder, outcome: Outcome): Encoder {
-  if (outcome.type !== 'completed' || outcome.lookups === undefined)
-    return writeOutcome(encoder, outcome)
-  const { hits, misses } = outcome.lookups
-  encoder.number(OUTCOMES.indexOf('completed-with-lookups')).number(hits).number(misses)
-  return writeCompleted(encoder, outcome)
+export function writeSequenceNumber(encoder: Encoder, { group, number }: SequenceNumber): void {
+  encoder.number(group).number(number)
 }
 
-function writeCompleted(encoder: Encoder, outcome: Completed): Encoder {
+export function readSequenceNumber(decoder: Decoder): SequenceNumber {
+  return { group: decoder.number(), number: decoder.number() }
+}
+
+function writeWithLookups(encoder: Encoder, outcome: Outcome): Encoder {
+  if (outcome.type !== 'completed') return writeOutcome(encoder, outcome)
+  return writeCompleted(encoder, outcome, outcome.lookups)
+}
+
+function writeCompleted(encoder: Encoder, outcome: Completed, lookups?: Lookups): Encoder {
+  if (outcome.sequence !== undefined)
+    encoder.number(OUTCOMES.indexOf('sequence')).list(outcome.sequence, writeSequenceNumber)
+  encoder.number(OUTCOMES.indexOf(lookups ? 'completed-with-lookups' : 'completed'))
+  if (lookups) encoder.number(lookups.hits).number(lookups.misses)
   encoder.reply(outcome.reply).list(outcome.messages, writeMessage)
   return encoder.boolean(outcome.hasChangedCatalog)
 }
@@ -382,10 +392,9 @@ function readCompleted(decoder: Decoder, lookups: Lookups | undefined): Complete
 }
 
 function writeOutcome(encoder: Encoder, outcome: Outcome): Encoder {
+  if (outcome.type === 'completed') return writeCompleted(encoder, outcome)
   encoder.number(OUTCOMES.indexOf(outcome.type))
   switch (outcome.type) {
-    case 'completed':
-      return writeCompleted(encoder, outcome)
     case 'waiting':
       writeBlocked(encoder, outcome.blocked)
       return encoder
@@ -426,8 +435,15 @@ const readLookups = (decoder: Decoder): Lookups => ({
   misses: decoder.number()
 })
 
+function withSequence(sequence: readonly SequenceNumber[], outcome: Outcome): Completed {
+  if (outcome.type !== 'completed') throw new Malformed('an unfinished call has sequence numbers')
+  return { ...outcome, sequence }
+}
+
 function* readOutcomeInSteps(decoder: Decoder): Steps<Outcome> {
   const type = decoder.choice(OUTCOMES)
+  if (type === 'sequence')
+    return withSequence(decoder.list(readSequenceNumber), yield* readOutcomeInSteps(decoder))
   if (type !== 'completed' && type !== 'completed-with-lookups') return readOutcome(decoder, type)
   const lookups = type === 'completed' ? undefined : readLookups(decoder)
   const reply = yield* decoder.replyInSteps()
@@ -443,6 +459,8 @@ function readOutcome(decoder: Decoder, type = decoder.choice(OUTCOMES)): Outcome
   switch (type) {
     case 'completed':
       return readCompleted(decoder, undefined)
+    case 'sequence':
+      return withSequence(decoder.list(readSequenceNumber), readOutcome(decoder))
     case 'completed-with-lookups':
       return readCompleted(decoder, readLookups(decoder))
     case 'waiting':

@@ -21,10 +21,12 @@ import { type Announcement, Broadcast, type BroadcastDeps } from './executor/bro
 import type { ExecutorDeps } from './executor/deps.ts'
 import type { KeyspaceStats } from './executor/key-counts.ts'
 import { KeyCounts } from './executor/key-counts.ts'
+import { MessageOrder } from './executor/message-order.ts'
 import { deleteKeys } from './executor/node-commands.ts'
 import { failureReply, PartitionClient } from './executor/partition-client.ts'
 import { Pipeline } from './executor/pipeline.ts'
 import { ScanCursors } from './executor/scan-cursors.ts'
+import { readCounters } from './executor/sequence-numbers.ts'
 import { SessionPool } from './executor/session-pool.ts'
 import { SettingsCache } from './executor/settings-cache.ts'
 import { DatabaseSizes, type SizeDeps } from './leader/database-sizes.ts'
@@ -48,7 +50,6 @@ export interface RedisDeps
   readonly inlineUnitsMax: number
   readonly chunkRowsMax: number
   partitions(): number
-  clusterVersion(): number
 }
 
 /** What differs between a real and a simulated node. */
@@ -75,6 +76,7 @@ export class RedisService implements RedisExecutor {
   readonly lookups = { hits: 0, misses: 0 }
   readonly #deps: ExecutorDeps
   readonly #fieldExpiries: FieldExpiries
+  readonly #messageOrder: MessageOrder
   #listener: NodeListener | undefined
   readonly #scheduled: Pipeline[] = []
   readonly #expiredMessages: Message[] = []
@@ -99,7 +101,11 @@ export class RedisService implements RedisExecutor {
       databaseSizes,
       fieldExpiries: this.#fieldExpiries
     })
-    this.broadcast = new Broadcast(node, (announcement, answer) =>
+    this.#messageOrder = new MessageOrder({
+      ...node,
+      readCounters: (done) => readCounters(this.#deps, done)
+    })
+    this.broadcast = new Broadcast(node, this.#messageOrder, (announcement, answer) =>
       this.#onAnnouncement(announcement, answer)
     )
     this.#deps = {
@@ -140,6 +146,7 @@ export class RedisService implements RedisExecutor {
 
   listen(listener: NodeListener): void {
     this.#listener = listener
+    this.#messageOrder.start()
   }
 
   queryNodes(argv: Argv, done: (replies: readonly Reply[]) => void): void {
@@ -238,7 +245,7 @@ export class RedisService implements RedisExecutor {
   #publishExpired(): void {
     while (this.#expiredMessages.length > 0) {
       const messages = this.#expiredMessages.splice(0, EXPIRED_MESSAGES_PER_FRAME)
-      this.broadcast.announce({ type: 'publish', messages })
+      this.broadcast.publish(messages)
     }
   }
 }

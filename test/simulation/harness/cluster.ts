@@ -29,6 +29,16 @@ export function startCluster(
   return cluster
 }
 
+/** Restarts all nodes with the latest version. The cluster keeps its own until it is upgraded. */
+export function restartUpdated(cluster: SimulatedCluster): void {
+  for (const node of cluster.nodes) {
+    node.kill()
+    node.version = undefined
+    node.boot()
+  }
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+}
+
 export function awaitResult<T>(
   cluster: SimulatedCluster,
   run: (done: (answer: T) => void) => void

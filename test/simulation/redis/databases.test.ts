@@ -9,6 +9,7 @@ import {
   hasNoMoves,
   replicaCounts,
   requestChange,
+  restartUpdated,
   startCluster
 } from '../harness/cluster.ts'
 import { Connection, homeLeader, numbered, spread } from './connection.ts'
@@ -26,12 +27,7 @@ function fill(redis: Connection, count: number): void {
 }
 
 function restart(cluster: SimulatedCluster): Connection {
-  for (const node of cluster.nodes) {
-    node.kill()
-    node.version = undefined
-    node.boot()
-  }
-  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  restartUpdated(cluster)
   return new Connection(cluster)
 }
 
@@ -204,8 +200,8 @@ longTest('counts, a pending flush and expiring fields survive a split and a move
   expect(redis.pipeline(['keys [ar]*', 'exists {b} round7999'])).toEqual([['a'], 1])
   cluster.runTo(60_000, () => received.length > 0)
   expect(received).toEqual(['__keyevent@1__:hexpired h'])
-  // The settings are a key too.
-  expect(cluster.runTo(30_000, () => storedKeys(cluster, others[0]) === 504)).toBe(true)
+  // The settings and a message counter are keys too.
+  expect(cluster.runTo(30_000, () => storedKeys(cluster, others[0]) === 505)).toBe(true)
 })
 
 test('DBSIZE omits an expired key that follows many unflushed deletes', () => {

@@ -256,7 +256,7 @@ longTest('the events of a large write take several turns, and the next one waits
   const batches = [numbered('k', 10_000), ['last']]
   for (const keys of batches) {
     const messages = keys.map((payload) => ({ channel: 'set', payload, isSharded: false }))
-    redis.service.broadcast.announce({ type: 'publish', messages })
+    redis.service.broadcast.publish(messages)
   }
   expect(received.length).toBeLessThan(5_000)
   cluster.run(100)

@@ -9,11 +9,13 @@ import {
   type PageSet,
   pageDifference
 } from '../../../base/protocol/redis/pages.ts'
-import { completed, type WatchedKey } from '../../../client/redis/call.ts'
+import { toBytes } from '../../../client/redis/byte-string.ts'
+import { completed, type SequenceNumber, type WatchedKey } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
 import type { DatabaseRows, Head } from '../engine/rows.ts'
 import { Interruption } from './context.ts'
+import { counterKey, parseCounter } from './message-counters.ts'
 
 /** `undefined` stands for a page that does not exist. */
 type PageMap = Map<number, Uint8Array | undefined>
@@ -90,6 +92,7 @@ export class Draft {
   readonly #databases: DatabaseRows[] = []
   /** For each key changed since the savepoint, the edit that the key had at the savepoint. */
   readonly #saved = new Map<DraftKey, KeyEdit | undefined>()
+  #messageCounter: DraftKey | undefined
 
   constructor(source: RowSource, layout: KeyLayout, random: Random) {
     this.#source = source
@@ -115,6 +118,15 @@ export class Draft {
     const { committed } = this.#find(database, key)
     if (committed.revision !== revision) return true
     return revision === 0 && this.#source.absentSince(committed) > applied
+  }
+
+  /** Increments the message counter of a partition. Requires: always the same partition. */
+  nextSequenceNumber(group: GroupId): SequenceNumber {
+    this.#messageCounter ??= this.#load(counterKey(this.#layout, group), group)
+    const edit = this.#editOf(this.#messageCounter)
+    const number = parseCounter(edit.head?.bytes) + 1
+    edit.head = { bytes: toBytes(`${number}`), expiresAtMs: undefined, isEncoded: false }
+    return { group, number }
   }
 
   setSavepoint(): void {
@@ -188,16 +200,23 @@ export class Draft {
     if (found === undefined) {
       const storedKey = this.#layout.storedKey(database, key)
       if (storedKey.length > KEY_BYTES_MAX) throw keyTooLong(key, storedKey)
-      const committed = this.#source.load(storedKey, this.#layout.groupOf(database, key))
-      found = { committed, edit: undefined }
+      found = this.#load(storedKey, this.#layout.groupOf(database, key))
       keys.set(key, found)
-      this.#used.push(found)
     }
     return found
   }
 
+  #load(storedKey: ByteString, group: GroupId): DraftKey {
+    const loaded = { committed: this.#source.load(storedKey, group), edit: undefined }
+    this.#used.push(loaded)
+    return loaded
+  }
+
   #edit(database: number, key: ByteString): KeyEdit {
-    const found = this.#find(database, key)
+    return this.#editOf(this.#find(database, key))
+  }
+
+  #editOf(found: DraftKey): KeyEdit {
     const { committed, edit } = found
     if (edit !== undefined && this.#saved.has(found)) return edit
     this.#saved.set(found, edit)

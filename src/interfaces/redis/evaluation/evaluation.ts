@@ -1,6 +1,8 @@
 import { DiskFault } from '../../../base/platform/disk.ts'
 import { errorMessage } from '../../../base/platform/errors.ts'
 import { type Random, seededRandom } from '../../../base/platform/random.ts'
+import { MESSAGE_ORDER_SINCE } from '../../../base/protocol/formats.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import type { KeyLayout, RedisKey } from '../../../client/redis/key-layout.ts'
 import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
@@ -31,6 +33,8 @@ interface EvaluationOptions {
   readonly layout: KeyLayout
   readonly isReadOnly: boolean
   readonly times: TimeSequence
+  /** The partition whose leader logs the changes as a batch. It orders the calls' messages. */
+  readonly group?: GroupId | undefined
   /** Makes the random numbers of all calls repeatable. */
   readonly seed?: number
   /** If defined, a call that takes too long for the event loop ends with `TOO_SLOW`. */
@@ -61,6 +65,7 @@ export class Evaluation implements SharedState {
   /** The hashes in which this evaluation has let fields expire. */
   readonly expiredHashes: RedisKey[] = []
   keyspace: Keyspace
+  readonly #group: GroupId | undefined
   readonly #seed: number | undefined
   readonly #inlineUnitsMax: number | undefined
   /**
@@ -83,6 +88,7 @@ export class Evaluation implements SharedState {
     this.layout = layout
     this.isReadOnly = isReadOnly
     this.#seed = seed
+    this.#group = options.group
     this.times = options.times
     this.startedAt = deps.clock.monotonic()
     this.draft = new Draft(source, layout, deps.random)
@@ -132,7 +138,7 @@ export class Evaluation implements SharedState {
     const runner = new CallRunner(this, step.call, step.events, inlineLimit)
     this.#running = { step, runner }
     try {
-      step.outcome = runner.finish(step.roomBytes)
+      step.outcome = this.#withSequence(runner.finish(step.roomBytes))
       step.changed = runner.changed
       this.#steps.push(step)
       return true
@@ -142,6 +148,13 @@ export class Evaluation implements SharedState {
     } finally {
       this.#running = undefined
     }
+  }
+
+  #withSequence(outcome: Outcome): Outcome {
+    if (outcome.type !== 'completed' || outcome.messages.length === 0) return outcome
+    if (this.#group === undefined || this.deps.clusterVersion() < MESSAGE_ORDER_SINCE)
+      return outcome
+    return { ...outcome, sequence: [this.draft.nextSequenceNumber(this.#group)] }
   }
 
   /**

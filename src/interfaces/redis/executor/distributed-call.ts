@@ -35,6 +35,7 @@ import { evaluateLong, type LongResult } from '../long-calls/long-call.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { failureReply } from './partition-client.ts'
 import { RemoteRows } from './remote-rows.ts'
+import { type CounterIncrement, counterIncrements, withSequence } from './sequence-numbers.ts'
 
 /**
  * A read-only call gets this many attempts without a log entry. After that, it commits as a
@@ -225,28 +226,30 @@ export class DistributedCall {
     const messageBytes =
       outcome.type === 'completed' ? outcomeBytes({ ...outcome, reply: null }) : 0
     const mayConfirm = writes.length === 0 && messageBytes <= CHANGE_BYTES_MAX
+    const used = [...reads, ...written]
+    const increments = this.#isReadOnly ? [] : counterIncrements(this.#deps, outcome, used)
     // The rows of a single key are consistent, even if it has changed since.
-    if (mayConfirm && (this.#attempts <= UNLOGGED_ATTEMPTS_MAX || reads.length <= 1))
-      return this.#confirm(outcome)
-    const checks = [...reads, ...written].map(
-      ({ key, revision }): Check => ({ type: 'revision', key, revision })
-    )
-    const work = { checks, writes }
-    runSteps(this.#deps.context.timers, this.#refusal(work, bytes + messageBytes), (refusal) => {
-      if (refusal === undefined) this.#transact(work, outcome)
+    const isUnlogged = this.#attempts <= UNLOGGED_ATTEMPTS_MAX || reads.length <= 1
+    if (mayConfirm && isUnlogged && increments.length === 0) return this.#confirm(outcome)
+    const checks = used.map(({ key, revision }): Check => ({ type: 'revision', key, revision }))
+    const work = { checks, writes: [...increments, ...writes] }
+    const findRefusal = this.#refusal([...increments, ...used], bytes + messageBytes)
+    runSteps(this.#deps.context.timers, findRefusal, (refusal) => {
+      if (refusal === undefined) this.#transact(work, outcome, increments)
       else if (mayConfirm) this.#confirm(outcome)
       else this.#finish(completed(refusal))
     })
   }
 
-  #transact(work: Work, outcome: Outcome): void {
+  #transact(work: Work, outcome: Outcome, increments: readonly CounterIncrement[]): void {
     const { waiter } = this.#caller
     // Nobody would receive what the call pops.
     if (waiter.isAbandoned) return this.#fail(CLOSED)
     // The evaluation has checked the disks for each command.
     this.#loop.transact({ ...work, allowsLowDisk: true, waiter }, (result) => {
       if (!result.ok) return this.#fail(result.failure)
-      if (result.decision.type === 'committed') this.#finish(outcome)
+      if (result.decision.type === 'committed')
+        this.#finish(withSequence(outcome, increments, result.decision.results))
       else this.#retry(result.decision.why)
     })
   }
@@ -260,15 +263,15 @@ export class DistributedCall {
 
   /** The error reply if the work exceeds the limits of a transaction. */
   *#refusal(
-    { checks }: { readonly checks: readonly Check[] },
+    used: readonly { readonly key: Uint8Array }[],
     bytes: number
   ): Steps<Reply | undefined> {
     const tooLarge = excessText(bytes)
     if (tooLarge !== undefined) return errorReply(tooLarge)
-    if (checks.length <= TRANSACTION_OPERATIONS_MAX) return undefined
+    if (used.length <= TRANSACTION_OPERATIONS_MAX) return undefined
     const { partitions } = this.#deps.settings.layout
     const counts = new Map<GroupId, number>()
-    for (const [at, { key }] of checks.entries()) {
+    for (const [at, { key }] of used.entries()) {
       const group = groupOf(key, partitions)
       counts.set(group, (counts.get(group) ?? 0) + 1)
       if ((at + 1) % ITEMS_PER_STEP === 0) yield

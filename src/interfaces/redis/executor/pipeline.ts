@@ -97,6 +97,7 @@ class TaskRun implements Run {
  */
 export class Pipeline implements RedisSession, TaskOwner {
   principal = ''
+  afterSerial = 0
   onBlocked: (() => void) | undefined
   flow: ReplyFlow | undefined
   protocol: RedisSession['protocol']
@@ -316,6 +317,7 @@ export class Pipeline implements RedisSession, TaskOwner {
 
   #startRound(first: Task): void {
     this.#attempts = 1
+    this.afterSerial = this.deps.broadcast.serial
     if (this.#messageOf(first) !== undefined) this.#publish()
     else if (!this.#canLocate(first)) this.#refreshSettings(first)
     else if (first.action !== undefined) this.#runAction(first, first.action)
@@ -491,7 +493,7 @@ export class Pipeline implements RedisSession, TaskOwner {
       messages.push(message)
       bytes += task.bytes
     }
-    publishAndCount(this.deps.broadcast, messages, (receivers) => {
+    publishAndCount(this.deps.broadcast, messages, undefined, (receivers) => {
       for (const [at, task] of tasks.slice(0, messages.length).entries()) task.reply = receivers[at]
       this.#attempts = 0
       this.#scheduleAdvance()

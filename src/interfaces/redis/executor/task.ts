@@ -57,6 +57,8 @@ export interface TaskOwner {
   readonly deps: ExecutorDeps
   /** If true, published messages and catalog changes are not broadcast. */
   readonly isQuiet: boolean
+  /** The value of `Broadcast.serial` before the current attempts began. */
+  readonly afterSerial: number
   readonly onBlocked: (() => void) | undefined
   readonly runLocally: RedisSession['runLocally']
   readonly protocol: RedisSession['protocol']
@@ -229,8 +231,9 @@ export class Task {
   }
 
   #complete(outcome: Completed): void {
-    const { reply, messages, hasChangedCatalog, lookups } = outcome
-    const { deps, isQuiet } = this.#owner
+    const { reply, messages, sequence, hasChangedCatalog, lookups } = outcome
+    const { deps, isQuiet, afterSerial } = this.#owner
+    const commit = sequence && { sequence, afterSerial }
     if (lookups !== undefined && !isQuiet) {
       deps.lookups.hits += lookups.hits
       deps.lookups.misses += lookups.misses
@@ -240,12 +243,12 @@ export class Task {
       const rest = { ...outcome, hasChangedCatalog: false, lookups: undefined }
       deps.broadcast.announce({ type: 'catalog-changed' }, () => this.#complete(rest))
     } else if (isArrayReply(reply) && messages.some(({ replyIndex }) => replyIndex !== undefined)) {
-      publishAndCount(deps.broadcast, messages, (receivers) => {
+      publishAndCount(deps.broadcast, messages, commit, (receivers) => {
         const counts = new Map(messages.map(({ replyIndex }, at) => [replyIndex, receivers[at]]))
         this.settle(reply.map((item, index) => counts.get(index) ?? item))
       })
     } else {
-      deps.broadcast.announce({ type: 'publish', messages })
+      deps.broadcast.publish(messages, commit)
       this.#answer(reply)
     }
   }

@@ -279,7 +279,11 @@ export class LeaderService {
       }
       return { ...newCall(database, commands, principal), watched: [] }
     }
-    return { settings, runs: runs.map((calls) => calls.map(restrictCall)) }
+    // A client cannot publish events, so nodes would wait in vain for their sequence numbers.
+    return {
+      settings: { ...settings, events: '' },
+      runs: runs.map((calls) => calls.map(restrictCall))
+    }
   }
 
   #partition(replica: Replica): Partition {

@@ -106,6 +106,7 @@ export class LongWrite {
       settings,
       rows,
       partitions: layout.partitions,
+      group: replica.group,
       seed: newSeed(deps.random),
       lastUs: times.next(rows.time),
       roomBytes: Math.max(REPLY_BYTES, roomOf(reservedBytes?.[0])),

@@ -278,6 +278,7 @@ export class WriteQueue {
       layout: this.#layout,
       times: this.#times,
       isReadOnly: false,
+      group: this.#replica.group,
       inlineUnitsMax
     }
     const batch = new Batch(new Evaluation(this.#deps, options), this.#callsMax)

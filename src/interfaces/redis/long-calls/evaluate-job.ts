@@ -58,6 +58,7 @@ export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {
       layout,
       times,
       isReadOnly: false,
+      group: job.group,
       seed: job.seed
     })
     const { outcome } = evaluation.run(call, settings.events, roomBytes)

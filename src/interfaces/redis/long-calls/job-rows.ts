@@ -10,6 +10,7 @@ import {
   type FetchedKey,
   type FetchedRows
 } from '../evaluation/fetched-rows.ts'
+import { isCounterKey } from '../evaluation/message-counters.ts'
 import type { Answer, Job, PermissionCheck, Question } from './job.ts'
 
 /** Waits for the node's answer. Throws an Interruption if the job has been cancelled. */
@@ -128,7 +129,8 @@ export class JobRows implements RowSource {
     if (!this.#keys.has(storedKey)) {
       if (this.#keys.size * KEY_MEMORY_BYTES >= this.#bytesMax) interrupt(this.#tooMany)
       this.#keys.set(storedKey, ABSENT_KEY)
-      if (this.#isGuessing) this.#guessedKeys.push(storedKey)
+      // A message counter is read last and rarely absent, so a guess would only repeat the call.
+      if (this.#isGuessing && !isCounterKey(storedKey)) this.#guessedKeys.push(storedKey)
       else this.#askSingle(() => this.#askKeys([storedKey]))
     }
     const key = this.#keys.get(storedKey) ?? ABSENT_KEY

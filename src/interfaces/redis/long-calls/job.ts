@@ -1,4 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Outcome } from '../../../client/redis/call.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import type { Permission } from '../evaluation/call-runner.ts'
@@ -10,6 +11,8 @@ export interface Job {
   /** An encoded program with a single call. */
   readonly program: Uint8Array
   readonly partitions: number
+  /** See `EvaluationOptions`. */
+  readonly group?: GroupId
   /** See `RowSource`. */
   readonly time: number
   readonly applied: number

@@ -40,6 +40,7 @@ export interface LongCall
   extends Pick<
     Job,
     | 'partitions'
+    | 'group'
     | 'seed'
     | 'lastUs'
     | 'roomBytes'
