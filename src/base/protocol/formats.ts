@@ -183,6 +183,9 @@ export const NODE_INPUTS_SINCE = 3
 /** The first version in which Redis calls number their messages in the order of their commits. */
 export const MESSAGE_ORDER_SINCE = 4
 
+/** The first version in which the sources of `EVAL` are evicted, and `SCRIPT LOAD` pins one. */
+export const SCRIPT_EVICTION_SINCE = 4
+
 /** The first version with expiring hash fields, and with commands such as `DELEX`. */
 export const FIELD_EXPIRY_SINCE = 3
 

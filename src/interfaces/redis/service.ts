@@ -18,6 +18,7 @@ import { TimeSequence } from './evaluation/time-sequence.ts'
 import { TimeSlices } from './evaluation/time-slices.ts'
 import type { NodeListener, OnReply, RedisExecutor, RedisSession } from './executor/api.ts'
 import { type Announcement, Broadcast, type BroadcastDeps } from './executor/broadcast.ts'
+import { CatalogStore } from './executor/catalog-store.ts'
 import type { ExecutorDeps } from './executor/deps.ts'
 import type { KeyspaceStats } from './executor/key-counts.ts'
 import { KeyCounts } from './executor/key-counts.ts'
@@ -114,6 +115,11 @@ export class RedisService implements RedisExecutor {
       context,
       settings,
       broadcast: this.broadcast,
+      catalogStore: new CatalogStore({
+        broadcast: this.broadcast,
+        clusterVersion: node.clusterVersion,
+        run: (argv, done) => this.#deps.runInternal(CATALOG_DATABASE, argv, done)
+      }),
       client: new PartitionClient(node, () => settings.settings),
       keyCounts: new KeyCounts({ ...node, settings }),
       lookups: this.lookups,

@@ -5,6 +5,7 @@ import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
 import {
   NODE_INPUTS_SINCE,
   SCAN_INPUTS_SINCE,
+  SCRIPT_EVICTION_SINCE,
   SECTIONS_SINCE,
   upgradeRequiredMessage
 } from '../../../base/protocol/formats.ts'
@@ -48,7 +49,7 @@ import { type Budget, execution } from '../lua/execution.ts'
 import { addsData } from './added-data.ts'
 import { CallScans, type ScanReply, type ScanRequest } from './call-scans.ts'
 import { CallSubscriptions } from './call-subscriptions.ts'
-import type { CatalogCache } from './catalog-cache.ts'
+import { type CatalogCache, PIN_PREFIX } from './catalog-cache.ts'
 import type { CommandTable, DatabaseContext } from './commands.ts'
 import { type Catalog, Interruption } from './context.ts'
 import type { Draft, RowSource } from './draft.ts'
@@ -481,8 +482,17 @@ export class CallRunner implements DatabaseContext, Catalog {
   }
 
   ensure(name: string, value: ByteString): void {
+    // The scripts that maintain the catalog are not stored in it.
+    if (this.#call.database === CATALOG_DATABASE) return
     const input = { type: 'catalog', name, value } as const
     if (this.#catalogEntry(input) === undefined) interrupt(input)
+  }
+
+  pin(name: string, value: ByteString): void {
+    this.ensure(name, value)
+    if (this.#shared.deps.clusterVersion() < SCRIPT_EVICTION_SINCE) return
+    const input = { type: 'catalog', name: PIN_PREFIX + name, value } as const
+    if ((this.#catalogEntry(input) ?? this.supplied(input)) === undefined) interrupt(input)
   }
 
   #catalogEntry(input: Input & { readonly type: 'catalog' }): ByteString | undefined {

@@ -4,6 +4,8 @@ import type { ByteString } from '../../../client/redis/reply.ts'
 
 /** The catalog stores each script under this prefix and its SHA-1. */
 export const SCRIPT_PREFIX = 'script:'
+/** A catalog input with this prefix asks to pin the entry that the rest names. It is not stored. */
+export const PIN_PREFIX = 'pin:'
 
 const BYTES_MAX = 32 * 1024 * 1024
 /** A node that misses the announcement of a change uses the old entry for at most this long. */

@@ -21,6 +21,8 @@ export interface Catalog {
   cached(name: string): ByteString | undefined
   /** Makes sure that the entry is stored. A name must always be given the same value. */
   ensure(name: string, value: ByteString): void
+  /** Like `ensure`, and the entry is never evicted. */
+  pin(name: string, value: ByteString): void
   /** Reads as part of the call's transaction. This is slower than `cached`. */
   read(name: string): ByteString | undefined
   /** Writes as part of the call's transaction. `undefined` deletes the entry. */

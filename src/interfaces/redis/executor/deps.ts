@@ -5,6 +5,7 @@ import type { TimeSequence } from '../evaluation/time-sequence.ts'
 import type { LongCallDeps } from '../long-calls/long-call.ts'
 import type { OnReply } from './api.ts'
 import type { Broadcast } from './broadcast.ts'
+import type { CatalogStore } from './catalog-store.ts'
 import type { KeyCounts } from './key-counts.ts'
 import type { PartitionClient } from './partition-client.ts'
 import type { ScanCursors } from './scan-cursors.ts'
@@ -18,6 +19,7 @@ export interface ExecutorDeps extends LongCallDeps {
   readonly client: PartitionClient
   readonly settings: SettingsCache
   readonly broadcast: Broadcast
+  readonly catalogStore: CatalogStore
   readonly keyCounts: KeyCounts
   /** The sums over the calls of all connections. */
   readonly lookups: { hits: number; misses: number }

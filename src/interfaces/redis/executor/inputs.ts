@@ -1,7 +1,6 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import type { Call, Input } from '../../../client/redis/call.ts'
 import { inputName } from '../../../client/redis/call.ts'
-import { CATALOG_DATABASE } from '../../../client/redis/key-layout.ts'
 import type { ByteString, Reply } from '../../../client/redis/reply.ts'
 import { errorReply, isArrayReply } from '../../../client/redis/reply.ts'
 import type { OnReply, RedisSession } from './api.ts'
@@ -70,10 +69,9 @@ export function supplyInput(supplier: Supplier, call: Call, input: Input, done: 
     }
     case 'catalog': {
       const { name, value } = input
-      const argv = value === undefined ? ['get', name] : ['set', name, value, 'nx']
-      deps.runInternal(CATALOG_DATABASE, argv, (reply) =>
-        done(isErrorReply(reply) ? reply : (value ?? reply))
-      )
+      if (value === undefined) deps.catalogStore.read(name, done)
+      else
+        deps.catalogStore.store(name, value, (reply) => done(isErrorReply(reply) ? reply : value))
       return
     }
     default:

@@ -41,7 +41,7 @@ export class Scripts {
 
   load(context: CallContext, source: string): Script {
     const script = this.#compile(context, source)
-    context.catalog.ensure(SCRIPT_PREFIX + script.sha, source)
+    context.catalog.pin(SCRIPT_PREFIX + script.sha, source)
     return script
   }
 
@@ -52,7 +52,9 @@ export class Scripts {
   }
 
   runSource(context: CallContext, argv: Argv, isReadOnly: boolean): Reply {
-    return this.#run(context, this.load(context, argv[1] as string), argv, isReadOnly)
+    const script = this.#compile(context, argv[1] as string)
+    context.catalog.ensure(SCRIPT_PREFIX + script.sha, script.source)
+    return this.#run(context, script, argv, isReadOnly)
   }
 
   runStored(context: CallContext, argv: Argv, isReadOnly: boolean): Reply {

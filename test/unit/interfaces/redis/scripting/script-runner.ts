@@ -22,7 +22,7 @@ export function scriptRunner(
   const context: CallContext = {
     database: 0,
     random: () => 0,
-    catalog: { cached: read, read, ensure: write, write },
+    catalog: { cached: read, read, ensure: write, pin: write, write },
     scriptMsMax: 300,
     checkPace: () => {},
     elapsedMs,
