@@ -1,6 +1,7 @@
 import { join } from 'node:path'
 import { Redis } from 'ioredis'
-import { afterAll, beforeAll, expect, test } from 'vitest'
+import { createClient } from 'redis'
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { allCommands } from '../../../src/interfaces/redis/server/redis-server.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
@@ -57,12 +58,47 @@ test.each<[string, string | RegExp]>([
   ['client reply skip; incr g; incr g; client reply off; incr g; client reply on', ':2 +OK'],
   ['subscribe s; get a; ping; reset; ping', /:1 -ERR Can't execute .* pong \$0 {2}\+RESET \+PONG$/],
   ['"a\\r\\nb"', "-ERR unknown command 'a  b': KeyMesh does not support it"],
+  [
+    'object idletime j; incr j; object idletime j',
+    /^\$-1 :1 -ERR OBJECT IDLETIME is not supported/
+  ],
   ['config set maxmemory 1; cluster keyslot {123456789}a', /^-ERR .* is always '0' :12739$/],
   [`eval "redis.call('incr', 'h') error('a')" 0; get h`, /^-ERR user_script:1: a .* \$1 1$/],
   [`eval "redis.call('incr', 'i') while true do end" 0; get i`, /^-ERR the script ran for .* \$-1$/]
 ])('%s', async (commands, replies) => {
   using client = new RawClient(node.redis)
   await client.send(commands).expect(replies)
+})
+
+test.each(['eval', 'eval_ro'])('%s names the limit of what it can publish', async (command) => {
+  const script = "for i = 1, ARGV[1] do redis.call('publish', 'large', ARGV[2]) end"
+  const publish = (count: number) => redis.call(command, script, 0, count, 'x'.repeat(1_000_000))
+  expect(await publish(8)).toBeNull()
+  for (const count of [9, 9_000])
+    await expect(publish(count)).rejects.toThrow('can publish a maximum of 8388608 bytes')
+})
+
+test.each([2, 3] as const)('node-redis finds its fields in RESP%i', async (version) => {
+  const client = await createClient({ url: String(node.redis), RESP: version }).connect()
+  onTestFinished(() => client.destroy())
+  await client.watch(['a', 'b'])
+  const info = await client.clientInfo()
+  expect(info).toMatchObject({ watch: 2, multiMem: 0, rbs: 0, rbp: 0 })
+  await client.sendCommand(['multi'])
+  await client.sendCommand(['get', 'a'])
+  expect(await redis.client('LIST', 'ID', info.id)).toMatch(/ multi=1 watch=2 multi-mem=[1-9]/)
+  await client.sendCommand(['discard'])
+  const commands = await client.command()
+  const first = { beginSearch: { type: 'index', index: 1 } }
+  const counted = { beginSearch: { index: 2 }, findKeys: { type: 'keynum', firstKey: 1 } }
+  expect(Object.fromEntries(commands.map((command) => [command.name, command]))).toMatchObject({
+    dbsize: { isKeyless: true, policies: { request: 'all_shards', response: 'agg_sum' } },
+    info: { policies: { request: 'all_shards', response: 'special' } },
+    mset: { keySpecs: [{ ...first, findKeys: { type: 'range', lastKey: -1, keyStep: 2 } }] },
+    zunionstore: { keySpecs: [{ ...first, findKeys: { lastKey: 0 } }, counted] },
+    xread: { keySpecs: [{ beginSearch: { keyword: 'STREAMS' }, findKeys: { limit: 2 } }] },
+    zscore: { categories: new Set(['@read', '@sortedset']) }
+  })
 })
 
 test('INFO has the fields that exporters parse', async () => {

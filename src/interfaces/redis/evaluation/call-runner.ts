@@ -57,7 +57,7 @@ import { type InlineLimit, TOO_SLOW } from './inline-limit.ts'
 import { eventMessages, keyOfEvent } from './keyspace-events.ts'
 import type { TimeSequence } from './time-sequence.ts'
 import type { TimeSlices } from './time-slices.ts'
-import { CHANGE_BYTES_MAX, excessText } from './write-limits.ts'
+import { CHANGE_BYTES_MAX, excessText, TOO_MANY_MESSAGES } from './write-limits.ts'
 
 /**
  * Limits the work of a call, and thereby its memory, relative to `replyBytesMax`. By default that
@@ -65,6 +65,8 @@ import { CHANGE_BYTES_MAX, excessText } from './write-limits.ts'
  */
 const WORK_UNITS_PER_REPLY_BYTE = 2
 const LISTED_KEY_UNITS = 128
+/** The least that the encoding adds to a message. */
+const MESSAGE_OVERHEAD_BYTES = 4
 
 export type Permission = 'read' | 'write'
 
@@ -130,6 +132,7 @@ export class CallRunner implements DatabaseContext, Catalog {
   /** See `CallContext.run`. */
   #isUnread = false
   #workUnits = 0
+  #publishedBytes = 0
   /** Whether the running command may change only partitions that have disk space. */
   #needsSpace = false
   #hasFreedSpace = false
@@ -365,6 +368,8 @@ export class CallRunner implements DatabaseContext, Catalog {
 
   publish(channel: ByteString, payload: ByteString, isSharded: boolean): number {
     this.authorizeChannel('write', channel)
+    this.#publishedBytes += channel.length + payload.length + MESSAGE_OVERHEAD_BYTES
+    if (this.#publishedBytes > CHANGE_BYTES_MAX) this.abort(TOO_MANY_MESSAGES)
     this.#messages.push({ channel, payload, isSharded, replyIndex: this.#publishIndex })
     // Before the upgrade, a script must still be able to publish.
     if (this.#isUnread || this.#shared.deps.clusterVersion() < NODE_INPUTS_SINCE) return 0

@@ -8,7 +8,11 @@ export const CHANGE_BYTES_MAX = 8 * 1024 * 1024
 export function excessText(bytes: number, isPartial = false): string | undefined {
   if (bytes <= CHANGE_BYTES_MAX) return undefined
   return (
-    `ERR the command's changes and reply together have ${isPartial ? 'at least ' : ''}${bytes} ` +
-    `bytes; the maximum is ${CHANGE_BYTES_MAX}. Nothing was changed`
+    `ERR the command's messages, changes and reply together have ${isPartial ? 'at least ' : ''}` +
+    `${bytes} bytes; the maximum is ${CHANGE_BYTES_MAX}. Nothing was changed`
   )
 }
+
+export const TOO_MANY_MESSAGES =
+  `ERR a script or transaction can publish a maximum of ${CHANGE_BYTES_MAX} bytes, including the ` +
+  'names of the channels; split it into smaller ones. Nothing was changed or published'

@@ -34,6 +34,7 @@ export interface RedisSession {
   principal: string
   /** Whether a blocking command is waiting. */
   readonly isBlocked: boolean
+  readonly watchedKeyCount: number
   /** Called when a blocking command starts to wait. */
   onBlocked: (() => void) | undefined
   flow: ReplyFlow | undefined

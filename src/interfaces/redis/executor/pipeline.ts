@@ -140,6 +140,10 @@ export class Pipeline implements RedisSession, TaskOwner {
     return this.#isClosed
   }
 
+  get watchedKeyCount(): number {
+    return this.#watched.size
+  }
+
   get isBlocked(): boolean {
     return this.#tasks[this.#head]?.isBlocked ?? false
   }

@@ -21,6 +21,9 @@ import { isIntegerSet } from './sets.ts'
 
 const SAME_KEY = 'ERR source and destination objects are the same'
 const NO_FREQUENCY = 'ERR OBJECT FREQ is not supported: access frequency is not tracked'
+const NO_IDLE_TIME =
+  'ERR OBJECT IDLETIME is not supported: access times are not tracked. To remove unused keys, ' +
+  'give them a TTL, and renew it with GETEX or EXPIRE'
 
 const SAMPLES_DEFAULT = 64
 const EMBEDDED_STRING_BYTES_MAX = 44
@@ -29,7 +32,7 @@ const LARGE_ENCODINGS = { list: 'quicklist', set: 'hashtable', hash: 'hashtable'
 const object = withSubcommands([
   ['ENCODING <key>', 3, encoding],
   ['FREQ <key>', 3, (db, [, , key]) => (db.has(key) ? fail(NO_FREQUENCY) : null)],
-  ['IDLETIME <key>', 3, (db, [, , key]) => (db.has(key) ? 0 : null)],
+  ['IDLETIME <key>', 3, (db, [, , key]) => (db.has(key) ? fail(NO_IDLE_TIME) : null)],
   ['REFCOUNT <key>', 3, (db, [, , key]) => (db.has(key) ? 1 : null)]
 ])
 

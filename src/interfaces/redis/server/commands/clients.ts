@@ -151,7 +151,7 @@ function fieldsOf(client: Client): Record<string, string | number> {
     client.subscriptionCount > 0 && 'P',
     transaction && 'x'
   ]
-  const buffers = ['qbuf', 'qbuf-free', 'argv-mem', 'obl', 'oll', 'omem', 'tot-mem']
+  const buffers = ['qbuf', 'qbuf-free', 'argv-mem', 'rbs', 'rbp', 'obl', 'oll', 'omem', 'tot-mem']
   return {
     id: client.id,
     addr: `${link.remoteHost}:${link.remotePort}`,
@@ -166,6 +166,8 @@ function fieldsOf(client: Client): Record<string, string | number> {
     psub: subscriptions.pattern.size,
     ssub: subscriptions.shard.size,
     multi: transaction?.requests.length ?? -1,
+    watch: client.session.watchedKeyCount,
+    'multi-mem': transaction?.memoryBytes ?? 0,
     ...Object.fromEntries(buffers.map((field) => [field, 0])),
     events: 'r',
     cmd: client.lastCommand,

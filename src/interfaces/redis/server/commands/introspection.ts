@@ -1,8 +1,9 @@
-import { type Argv, type Reply, setReply, statusReply } from '../../../../client/redis/reply.ts'
+import type { Argv, Reply } from '../../../../client/redis/reply.ts'
 import { commandName, fail } from '../../engine/arguments.ts'
-import { type CommandSpec, commandKeys, hasValidArity } from '../../engine/command.ts'
+import { commandKeys, hasValidArity } from '../../engine/command.ts'
 import { subcommands } from '../../subcommands.ts'
 import type { Client } from '../client.ts'
+import { describeCommand } from './command-description.ts'
 import { commandGroup } from './definition.ts'
 
 // `COMMAND DOCS` is left out: when it fails, redis-cli shows the hints that it has built in.
@@ -22,17 +23,11 @@ export const INTROSPECTION_COMMANDS = commandGroup('server', {
 })
 
 function describeAll({ server: { commands } }: Client, names: Argv): Reply {
-  if (names.length === 0) return [...commands.values()].map(describe)
-  return names.map((name) => describe(commands.get(name.toLowerCase())))
-}
-
-/** The last four elements are ACL categories, tips, key specifications and subcommands. */
-function describe(command: CommandSpec | undefined): Reply {
-  if (command === undefined) return null
-  const { name, arity, flags, keys } = command
-  const isMovable = typeof keys === 'function'
-  const flagSet = setReply([...flags, ...(isMovable ? ['movablekeys'] : [])].map(statusReply))
-  return [name, arity, flagSet, ...(isMovable ? [0, 0, 0] : keys), setReply([]), [], [], []]
+  if (names.length === 0) return [...commands.values()].map(describeCommand)
+  return names.map((name) => {
+    const command = commands.get(name.toLowerCase())
+    return command === undefined ? null : describeCommand(command)
+  })
 }
 
 function keysOf({ server }: Client, argv: Argv): Reply {
