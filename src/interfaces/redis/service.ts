@@ -5,7 +5,12 @@ import type { Failure } from '../../base/protocol/errors.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 import { toByteString, toBytes } from '../../client/redis/byte-string.ts'
 import type { Message } from '../../client/redis/call.ts'
-import { CATALOG_DATABASE, redisKeyOf } from '../../client/redis/key-layout.ts'
+import {
+  CATALOG_DATABASE,
+  KeyLayout,
+  NO_PLACEMENTS,
+  redisKeyOf
+} from '../../client/redis/key-layout.ts'
 import { type Argv, type ByteString, errorReply, OK, type Reply } from '../../client/redis/reply.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import type { Replica } from '../../core/replication/replica.ts'
@@ -75,6 +80,7 @@ export class RedisService implements RedisExecutor {
   readonly broadcast: Broadcast
   readonly databaseSizes: DatabaseSizes
   readonly lookups = { hits: 0, misses: 0 }
+  readonly #node: RedisDeps
   readonly #deps: ExecutorDeps
   readonly #fieldExpiries: FieldExpiries
   readonly #messageOrder: MessageOrder
@@ -85,6 +91,7 @@ export class RedisService implements RedisExecutor {
 
   constructor(node: RedisDeps, platform: RedisPlatform) {
     const { access, context, host, random, partitions } = node
+    this.#node = node
     const shared = evaluationDeps(node, platform)
     const settings = new SettingsCache(context, partitions)
     const databaseSizes = new DatabaseSizes(node)
@@ -157,6 +164,12 @@ export class RedisService implements RedisExecutor {
 
   queryNodes(argv: Argv, done: (replies: readonly Reply[]) => void): void {
     this.#deps.context.timers.soon(() => this.broadcast.announce({ type: 'query', argv }, done))
+  }
+
+  leaderTerm(database: number): number {
+    const { host, partitions } = this.#node
+    const replica = host.get(new KeyLayout(NO_PLACEMENTS, partitions()).homeGroup(database))
+    return replica?.isLeader ? replica.term : 0
   }
 
   checkQuorum(done: (hasQuorum: boolean) => void): void {

@@ -44,6 +44,12 @@ export function openIoredis(options: RedisOptions & { replyMapping?: never }): R
   return client
 }
 
+export function openIoredisCluster(port: number): Cluster {
+  const client = new Cluster([{ host: HOST, port }], { slotsRefreshTimeout: 10_000 })
+  onTestFinished(() => client.disconnect())
+  return client.on('error', ignoreConnectionError)
+}
+
 export async function openNodeRedis(port: number) {
   const client = createClient({ url: urlOf(port), socket: { reconnectStrategy: 100 } })
   onTestFinished(() => client.destroy())
@@ -155,11 +161,7 @@ export const DISCOVERING_WORKLOADS: Workloads = {
     return { write: (key) => client.incr(key) }
   },
   cluster: ({ port }) => {
-    const client = new Cluster([{ host: HOST, port }], { slotsRefreshTimeout: 10_000 }).on(
-      'error',
-      ignoreConnectionError
-    )
-    onTestFinished(() => client.disconnect())
+    const client = openIoredisCluster(port)
     return { write: (key) => client.incr(key), resends: true }
   }
 }

@@ -86,9 +86,20 @@ async function findMaster(ports: RedisNodes['ports']): Promise<Ports> {
   return { port, workerPort: ports.find((other) => other !== port) as number }
 }
 
-test('Sentinel and Cluster clients move to another node', async () => {
+/** Cluster clients use the longest-running node, which need not be the leader. */
+async function findClusterMaster(ports: RedisNodes['ports']): Promise<Ports> {
+  await findMaster(ports)
+  const [slots] = await openIoredis({ port: ports[0] }).cluster('SLOTS')
+  const port = Number(slots?.[2]?.[1])
+  return { port, workerPort: ports.find((other) => other !== port) as number }
+}
+
+test.each([
+  ['Sentinel', findMaster],
+  ['Cluster', findClusterMaster]
+])('clients move to another node when the master for %s is killed', async (_, find) => {
   const { cluster, ports } = await startCluster()
-  const { port, workerPort } = await findMaster(ports)
+  const { port, workerPort } = await find(ports)
   await runScenario({
     workloads: DISCOVERING_WORKLOADS,
     port,
@@ -96,6 +107,21 @@ test('Sentinel and Cluster clients move to another node', async () => {
     breaksConnections: true,
     fault: () => cluster.kill(ports.indexOf(port))
   })
+})
+
+test('Sentinel names the leader of the database', async () => {
+  const { cluster, ports } = await startCluster()
+  for (const [at, node] of cluster.ids.entries()) {
+    const masterAfterTransfer = async (): Promise<number> => {
+      await fetch(new URL('/v1/cluster/partitions/0/leader', cluster.urls[0]), {
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body: JSON.stringify({ node })
+      })
+      return (await findMaster(ports)).port
+    }
+    await expect.poll(masterAfterTransfer).toBe(ports[at])
+  }
 })
 
 test('a Sentinel client leaves a master that hangs', async () => {

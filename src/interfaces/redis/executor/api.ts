@@ -85,6 +85,8 @@ export interface RedisExecutor {
   listen(listener: NodeListener): void
   /** Collects the answers of all reachable nodes that have a listener, including this one. */
   queryNodes(query: Argv, done: (replies: readonly Reply[]) => void): void
+  /** The term in which this node leads the database's home partition, or 0 if it does not. */
+  leaderTerm(database: number): number
   /** Reports whether this node can make a strong read. */
   checkQuorum(done: (hasQuorum: boolean) => void): void
   /** The cluster's `notify-keyspace-events`, or an error. */

@@ -116,6 +116,8 @@ export class Client {
   #loggedIn: Caller | undefined
   database = 0
   isResp3 = false
+  /** Cluster clients send `READONLY` to replicas. It does not restrict the connection. */
+  hasSentReadOnly = false
   /** The number of replies to omit, as set by `CLIENT REPLY`. */
   mutedReplies = 0
   transaction: Transaction | undefined

@@ -3,7 +3,14 @@ import type { RedisExecutor } from '../executor/api.ts'
 
 const NAME_BYTES_MAX = 256
 
-export type Endpoint = readonly [host: string, port: number, runId: string, startedAt: number]
+/** `leaderTerm` is that of database 0; see `RedisExecutor`. Nodes before version 4 omit it. */
+export type Endpoint = readonly [
+  host: string,
+  port: number,
+  runId: string,
+  startedAt: number,
+  leaderTerm?: number
+]
 
 /**
  * Returns the reachable nodes that serve the Redis protocol, beginning with the longest-running.
@@ -16,4 +23,13 @@ export async function findEndpoints(executor: RedisExecutor, masterName = ''): P
   return (answers.filter(isArrayReply).flat() as Endpoint[]).sort(
     ([, , idA, startA], [, , idB, startB]) => startA - startB || (idA < idB ? -1 : 1)
   )
+}
+
+/**
+ * Moves the leader of database 0 to the front, if it is among the endpoints. Older nodes name the
+ * longest-running one, and all must agree, so nothing moves while there is an older node.
+ */
+export function leaderFirst(endpoints: readonly Endpoint[]): readonly Endpoint[] {
+  if (endpoints.some(([, , , , term]) => term === undefined)) return endpoints
+  return endpoints.toSorted(([, , , , termA = 0], [, , , , termB = 0]) => termB - termA)
 }

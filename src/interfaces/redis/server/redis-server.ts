@@ -59,7 +59,7 @@ export class RedisServer {
       subscriptions: new Subscriptions(),
       sentinelEvents: new SentinelEvents({
         timers: deps.timers,
-        findMaster: async () => (await findEndpoints(deps.executor))[0],
+        findEndpoints: () => findEndpoints(deps.executor),
         hasQuorum: () => new Promise((resolve) => deps.executor.checkQuorum(resolve)),
         // `isSentinelChannel` keeps these events from subscribers to general patterns such as `*`,
         // which do not expect them.

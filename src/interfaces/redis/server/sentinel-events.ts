@@ -1,6 +1,6 @@
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
-import type { Endpoint } from './endpoints.ts'
+import { type Endpoint, leaderFirst } from './endpoints.ts'
 
 /** `SENTINEL MASTERS` lists these names. The other subcommands accept any name. */
 export const MASTER_NAMES = ['keymesh', 'mymaster']
@@ -18,9 +18,12 @@ const SENTINEL_CHANNEL =
 
 export const isSentinelChannel = (name: ByteString): boolean => SENTINEL_CHANNEL.test(name)
 
+const addressOf = ([host, port]: Endpoint): string => `${host} ${port}`
+
 interface SentinelEventsDeps {
   readonly timers: Timers
-  findMaster(): Promise<Endpoint | undefined>
+  /** The reachable nodes, beginning with the longest-running. */
+  findEndpoints(): Promise<readonly Endpoint[]>
   /** Whether this node can make a strong read. */
   hasQuorum(): Promise<boolean>
   publish(channel: ByteString, message: ByteString): void
@@ -29,6 +32,9 @@ interface SentinelEventsDeps {
 /**
  * Announces a new master to this node's Sentinel clients. Some libraries switch only on this event.
  * The others need it when the old master hangs, because their connection then stays open.
+ *
+ * A change of leader alone is not announced. The old one still serves its clients, and a client
+ * that reconnects may send a command twice.
  */
 export class SentinelEvents {
   readonly #deps: SentinelEventsDeps
@@ -60,7 +66,7 @@ export class SentinelEvents {
   }
 
   async #poll(): Promise<void> {
-    const { timers, findMaster, hasQuorum } = this.#deps
+    const { timers, hasQuorum } = this.#deps
     let isStopped = false
     let cancelTimer: Cancel | undefined
     this.#stopPolling = () => {
@@ -73,16 +79,27 @@ export class SentinelEvents {
       new Promise<void>((resolve) => {
         if (!isStopped) cancelTimer = timers.after(ms, resolve)
       })
-    const masterAddress = async () => (await findMaster())?.slice(0, 2).join(' ') ?? ''
-    for (let master = await masterAddress(); !isStopped; await pause(POLL_MS)) {
-      if ((await masterAddress()) === master) continue
+    for (const masters = new Set<string>(); !isStopped; await pause(POLL_MS)) {
+      if ((await this.#survey(masters)).lost.length === 0) continue
       await pause(CONFIRM_MS)
       // Announce nothing without a quorum: an isolated node would name itself as the master.
       if (!(await hasQuorum())) continue
-      const previous = master
-      master = await masterAddress()
-      if (master !== previous) this.#announce(previous, master)
+      const { master, lost } = await this.#survey(masters)
+      for (const previous of lost) {
+        masters.delete(previous)
+        this.#announce(previous, master)
+      }
     }
+  }
+
+  /** Adds the nodes that clients may be sent to now, and finds the earlier ones that are lost. */
+  async #survey(masters: Set<string>): Promise<{ master: string; lost: readonly string[] }> {
+    const endpoints = await this.#deps.findEndpoints()
+    const reachable = endpoints.map(addressOf)
+    const [master = ''] = leaderFirst(endpoints).map(addressOf)
+    // The longest-running node is named during an election, which a poll can miss.
+    masters.add(master).add(reachable[0] ?? master)
+    return { master, lost: [...masters].filter((address) => !reachable.includes(address)) }
   }
 
   #announce(from: string, to: string): void {

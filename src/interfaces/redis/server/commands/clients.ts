@@ -149,6 +149,7 @@ function fieldsOf(client: Client): Record<string, string | number> {
   const flags = [
     client.session.isBlocked && 'b',
     client.subscriptionCount > 0 && 'P',
+    client.hasSentReadOnly && 'r',
     transaction && 'x'
   ]
   const buffers = ['qbuf', 'qbuf-free', 'argv-mem', 'rbs', 'rbp', 'obl', 'oll', 'omem', 'tot-mem']

@@ -37,7 +37,9 @@ const MOVABLE_KEYS = byCommand<KeySpec>({
 const ALL_SHARDS = 'request_policy:all_shards'
 const VARIES = 'nondeterministic_output'
 
-/** No command has `multi_shard`, because a client that splits `MSET` by slot loses its atomicity. */
+/**
+ * No command has `multi_shard`, because a client that splits `MSET` by slot loses its atomicity.
+ */
 const TIPS = byCommand({
   dbsize: [ALL_SHARDS, 'response_policy:agg_sum'],
   'flushall flushdb ping': [ALL_SHARDS, 'response_policy:all_succeeded'],

@@ -104,6 +104,7 @@ function reset(client: Client): Reply {
   client.database = 0
   client.isResp3 = false
   client.mutedReplies = 0
+  client.hasSentReadOnly = false
   client.attributes.name = ''
   return statusReply('RESET')
 }

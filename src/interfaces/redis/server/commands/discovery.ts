@@ -2,14 +2,15 @@ import { OK, type Reply } from '../../../../client/redis/reply.ts'
 import { SLOTS, slotOf } from '../../key-slot.ts'
 import { subcommands } from '../../subcommands.ts'
 import type { Client, LocalResult, ServerState } from '../client.ts'
-import { type Endpoint, findEndpoints } from '../endpoints.ts'
+import { type Endpoint, findEndpoints, leaderFirst } from '../endpoints.ts'
 import { MASTER_NAMES } from '../sentinel-events.ts'
 import { commandGroup, fieldsReply, type Queries, textReply } from './definition.ts'
 
 // Every node serves every key. `CLUSTER` and `SENTINEL` only tell clients the other nodes'
 // addresses. Both report a single master: with several, clients would run `SCAN` and `DBSIZE` on
-// each and see every key repeatedly. The master is the longest-running reachable node, so all nodes
-// agree and clients do not switch back to a restarted node.
+// each and see every key repeatedly. For `CLUSTER`, it is the longest-running reachable node, so
+// all nodes agree and clients do not switch back to a restarted node. `SENTINEL` names the leader
+// of database 0, which saves each command a hop.
 
 interface Topology {
   readonly master: Endpoint
@@ -19,12 +20,15 @@ interface Topology {
   readonly ownId: string
 }
 
-const endpointOf = ({ host, port, runId, startedAt }: ServerState): Endpoint => [
+type Describe = (topology: Topology, name: string) => Reply
+
+const endpointOf = ({
   host,
   port,
   runId,
-  startedAt
-]
+  startedAt,
+  executor
+}: ServerState): Required<Endpoint> => [host, port, runId, startedAt, executor.leaderTerm(0)]
 
 export const DISCOVERY_QUERIES: Queries = {
   endpoint: (server, [masterName = '']) => {
@@ -33,7 +37,7 @@ export const DISCOVERY_QUERIES: Queries = {
   }
 }
 
-const sentinelReplicas = withTopology(({ master, replicas }) =>
+const sentinelReplicas = asSentinel(({ master, replicas }) =>
   replicas.map((node) =>
     fieldsReply({
       ...sentinelFields(node, 'slave'),
@@ -64,17 +68,17 @@ export const DISCOVERY_COMMANDS = commandGroup('cluster', {
   sentinel: {
     arity: -2,
     runLocally: subcommands<Client, LocalResult>({
-      'get-master-addr-by-name': [3, withTopology(({ master }) => [master[0], String(master[1])])],
-      master: [3, withTopology(sentinelMaster)],
+      'get-master-addr-by-name': [3, asSentinel(({ master }) => [master[0], String(master[1])])],
+      master: [3, asSentinel(sentinelMaster)],
       masters: [
         2,
-        withTopology((topology) => MASTER_NAMES.map((name) => sentinelMaster(topology, name)))
+        asSentinel((topology) => MASTER_NAMES.map((name) => sentinelMaster(topology, name)))
       ],
       myid: [2, ({ server }) => server.runId],
       replicas: [3, sentinelReplicas],
       sentinels: [
         3,
-        withTopology(({ nodes, ownId }) =>
+        asSentinel(({ nodes, ownId }) =>
           nodes
             .filter(([, , id]) => id !== ownId)
             .map((node) => fieldsReply(sentinelFields(node, 'sentinel')))
@@ -83,17 +87,34 @@ export const DISCOVERY_COMMANDS = commandGroup('cluster', {
       slaves: [3, sentinelReplicas]
     })
   },
-  ...Object.fromEntries(
-    ['asking', 'readonly', 'readwrite'].map((name) => [
-      name,
-      { arity: 1, flags: ['fast'], runLocally: () => OK }
-    ])
-  )
+  asking: { arity: 1, flags: ['fast'], runLocally: () => OK },
+  readonly: { arity: 1, flags: ['fast'], runLocally: (client) => setReadOnly(client, true) },
+  readwrite: { arity: 1, flags: ['fast'], runLocally: (client) => setReadOnly(client, false) }
 })
 
-function withTopology(describe: (topology: Topology, name: string) => Reply) {
+function setReadOnly(client: Client, isReadOnly: boolean): Reply {
+  client.hasSentReadOnly = isReadOnly
+  return OK
+}
+
+/**
+ * Whether this is the connection of a Cluster client to a replica. `READONLY` alone does not tell,
+ * because node-redis does not take it back when the replica becomes the master.
+ */
+export async function isReplicaConnection({ hasSentReadOnly, server }: Client): Promise<boolean> {
+  if (!hasSentReadOnly) return false
+  const [[, , masterId] = endpointOf(server)] = await findEndpoints(server.executor)
+  return masterId !== server.runId
+}
+
+function asSentinel(describe: Describe) {
+  return withTopology(describe, leaderFirst)
+}
+
+function withTopology(describe: Describe, arrange = (nodes: readonly Endpoint[]) => nodes) {
   return async ({ server }: Client, [name = '']: readonly string[]): Promise<Reply> => {
-    const [master = endpointOf(server), ...replicas] = await findEndpoints(server.executor, name)
+    const endpoints = await findEndpoints(server.executor, name)
+    const [master = endpointOf(server), ...replicas] = arrange(endpoints)
     return describe({ master, replicas, nodes: [master, ...replicas], ownId: server.runId }, name)
   }
 }

@@ -13,6 +13,7 @@ import type { Client, LocalResult } from '../client.ts'
 import { isSentinelChannel } from '../sentinel-events.ts'
 import { SUBSCRIPTION_PREFIXES } from '../subscriptions.ts'
 import { commandGroup, type Queries, queryCluster } from './definition.ts'
+import { isReplicaConnection } from './discovery.ts'
 
 const SUBSCRIPTIONS_MAX = 100_000
 const NAME_BYTES_MAX = 8_192
@@ -38,7 +39,7 @@ export const PUBSUB_COMMANDS = [
       arity: -2,
       runLocally: subcommands<Client, LocalResult>({
         channels: [-2, (client, args) => activeNames(client, 'channel', args)],
-        numpat: [2, async (client) => (await activeNames(client, 'pattern', [])).length],
+        numpat: [2, patternCount],
         numsub: [-2, (client, names) => subscriberCounts(client, 'channel', names)],
         shardchannels: [-2, (client, args) => activeNames(client, 'shard', args)],
         shardnumsub: [-2, (client, names) => subscriberCounts(client, 'shard', names)]
@@ -131,12 +132,20 @@ async function activeNames(
   })
 }
 
+// Cluster clients add up the counts of all nodes, or of all masters. Both sums are right if the
+// master counts the whole cluster, as any node does for other clients, and the replicas report 0.
+
+async function patternCount(client: Client): Promise<number> {
+  return (await isReplicaConnection(client)) ? 0 : (await activeNames(client, 'pattern', [])).length
+}
+
 async function subscriberCounts(
   client: Client,
   kind: SubscriptionKind,
   names: Argv
 ): Promise<Reply> {
   authorize(client, readAction('pubsub', kind, names))
+  if (await isReplicaConnection(client)) return names.flatMap((name) => [name, 0])
   const nodes = await queryCluster<number[]>(client.server, [`${kind}-counts`, ...names])
   return names.flatMap((name, at) => [
     name,
