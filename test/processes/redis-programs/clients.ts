@@ -44,8 +44,11 @@ export function openIoredis(options: RedisOptions & { replyMapping?: never }): R
   return client
 }
 
-export function openIoredisCluster(port: number): Cluster {
-  const client = new Cluster([{ host: HOST, port }], { slotsRefreshTimeout: 10_000 })
+export function openIoredisCluster(port: number, shardedSubscribers = false): Cluster {
+  const client = new Cluster([{ host: HOST, port }], {
+    slotsRefreshTimeout: 10_000,
+    shardedSubscribers
+  })
   onTestFinished(() => client.disconnect())
   return client.on('error', ignoreConnectionError)
 }

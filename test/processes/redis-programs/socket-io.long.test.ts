@@ -25,7 +25,7 @@ afterAll(() => sandbox[Symbol.asyncDispose]())
 
 async function openNodeRedisCluster(port: number) {
   const client = createCluster({ rootNodes: [{ url: urlOf(port) }], useReplicas: true })
-  onTestFinished(() => client.destroy())
+  onTestFinished(() => client.close())
   return await client.connect()
 }
 
@@ -48,7 +48,11 @@ async function startServer(adapter: Parameters<Server['adapter']>[0]) {
 test.each<[string, Open, typeof createAdapter | typeof createShardedAdapter]>([
   ['ioredis', (port) => openIoredis({ port }), createAdapter],
   ['an ioredis Cluster', openIoredisCluster, createAdapter],
-  ['an ioredis Cluster and shard channels', openIoredisCluster, createShardedAdapter],
+  [
+    'an ioredis Cluster and shard channels',
+    (port) => openIoredisCluster(port, true),
+    createShardedAdapter
+  ],
   ['node-redis', openNodeRedis, createAdapter],
   ['a node-redis cluster and shard channels', openNodeRedisCluster, createShardedAdapter]
 ])('socket.io with %s reaches the users of all servers', async (name, open, create) => {
@@ -57,6 +61,8 @@ test.each<[string, Open, typeof createAdapter | typeof createShardedAdapter]>([
     ports.map(async (port) => {
       const [publisher, subscriber] = await Promise.all([open(port), open(port)])
       await Promise.all([publisher.ping(), subscriber.ping()])
+      // A message can arrive before its `PUBLISH` is answered, and closing would reject that.
+      onTestFinished(async () => void (await publisher.ping()))
       return await startServer(create(publisher, subscriber, channels))
     })
   )

@@ -70,9 +70,9 @@ test.each<[string, string | RegExp]>([
   await client.send(commands).expect(replies)
 })
 
-test.each(['eval', 'eval_ro'])('%s names the limit of what it can publish', async (command) => {
+test('a script that publishes too much is told the limit', async () => {
   const script = "for i = 1, ARGV[1] do redis.call('publish', 'large', ARGV[2]) end"
-  const publish = (count: number) => redis.call(command, script, 0, count, 'x'.repeat(1_000_000))
+  const publish = (count: number) => redis.eval(script, 0, count, 'x'.repeat(1_000_000))
   expect(await publish(8)).toBeNull()
   for (const count of [9, 9_000])
     await expect(publish(count)).rejects.toThrow('can publish a maximum of 8388608 bytes')

@@ -52,6 +52,8 @@ const chunksLeft = (cluster: SimulatedCluster): number =>
 /** Sends a write, and returns when all replicas have begun to apply its chunks. */
 function begin(cluster: SimulatedCluster, redis: Connection, command: string[]): Pending {
   const { group } = homeLeader(cluster).replica
+  // Storing a script is a write with chunks of its own.
+  if (command[0] === 'eval') redis.run(['script', 'load', command[1] as string])
   const pending = redis.send(command)
   const hasBegun = (): boolean =>
     cluster.nodes.every(({ server }) => !server || server.host.get(group)?.state.chunks.pending)
