@@ -61,6 +61,20 @@ test('messages arrive in the order of the commits, within and across partitions'
   expectInOrder()
 })
 
+test('a call across partitions is not overtaken while its messages are delayed', () => {
+  const { cluster, nodes, connect, expectInOrder } = start('slow link')
+  // A link that the commit itself needs would delay the whole call, so each receiver gets a turn.
+  for (const [at, receiver] of nodes.entries()) {
+    for (const key of KEYS.slice(1)) {
+      cluster.network.clog((nodes.at(at - 1) as SimulatedNode).name, receiver.name, 200)
+      connect(at + 2).run(count('n', key))
+      connect(at).run(count('n'))
+      cluster.run(250)
+    }
+  }
+  expectInOrder()
+})
+
 for (const [name, options] of Object.entries<Partial<ClusterOptions>>({
   'in separate logs': {},
   'in a shared log': { logs: 1 },
