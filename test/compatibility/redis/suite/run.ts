@@ -28,7 +28,7 @@ import { copySuite, downloadSource } from './source.ts'
 // - zset: scores with 17 digits, as before Redis 7.2 (4 of 308)
 // - multi: BUSY, SWAPDB and SHUTDOWN (7 of 35)
 // - scripting: a ban on blocking commands, as before Redis 7.2; BUSY; another database; ACL;
-//   string.dump; settings; statistics (32 of 186)
+//   string.dump; settings; statistics (34 of 186)
 // - streams: stream-node-max-entries; a statistic (3 of 111)
 // - bitops: a statistic (1 of 45)
 // - hyperloglog: the cached count (1 of 16)
