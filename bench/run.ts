@@ -35,6 +35,10 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     about: 'every Redis command on a million keys or members, beside another client',
     program: 'redis/large/run.ts'
   },
+  'redis:pops': {
+    about: 'CPU time of a blocking pop over several partitions, against one partition',
+    program: 'redis/pops.ts'
+  },
   scan: { about: 'long scans, and the memory of the nodes' },
   'scan:deleted': { about: 'scans near many deleted keys', program: 'scan/deleted.ts' },
   'scan:short': { about: 'scans of 20 keys', program: 'scan/short.ts' },

@@ -16,6 +16,7 @@ import { RAFT_MUTANTS } from './raft.ts'
 import { RANGE_MUTANTS } from './ranges.ts'
 import { READ_MUTANTS } from './reads.ts'
 import { REDIS_MUTANTS } from './redis.ts'
+import { REDIS_OUTCOME_MUTANTS } from './redis-outcomes.ts'
 import { REPAIR_MUTANTS } from './repairs.ts'
 import { ROUND_MUTANTS } from './rounds.ts'
 import { ROUTING_MUTANTS } from './routing.ts'
@@ -51,6 +52,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...RANGE_MUTANTS,
   ...TABLE_MUTANTS,
   ...REDIS_MUTANTS,
+  ...REDIS_OUTCOME_MUTANTS,
   ...MQTT_MUTANTS,
   ...HEALTH_MUTANTS,
   ...INSPECTION_MUTANTS,

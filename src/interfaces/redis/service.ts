@@ -25,12 +25,15 @@ import type { NodeListener, OnReply, RedisExecutor, RedisSession } from './execu
 import { type Announcement, Broadcast, type BroadcastDeps } from './executor/broadcast.ts'
 import { CatalogStore } from './executor/catalog-store.ts'
 import type { ExecutorDeps } from './executor/deps.ts'
+import { HeldKeys } from './executor/held-keys.ts'
 import type { KeyspaceStats } from './executor/key-counts.ts'
 import { KeyCounts } from './executor/key-counts.ts'
 import { MessageOrder } from './executor/message-order.ts'
 import { deleteKeys } from './executor/node-commands.ts'
 import { failureReply, PartitionClient } from './executor/partition-client.ts'
 import { Pipeline } from './executor/pipeline.ts'
+import { PopQueues } from './executor/pops/pop-queues.ts'
+import { fetchKeys } from './executor/remote-rows.ts'
 import { ScanCursors } from './executor/scan-cursors.ts'
 import { readCounters } from './executor/sequence-numbers.ts'
 import { SessionPool } from './executor/session-pool.ts'
@@ -82,6 +85,7 @@ export class RedisService implements RedisExecutor {
   readonly lookups = { hits: 0, misses: 0 }
   readonly #node: RedisDeps
   readonly #deps: ExecutorDeps
+  readonly #pops: PopQueues
   readonly #fieldExpiries: FieldExpiries
   readonly #messageOrder: MessageOrder
   #listener: NodeListener | undefined
@@ -133,11 +137,18 @@ export class RedisService implements RedisExecutor {
       cursors: new ScanCursors(random),
       // The offset keeps apart the readings that different nodes make in the same millisecond.
       times: new TimeSequence(0, 100 + random.below(800)),
+      heldKeys: new HeldKeys({
+        timers: context.timers,
+        random,
+        fetch: (key, done) =>
+          fetchKeys(this.#deps, { storedKeys: [key], mode: 'revisions', onKey: () => {} }, done)
+      }),
       waitSessions: new SessionPool(random),
       runInternal: (database, argv, done) => {
-        new Pipeline(this.#deps, this.#schedule, true).run(database, argv, done)
+        new Pipeline(this.#deps, this.#pops, this.#schedule, true).run(database, argv, done)
       }
     }
+    this.#pops = new PopQueues(this.#deps)
     node.host.watches.listeners.add((replica, change) => this.#onChange(replica, change))
   }
 
@@ -146,7 +157,7 @@ export class RedisService implements RedisExecutor {
   }
 
   openSession(): RedisSession {
-    return new Pipeline(this.#deps, this.#schedule, false)
+    return new Pipeline(this.#deps, this.#pops, this.#schedule, false)
   }
 
   keyspaceStats(done: (stats: KeyspaceStats) => void): void {

@@ -95,6 +95,10 @@ const lists: Model = ({ a, b, element, common }) => [
   call(['lpush', a, element], (x) => x.unshift(element)),
   call(['blpop', a, '0.8'], (x) => (x.length > 0 ? [a, ...x.splice(0, 1)] : null)),
   call(['brpop', a, '3'], (x) => (x.length > 0 ? [a, ...x.splice(-1)] : null)),
+  call(['blpop', a, b, '0.6'], (x, y) => {
+    if (x.length > 0) return [a, ...x.splice(0, 1)]
+    return y.length > 0 ? [b, ...y.splice(0, 1)] : null
+  }),
   call(['blmove', a, b, 'left', 'right', '0.5'], move)
 ]
 

@@ -235,6 +235,8 @@ function outcomeOf(reply: PlainReply): Parameters<End>[0] {
   if (`${reply}`.startsWith('-ERR the request needs cluster version')) return 'failed'
   if (typeof reply !== 'string') return { reply }
   if (/^-(TRYAGAIN|ERR too_few_nodes)/.test(reply)) return 'failed'
+  // The connection is open, so a timeout is no reason for an unknown outcome.
+  if (/unknown_outcome: no reply arrived within/.test(reply)) return { reply }
   return /^-ERR (unknown_outcome|the command failed, but may have)/.test(reply)
     ? 'unknown'
     : { reply }

@@ -6,6 +6,7 @@ import type { LongCallDeps } from '../long-calls/long-call.ts'
 import type { OnReply } from './api.ts'
 import type { Broadcast } from './broadcast.ts'
 import type { CatalogStore } from './catalog-store.ts'
+import type { HeldKeys } from './held-keys.ts'
 import type { KeyCounts } from './key-counts.ts'
 import type { PartitionClient } from './partition-client.ts'
 import type { ScanCursors } from './scan-cursors.ts'
@@ -26,6 +27,7 @@ export interface ExecutorDeps extends LongCallDeps {
   readonly cursors: ScanCursors
   /** For the calls that this node evaluates over several partitions. */
   readonly times: TimeSequence
+  readonly heldKeys: HeldKeys
   readonly waitSessions: SessionPool
   /** Runs a command for the node itself: with all permissions, and without announcing anything. */
   runInternal(database: number, argv: Argv, done: OnReply): void

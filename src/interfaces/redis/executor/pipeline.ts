@@ -26,6 +26,8 @@ import { DistributedCall } from './distributed-call.ts'
 import { NODE_COMMANDS } from './node-commands.ts'
 import { failureReply, REQUEST_BYTES_TARGET, type Run } from './partition-client.ts'
 import { submitRun } from './plain-calls.ts'
+import type { OnAttempted, Pop } from './pops/pop.ts'
+import type { PopQueues } from './pops/pop-queues.ts'
 import { fetchKeys, type KeyFetch } from './remote-rows.ts'
 import { Task, type TaskOwner } from './task.ts'
 
@@ -127,11 +129,18 @@ export class Pipeline implements RedisSession, TaskOwner {
   #expectedBytes = 0
   #reservation: Reservation | undefined
   #isClosed = false
+  readonly #pops: PopQueues
   readonly #schedule: (pipeline: Pipeline) => void
 
   /** `schedule` must call `advance` once the current input has been handled. */
-  constructor(deps: ExecutorDeps, schedule: (pipeline: Pipeline) => void, isQuiet: boolean) {
+  constructor(
+    deps: ExecutorDeps,
+    pops: PopQueues,
+    schedule: (pipeline: Pipeline) => void,
+    isQuiet: boolean
+  ) {
     this.deps = deps
+    this.#pops = pops
     this.#schedule = schedule
     this.isQuiet = isQuiet
   }
@@ -363,7 +372,7 @@ export class Pipeline implements RedisSession, TaskOwner {
     const { call, bytes } = first
     const group = bytes > CHANGE_BYTES_MAX ? undefined : first.group()
     if (group === undefined) {
-      this.#runDistributed(first)
+      this.#runHere(first)
     } else if (this.#expectedBytes > 0) {
       this.#sendReserved(new TaskRun(this, group, first))
     } else if (this.deps.settings.layout.isSpread(call.database) && this.#isSimple(call)) {
@@ -374,8 +383,15 @@ export class Pipeline implements RedisSession, TaskOwner {
     } else this.#sendRun(new TaskRun(this, group, first))
   }
 
+  /** Runs a call that no single leader can evaluate. */
+  #runHere(task: Task): void {
+    const runAlone: Pop['runAlone'] = (call, done) => this.#runDistributed(task, call, done)
+    const done: OnAttempted = (outcome) => this.onOutcomes([task], outcome ? [outcome] : [], false)
+    if (task.wasRefused || !task.joinPops(this.#pops, { runAlone, done })) runAlone(task.call, done)
+  }
+
   /** The rows and the reply count against the output budget before the call commits anything. */
-  #runDistributed(task: Task): void {
+  #runDistributed(task: Task, call: Call, done: OnAttempted): void {
     const held: Reservation[] = []
     let heldBytes = GUARANTEED_BYTES
     let isRefused = false
@@ -392,11 +408,10 @@ export class Pipeline implements RedisSession, TaskOwner {
     // Take over the reservation even if the call no longer needs it, because the call may block.
     if (task.wasRefused) mayHold(heldBytes + 1)
     const caller = { mayHold, waiter: task, isResp3: this.protocol?.isResp3 }
-    new DistributedCall(this.deps, task.call, caller, (outcome) => {
+    new DistributedCall(this.deps, call, caller, (outcome) => {
       for (const reservation of held) reservation.release()
       task.wasRefused = isRefused
-      if (isRefused) task.onOutcome(undefined)
-      else this.onOutcomes([task], [outcome], false)
+      done(isRefused ? undefined : outcome)
     }).start()
   }
 

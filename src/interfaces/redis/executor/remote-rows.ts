@@ -35,6 +35,18 @@ const PAGES_PER_FETCH_MAX = 4_096
 const ABSENT = { revision: 0, head: undefined, pageSet: '', applied: 0, absentSince: 0 }
 const LARGE_BYTES = 1024 * 1024
 
+function absentKey(storedKey: ByteString): RemoteKey {
+  return { ...ABSENT, storedKey, key: toBytes(storedKey), pages: undefined }
+}
+
+export const NO_ROWS: RowSource = {
+  time: 0,
+  applied: 0,
+  load: absentKey,
+  loadPage: () => undefined,
+  absentSince: () => 0
+}
+
 /** Reads keys from the leaders of their partitions, in parallel. */
 export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch, done: Done): void {
   const fetchFrom = (group: GroupId, keys: readonly ByteString[], onEnded: Done): void => {
@@ -121,10 +133,14 @@ export class RemoteRows implements RowSource, AsyncRows {
   load(storedKey: ByteString): RemoteKey {
     const fetched = this.#keys.get(storedKey)
     if (fetched !== undefined) return fetched
-    if (this.#missingKeys.push(storedKey) < this.#missingKeysMax)
-      return { ...ABSENT, storedKey, key: toBytes(storedKey), pages: undefined }
+    if (this.#missingKeys.push(storedKey) < this.#missingKeysMax) return absentKey(storedKey)
     this.#missingKeysMax = Math.min(MISSING_KEYS_MAX, 2 * this.#missingKeysMax)
     return interrupt(ELSEWHERE)
+  }
+
+  /** Saves fetching the key. The result of an evaluation then counts only if it is committed. */
+  assumeAbsent(storedKey: ByteString): void {
+    this.#keys.set(storedKey, absentKey(storedKey))
   }
 
   loadPage(owner: CommittedKey, page: number): never {

@@ -23,7 +23,6 @@ import {
 } from '../../../client/redis/reply.ts'
 import { withPlacement } from '../../../client/redis/settings.ts'
 import { runSteps } from '../../../client/redis/steps.ts'
-import { type BackOffPolicy, backOff } from '../../../client/routing/retry.ts'
 import { commandKeys } from '../engine/command.ts'
 import { encodeInSteps, hasManyItems } from '../server/reply-encoder.ts'
 import type { OnReply, RedisSession } from './api.ts'
@@ -32,7 +31,8 @@ import type { ExecutorDeps } from './deps.ts'
 import { isServerCommand, supplyInput } from './inputs.ts'
 import { isErrorReply } from './node-commands.ts'
 import { failureReply } from './partition-client.ts'
-import { fetchKeys } from './remote-rows.ts'
+import { describePop, type Pop } from './pops/pop.ts'
+import type { PopQueues } from './pops/pop-queues.ts'
 import { awaitChange, LeaderWait, type OnWaitEnded, type Wait } from './waits.ts'
 
 /**
@@ -40,7 +40,6 @@ import { awaitChange, LeaderWait, type OnWaitEnded, type Wait } from './waits.ts
  * can be discarded.
  */
 const WAIT_MS_MAX = 10_000
-const HELD_BACK_OFF: BackOffPolicy = { firstMs: 1, maxMs: 64, jitter: 'full' }
 /**
  * After this many retries on keys that transactions hold, the call runs as a transaction itself, so
  * that it can queue for the keys.
@@ -165,6 +164,33 @@ export class Task {
     this.#owner.onAttemptEnded(this)
   }
 
+  /** Begins an attempt in one of `queues`. Returns false if the call is not such a pop. */
+  joinPops(queues: PopQueues, { runAlone, done }: Pick<Pop, 'runAlone' | 'done'>): boolean {
+    const blocked = this.mayBlock ? describePop(this.#owner.deps, this.call) : undefined
+    if (blocked === undefined) return false
+    const endInTime = (): void => {
+      if (this.#remainingMs > 0) this.#startTimer(endInTime)
+      else this.#currentWait?.end()
+    }
+    this.#currentWait = queues.add({
+      call: this.call,
+      blocked,
+      waiter: this,
+      runAlone,
+      onBlocked: () => {
+        this.#block(blocked, 0)
+        this.#owner.onBlocked?.()
+        endInTime()
+      },
+      onEnded: () => this.#onWaitEnded(undefined),
+      done: (outcome) => {
+        this.#clearWait()
+        done(outcome)
+      }
+    })
+    return true
+  }
+
   unblock(reply?: Reply): void {
     this.#unblocked = { reply: reply ?? this.#unblocked?.reply }
     this.#currentWait?.end()
@@ -270,8 +296,7 @@ export class Task {
     if (this.#remainingMs <= 0) return this.#onWaitEnded(undefined)
     this.#amend({ commands: [blocked.retry], resumes: blocked })
     this.#heldRetries = 0
-    const waitMs = Math.min(WAIT_MS_MAX, this.#remainingMs)
-    this.#stopTimer = deps.context.timers.after(waitMs, () => this.#currentWait?.end())
+    this.#startTimer(() => this.#currentWait?.end())
     const onEnded: OnWaitEnded = (outcome) => this.#onWaitEnded(outcome)
     const group = this.isReadOnly || applied === 0 ? undefined : this.group()
     this.#currentWait =
@@ -294,26 +319,27 @@ export class Task {
     return Math.ceil(this.#blocking.deadline - this.#owner.deps.clock.monotonic())
   }
 
-  #onWaitEnded(outcome: Outcome | undefined): void {
+  #startTimer(onTime: () => void): void {
+    const waitMs = Math.min(WAIT_MS_MAX, this.#remainingMs)
+    this.#stopTimer = this.#owner.deps.context.timers.after(waitMs, onTime)
+  }
+
+  #clearWait(): void {
     this.#stopTimer?.()
     this.#currentWait = undefined
+  }
+
+  #onWaitEnded(outcome: Outcome | undefined): void {
+    this.#clearWait()
     if (outcome !== undefined || this.#remainingMs > 0) this.onOutcome(outcome)
     else this.settle(this.#unblocked?.reply ?? this.#blocking?.timeoutReply)
   }
 
-  /**
-   * Retries the call once no transaction has a pending write to the key. Fetching the key waits for
-   * that. A fetch does not wait for locks, so repeated attempts also back off.
-   */
   #awaitRelease(storedKey: ByteString): void {
     probe('redis: a call waits for a held key')
-    const { deps } = this.#owner
     const retries = this.#heldRetries++
     if (retries >= HELD_RETRIES_MAX) this.#isDistributed = true
-    const request = { storedKeys: [storedKey], mode: 'revisions', onKey: () => {} } as const
-    const fetch = (): void => fetchKeys(deps, request, (failed) => this.#retryUnless(failed))
-    if (retries === 0) fetch()
-    else deps.context.timers.after(backOff(retries, deps.random, HELD_BACK_OFF), fetch)
+    this.#owner.deps.heldKeys.wait(storedKey, retries, (failed) => this.#retryUnless(failed))
   }
 
   #supply(input: Input): void {

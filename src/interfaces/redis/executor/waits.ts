@@ -11,7 +11,7 @@ import type { ExecutorDeps } from './deps.ts'
 import { CALL_OPTIONS, failureReply, groupBy, isTemporary } from './partition-client.ts'
 import type { Lease } from './session-pool.ts'
 
-const RETRY_MS = 100
+export const POLL_RETRY_MS = 100
 
 /** Gets the outcome of the call if it ran, and otherwise undefined. */
 export type OnWaitEnded = (outcome: Outcome | undefined) => void
@@ -70,7 +70,7 @@ export class LeaderWait implements Wait {
         return this.#finish(outcome)
       const timeouts = outcome.failure.code === 'overloaded' ? overloadedTimeouts + 1 : 0
       if (waiter.isAbandoned || timeouts > OVERLOADED_TIMEOUTS_MAX) this.#finish(outcome)
-      else context.timers.after(RETRY_MS, () => this.#withdraw(timeouts))
+      else context.timers.after(POLL_RETRY_MS, () => this.#withdraw(timeouts))
     })
   }
 
@@ -94,7 +94,7 @@ export class LeaderWait implements Wait {
       return
     }
     this.#isInDoubt = true
-    this.#deps.context.timers.after(RETRY_MS, () => this.#poll())
+    this.#deps.context.timers.after(POLL_RETRY_MS, () => this.#poll())
   }
 
   #query(runs: readonly (readonly Call[])[]): Query {
@@ -116,7 +116,7 @@ export class LeaderWait implements Wait {
 
 /**
  * Waits until one of the keys may have changed, but does not run the command. Used for blocking
- * commands that are read-only or span several partitions.
+ * commands that can wait neither at a leader nor in a `PopQueue`.
  */
 export function awaitChange(
   deps: ExecutorDeps,
@@ -138,7 +138,7 @@ export function awaitChange(
   }
   const onAnswer = ({ ok }: CallOutcome<'await-keys'>): void => {
     if (ok) end()
-    else if (!hasEnded) cancels.push(deps.context.timers.after(RETRY_MS, end))
+    else if (!hasEnded) cancels.push(deps.context.timers.after(POLL_RETRY_MS, end))
   }
   for (const [group, some] of groupBy(keys, ({ storedKey }) => layout.groupOfStored(storedKey))) {
     cancels.push(deps.client.poll(group, { type: 'await-change', keys: some }, onAnswer))
