@@ -118,9 +118,12 @@ export async function openClient(
   const retryOverloaded = checkFlag(options.retryOverloaded, 'retryOverloaded')
   const signal = checkSignal(options.signal)
   signal?.throwIfAborted()
+  const startedAt = realClock.monotonic()
   const open = await transportOpener(connector, options.token, timeoutMs, signal)
+  const tokenMs = typeof options.token === 'function' ? realClock.monotonic() - startedAt : 0
   await loadHash()
-  const start = async (stalledMs: number): Promise<RequestRouter> => {
+  const start = async (queuedMs: number): Promise<RequestRouter> => {
+    const stalledMs = tokenMs + queuedMs
     if (stalledMs >= timeoutMs) throw timeoutError(timeoutMs, `not connected; ${seeds.join(', ')}`)
     const router = new RequestRouter({
       random: systemRandom(),

@@ -1,7 +1,9 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { expect, test } from 'vitest'
+import { formatToken } from '../../../src/client/auth/token.ts'
 import { connect } from '../../../src/client/index.ts'
+import { tokenOf } from '../core/auth/users.ts'
 
 const DEAD_ADDRESS = '/ip4/127.0.0.1/tcp/1'
 
@@ -14,6 +16,18 @@ test('without a node, connect times out and names the seed', async () => {
     message
   })
   expect(performance.now() - start).toBeLessThan(3_000)
+})
+
+test('the time of a token function counts towards the timeout', async () => {
+  const stop = new AbortController()
+  const options = { seeds: DEAD_ADDRESS, signal: stop.signal }
+  const token = formatToken(tokenOf('ada'))
+  const slowToken = () => connect({ ...options, timeout: 800 }).then(String, () => token)
+  const first = Promise.race([
+    connect({ ...options, token: slowToken, timeout: 1_000 }),
+    connect({ ...options, token, timeout: 1_700 })
+  ])
+  await expect(first.finally(() => stop.abort())).rejects.toThrow(' 1000 ms')
 })
 
 test('the stack of the error names the caller', async () => {
