@@ -1,10 +1,9 @@
+import { JOSEError } from 'jose/errors'
+import { jwtVerify } from 'jose/jwt/verify'
 import { VISITOR_HEADER } from '../client/auth/visitor-token.ts'
 import type { VerifyToken } from '../core/auth/visitors.ts'
 
-/** Loads the library when the first visitor logs in. */
 export const verifyToken: VerifyToken = async (token, publicKey, now) => {
-  const { jwtVerify } = await import('jose/jwt/verify')
-  const { JOSEError } = await import('jose/errors')
   const { alg, typ } = VISITOR_HEADER
   const key = { kty: 'OKP', crv: 'Ed25519', x: publicKey }
   try {

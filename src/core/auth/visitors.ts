@@ -1,3 +1,4 @@
+import { errorMessage } from '../../base/platform/errors.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
 import { isExpired, type KeyPermission, type Role } from '../../base/protocol/access/policy.ts'
 import { visitorPrincipal } from '../../base/protocol/access/principal.ts'
@@ -77,11 +78,17 @@ export class Visitors {
     if ('code' in issuer) return done(issuer)
     if (via === 'http' && this.#pendingLogins >= PENDING_LOGINS_MAX) return done(BUSY)
     this.#pendingLogins++
-    void verifyToken(token, claims.iss, time()).then((isValid) => {
-      this.#pendingLogins--
-      if (isValid) this.#verified.set(hash, true)
-      done(isValid ? this.#credentialsOf(claims) : INVALID)
-    })
+    void verifyToken(token, claims.iss, time()).then(
+      (isValid) => {
+        this.#pendingLogins--
+        if (isValid) this.#verified.set(hash, true)
+        done(isValid ? this.#credentialsOf(claims) : INVALID)
+      },
+      (error: unknown) => {
+        this.#pendingLogins--
+        done(refusal(`could not be verified: ${errorMessage(error)}`))
+      }
+    )
   }
 
   /** Checks everything that can change with the time or the policy. */

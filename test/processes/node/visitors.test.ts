@@ -4,6 +4,8 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { VISITOR_HEADER } from '../../../src/client/auth/visitor-token.ts'
 import { openClient } from '../../../src/client/connect.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
+import { Accounts } from '../../../src/core/auth/accounts.ts'
+import { Visitors } from '../../../src/core/auth/visitors.ts'
 import type { IssueOptions } from '../../../src/layers/tokens/index.ts'
 import { issuerKeysOf } from '../../../src/layers/tokens/issuer-keys.ts'
 import { IDENTITY_KEY, roleOf, tokenOf, userOf } from '../../unit/core/auth/users.ts'
@@ -22,6 +24,20 @@ test.each(TRANSPORTS)('two devices reach only the prefixes of their token: %s', 
   expect(await laptop.get('ada/eve/cart')).toBe(via)
   await expect(phone.get('ada/other')).rejects.toMatchObject(FORBIDDEN)
   await expect(phone.put('ada/other', 1)).rejects.toMatchObject(FORBIDDEN)
+})
+
+test('a verification that fails refuses its login, and makes room for the next', async () => {
+  const token = await visitorToken()
+  const accounts = new Accounts(node.server.membership.map)
+  const verifyToken = () => Promise.reject(new Error('no Ed25519'))
+  const visitors = new Visitors({ accounts: () => accounts, time: Date.now, verifyToken })
+  for (let login = 0; login < 1_100; login++) {
+    const result = new Promise((done) => visitors.login(token, { address: '', via: 'http' }, done))
+    expect(await result).toHaveProperty(
+      'message',
+      'the visitor token could not be verified: no Ed25519'
+    )
+  }
 })
 
 test('a visitor has only what its issuer has at present', async () => {
