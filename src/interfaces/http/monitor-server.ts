@@ -40,6 +40,8 @@ const CONNECTIONS_MAX = 128
 /** Requests have no body, so they fit into one round trip. */
 const REQUEST_TIMEOUT_MS = 10_000
 const TIMEOUT_CHECK_MS = 2_000
+/** The series that name a user, or a queue and thus a part of its keys, need a token. */
+const PRIVATE_LABEL = /[{,](queue|user)="/
 const NO_METRICS = failure(
   'unknown_route',
   'this node runs with --no-monitor-metrics; get /metrics from its HTTP address'
@@ -94,7 +96,9 @@ async function answer(
       return verdict('ready', await monitored.notReadyReasons())
     case '/metrics': {
       const refusal = checkScrape(headers, url)
-      return refusal ? refuse(refusal) : { status: 200, body: await monitored.metrics() }
+      if (refusal) return refuse(refusal)
+      const lines = (await monitored.metrics()).split('\n')
+      return { status: 200, body: lines.filter((line) => !PRIVATE_LABEL.test(line)).join('\n') }
     }
     default: {
       const message =

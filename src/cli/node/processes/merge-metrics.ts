@@ -7,9 +7,10 @@ export function mergeMetrics(texts: ReadonlyMap<number, string | undefined>): st
   for (const [number, text = ''] of texts) {
     const label = `process="${number}"`
     for (const [, head = '', body = ''] of text.matchAll(
-      /^(# HELP .*\n# TYPE .*\n)((?:\w.*\n)*)/gm
+      /^(# HELP .*\n# TYPE .*\n)((?:\w[^\n]*\n)*)/gm
     )) {
-      const samples = body.replace(/^(\w+)(\{)?/gm, (_, name, brace) =>
+      // A label may contain the other characters that end a line in JavaScript.
+      const samples = body.replace(/(?<=^|\n)(\w+)(\{)?/g, (_, name, brace) =>
         brace === undefined ? `${name}{${label}}` : `${name}{${label},`
       )
       families.set(head, (families.get(head) ?? head) + samples)

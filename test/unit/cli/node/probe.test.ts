@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { probe } from '../../../../src/cli/node/probe.ts'
+import { mergeMetrics } from '../../../../src/cli/node/processes/merge-metrics.ts'
 import { Survey } from '../../../../src/cli/node/processes/survey.ts'
 import { startMonitorServer } from '../../../../src/interfaces/http/monitor-server.ts'
 
@@ -8,13 +9,13 @@ const run = async (settings: Record<string, string | boolean>): Promise<unknown>
   return [result.exitCode, result.plain()]
 }
 
-const startMonitor = (hasMetrics = true) =>
+const startMonitor = (hasMetrics = true, metrics = 'keymesh_ready 0\n') =>
   startMonitorServer(
     { host: '127.0.0.1', port: 0, hasMetrics },
     {
       notLiveReasons: async () => [],
       notReadyReasons: async () => ['one', 'two'],
-      metrics: async () => 'keymesh_ready 0\n'
+      metrics: async () => metrics
     }
   )
 
@@ -32,6 +33,19 @@ test('the monitor address serves the probes and the metrics, and nothing else', 
   expect(await call('/v1/kv/a')).toMatch(/^404 .*serves only GET \/livez/)
   expect(await call('/livez', { method: 'POST' })).toMatch(/^404/)
   await server.stop(0)
+})
+
+test('the monitor address names no queue, namespace or user', async () => {
+  const named = 'a{prefix="ada\r/",queue="q"} 1\nb{user="ada"} 1\nb{process="1",user="ada"} 1\n'
+  const server = await startMonitor(true, `${named}c{peer="p"} 1\n`)
+  const text = await (await fetch(new URL('/metrics', server.url))).text()
+  await server.stop(0)
+  expect(text).toBe('c{peer="p"} 1\n')
+})
+
+test('the metrics of processes are merged, whatever characters their labels have', () => {
+  const text = '# HELP a A.\n# TYPE a gauge\na{queue="x\ry\u2028z"} 1\na{queue="q"} 2\n'
+  expect(mergeMetrics(new Map([[1, text]]))).toBe(text.replaceAll('a{', 'a{process="1",'))
 })
 
 test('the monitor address can keep the metrics to the HTTP API', async () => {
