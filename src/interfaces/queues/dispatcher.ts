@@ -1,8 +1,10 @@
 import { concatBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
+import type { Failure } from '../../base/protocol/errors.ts'
 import { encodeJobIds, JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
-import { type ScanPage, type ScanRequest, spanOfPrefix } from '../../base/protocol/scan.ts'
+import { type ScanRequest, spanOfPrefix } from '../../base/protocol/scan.ts'
+import type { OnOutcome } from '../../client/routing/types.ts'
 import type { LinkTimes } from '../../core/replication/link-times.ts'
-import { ok, type Responder } from '../../core/replication/replies.ts'
+import { ok, type Responder, rejected } from '../../core/replication/replies.ts'
 import { changedKey, type KeyChange } from '../../core/state/keys.ts'
 import { keyText } from '../../core/state/row-keys.ts'
 import type { StateMachine } from '../../core/state/state-machine.ts'
@@ -19,8 +21,10 @@ export interface DispatcherDeps {
   readonly state: Pick<StateMachine, 'locks' | 'applied'>
   readonly links: Pick<LinkTimes, 'slowdown'>
   exists(key: Uint8Array): boolean
-  /** Reads a page with strong consistency; undefined if that fails. */
-  scan(request: ScanRequest, done: (page: ScanPage | undefined) => void): void
+  /** Reads a page with strong consistency. */
+  scan(request: ScanRequest, done: OnOutcome<'scan'>): void
+  /** Called for the first of consecutive failures. */
+  onScanFailure(failure: Failure): void
   /** Asks for a call of `dispatch` at the end of this turn. */
   wake(): void
 }
@@ -53,6 +57,8 @@ export class Dispatcher {
   #cursor: string | undefined = ''
   /** Where the running scan has started. */
   #scanStart: string | undefined
+  /** Set if the latest scan has failed, so that the queue may only seem to be empty. */
+  #scanFailure: Failure | undefined
 
   constructor(prefix: Uint8Array, deps: DispatcherDeps) {
     this.#deps = deps
@@ -103,8 +109,9 @@ export class Dispatcher {
     for (const poll of this.#polls) {
       const isOver = poll.responder.isExpired(now)
       const ids = isOver ? [] : this.#offer(poll.countMax, now)
-      if (!isOver && ids.length === 0) break
-      this.#answer(poll, ids)
+      if (isOver || ids.length > 0) this.#answer(poll, ids)
+      else if (this.#scanFailure === undefined) break
+      else this.#reject(poll, this.#scanFailure)
     }
     if (this.#readyBytes < READY_BYTES_MAX / 4) this.#scan()
   }
@@ -117,6 +124,11 @@ export class Dispatcher {
   #answer(poll: Poll, ids: readonly string[]): void {
     this.#polls.delete(poll)
     poll.responder.respond(ok(this.#deps.state.applied.index, encodeJobIds(ids.map(bytesOf))))
+  }
+
+  #reject(poll: Poll, { message }: Failure): void {
+    this.#polls.delete(poll)
+    poll.responder.respond(rejected('unavailable', `the leader cannot read the queue: ${message}`))
   }
 
   #offer(countMax: number, now: number): readonly string[] {
@@ -153,7 +165,10 @@ export class Dispatcher {
     const prefix = this.#pendingPrefix
     const idOf = (key: Uint8Array): string => keyText(key.subarray(prefix.length))
     const span = { ...spanOfPrefix(prefix), start: keyOf(prefix, start) }
-    this.#deps.scan({ ...span, ...PAGE }, (page) => {
+    this.#deps.scan({ ...span, ...PAGE }, (read) => {
+      const page = read.ok ? read.page : undefined
+      if (!read.ok && this.#scanFailure === undefined) this.#deps.onScanFailure(read.failure)
+      this.#scanFailure = read.ok ? undefined : read.failure
       this.#scanStart = undefined
       for (const { key } of page?.entries ?? []) this.#addReady(idOf(key))
       const next = page === undefined ? start : page.next && idOf(page.next)

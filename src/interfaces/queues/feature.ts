@@ -1,4 +1,5 @@
 import { Tally } from '../../base/platform/tally.ts'
+import { partitionOfGroup } from '../../base/protocol/ids.ts'
 import { decodeJobRequest } from '../../base/protocol/queue.ts'
 import { isLost } from '../../core/replication/quarantine-rules.ts'
 import type { Replica } from '../../core/replication/replica.ts'
@@ -117,8 +118,15 @@ export class QueueFeature implements Feature {
         localClient.call(
           { kind: 'scan', group, scan, consistency: 'strong' },
           { timeoutMs: SCAN_TIMEOUT_MS * host.links.slowdown },
-          (read) => done(read.ok ? read.page : undefined)
+          done
         ),
+      onScanFailure: ({ code }) => {
+        if (replica.mayServe && !this.#node.stopping)
+          deps.logger.log('warn', 'cannot read a queue', {
+            partition: partitionOfGroup(group),
+            code
+          })
+      },
       wake: () => {
         if (this.#woken.has(queue)) return
         this.#woken.add(queue)

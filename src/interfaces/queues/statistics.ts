@@ -8,16 +8,18 @@ import type { NodeServer } from '../../core/server/node.ts'
 import { changedKey, hasShortHeader, type KeyChange, withoutValue } from '../../core/state/keys.ts'
 import { dataKey, keyText, userKeyOf } from '../../core/state/row-keys.ts'
 import { bytesOf } from './dispatcher.ts'
-import { endOfFolder, JobCounter, type KeyRead, parseCountedKey } from './job-counter.ts'
+import { JobCounter, type KeyRead, parseCountedKey } from './job-counter.ts'
+import { QueueSearch } from './queue-search.ts'
 
 /** Per node. */
 const QUEUES_MAX = 10_000
 /** An empty queue is forgotten when it has had neither a job nor a worker for this long. */
 const IDLE_MS = 600_000
 const REFRESH_MS = 1_000
-/** The keys of the queues without a namespace. */
-const ROOT = { start: 'queue/{', end: 'queue/|' } as const
-const MARKER = utf8(ROOT.start)
+/** What the search of all keys may read per tick. Each KiB of a row counts as a further key. */
+const SEARCH_KEYS_PER_TICK = 256
+const MARKER_TEXT = 'queue/{'
+const MARKER = utf8(MARKER_TEXT)
 const OPENING_BRACE = 0x7b
 
 interface Queue extends Pick<ListedQueue, 'name' | 'prefix'> {
@@ -29,8 +31,8 @@ interface Queue extends Pick<ListedQueue, 'name' | 'prefix'> {
 interface Partition extends Pick<Replica, 'term' | 'state'> {
   readonly replica: Replica
   readonly queues: Map<string, Queue>
-  /** Where the search for unused queues continues. */
-  searchFrom: string | undefined
+  /** Finds the queues that nobody uses. */
+  readonly search: QueueSearch
   hasOverflowed: boolean
 }
 
@@ -44,6 +46,8 @@ export class QueueStatistics {
   /** The counters and searches that wait to read. One read runs at a time. */
   readonly #waiting = new Map<JobCounter | Partition, Partition>()
   #isReading = false
+  /** Negative after a large page. */
+  #searchBudget = 0
   #queueCount = 0
   #refreshedAt: number
   /** Partitions are searched only on a node that somebody monitors. */
@@ -56,7 +60,9 @@ export class QueueStatistics {
   }
 
   onPoll(replica: Replica, prefix: Uint8Array): void {
-    this.#discover(this.#partitionOf(replica), keyText(prefix))
+    const text = keyText(prefix)
+    const isQueue = parseCountedKey(text + JOB_KEYS.pending)?.prefix === text
+    if (isQueue) this.#counterOf(this.#partitionOf(replica), text)
   }
 
   /** Returns the `limit` queues with the most jobs. It reads no keys. */
@@ -67,10 +73,10 @@ export class QueueStatistics {
     let missingPartitions = replicas.length
     for (const replica of replicas.filter(leads)) {
       const partition = this.#partitionOf(replica)
-      if (partition.searchFrom !== undefined) this.#waiting.set(partition, partition)
+      if (!partition.search.isComplete) this.#waiting.set(partition, partition)
       const counted = [...partition.queues.values()].filter(({ counter }) => counter.isComplete)
       for (const queue of counted) queues.push(figuresOf(queue, time))
-      const knowsAll = partition.searchFrom === undefined && !partition.hasOverflowed
+      const knowsAll = partition.search.isComplete && !partition.hasOverflowed
       if (knowsAll && counted.length === partition.queues.size) missingPartitions--
     }
     const total = queues.length
@@ -86,6 +92,7 @@ export class QueueStatistics {
         else this.#drop(partition)
       }
     }
+    this.#searchBudget = Math.min(0, this.#searchBudget) + SEARCH_KEYS_PER_TICK
     this.#readNext()
   }
 
@@ -125,7 +132,7 @@ export class QueueStatistics {
     if (known !== undefined && this.#isCurrent(known)) return known
     if (known !== undefined) this.#drop(known)
     const { term, state } = replica
-    const progress = { searchFrom: ROOT.start, hasOverflowed: false }
+    const progress = { search: new QueueSearch(), hasOverflowed: false }
     const partition = { replica, term, state, queues: new Map(), ...progress }
     this.#partitions.set(replica, partition)
     return partition
@@ -134,13 +141,6 @@ export class QueueStatistics {
   #drop({ replica, queues }: Partition): void {
     this.#partitions.delete(replica)
     this.#queueCount -= queues.size
-  }
-
-  /** Returns whether `prefix` is that of a queue. */
-  #discover(partition: Partition, prefix: string): boolean {
-    const isQueue = parseCountedKey(prefix + JOB_KEYS.pending)?.prefix === prefix
-    if (isQueue) this.#counterOf(partition, prefix)
-    return isQueue
   }
 
   #counterOf(partition: Partition, prefix: string): JobCounter | undefined {
@@ -165,10 +165,15 @@ export class QueueStatistics {
   #readNext(): void {
     for (const [task, partition] of this.#waiting) {
       if (this.#isReading) return
+      if (isPaced(task) && this.#searchBudget <= 0) continue
       this.#waiting.delete(task)
       if (!this.#isCurrent(partition)) continue
+      // The search would fail at a lost row, which would discard the counts of all queues.
+      if (isPaced(task) && partition.state.quarantine !== undefined) continue
       const read =
-        task instanceof JobCounter ? task.needsRead && task.nextRead() : this.#search(task)
+        task instanceof JobCounter
+          ? task.needsRead && task.nextRead()
+          : task.search.nextRead((prefix) => this.#counterOf(task, prefix))
       if (read) this.#read(task, partition, read)
     }
   }
@@ -177,7 +182,11 @@ export class QueueStatistics {
     const textOf = (rowKey: Uint8Array): string => keyText(userKeyOf(rowKey))
     const span = { gte: dataKey(bytesOf(read.start)), lt: dataKey(bytesOf(read.end)) }
     const range = { ...span, reverse: false, isHeadEnough: hasShortHeader }
-    const options = { range, limit: read.limit, project: withoutValue }
+    const project = (row: Uint8Array): Uint8Array => {
+      if (isPaced(task)) this.#searchBudget -= row.length / 1_024
+      return withoutValue(row)
+    }
+    const options = { range, limit: read.limit, project }
     this.#isReading = true
     partition.replica.tryPeek()?.range(options, (page) => {
       this.#node.deps.timers.soon(() => {
@@ -187,26 +196,14 @@ export class QueueStatistics {
       if (!this.#isCurrent(partition)) return
       if (page === undefined) return this.#drop(partition)
       const keys = page.entries.map(([rowKey]) => textOf(rowKey))
+      if (isPaced(task)) this.#searchBudget -= page.next ? read.limit : keys.length
       const continues = read.onPage({ keys, next: page.next && textOf(page.next) })
       if (continues) this.#waiting.set(task, partition)
     })
   }
-
-  /** Reads the first keys of each queue, and skips the others. */
-  #search(partition: Partition): KeyRead | undefined {
-    const { searchFrom: start } = partition
-    const onPage: KeyRead['onPage'] = ({ keys, next }) => {
-      partition.searchFrom = next
-      for (const key of keys) {
-        const prefix = key.slice(0, key.indexOf('}/') + 2)
-        if (this.#discover(partition, prefix) && next?.startsWith(prefix))
-          partition.searchFrom = endOfFolder(prefix)
-      }
-      return next !== undefined
-    }
-    return start === undefined ? undefined : { start, end: ROOT.end, limit: 1, onPage }
-  }
 }
+
+const isPaced = (task: JobCounter | Partition): boolean => 'search' in task && task.search.isBroad
 
 const leads = ({ group, isLeader, hasState }: Replica): boolean =>
   group !== SYSTEM_GROUP && isLeader && hasState
@@ -226,8 +223,8 @@ function hasMarker(key: Uint8Array): boolean {
 function namesOf(keyPrefix: Uint8Array): Pick<ListedQueue, 'name' | 'prefix'> | undefined {
   const text = utf8Text(keyPrefix)
   if (text === undefined || partitionOfPrefix(keyPrefix, 1) === undefined) return undefined
-  const at = text.lastIndexOf(ROOT.start)
-  return { prefix: text.slice(0, at), name: text.slice(at + ROOT.start.length, -2) }
+  const at = text.lastIndexOf(MARKER_TEXT)
+  return { prefix: text.slice(0, at), name: text.slice(at + MARKER_TEXT.length, -2) }
 }
 
 function figuresOf({ name, prefix, counter }: Queue, time: number): ListedQueue {

@@ -1,6 +1,9 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import { failure } from '../../../src/base/protocol/errors.ts'
+import type { CallOperation, CallOutcome, OnOutcome } from '../../../src/client/routing/types.ts'
+import type { ReplyContent } from '../../../src/core/replication/replies.ts'
+import { Dispatcher } from '../../../src/interfaces/queues/dispatcher.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { scaled } from '../../scale.ts'
 import { awaitResult, startCluster } from '../harness/cluster.ts'
@@ -55,6 +58,34 @@ test('more jobs than fit into memory are offered once and in order, past delayed
   expect(offered).toEqual(due)
   // No worker has locked them.
   expect(due).toContain(poll(cluster)[0])
+})
+
+test('polls say why the leader cannot read their queue, until it can', () => {
+  const { server } = startCluster('unreadable', 1, 0, SINGLE).nodes[0] ?? {}
+  const scans: OnOutcome<'scan'>[] = []
+  const events: string[] = []
+  const dispatcher = new Dispatcher(POLL.prefix, {
+    state: server?.host.get(1)?.state ?? expect.unreachable(),
+    links: { slowdown: 1 },
+    exists: () => false,
+    scan: (_request, done) => scans.push(done),
+    onScanFailure: ({ code }) => events.push(code),
+    wake: () => {}
+  })
+  const respond = ({ code, message }: ReplyContent) => void events.push(`${code}: ${message}`)
+  const pollDuring = (scan: CallOutcome<'scan'>): void => {
+    dispatcher.poll(1, { respond, isExpired: () => false }, 0)
+    scans.pop()?.(scan)
+    dispatcher.tick(0)
+  }
+  const failed = { ok: false, failure: failure('timeout', 'no rows') } as const
+  pollDuring(failed)
+  pollDuring(failed)
+  const page = { entries: [], next: undefined }
+  scans.pop()?.({ ok: true, kind: 'scan', group: 1, applied: 1, stalenessMs: 0, page })
+  pollDuring(failed)
+  const rejection = 'unavailable: the leader cannot read the queue: no rows'
+  expect([events, dispatcher.pollCount]).toEqual([['timeout', rejection, rejection], 1])
 })
 
 test('a cluster of the previous version refuses leases, semaphores and workers', () => {

@@ -1,21 +1,23 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { JobCounter, parseCountedKey } from '../../../src/interfaces/queues/job-counter.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, startCluster } from '../harness/cluster.ts'
 
 const idAt = (time: number): string =>
   Math.floor(time).toString(16).padStart(12, '0').padEnd(32, '0')
 
+function write(cluster: SimulatedCluster, type: 'put' | 'delete', ...keys: string[]): void {
+  const writes = keys.map((key) => ({ type, key: utf8(key), value: utf8('') }))
+  const operation = { kind: 'transact', checks: [], writes, inOrder: false } as const
+  const outcome = awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 9_000, done))
+  expect(outcome).toMatchObject({ ok: true })
+}
+
 test('the figures follow the keys, also those that another leader has written', () => {
   const cluster = startCluster('statistics', 3, 0, { partitions: 1 })
   // The balancer moves the first leader.
   cluster.run(5_000)
-  const write = (type: 'put' | 'delete', ...keys: string[]): void => {
-    const writes = keys.map((key) => ({ type, key: utf8(key), value: utf8('') }))
-    const operation = { kind: 'transact', checks: [], writes, inOrder: false } as const
-    const outcome = awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 9_000, done))
-    expect(outcome).toMatchObject({ ok: true })
-  }
   const reports = () => cluster.nodes.map(({ features }) => features?.queues.statistics.report(9))
   const figures = (): string[] => {
     reports()
@@ -27,19 +29,36 @@ test('the figures follow the keys, also those that another leader has written', 
   }
   const now = cluster.nodes[0]?.server?.time.now() ?? 0
   const job = (minutes: number) => `queue/{q}/pending/${idAt(now - minutes * 60_000)}`
-  write('put', job(5), job(3), 'queue/{q}/delay/x', 'queue/{r}/dead/x', 'é/queue/{s}/dead/x')
+  write(
+    cluster,
+    'put',
+    job(5),
+    job(3),
+    'queue/{q}/delay/x',
+    'queue/{r}/dead/x',
+    'é/queue/{s}/dead/x'
+  )
   expect(figures()).toEqual(['q,,2,1,0,5', 'r,,0,0,1,0', 's,é/,0,0,1,0'])
-  write('put', job(3), job(1), job(1))
-  write('delete', job(5), job(9), 'é/queue/{s}/dead/x')
+  write(cluster, 'put', job(3), job(1), job(1))
+  write(cluster, 'delete', job(5), job(9), 'é/queue/{s}/dead/x')
   expect(figures()).toEqual(['q,,2,1,0,3', 'r,,0,0,1,0', 's,é/,0,0,0,0'])
+  write(cluster, 'put', 'a/queue/{idle}/dead/x', '{z}/queue/{idle}/dead/x')
   const logs = cluster.nodes.map(({ server }) => server?.host.logOf(1))
   const [first, second] = [true, false].map((leads) => logs.find((log) => log?.isLeader === leads))
   first?.transfer(second?.id ?? 0)
   expect(cluster.runTo(1_000, () => second?.mayServe === true)).toBe(true)
-  write('delete', job(3))
+  write(cluster, 'delete', job(3))
   cluster.run(150)
   second?.transfer(first?.id ?? 0)
-  expect(figures()).toEqual(['q,,1,1,0,1', 'r,,0,0,1,0'])
+  expect(figures()).toEqual(['idle,a/,0,0,1,0', 'q,,1,1,0,1', 'r,,0,0,1,0', 'idle,{z}/,0,0,1,0'])
+})
+
+test('the search for queues in namespaces is paced, and says that it is incomplete', () => {
+  const cluster = startCluster('search', 1, 0, { partitions: 1 })
+  write(cluster, 'put', ...Array.from({ length: 1_000 }, (_, i) => `key ${i}`))
+  const isComplete = () =>
+    cluster.nodes[0]?.features?.queues.statistics.report(9).missingPartitions === 0
+  expect([cluster.runTo(250, isComplete), cluster.runTo(1_000, isComplete)]).toEqual([false, true])
 })
 
 test('a counter is exact although jobs change during its reads, and reads each key once', () => {

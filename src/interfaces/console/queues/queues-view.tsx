@@ -26,7 +26,7 @@ export function QueuesView() {
       <Problem message={failures.queues} />
       {missing > 0 && (
         <Notice tone="warn">
-          The list is incomplete: {plural(missing, 'partition')} not counted.
+          The list may be incomplete: {plural(missing, 'partition')} not fully counted.
         </Notice>
       )}
       {live.queues && total + missing === 0 && <Empty title="No queue is in use" />}
