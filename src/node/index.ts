@@ -1,5 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { realTimers } from '../base/platform/system.ts'
 import { emitWarning } from '../base/platform/warnings.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import type { Codec, KeyMesh } from '../client/api.ts'
@@ -49,8 +50,13 @@ export async function createNode<V = unknown>(
     context.locks.end(STOPPING, () => {})
     return stop()
   }
+  // Workers need their locks to give back their jobs. Closing `kv` has waited for that already.
+  const stopAll = async (): Promise<void> => {
+    if (context.workers.running.size > 0) await context.workers.stop(realTimers)
+    await stopNode()
+  }
   const close = (done: () => void): void => void stopNode().then(done)
   const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
   const kv = openKeyMesh({ context, close }, defaults, options.codec ?? jsonOrText<V>())
-  return { kv, ...urls, p2p, ready, stop: stopNode, [Symbol.asyncDispose]: stopNode }
+  return { kv, ...urls, p2p, ready, stop: stopAll, [Symbol.asyncDispose]: stopAll }
 }

@@ -24,7 +24,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     detectedBy: FAILURES,
     edits: [
       {
-        file: 'src/client/operations/call-context.ts',
+        file: 'src/client/operations/job-workers.ts',
         from: 'new Semaphore(1)',
         to: 'new Semaphore(2)'
       }
@@ -64,6 +64,40 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
         from: 'leads(replica) && isSameTerm &&',
         to: ''
       }
+    ]
+  },
+  {
+    id: 'M2960',
+    description: 'a suspect runs beside an isolated job',
+    detectedBy: FAILURES,
+    edits: [{ file: 'src/layers/queue/isolation.ts', from: ": 'suspect'", to: ": 'shared'" }]
+  },
+  {
+    id: 'M2961',
+    description: 'a failed scan looks like an empty queue',
+    detectedBy: 'test/simulation/recipes/dispatch.test.ts',
+    edits: [
+      {
+        file: 'src/interfaces/queues/dispatcher.ts',
+        from: 'read.ok ? undefined : read.failure',
+        to: 'undefined'
+      }
+    ]
+  },
+  {
+    id: 'M2962',
+    description: 'a new leader overlooks idle queues in namespaces',
+    detectedBy: STATISTICS,
+    edits: [
+      { file: 'src/interfaces/queues/queue-search.ts', from: '[ROOT, ALL_TEXT]', to: '[ROOT]' }
+    ]
+  },
+  {
+    id: 'M2963',
+    description: 'the search for queues is not paced',
+    detectedBy: STATISTICS,
+    edits: [
+      { file: 'src/interfaces/queues/statistics.ts', from: 'this.#searchBudget <= 0', to: 'false' }
     ]
   }
 ]

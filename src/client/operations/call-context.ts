@@ -2,6 +2,7 @@ import { Semaphore } from '../../base/platform/semaphore.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
+import { JobWorkers } from './job-workers.ts'
 import { LockManager } from './locks/lock-manager.ts'
 import type { BaseContext } from './queued-call.ts'
 import { ContendedKeys, KeyQueues } from './transactions/key-queues.ts'
@@ -28,8 +29,7 @@ export interface CallContext extends BaseContext {
   readonly keyQueues: KeyQueues
   readonly contendedKeys: ContendedKeys
   readonly locks: LockManager
-  /** Admits one of the jobs that may have crashed the process, whatever their queues. */
-  readonly isolatedJobs: Semaphore
+  readonly workers: JobWorkers
   /** Reports trouble that no call can throw. A simulated client prints nothing. */
   warn?: (message: string, code: string) => void
 }
@@ -54,7 +54,7 @@ export function createCallContext(
     keyQueues: new KeyQueues(),
     contendedKeys: new ContendedKeys(),
     locks: new LockManager(base),
-    isolatedJobs: new Semaphore(1),
+    workers: new JobWorkers(),
     get view() {
       return router.view
     },

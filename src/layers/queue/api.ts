@@ -30,10 +30,7 @@ export interface FailedJob {
 export interface WorkOptions {
   /** How many handlers run at once, up to 1,000. Default: 1. */
   concurrency?: number
-  /**
-   * After this many attempts, a job becomes a dead letter. A crash counts too, but unless this is
-   * 1, it ends a job only if that ran alone. Default: 5.
-   */
+  /** After this many attempts, a job becomes a dead letter. A crash counts too. Default: 5. */
   attempts?: number
   /**
    * Milliseconds between a failure and the second attempt. The delay doubles with each further
@@ -65,7 +62,7 @@ export interface Job<T, V = unknown> {
   /** The same in every attempt. Pass it to other services as an idempotency key. */
   readonly id: string
   readonly value: T
-  /** The number of this attempt, starting at 1. */
+  /** The number of this attempt, from 1 to `attempts`. */
   readonly attempt: number
   /** Aborted when the job's lock is lost, `timeout` or `grace` passes, or the client closes. */
   readonly signal: AbortSignal

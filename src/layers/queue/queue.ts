@@ -61,9 +61,7 @@ class JobQueue<T, V> implements Queue<T, V> {
       return this.#prepare(second as T, third)(first as Tx<unknown>)
     const options = (second === undefined ? {} : second) as OwnAddOptions
     checkNames(options, ['delay', 'key', 'signal', 'timeout'])
-    const { delay, key, ...call } = options
-    const add = this.#prepare(first as T, { delay, key })
-    return this.#store.raw.transaction(async (tx) => await add(tx), call)
+    return this.#addAtOnce(first as T, options)
   }
 
   cancel(key: string, options?: CallOptions): Promise<boolean>
@@ -136,6 +134,11 @@ class JobQueue<T, V> implements Queue<T, V> {
 
   discard(id: string, options?: CallOptions): Promise<boolean> {
     return this.#removeDeadLetter(id, false, options)
+  }
+
+  async #addAtOnce(value: T, { delay, key, ...call }: OwnAddOptions): Promise<string> {
+    const add = this.#prepare(value, { delay, key })
+    return await this.#store.raw.transaction(async (tx) => await add(tx), call)
   }
 
   /** Validates and encodes a job. Returns the function that adds it to a transaction. */

@@ -7,7 +7,7 @@ import type { WorkOptions } from './api.ts'
 import { Claim } from './claim.ts'
 import { ErrorReporter } from './error-reporter.ts'
 import { type Handler, HandlerCall, type HandlerOutcome } from './handler-call.ts'
-import { runInTurn, treatmentOf } from './isolation.ts'
+import { runIsolated, runSuspect, treatmentOf } from './isolation.ts'
 import { Slots } from './slots.ts'
 import { jobKey, type Store } from './store.ts'
 import { BACKOFF_MS_MAX, checkWorkOptions, type WorkSettings } from './work-options.ts'
@@ -53,14 +53,21 @@ export class Worker<T, V> {
     const { signal, graceMs } = this.#settings
     if (signal?.aborted) return
     signal?.addEventListener('abort', this.#stop, { once: true })
-    const { watches } = this.#store.client
-    const endedByClose = { return: this.#abandon }
-    watches.add(endedByClose)
+    const { watches, context } = this.#store.client
+    const handle = {
+      return: () => {
+        this.#abandon()
+        return Promise.all(this.#unfinished)
+      }
+    }
+    watches.add(handle)
+    context.workers.running.add(handle)
     while (!this.#stopper.signal.aborted) await this.#poll().catch(this.#onError)
     await Promise.all(this.#unfinished)
     if (graceMs === undefined) await Promise.all(this.#abandoned.map(({ ended }) => ended))
     this.#cancelGrace?.()
-    watches.delete(endedByClose)
+    watches.delete(handle)
+    context.workers.running.delete(handle)
     signal?.removeEventListener('abort', this.#stop)
     if (this.#failure !== undefined) throw withCallers(this.#failure.error)
   }
@@ -159,10 +166,12 @@ export class Worker<T, V> {
   async #attempt(claim: Claim<T, V>): Promise<void> {
     const treatment = treatmentOf(claim.stored, this.#settings.attempts)
     if (treatment === 'shared') await this.#runShared(claim)
-    else if (treatment === 'isolated') {
-      const run = () => this.#runIsolated(claim)
-      await runInTurn(this.#store.client.context.isolatedJobs, this.#stopped.promise, run)
-    } else if (await claim.moveToDeadLetters(INTERRUPTED)) {
+    else if (treatment === 'suspect')
+      await runSuspect(this.#store.client.context.workers, this.#stopped.promise, () =>
+        this.#runShared(claim)
+      )
+    else if (treatment === 'isolated') await this.#runIsolated(claim)
+    else if (await claim.moveToDeadLetters(INTERRUPTED)) {
       const { id, attempt } = claim.job
       this.#errors.report('dead', new Error(INTERRUPTED), { id, attempt: attempt - 1 })
     }
@@ -193,9 +202,11 @@ export class Worker<T, V> {
   #runIsolated(claim: Claim<T, V>): Promise<void> {
     const error = new Error(`the job ${claim.job.id} will run alone, because ${INTERRUPTED}`)
     this.#errors.report('isolated', error, claim.job)
-    return this.#slots.runExclusive(async () => {
-      if (await claim.begin()) await this.#settle(claim, await this.#call(claim))
-    })
+    return runIsolated(this.#store.client.context.workers, this.#stopped.promise, () =>
+      this.#slots.runExclusive(async () => {
+        if (await claim.begin()) await this.#settle(claim, await this.#call(claim))
+      })
+    )
   }
 
   async #call(claim: Claim<T, V>): Promise<HandlerOutcome> {

@@ -3,6 +3,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { Logger } from '../../../src/base/platform/logger.ts'
+import { queue } from '../../../src/layers/queue/index.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
 import { get, NodeSandbox } from '../harness.ts'
 
@@ -45,6 +46,24 @@ test('stop() completes pending writes and releases locks', async () => {
   await using free = await again.kv.lock('job')
   expect(free.token).toBeGreaterThan(lock.token)
   await again.stop()
+})
+
+test('stop() returns running jobs to their queue without using an attempt', async () => {
+  await using sandbox = new NodeSandbox()
+  const options = { ...FREE, http: 'off', data: sandbox.directory, bootstrap: true, partitions: 1 }
+  const seen: unknown[] = []
+  for (let run = 0; run < 2; run++) {
+    await using node = await createNode(options)
+    await node.ready
+    const jobs = queue(node.kv, 'q')
+    await jobs.add(1, { key: 'only' })
+    await jobs.work({ onError: (error) => seen.push(error) }, async ({ attempt, signal }) => {
+      seen.push(attempt)
+      await node.stop()
+      signal.throwIfAborted()
+    })
+  }
+  expect(seen).toEqual([1, 1])
 })
 
 test('changed bootstrap settings are ignored with a warning', async () => {

@@ -9,9 +9,10 @@ const never = (): Promise<never> => new Promise(() => {})
 
 /**
  * Restarts a process with a worker for each queue until no job is pending. The job `poison` crashes
- * it, and `flaky` fails its first attempt. Returns the dead letters and the number of crashes.
+ * it, and `flaky` fails its first attempt. `limits` has the `attempts` of each queue. Returns the
+ * dead letters and the number of crashes.
  */
-async function survive(sim: Simulation, values: readonly string[][], options: WorkOptions) {
+async function survive(sim: Simulation, values: readonly string[][], limits: readonly number[]) {
   const [kv] = sim.clients
   const queues = values.map((_, i) => queue<string>(kv, `q${i}`))
   for (const [i, jobs] of queues.entries()) await addAll(kv, jobs, ...(values[i] ?? []))
@@ -28,8 +29,9 @@ async function survive(sim: Simulation, values: readonly string[][], options: Wo
       sim.cluster.killClient(worker)
       await never()
     }
-    const all = { concurrency: 4, ttl: 300, backoff: 0, ...options }
-    for (const i of values.keys()) void queue<string>(worker, `q${i}`).work(all, handler)
+    const all = { concurrency: 4, ttl: 300, backoff: 0 }
+    for (const [i, attempts] of limits.entries())
+      void queue<string>(worker, `q${i}`).work({ ...all, attempts }, handler)
     await until(sim, async () => crashes > before || (await isDone()))
   }
   expect((await keysOf(kv)).filter((key) => !/dead|error/.test(key))).toEqual([])
@@ -38,13 +40,14 @@ async function survive(sim: Simulation, values: readonly string[][], options: Wo
 }
 
 test.each([
-  ['in its queue', [['a', 'poison', 'b']], 4, ['poison']],
-  ['in another queue', [['poison'], ['a']], 2, ['poison']],
-  ['in their last attempt', [['poison', 'flaky']], 2, ['poison']],
-  ['unless they must not run twice', [['poison', 'a']], 1, ['poison', 'a']]
+  ['in its queue', [['a', 'poison', 'b']], [4], ['poison']],
+  ['in another queue', [['poison'], ['a']], [2, 2], ['poison']],
+  ['in a queue with fewer attempts', [['poison'], ['a']], [4, 2], ['poison']],
+  ['unless they have no attempt left', [['poison', 'flaky']], [2], ['poison', 'flaky']],
+  ['unless they must not run twice', [['poison', 'a']], [1], ['poison', 'a']]
 ])('a job that crashes its process spares the jobs %s', async (_, values, attempts, dead) => {
   await simulate(SMALL, async (sim) => {
-    expect(await survive(sim, values, { attempts })).toEqual({ dead, crashes: attempts })
+    expect(await survive(sim, values, attempts)).toEqual({ dead, crashes: attempts[0] })
   })
 })
 

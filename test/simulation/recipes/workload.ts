@@ -120,8 +120,7 @@ export class RecipeWorkload {
   async #charge(kv: KeyMesh, job: Job<string>): Promise<void> {
     const { value: order, attempt } = job
     const before = this.#attempts.get(order) ?? []
-    // A last attempt that was interrupted beside other jobs is repeated once, alone.
-    if (attempt > ATTEMPTS + 1 || before.includes(attempt))
+    if (attempt > ATTEMPTS || before.includes(attempt))
       throw this.#fail(`${order} has attempt ${attempt} after ${before}`)
     this.#attempts.set(order, [...before, attempt])
     const { random, sleep } = kv.runtime
