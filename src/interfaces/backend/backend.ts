@@ -44,6 +44,7 @@ export interface Backend {
   /** Takes over WebSockets and checks their permissions. Undefined until the node has a cluster. */
   sockets?(): SocketClients | undefined
   readonly call: RequestRouter['call']
+  readonly mergeableGroups: RequestRouter['mergeableGroups']
   transact(
     request: TransactionRequest,
     options: OperationOptions,
@@ -118,6 +119,7 @@ export const STARTING_BACKEND: Backend = {
     done({ ok: false, failure: STARTING })
     return () => {}
   },
+  mergeableGroups: () => [],
   watch: () => undefined,
   onStopping: () => {},
   isShedding: () => false,

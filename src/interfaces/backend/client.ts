@@ -11,6 +11,7 @@ const random = systemRandom()
 export function clientOf(backend: Backend, trace = ''): KeyMesh {
   const context = createCallContext({
     call: (operation, options, done) => backend.call(operation, { ...options, trace }, done),
+    mergeableGroups: (query) => backend.mergeableGroups(query),
     clock: realClock,
     timers: realTimers,
     random,

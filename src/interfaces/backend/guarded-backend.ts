@@ -95,6 +95,7 @@ function uncheckedMethodsOf(backend: Backend) {
     onStopping: () => backend.onStopping(),
     isShedding: () => backend.isShedding(),
     shedMs: (load, key) => backend.shedMs(load, key),
+    mergeableGroups: (query) => backend.mergeableGroups(query),
     view: () => backend.view(),
     map: () => backend.map(),
     updateMap: (map) => backend.updateMap(map),

@@ -43,6 +43,7 @@ export function createBackend(server: NodeServer): NodeBackend {
     onStopping: () => locks.end(STOPPING, () => {}),
     isShedding: () => server.localClient.isShedding,
     shedMs: (load, key) => server.requestLog.shedMs(server.localClient, load, key),
+    mergeableGroups: (query) => server.localClient.mergeableGroups(query),
     view: () => server.view(),
     map: () => server.membership.map,
     updateMap: (map) => server.maps.learn(map),

@@ -4,11 +4,10 @@ import type { FileInfo, FolderEntry } from './api.ts'
 import { FILES, type FileRecord, fileKey } from './layout.ts'
 import type { Store } from './store.ts'
 
-/**
- * The number of entries per scan. If a scan ends inside a subfolder, the next scan starts after
- * that subfolder.
- */
-const SCAN_ENTRIES = 512
+const FIRST_SCAN_RECORDS = 32
+const SCAN_RECORDS_MAX = 512
+/** Subfolders with fewer files than this are cheaper to read than to skip with a new scan. */
+const RECORDS_PER_ENTRY = 16
 
 export interface ListQuery {
   readonly prefix: string
@@ -33,25 +32,30 @@ export function infoOf(path: string, record: FileRecord): FileInfo {
 
 /**
  * Lists files and folders. Folders are derived from the file paths. The cost grows with the number
- * of entries listed, not with the contents of subfolders.
+ * of entries listed, not with the contents of subfolders: a scan starts after the last subfolder,
+ * and its limit follows the number of entries that the previous scan found. Between large
+ * subfolders, scans are therefore short enough for the nodes to merge them from cached keys.
  */
 export async function* listEntries(store: Store, query: ListQuery): AsyncGenerator<FolderEntry> {
   const { prefix } = query
   let last = query.after
-  for (let hasMore = true; hasMore; ) {
-    const range = { prefix: fileKey(prefix), start: startAfter(last, query), limit: SCAN_ENTRIES }
+  for (let limit = FIRST_SCAN_RECORDS; ; ) {
+    const range = { prefix: fileKey(prefix), start: startAfter(last, query), limit }
     let scanned = 0
+    let listed = 0
     for await (const entry of store.records.scan({ ...range, ...store.strong })) {
       scanned++
       const file = entry.key.slice(FILES.length)
       const folder = folderOf(file, query)
       if (folder === last) continue
+      listed++
       last = folder ?? file
       const name = last.slice(prefix.length)
       if (folder !== undefined) yield { kind: 'folder', name, path: folder }
       else yield { kind: 'file', name, ...infoOf(file, store.checkRecord(file, entry.value)) }
     }
-    hasMore = scanned === SCAN_ENTRIES
+    if (scanned < limit) return
+    limit = Math.min(listed * RECORDS_PER_ENTRY, SCAN_RECORDS_MAX)
   }
 }
 

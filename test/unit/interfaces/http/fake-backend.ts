@@ -203,6 +203,10 @@ export class FakeBackend implements Backend {
     return this.shedding.size > 0
   }
 
+  mergeableGroups(): [] {
+    return []
+  }
+
   /** The key "free" is never throttled. */
   shedMs(kind: LoadClass, key: Uint8Array): number {
     return this.shedding.has(kind) && tableKey(key) !== 'free' ? 50 : 0
