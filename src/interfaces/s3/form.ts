@@ -1,3 +1,4 @@
+import { isUtf8 } from 'node:buffer'
 import { MIMEType } from 'node:util'
 import { quote } from '../http/bad-request.ts'
 import { S3Error } from './errors.ts'
@@ -31,6 +32,8 @@ export class Form {
   /** The fields before the file, by their names in lower case. */
   readonly fields = new Map<string, string>()
   filename = ''
+  /** False if invalid bytes in a field or the file name have been replaced with U+FFFD. */
+  isUtf8 = true
   readonly #delimiter: Buffer
   /** The line break lets the first delimiter look like the others. */
   #buffered: Buffer = Buffer.from('\r\n')
@@ -116,7 +119,9 @@ export class Form {
       this.#count(piece.length)
       pieces.push(piece)
     }
-    return Buffer.concat(pieces).toString()
+    const bytes = Buffer.concat(pieces)
+    this.isUtf8 &&= isUtf8(bytes)
+    return bytes.toString()
   }
 
   /** Yields the bytes before `end`, and then skips it. */

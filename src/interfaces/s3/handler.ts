@@ -18,7 +18,7 @@ import { HostGuard } from './host-guard.ts'
 import type { Result } from './operations/context.ts'
 import { CORS_METHODS, CORS_SECONDS } from './operations/fixed-settings.ts'
 import { Payload } from './payload.ts'
-import { parseRequest, type S3Request } from './request.ts'
+import { parseRequest, type S3Request, withUrlPath } from './request.ts'
 import { operationOf } from './routes.ts'
 import { formatXml, XML_DECLARATION } from './xml.ts'
 
@@ -67,14 +67,15 @@ export class S3Handler {
     const misframed = checkFraming(raw)
     if (misframed !== undefined) throw errorOf(misframed)
     if (raw.method === 'OPTIONS') return PREFLIGHT
-    const request = parseRequest(raw, this.#domains)
+    const received = parseRequest(raw, this.#domains)
     const input = new RequestInput(this.#backend.input, response, 's3')
-    const form = await this.#readForm(request, input, response)
+    const form = await this.#readForm(received, input, response)
     const { caller, prefix, signatures } = await this.#authenticator.authenticate(
-      request,
+      received,
       form,
       trace
     )
+    const request = withUrlPath(received, signatures?.urlPath)
     const refusal = caller.throttle()
     if (refusal !== undefined) throw errorOf(refusal)
     const kv = clientOf(guardBackend(this.#backend, caller), trace)

@@ -1,4 +1,5 @@
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
+import { utf8Text } from '../../base/protocol/bytes.ts'
 import { quote } from '../http/bad-request.ts'
 import { S3Error } from './errors.ts'
 import { type Host, parseHost } from './host.ts'
@@ -24,22 +25,30 @@ export interface S3Request extends ObjectName {
 
 /** Does not use `URL`, which would resolve the `..` segments that a key may contain. */
 export function parseRequest(raw: IncomingMessage, domains: readonly string[]): S3Request {
-  const [, urlPath, search] = /^(\/[^?]*)(.*)$/s.exec(raw.url ?? '') ?? []
+  const [, urlPath, search = ''] = /^(\/[^?]*)(.*)$/s.exec(raw.url ?? '') ?? []
   if (urlPath === undefined) throw new S3Error('InvalidURI', 'the path must begin with a slash')
-  const query = new URLSearchParams(search)
+  const query = parseQuery(search)
   const headers = { ...raw.headers }
   for (const [name, value] of query) {
     if (/^(x-amz-|content-(type|md5)$)/i.test(name))
       headers[name.toLowerCase()] ??= toHeaderValue(value)
   }
   const host = parseHost(headers.host, domains)
-  const path = host.style === 'virtual-hosted' ? uriEncode(host.bucket) + urlPath : urlPath
-  return { raw, host, urlPath, query, headers, ...parseObjectName(path) }
+  return { raw, host, urlPath, query, headers, ...objectNameOf(host, urlPath) }
 }
 
-/** Parses `BUCKET/KEY`, which is percent-encoded and may begin with a slash. */
+/** Returns the request with another encoding of its path. */
+export function withUrlPath(request: S3Request, urlPath = request.urlPath): S3Request {
+  if (urlPath === request.urlPath) return request
+  return { ...request, urlPath, ...objectNameOf(request.host, urlPath) }
+}
+
+const objectNameOf = (host: Host, urlPath: string): ObjectName =>
+  parseObjectName(host.style === 'virtual-hosted' ? uriEncode(host.bucket) + urlPath : urlPath)
+
+/** Parses `BUCKET/KEY`, which is URL-encoded and may begin with a slash. */
 export function parseObjectName(encoded: string): ObjectName {
-  const [, bucket = '', key = ''] = /^\/?([^/]*)\/?(.*)$/s.exec(uriDecode(encoded)) ?? []
+  const [, bucket = '', key = ''] = /^\/?([^/]*)\/?(.*)$/s.exec(decodeName(encoded)) ?? []
   if (bucket === '' && key !== '') throw new S3Error('InvalidURI', 'the bucket name is empty')
   return { bucket, key: checkKey(key) }
 }
@@ -60,6 +69,10 @@ export const urlOf = ({ raw, urlPath }: S3Request): string =>
 export const headerOf = ({ headers }: S3Request, name: string): string | undefined =>
   headers[name]?.toString()
 
+/** Decodes a header that contains names. An absent one is empty. */
+export const headerTextOf = (request: S3Request, name: string): string =>
+  decodeUtf8(Buffer.from(headerOf(request, name) ?? '', 'latin1'), name)
+
 export const hasBody = ({ headers }: Pick<S3Request, 'headers'>): boolean =>
   Number(headers['content-length']) > 0 || headers['transfer-encoding'] !== undefined
 
@@ -74,6 +87,22 @@ export function parseInteger(name: string, text: string | null | undefined): num
   if (/^\d{1,15}$/.test(text)) return Number(text)
   throw new S3Error('InvalidArgument', `${name} must be a whole number, not ${quote(text)}`)
 }
+
+/** Refuses invalid UTF-8, because a replacement character would name another object. */
+export function decodeUtf8(bytes: Uint8Array, subject: string): string {
+  const text = utf8Text(bytes)
+  if (text !== undefined) return text
+  throw new S3Error('InvalidArgument', `${subject} is not valid UTF-8`)
+}
+
+/** Refuses the invalid UTF-8 that `URLSearchParams` would replace. */
+export function parseQuery(text: string): URLSearchParams {
+  for (const [escaped] of text.matchAll(/(?:%[89a-f][\da-f])+/gi)) uriDecode(escaped)
+  return new URLSearchParams(text)
+}
+
+/** Amazon S3 reads `+` as a space not only in a query, but also in a path or copy source. */
+export const decodeName = (text: string): string => uriDecode(text.replaceAll('+', ' '))
 
 export function uriDecode(text: string): string {
   try {

@@ -1,7 +1,7 @@
 import { createHmac, hash } from 'node:crypto'
 import { isSameHeader } from '../http/access/credentials.ts'
 import { S3Error } from './errors.ts'
-import { hasBody, headerOf, type S3Request, uriDecode, uriEncode } from './request.ts'
+import { decodeName, hasBody, headerOf, type S3Request, uriEncode } from './request.ts'
 
 // AWS Signature Version 4, in the Authorization header, the query of a presigned URL or a form.
 
@@ -139,6 +139,8 @@ function malformed(message: string): never {
 /** Verifies the signature of a request, and then those of its chunks. Throws S3Error. */
 export class SignatureChain {
   readonly payloadHash: string
+  /** The path of the URL, in which a `+` remains only if it was signed as a space. */
+  readonly urlPath: string
   readonly #key: Uint8Array
   readonly #context: string
   #previous = ''
@@ -148,8 +150,17 @@ export class SignatureChain {
     this.payloadHash = payloadHash
     this.#key = signingKey(secret, scope)
     this.#context = `${time}\n${scope}`
-    const canonical = Buffer.from(canonicalRequest(request, authorization), 'latin1')
-    this.#verify(ALGORITHM, [hash('sha256', canonical)], signature)
+    const linesFor = (urlPath: string): string[] => {
+      const canonical = canonicalRequest({ ...request, urlPath }, authorization)
+      return [hash('sha256', Buffer.from(canonical, 'latin1'))]
+    }
+    // Clients that are written for MinIO send a plus sign unencoded, but sign it as %2B.
+    const literal = request.urlPath.replaceAll('+', '%2B')
+    const isLiteral =
+      literal !== request.urlPath &&
+      isSameHeader(signature, this.#sign(ALGORITHM, linesFor(literal)))
+    this.urlPath = isLiteral ? literal : request.urlPath
+    this.#verify(ALGORITHM, linesFor(this.urlPath), signature)
   }
 
   verifyChunk(dataHash: string, signature: string): void {
@@ -161,9 +172,12 @@ export class SignatureChain {
   }
 
   #verify(algorithm: string, lines: readonly string[], signature: string): void {
-    const expected = hmac(this.#key, [algorithm, this.#context, ...lines].join('\n'))
-    checkSignature(signature, expected.toString('hex'), 'that no proxy changes the Host header')
+    checkSignature(signature, this.#sign(algorithm, lines), 'that no proxy changes the Host header')
     this.#previous = signature
+  }
+
+  #sign(algorithm: string, lines: readonly string[]): string {
+    return hmac(this.#key, [algorithm, this.#context, ...lines].join('\n')).toString('hex')
   }
 }
 
@@ -177,7 +191,7 @@ function canonicalRequest(
   { raw, urlPath, query }: S3Request,
   { signedHeaders, payloadHash }: Authorization
 ): string {
-  const path = urlPath.split('/').map((segment) => uriEncode(uriDecode(segment)))
+  const path = urlPath.split('/').map((segment) => uriEncode(decodeName(segment)))
   // Join name and value with a space for now. It sorts before every encoded character, so the pairs
   // are ordered by name first.
   const parameters = [...query]

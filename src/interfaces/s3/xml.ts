@@ -3,6 +3,7 @@ import { errorMessage } from '../../base/platform/errors.ts'
 import { quote } from '../http/bad-request.ts'
 import type { RequestInput } from '../http/request-input.ts'
 import { notImplemented, S3Error } from './errors.ts'
+import { decodeUtf8 } from './request.ts'
 
 /**
  * Maps the names of elements to their content. An array repeats an element. A name may be followed
@@ -41,7 +42,7 @@ function formatElements(elements: Xml, attributes = ''): string {
 const escapeText = (text: string): string =>
   text.replace(/[&<>"\p{Cc}]/gu, (c) => ENTITIES[c] ?? `&#x${c.charCodeAt(0).toString(16)};`)
 
-/** Returns the root element, which must be called `name`. The parser expands no custom entities. */
+/** Reads a request body, and returns its root element. */
 export async function readXml(
   input: RequestInput,
   body: AsyncIterable<Uint8Array>,
@@ -58,9 +59,14 @@ export async function readXml(
     }
     pieces.push(piece)
   }
+  return parseRoot(decodeUtf8(Buffer.concat(pieces), 'the XML'), name)
+}
+
+/** Returns the root element, which must be called `name`. The parser expands no custom entities. */
+export function parseRoot(text: string, name: string): XmlElement {
   let root: XmlElement | null
   try {
-    root = parseXml(Buffer.concat(pieces).toString()).root
+    root = parseXml(text).root
   } catch (error) {
     throw new S3Error('MalformedXML', `invalid XML: ${errorMessage(error).split('\n')[0]}`)
   }

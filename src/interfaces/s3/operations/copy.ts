@@ -7,7 +7,7 @@ import { evaluateConditions } from '../../http/files/conditions.ts'
 import { withChecksum } from '../checksums.ts'
 import { S3Error } from '../errors.ts'
 import { CONDITIONS } from '../headers.ts'
-import { headerOf, parseObjectName, pathOf } from '../request.ts'
+import { headerOf, headerTextOf, parseObjectName, pathOf } from '../request.ts'
 import { isoTime, XML_DECLARATION, type Xml } from '../xml.ts'
 import { attributesOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
@@ -83,8 +83,7 @@ function runCopy<T>(context: Context, size: number, copy: () => Promise<T>): Pro
 }
 
 async function findSource(context: Context) {
-  const source = Buffer.from(headerOf(context, COPY_SOURCE) ?? '', 'latin1').toString()
-  const [encoded = '', version] = source.split('?versionId=')
+  const [encoded = '', version] = headerTextOf(context, COPY_SOURCE).split('?versionId=')
   checkVersion(version)
   const name = parseObjectName(encoded)
   if (name.key === '') throw new S3Error('InvalidArgument', `${COPY_SOURCE} must be BUCKET/KEY`)

@@ -3,7 +3,7 @@ import { listEntries, takePage } from '../../../layers/files/listing.ts'
 import { quote } from '../../http/bad-request.ts'
 import { decodeBase64url } from '../../http/url-keys.ts'
 import { S3Error } from '../errors.ts'
-import { integerOf, pathOf, uriEncode } from '../request.ts'
+import { decodeUtf8, integerOf, pathOf, uriEncode } from '../request.ts'
 import { isoTime, type Xml } from '../xml.ts'
 import { checkBucket } from './buckets.ts'
 import { type Context, OWNER, PAGE_ENTRIES_MAX, type Result } from './context.ts'
@@ -54,7 +54,7 @@ export async function listObjectsV2(context: Context): Promise<Result> {
   const owner = context.query.get('fetch-owner') === 'true' ? OWNER : undefined
   const { common, objects, next, count } = await listPage(
     context,
-    Buffer.from(after).toString(),
+    decodeUtf8(after, 'the continuation token'),
     owner
   )
   const ListBucketResult = {

@@ -24,6 +24,9 @@ export async function postObject(context: Context): Promise<Result> {
   const key = checkKey(expand(form.required('key')))
   if (key === '')
     throw new S3Error('InvalidArgument', 'the key is empty, because the file has no name')
+  if (!form.isUtf8 && key.includes('\ufffd')) {
+    throw new S3Error('InvalidArgument', 'the key is not valid UTF-8; send the form in UTF-8')
+  }
   if ((fields.get('bucket') ?? bucket) !== bucket) {
     throw new S3Error('AccessDenied', `the form is for another bucket than ${quote(bucket)}`)
   }
