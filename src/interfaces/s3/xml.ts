@@ -93,3 +93,6 @@ export const textOf = (parent: XmlElement, name: string): string | undefined =>
   childrenOf(parent, name)[0]?.text
 
 export const isoTime = (unixMs: number): string => new Date(unixMs).toISOString()
+
+/** Has whole seconds, because clients compare it with the Last-Modified header. */
+export const lastModified = (unixMs: number): string => isoTime(unixMs - (unixMs % 1_000))

@@ -8,7 +8,7 @@ import { withChecksum } from '../checksums.ts'
 import { S3Error } from '../errors.ts'
 import { CONDITIONS } from '../headers.ts'
 import { headerOf, headerTextOf, parseObjectName, pathOf } from '../request.ts'
-import { isoTime, XML_DECLARATION, type Xml } from '../xml.ts'
+import { lastModified, XML_DECLARATION, type Xml } from '../xml.ts'
 import { attributesOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
 import { conditionOf, secondsOf } from './conditions.ts'
@@ -121,5 +121,5 @@ async function awaitCopy(
     else response.writeHead(200, { 'content-type': 'application/xml' }).write(XML_DECLARATION)
   }, KEEP_ALIVE_MS).unref()
   const { etag, modified, checksums } = await copying.finally(() => clearInterval(timer))
-  return { ETag: `"${etag}"`, LastModified: isoTime(modified), ...checksumElements(checksums) }
+  return { ETag: `"${etag}"`, LastModified: lastModified(modified), ...checksumElements(checksums) }
 }

@@ -4,7 +4,7 @@ import { quote } from '../../http/bad-request.ts'
 import { decodeBase64url } from '../../http/url-keys.ts'
 import { S3Error } from '../errors.ts'
 import { decodeUtf8, integerOf, pathOf, uriEncode } from '../request.ts'
-import { isoTime, type Xml } from '../xml.ts'
+import { lastModified, type Xml } from '../xml.ts'
 import { checkBucket } from './buckets.ts'
 import { type Context, OWNER, PAGE_ENTRIES_MAX, type Result } from './context.ts'
 import { checkVersion } from './objects.ts'
@@ -103,7 +103,7 @@ async function listPage(context: Context, after: string, owner: Xml | undefined)
     .filter((entry) => entry.kind === 'file')
     .map((file) => ({
       Key: encode(keyOf(file)),
-      LastModified: isoTime(file.modified),
+      LastModified: lastModified(file.modified),
       ETag: `"${file.etag}"`,
       Size: file.size,
       StorageClass: 'STANDARD',

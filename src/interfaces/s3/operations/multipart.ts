@@ -13,7 +13,7 @@ import {
 import { OBJECT_CHECKSUMS } from '../checksums.ts'
 import { notImplemented, S3Error } from '../errors.ts'
 import { integerOf, pathOf, urlOf } from '../request.ts'
-import { checkChildren, childrenOf, isoTime, readXml, textOf } from '../xml.ts'
+import { checkChildren, childrenOf, isoTime, lastModified, readXml, textOf } from '../xml.ts'
 import { attributesOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
 import { conditionOf } from './conditions.ts'
@@ -180,7 +180,7 @@ export async function listParts(context: Context): Promise<Result> {
       PartNumber: number,
       ETag: `"${etag}"`,
       Size: size,
-      LastModified: isoTime(modified),
+      LastModified: lastModified(modified),
       ...checksumElements(checksums)
     }))
   }
