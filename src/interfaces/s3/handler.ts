@@ -95,7 +95,8 @@ export class S3Handler {
       response,
       transfers,
       budget,
-      clusterVersion
+      clusterVersion,
+      time: this.#backend.time()
     })
   }
 

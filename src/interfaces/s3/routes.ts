@@ -10,12 +10,12 @@ import { type Operation, PAGE_ENTRIES_MAX } from './operations/context.ts'
 import { COPY_SOURCE, copyObject, uploadPartCopy } from './operations/copy.ts'
 import { BUCKET_SETTINGS, OBJECT_SETTINGS } from './operations/fixed-settings.ts'
 import { listObjects, listObjectsV2, listObjectVersions } from './operations/list-objects.ts'
+import { listUploads } from './operations/list-uploads.ts'
 import {
   abortUpload,
   completeUpload,
   createUpload,
   listParts,
-  listUploads,
   uploadPart
 } from './operations/multipart.ts'
 import { checkVersion, deleteObject, deleteObjects, putObject } from './operations/objects.ts'

@@ -80,7 +80,11 @@ export async function takePage<T>(all: AsyncIterable<T>, limit: number): Promise
   return { items, hasMore: false }
 }
 
-function folderOf(path: string, { prefix, delimiter }: ListQuery): string | undefined {
+/** The folder under which `path` is listed, if any. */
+export function folderOf(
+  path: string,
+  { prefix, delimiter }: Omit<ListQuery, 'after'>
+): string | undefined {
   if (delimiter === '' || !path.startsWith(prefix)) return undefined
   const at = path.indexOf(delimiter, prefix.length)
   return at < 0 ? undefined : path.slice(0, at + delimiter.length)

@@ -13,8 +13,7 @@ import {
   markKey,
   type PartRecord,
   partKey,
-  partPrefix,
-  type UploadChecksum
+  partPrefix
 } from './layout.ts'
 import { markOps, putMark, readLiveMark, releaseExtents } from './marks.ts'
 import type { Store } from './store.ts'
@@ -30,6 +29,10 @@ const IDLE_MS_MAX = 7 * 86_400_000
  */
 const RENEWAL_MS = 3_600_000
 const LEASE_MS = IDLE_MS_MAX + RENEWAL_MS
+/** An id begins with the start time, because S3 lists uploads by time but pages them by id. */
+const ID_TIME_DIGITS = 12
+
+type UploadOptions = Partial<Pick<Multipart, 'checksum' | 'started'>>
 
 /** Chooses the parts of the file, in order, and computes the file's checksums. */
 export type PartSelector = (
@@ -65,13 +68,14 @@ export class MultipartUpload {
     store: Store,
     path: string,
     attributes: Attributes,
-    checksum?: UploadChecksum
+    { checksum, started = store.records.runtime.now() }: UploadOptions = {}
   ) {
     const { records, call } = store
     await store.claim()
     collectIfDue(store)
-    const id = store.newId()
-    const multipart = { path, attributes, checksum, started: records.runtime.now(), usedParts: [] }
+    const time = Math.floor(started).toString(16).padStart(ID_TIME_DIGITS, '0')
+    const id = time + store.newId().slice(ID_TIME_DIGITS)
+    const multipart = { path, attributes, checksum, started, usedParts: [] }
     await records.batch(markOps(id, { isOpen: true, extents: [], multipart }, LEASE_MS), call)
     return new MultipartUpload(store, path, id)
   }

@@ -1,7 +1,5 @@
-import { compareBytes, utf8 } from '../../../base/protocol/bytes.ts'
 import { PART_CHECKSUMS_SINCE, type PartRecord } from '../../../layers/files/layout.ts'
 import { takePage } from '../../../layers/files/listing.ts'
-import { scanMarks } from '../../../layers/files/marks.ts'
 import {
   etagOfParts,
   MultipartUpload,
@@ -11,14 +9,13 @@ import {
   UnknownUploadError
 } from '../../../layers/files/multipart.ts'
 import { OBJECT_CHECKSUMS } from '../checksums.ts'
-import { notImplemented, S3Error } from '../errors.ts'
+import { S3Error } from '../errors.ts'
 import { integerOf, pathOf, urlOf } from '../request.ts'
-import { checkChildren, childrenOf, isoTime, lastModified, readXml, textOf } from '../xml.ts'
+import { checkChildren, childrenOf, lastModified, readXml, textOf } from '../xml.ts'
 import { attributesOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
 import { conditionOf } from './conditions.ts'
 import { type Context, OWNER, PAGE_ENTRIES_MAX, type Result } from './context.ts'
-import { keyEncoder } from './list-objects.ts'
 import {
   ALGORITHM_HEADER,
   algorithmOf,
@@ -32,7 +29,7 @@ import {
   verifyObject
 } from './object-checksums.ts'
 
-const OWNERSHIP = { Initiator: OWNER, Owner: OWNER, StorageClass: 'STANDARD' }
+export const OWNERSHIP = { Initiator: OWNER, Owner: OWNER, StorageClass: 'STANDARD' }
 /** Some clients send back all that ListParts told them, including the size and the time. */
 const PART_ELEMENTS = [
   'PartNumber',
@@ -65,12 +62,10 @@ export async function createUpload(context: Context): Promise<Result> {
   const { store, bucket, key } = context
   await checkBucket(store, bucket)
   const checksum = uploadChecksumOf(context)
-  const { id } = await MultipartUpload.create(
-    store,
-    pathOf(context),
-    attributesOf(context),
-    checksum
-  )
+  const { id } = await MultipartUpload.create(store, pathOf(context), attributesOf(context), {
+    checksum,
+    started: context.time
+  })
   return {
     headers: checksum
       ? { [ALGORITHM_HEADER]: algorithmOf(checksum.header), [TYPE_HEADER]: checksum.type }
@@ -187,46 +182,5 @@ export async function listParts(context: Context): Promise<Result> {
   return { xml: { ListPartsResult } }
 }
 
-export async function listUploads(context: Context): Promise<Result> {
-  const { store, bucket, query } = context
-  if (query.get('delimiter')) throw notImplemented('a delimiter in the list of uploads')
-  await checkBucket(store, bucket)
-  const limit = pageSizeOf(context, 'max-uploads')
-  const uploads = await findUploads(context)
-  const encode = keyEncoder(context)
-  const last = uploads.length > limit ? uploads[limit - 1] : undefined
-  const ListMultipartUploadsResult = {
-    Bucket: bucket,
-    Prefix: encode(query.get('prefix') ?? ''),
-    EncodingType: query.get('encoding-type') ?? undefined,
-    MaxUploads: limit,
-    IsTruncated: last !== undefined,
-    NextKeyMarker: last && encode(last.key),
-    NextUploadIdMarker: last?.id,
-    Upload: uploads.slice(0, limit).map(({ key, id, started }) => ({
-      Key: encode(key),
-      UploadId: id,
-      Initiated: isoTime(started),
-      ...OWNERSHIP
-    }))
-  }
-  return { xml: { ListMultipartUploadsResult } }
-}
-
-/** Returns the open uploads after the markers, ordered by key and then by id. */
-async function findUploads({ store, bucket, query }: Context) {
-  const prefix = pathOf({ bucket, key: query.get('prefix') ?? '' })
-  const [afterKey, afterId] = [query.get('key-marker') ?? '', query.get('upload-id-marker')]
-  const compare = (a: string, b: string): number => compareBytes(utf8(a), utf8(b))
-  const uploads: { key: string; id: string; started: number }[] = []
-  for await (const { id, mark } of scanMarks(store)) {
-    if (!mark.isOpen || !mark.multipart?.path.startsWith(prefix)) continue
-    const key = mark.multipart.path.slice(bucket.length + 1)
-    const isAfter = key === afterKey && afterId ? id > afterId : compare(key, afterKey) > 0
-    if (isAfter) uploads.push({ key, id, started: mark.multipart.started })
-  }
-  return uploads.sort((a, b) => compare(a.key, b.key))
-}
-
-const pageSizeOf = (context: Context, name: string): number =>
+export const pageSizeOf = (context: Context, name: string): number =>
   Math.min(integerOf(context, name, 0) || PAGE_ENTRIES_MAX, PAGE_ENTRIES_MAX)
