@@ -86,3 +86,9 @@ export function toS3Error(error: unknown): S3Error | undefined {
 
 export const notImplemented = (feature: string): S3Error =>
   new S3Error('NotImplemented', `KeyMesh does not support ${feature}`)
+
+export const noEncryption = (): S3Error =>
+  notImplemented(
+    'server-side encryption; turn it off in the client, and either encrypt the disks of the nodes ' +
+      'or encrypt objects before the upload'
+  )

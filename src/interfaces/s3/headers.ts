@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { quote } from '../http/bad-request.ts'
 import { OBJECT_CHECKSUMS } from './checksums.ts'
-import { notImplemented, S3Error } from './errors.ts'
+import { noEncryption, notImplemented, S3Error } from './errors.ts'
 import { OWNER_ID } from './operations/context.ts'
 
 // A request is refused if it has a condition or an `x-amz-` header that its operation does not
@@ -59,6 +59,8 @@ function checkValue(name: string, value: string): void {
     throw new S3Error('AccessDenied', message)
   }
   const allowed = DEFAULT_VALUES.get(name)
+  if (allowed?.test(value)) return
+  if (name.includes('-server-side-encryption')) throw noEncryption()
   if (allowed === undefined) throw notImplemented(`the header ${quote(name)} in this request`)
-  if (!allowed.test(value)) throw notImplemented(`${quote(value)} in the header ${name}`)
+  throw notImplemented(`${quote(value)} in the header ${name}`)
 }

@@ -2,7 +2,7 @@ import { quote } from '../http/bad-request.ts'
 import { withListingBudget } from '../http/files/transfers.ts'
 import { targetOf } from '../http/output/response-output.ts'
 import { OBJECT_CHECKSUMS } from './checksums.ts'
-import { notImplemented } from './errors.ts'
+import { noEncryption, notImplemented } from './errors.ts'
 import { BODY_CHECKSUMS, CONDITIONS, checkHeaders, WRITE_CONDITIONS } from './headers.ts'
 import { createBucket, deleteBucket, headBucket, listBuckets } from './operations/buckets.ts'
 import { DELETE_CONDITIONS } from './operations/conditions.ts'
@@ -22,6 +22,7 @@ import { checkVersion, deleteObject, deleteObjects, putObject } from './operatio
 import { postObject } from './operations/post-object.ts'
 import { ATTRIBUTE_HEADERS, getObject, getObjectAttributes } from './operations/read-object.ts'
 import type { S3Request } from './request.ts'
+import { subresourcesOf } from './subresources.ts'
 
 /** An operation, and the conditions and `x-amz-` headers that it understands. */
 type Route = readonly [Operation, ...headers: string[]]
@@ -32,7 +33,6 @@ const SOURCE = [COPY_SOURCE, ...CONDITIONS.map((name) => `${COPY_SOURCE}-${name}
 /** COPY stands for a PUT with an `x-amz-copy-source` header. */
 const ROUTES: Readonly<Record<string, Route>> = {
   'GET /': [listBuckets],
-  'GET /?bucket-region': [listBuckets],
   'PUT /bucket': [createBucket, ...BODY_CHECKSUMS],
   'DELETE /bucket': [deleteBucket],
   'HEAD /bucket': [headBucket],
@@ -65,16 +65,6 @@ const ROUTES: Readonly<Record<string, Route>> = {
   'DELETE /bucket/key?uploadId': [abortUpload]
 }
 
-/**
- * Query parameters that are only arguments. All other parameters select the operation, so an
- * unsupported request such as `PUT ?acl` is refused instead of overwriting the object.
- */
-const ARGUMENTS = [
-  /^(x-|response-|max-)|marker$/i,
-  /^(AWSAccessKeyId|Expires|Signature|content-type|content-md5)$/,
-  /^(prefix|delimiter|encoding-type|continuation-token|start-after|fetch-owner|versionId)$/
-]
-
 function settingRoutes(resource: string, settings: Readonly<Record<string, Operation>>) {
   return Object.fromEntries(
     Object.entries(settings).map(([name, read]): [string, Route] => [
@@ -96,10 +86,12 @@ export function operationOf({ raw, bucket, key, query, headers }: S3Request): Op
   checkVersion(query.get('versionId'))
   const method = raw.method === 'PUT' && COPY_SOURCE in headers ? 'COPY' : raw.method
   const resource = `/${bucket && 'bucket'}${key && '/key'}`
-  const selectors = [...query.keys()].filter((name) => !ARGUMENTS.some((a) => a.test(name))).sort()
+  const selectors = subresourcesOf(method, query)
   const route = `${method} ${resource}${selectors.length > 0 ? '?' : ''}${selectors.join('&')}`
   const [operation, ...understood] = ROUTES[route] ?? []
-  if (operation === undefined) throw notImplemented(quote(route))
+  if (operation === undefined) {
+    throw selectors.includes('encryption') ? noEncryption() : notImplemented(quote(route))
+  }
   checkHeaders(headers, understood)
   return operation
 }
