@@ -15,6 +15,7 @@ const STATUSES = {
   InvalidPartOrder: 400,
   InvalidPolicyDocument: 400,
   InvalidRequest: 400,
+  InvalidTag: 400,
   InvalidURI: 400,
   KeyTooLongError: 400,
   MalformedPOSTRequest: 400,

@@ -21,8 +21,10 @@ import {
 import { checkVersion, deleteObject, deleteObjects, putObject } from './operations/objects.ts'
 import { postObject } from './operations/post-object.ts'
 import { ATTRIBUTE_HEADERS, getObject, getObjectAttributes } from './operations/read-object.ts'
+import { deleteTagging, getTagging, putTagging } from './operations/tagging.ts'
 import type { S3Request } from './request.ts'
 import { subresourcesOf } from './subresources.ts'
+import { TAGGING } from './tags.ts'
 
 /** An operation, and the conditions and `x-amz-` headers that it understands. */
 type Route = readonly [Operation, ...headers: string[]]
@@ -49,10 +51,13 @@ const ROUTES: Readonly<Record<string, Route>> = {
   'HEAD /bucket/key?partNumber': READ,
   'GET /bucket/key?attributes': [getObjectAttributes, ...ATTRIBUTE_HEADERS],
   ...settingRoutes('/bucket/key', OBJECT_SETTINGS),
-  'PUT /bucket/key': [putObject, ...WRITE_CONDITIONS, ...BODY_CHECKSUMS],
-  'COPY /bucket/key': [copyObject, ...WRITE_CONDITIONS, ...SOURCE],
+  'GET /bucket/key?tagging': [getTagging],
+  'PUT /bucket/key?tagging': [putTagging, ...BODY_CHECKSUMS],
+  'DELETE /bucket/key?tagging': [deleteTagging],
+  'PUT /bucket/key': [putObject, TAGGING, ...WRITE_CONDITIONS, ...BODY_CHECKSUMS],
+  'COPY /bucket/key': [copyObject, TAGGING, ...WRITE_CONDITIONS, ...SOURCE],
   'DELETE /bucket/key': [deleteObject, ...DELETE_CONDITIONS],
-  'POST /bucket/key?uploads': [createUpload],
+  'POST /bucket/key?uploads': [createUpload, TAGGING],
   'PUT /bucket/key?partNumber&uploadId': [uploadPart, ...BODY_CHECKSUMS],
   'COPY /bucket/key?partNumber&uploadId': [uploadPartCopy, ...SOURCE, `${COPY_SOURCE}-range`],
   'GET /bucket/key?uploadId': [listParts],

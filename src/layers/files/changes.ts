@@ -1,7 +1,7 @@
 import { ConflictError } from '../../base/protocol/errors.ts'
 import type { Tx } from '../../client/api.ts'
 import { collectIfDue, deleteExtents } from './collector.ts'
-import { type Attributes, type FileRecord, fileKey, INLINE_BYTES_MAX } from './layout.ts'
+import { type Attributes, type FileRecord, fileKey, INLINE_BYTES_MAX, versionOf } from './layout.ts'
 import { releaseExtents } from './marks.ts'
 import { unreferenced } from './references.ts'
 import type { Store } from './store.ts'
@@ -39,6 +39,16 @@ export async function writeFile(store: Store, file: NewFile): Promise<FileRecord
   })
 }
 
+/** Replaces the tags of a file, and nothing else. Resolves with whether the file exists. */
+export function setTags(store: Store, path: string, tags: Attributes['tags']): Promise<boolean> {
+  const key = fileKey(path)
+  return store.records.transaction(async (tx) => {
+    const value = await tx.get(key)
+    if (value !== undefined) tx.put(key, { ...store.checkRecord(path, value), tags })
+    return value !== undefined
+  }, store.call)
+}
+
 /** Resolves with whether the file existed. */
 export function deleteFile(store: Store, target: Target): Promise<boolean> {
   collectIfDue(store)
@@ -57,7 +67,12 @@ export async function deleteImmediately(store: Store, target: Target): Promise<b
   if (entry === undefined || record === undefined) return false
   const ids = new Set(record.extents.map(([id]) => id))
   await deleteExtents(store, record.extents, await unreferenced(store, ids, key))
-  await store.deleteIfUnchanged(key, entry.revision)
+  if (await store.deleteIfUnchanged(key, entry.revision)) return true
+  // A new version stays, but this one must go even if it has got other tags meanwhile.
+  const options = { ...store.call, allowLowDisk: true }
+  await store.records.transaction(async (tx) => {
+    if (versionOf(await tx.get<FileRecord>(key)) === versionOf(record)) tx.delete(key)
+  }, options)
   return true
 }
 

@@ -8,11 +8,13 @@ import {
   chunkKeys,
   type Extent,
   FILES,
+  type FileRecord,
   fileKey,
   idOfKey,
   markKey,
   PARTS,
-  parseRecord
+  parseRecord,
+  versionOf
 } from './layout.ts'
 import { extentsOfMark, markOps, scanMarks } from './marks.ts'
 import type { Store } from './store.ts'
@@ -41,7 +43,8 @@ export interface CheckOptions {
 
 interface Version {
   readonly path: string
-  readonly revision: number
+  /** Undefined if the record is invalid. */
+  readonly version: string | undefined
 }
 
 /** An extent that has chunks in the store. */
@@ -84,13 +87,14 @@ export async function isReadable(store: Store, extents: readonly Extent[]): Prom
 
 async function checkContent(
   store: Store,
-  { key, value, revision }: Entry<Uint8Array>,
+  { key, value }: Entry<Uint8Array>,
   { onFile }: CheckOptions
 ): Promise<Problem[]> {
   const [path, record] = [key.slice(FILES.length), parseRecord(value)]
   const isIntact = typeof record?.etag === 'string' && (await isReadable(store, record.extents))
   onFile?.(record?.size ?? 0)
-  if (isIntact || (await reread(store, { path, revision })) === undefined) return []
+  const file = { path, version: versionOf(record) }
+  if (isIntact || (await reread(store, file)) === undefined) return []
   return [{ kind: 'damaged', name: path, isRepaired: false }]
 }
 
@@ -158,8 +162,9 @@ async function* checkOwners(
 
 async function addFiles(store: Store, extents: ReadonlyMap<string, Found>): Promise<void> {
   for await (const entry of store.chunks.scan({ prefix: FILES, ...store.strong })) {
-    const file = { path: entry.key.slice(FILES.length), revision: entry.revision }
-    for (const [id] of parseRecord(entry.value)?.extents ?? []) extents.get(id)?.files.push(file)
+    const record = parseRecord(entry.value)
+    const file = { path: entry.key.slice(FILES.length), version: versionOf(record) }
+    for (const [id] of record?.extents ?? []) extents.get(id)?.files.push(file)
   }
 }
 
@@ -171,10 +176,10 @@ async function findMarked(store: Store, extents: ReadonlyMap<string, Found>): Pr
   return marked
 }
 
-/** Returns the file's entry, unless the file has changed. */
-async function reread({ chunks, strong }: Store, { path, revision }: Version) {
+/** Returns the file's entry, unless the file was replaced or deleted. */
+async function reread({ chunks, strong }: Store, { path, version }: Version) {
   const entry = await chunks.getEntry(fileKey(path), strong)
-  return entry?.revision === revision ? entry : undefined
+  return versionOf(parseRecord(entry?.value)) === version ? entry : undefined
 }
 
 /**
@@ -191,9 +196,12 @@ async function copyChunks(store: Store, file: Version): Promise<boolean> {
     return data
   }
   try {
-    await uploadCopy(store, record.extents, read, (tx, extents) => {
-      tx.check({ key, revision: file.revision })
-      return Promise.resolve(tx.put(key, { ...record, extents }))
+    await uploadCopy(store, record.extents, read, async (tx, extents) => {
+      const current = await tx.getEntry<FileRecord>(key)
+      if (versionOf(current?.value) !== file.version) {
+        throw new ConflictError(current?.revision ?? 0, undefined)
+      }
+      tx.put(key, { ...current?.value, extents })
     })
     return true
   } catch (error) {

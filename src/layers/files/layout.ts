@@ -39,11 +39,18 @@ export const INLINE_BYTES_MAX = 4 * 1024
 /** A sequence of immutable chunks with `size` bytes in total. All but the last hold CHUNK_BYTES. */
 export type Extent = readonly [id: string, size: number]
 
+export type Tag = readonly [key: string, value: string]
+
+/** The cluster version from which S3 accepts tags. An older node would omit them from a copy. */
+export const TAGS_SINCE = 4
+
 export interface Attributes {
   readonly type: string
   readonly metadata?: Readonly<Record<string, string>> | undefined
   /** Headers such as Content-Encoding, which HTTP and S3 return with the file. */
   readonly headers?: Readonly<Record<string, string>> | undefined
+  /** The tags of an S3 object, sorted by key. Only they can change without a new version. */
+  readonly tags?: readonly Tag[] | undefined
 }
 
 /** Maps the names of S3's checksum headers to their values. */
@@ -115,6 +122,10 @@ export const isExtentList = (value: unknown): value is readonly Extent[] =>
   value.every((extent) => Array.isArray(extent) && Number.isSafeInteger(extent[1]))
 
 export const chunkCount = (size: number): number => Math.ceil(size / CHUNK_BYTES)
+
+/** Identifies a version of a file. The revision of its record cannot, because tags change that. */
+export const versionOf = (record: FileRecord | undefined): string | undefined =>
+  record && (record.extents[0]?.[0] ?? `${record.etag} ${record.modified}`)
 
 /** Returns the id in the key of a mark, lease or part. */
 export const idOfKey = (key: string): string => key.slice(key.indexOf('{') + 1, key.indexOf('}'))

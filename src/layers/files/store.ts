@@ -94,11 +94,14 @@ export class Store {
     )
   }
 
-  async deleteIfUnchanged(key: string, ifRevision: number): Promise<void> {
+  /** Resolves with false if the key has changed. */
+  async deleteIfUnchanged(key: string, ifRevision: number): Promise<boolean> {
     try {
       await this.records.delete(key, { ...this.call, ifRevision })
+      return true
     } catch (error) {
       if (!(error instanceof ConflictError)) throw error
+      return false
     }
   }
 

@@ -18,7 +18,7 @@ const LEFT_OUT: readonly (readonly [reason: string, pattern: RegExp])[] = [
     /^(?!post_object_|get_bucket_policy_status).*(policy|public_(block|acls)|block_public)/
   ],
   ['versions', /version|delete_marker|current_(object_)?if_/],
-  ['setting tags', /@tagging/],
+  ['tags of buckets', /bucket_tagging/],
   ['setting CORS rules', /cors/],
   ['a minimum size of parts', /^multipart_upload_size_too_small\b/],
   ['torrents', /torrent/],

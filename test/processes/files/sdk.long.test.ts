@@ -252,7 +252,7 @@ test('wrong signatures, altered bodies and unsupported features change nothing',
   await fails(s3.putObject({ ...at, ContentMD5: hash('md5', '', 'base64') }), 'BadDigest')
   await fails(s3.putObject({ ...at, ServerSideEncryption: 'AES256' }), 'NotImplemented')
   await fails(s3.putObjectAcl({ ...at, ACL: 'private' }), 'NotImplemented')
-  await fails(s3.deleteObjectTagging(at), 'NotImplemented')
+  await fails(s3.deleteBucketTagging(at), 'NotImplemented')
   await expectObject('kept', 'kept')
 })
 

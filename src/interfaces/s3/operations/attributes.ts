@@ -3,11 +3,21 @@ import { checkAttributes } from '../../../layers/files/arguments.ts'
 import type { Attributes, FileRecord } from '../../../layers/files/layout.ts'
 import { pickHeaders, STORED_HEADERS } from '../../http/files/transfers.ts'
 import { S3Error } from '../errors.ts'
-import { type S3Request, toHeaderValue } from '../request.ts'
+import { headerTextOf, parseQuery, type S3Request, toHeaderValue } from '../request.ts'
+import { checkTags, TAGGING } from '../tags.ts'
+import type { Context } from './context.ts'
 
 const METADATA = 'x-amz-meta-'
 
-export function attributesOf({ key, headers }: S3Request): Attributes {
+export const attributesOf = (context: Context): Attributes => ({
+  ...metadataOf(context),
+  tags: tagsOf(context)
+})
+
+export const tagsOf = (context: Context): Attributes['tags'] =>
+  checkTags([...parseQuery(headerTextOf(context, TAGGING))], context.clusterVersion)
+
+export function metadataOf({ key, headers }: S3Request): Omit<Attributes, 'tags'> {
   const fields = Object.entries(headers)
     .filter(([name]) => name.startsWith(METADATA))
     .map(([name, value]) => [
@@ -31,6 +41,7 @@ export function objectHeadersOf({ query }: S3Request, record: FileRecord) {
     const encoded = `=?UTF-8?B?${Buffer.from(value).toString('base64')}?=`
     result[METADATA + name] = /^[\x20-\x7e]*$/.test(value) ? value : encoded
   }
+  if (record.tags !== undefined) result[`${TAGGING}-count`] = String(record.tags.length)
   for (const name of ['content-type', ...STORED_HEADERS]) {
     const value = query.get(`response-${name}`)
     if (value === null) continue

@@ -9,7 +9,7 @@ import { S3Error } from '../errors.ts'
 import { CONDITIONS } from '../headers.ts'
 import { headerOf, headerTextOf, parseObjectName, pathOf } from '../request.ts'
 import { lastModified, XML_DECLARATION, type Xml } from '../xml.ts'
-import { attributesOf } from './attributes.ts'
+import { metadataOf, tagsOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
 import { conditionOf, secondsOf } from './conditions.ts'
 import type { Context, Result } from './context.ts'
@@ -32,7 +32,7 @@ export async function copyObject(context: Context): Promise<Result> {
     const advice = 'set x-amz-metadata-directive to REPLACE'
     throw new S3Error('InvalidRequest', `this copy onto its source changes nothing; ${advice}`)
   }
-  const { type, metadata, headers, size } = record
+  const { type, metadata, headers, tags, size } = record
   const source = download(store, openVersion(store, path, record), { start: 0, end: size })
   // The copy's checksum is recomputed, because a multipart source's checksum may depend on how it
   // was split into parts.
@@ -40,7 +40,10 @@ export async function copyObject(context: Context): Promise<Result> {
   const file = {
     path: pathOf(context),
     condition: conditionOf(context.headers),
-    attributes: replacesMetadata(context) ? attributesOf(context) : { type, metadata, headers },
+    attributes: {
+      ...(replaces(context, 'metadata') ? metadataOf(context) : { type, metadata, headers }),
+      tags: replaces(context, 'tagging') ? tagsOf(context) : tags
+    },
     ...withChecksum(source, checksum)
   }
   const copying = runCopy(context, size, () => writeFile(store, file))
@@ -48,12 +51,13 @@ export async function copyObject(context: Context): Promise<Result> {
 }
 
 const asksForChange = (context: Context): boolean =>
-  replacesMetadata(context) ||
+  replaces(context, 'metadata') ||
+  replaces(context, 'tagging') ||
   requestedChecksum(context) !== undefined ||
   Boolean(headerOf(context, 'x-amz-storage-class'))
 
-function replacesMetadata(context: Context): boolean {
-  const name = 'x-amz-metadata-directive'
+function replaces(context: Context, subject: 'metadata' | 'tagging'): boolean {
+  const name = `x-amz-${subject}-directive`
   const directive = headerOf(context, name) || 'COPY'
   if (directive === 'COPY' || directive === 'REPLACE') return directive === 'REPLACE'
   throw new S3Error('InvalidArgument', `${name} must be COPY or REPLACE, not ${quote(directive)}`)

@@ -60,8 +60,7 @@ export const BUCKET_SETTINGS: Readonly<Record<string, Operation>> = {
 }
 
 export const OBJECT_SETTINGS: Readonly<Record<string, Operation>> = {
-  acl: ofObject(PRIVATE),
-  tagging: ofObject({ Tagging: { TagSet: '' } })
+  acl: ofObject(PRIVATE)
 }
 
 function ofBucket(xml: Xml): Operation {

@@ -16,8 +16,11 @@ const DELETES_IN_FLIGHT_MAX = 8
 const DELETE_ELEMENTS = ['Key', 'VersionId', 'ETag', 'Size', 'LastModifiedTime']
 
 export async function findObject(store: Store, name: ObjectName): Promise<FileRecord> {
-  const record = await store.file(pathOf(name))
-  if (record !== undefined) return record
+  return (await store.file(pathOf(name))) ?? (await rejectMissing(store, name))
+}
+
+/** Rejects with NoSuchBucket or NoSuchKey. */
+export async function rejectMissing(store: Store, name: ObjectName): Promise<never> {
   await checkBucket(store, name.bucket)
   throw new S3Error('NoSuchKey', `the object ${quote(name.key)} does not exist`)
 }

@@ -6,6 +6,8 @@ import { checkPolicy, type SizeRange } from '../form-policy.ts'
 import { checkHeaders } from '../headers.ts'
 import { Payload } from '../payload.ts'
 import { checkKey, toHeaderValue, uriEncode, urlOf } from '../request.ts'
+import { TAGGING, tagsOfXml } from '../tags.ts'
+import { parseRoot } from '../xml.ts'
 import type { Context, Result } from './context.ts'
 import { putObject } from './objects.ts'
 
@@ -58,10 +60,13 @@ function headersOf(fields: ReadonlyMap<string, string>): IncomingHttpHeaders {
     if (/^(content-|cache-control$|expires$)/.test(name) && /\p{Cc}/u.test(value)) {
       throw new S3Error('InvalidArgument', `the field ${quote(name)} contains a control character`)
     }
-    return [name === 'acl' || name === 'tagging' ? `x-amz-${name}` : name, toHeaderValue(value)]
+    return [name === 'acl' ? 'x-amz-acl' : name, toHeaderValue(value)]
   })
   const headers: IncomingHttpHeaders = Object.fromEntries(entries)
   checkHeaders(headers, OBJECT_CHECKSUMS)
+  const tagging = fields.get('tagging')
+  if (tagging)
+    headers[TAGGING] = new URLSearchParams(tagsOfXml(parseRoot(tagging, 'Tagging'))).toString()
   return headers
 }
 
