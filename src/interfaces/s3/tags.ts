@@ -1,9 +1,8 @@
-import type { XmlElement } from '@rgrove/parse-xml'
 import { upgradeRequiredMessage } from '../../base/protocol/formats.ts'
 import { TAGS_SINCE, type Tag } from '../../layers/files/layout.ts'
 import { quote } from '../http/bad-request.ts'
 import { S3Error } from './errors.ts'
-import { checkChildren, childrenOf, textOf } from './xml.ts'
+import { checkChildren, childrenOf, textOf, type XmlRoot } from './xml.ts'
 
 export const TAGGING = 'x-amz-tagging'
 
@@ -15,7 +14,7 @@ const VALUE_LENGTH_MAX = 256
 const UNPRINTABLE = /[\p{Cc}\ufffe\uffff]/u
 
 /** Reads a `Tagging` element. */
-export function tagsOfXml(root: XmlElement): [key: string, value: string][] {
+export function tagsOfXml(root: XmlRoot): [key: string, value: string][] {
   const [set, another] = childrenOf(root, 'TagSet')
   if (set === undefined || another !== undefined) {
     throw new S3Error('MalformedXML', 'Tagging must have exactly one TagSet')

@@ -13,6 +13,9 @@ export interface Xml {
   readonly [name: string]: string | number | boolean | undefined | Xml | readonly (Xml | string)[]
 }
 
+/** The root element of a parsed document. */
+export type XmlRoot = XmlElement
+
 export const XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>\n'
 const NAMESPACE = ' xmlns="http://s3.amazonaws.com/doc/2006-03-01/"'
 /** Fits a list of 10,000 parts with their checksums. */
@@ -47,7 +50,7 @@ export async function readXml(
   input: RequestInput,
   body: AsyncIterable<Uint8Array>,
   name: string
-): Promise<XmlElement> {
+): Promise<XmlRoot> {
   // The reservation lasts until the response, as the parsed document does.
   await input.reserve(Math.min(input.contentLength || BODY_BYTES_MAX, BODY_BYTES_MAX))
   const pieces: Uint8Array[] = []
@@ -63,7 +66,7 @@ export async function readXml(
 }
 
 /** Returns the root element, which must be called `name`. The parser expands no custom entities. */
-export function parseRoot(text: string, name: string): XmlElement {
+export function parseRoot(text: string, name: string): XmlRoot {
   let root: XmlElement | null
   try {
     root = parseXml(text).root
