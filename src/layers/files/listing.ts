@@ -2,12 +2,14 @@ import { utf8 } from '../../base/protocol/bytes.ts'
 import { keyAfter, spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { FileInfo, FolderEntry } from './api.ts'
 import { FILES, type FileRecord, fileKey } from './layout.ts'
+import { scanFolders } from './scan-folders.ts'
 import type { Store } from './store.ts'
 
-const FIRST_SCAN_RECORDS = 32
 const SCAN_RECORDS_MAX = 512
-/** Subfolders with fewer files than this are cheaper to read than to skip with a new scan. */
-const RECORDS_PER_ENTRY = 16
+/** Subfolders with fewer files than this are cheaper to read than to skip. */
+const RECORDS_PER_ENTRY = 32
+/** Enough to tell whether subfolders are large, and few enough for the nodes to merge the scan. */
+const SHORT_SCAN_RECORDS = 2 * RECORDS_PER_ENTRY
 
 export interface ListQuery {
   readonly prefix: string
@@ -18,6 +20,11 @@ export interface ListQuery {
   readonly delimiter: string
   /** The path of the last entry that the caller already has, or an empty string. */
   readonly after: string
+}
+
+interface ScanStep {
+  readonly limit: number
+  readonly skipsFolders: boolean
 }
 
 export interface Page<T> {
@@ -33,17 +40,17 @@ export function infoOf(path: string, record: FileRecord): FileInfo {
 /**
  * Lists files and folders. Folders are derived from the file paths. The cost grows with the number
  * of entries listed, not with the contents of subfolders: a scan starts after the last subfolder,
- * and its limit follows the number of entries that the previous scan found. Between large
- * subfolders, scans are therefore short enough for the nodes to merge them from cached keys.
+ * and its limit follows the number of entries that the previous scan found. If that found only one
+ * subfolder, the nodes skip the contents of the next ones.
  */
 export async function* listEntries(store: Store, query: ListQuery): AsyncGenerator<FolderEntry> {
   const { prefix } = query
   let last = query.after
-  for (let limit = FIRST_SCAN_RECORDS; ; ) {
-    const range = { prefix: fileKey(prefix), start: startAfter(last, query), limit }
+  let step: ScanStep = { limit: SHORT_SCAN_RECORDS, skipsFolders: false }
+  for (;;) {
     let scanned = 0
     let listed = 0
-    for await (const entry of store.records.scan({ ...range, ...store.strong })) {
+    for await (const entry of scanRecords(store, { ...query, after: last }, step)) {
       scanned++
       const file = entry.key.slice(FILES.length)
       const folder = folderOf(file, query)
@@ -54,9 +61,23 @@ export async function* listEntries(store: Store, query: ListQuery): AsyncGenerat
       if (folder !== undefined) yield { kind: 'folder', name, path: folder }
       else yield { kind: 'file', name, ...infoOf(file, store.checkRecord(file, entry.value)) }
     }
-    if (scanned < limit) return
-    limit = Math.min(listed * RECORDS_PER_ENTRY, SCAN_RECORDS_MAX)
+    if (scanned < step.limit) return
+    step = nextStep(step, listed)
   }
+}
+
+function nextStep({ skipsFolders }: ScanStep, listed: number): ScanStep {
+  // A scan that skips does not show how large the subfolders are, so the next one finds out.
+  if (skipsFolders || listed === 1)
+    return { limit: SHORT_SCAN_RECORDS, skipsFolders: !skipsFolders }
+  return { limit: Math.min(listed * RECORDS_PER_ENTRY, SCAN_RECORDS_MAX), skipsFolders: false }
+}
+
+function scanRecords(store: Store, query: ListQuery, { limit, skipsFolders }: ScanStep) {
+  const { records, strong } = store
+  const range = { prefix: fileKey(query.prefix), start: startAfter(query), limit }
+  if (!skipsFolders) return records.scan({ ...range, ...strong })
+  return scanFolders(records, { ...range, ...strong }, query.delimiter)
 }
 
 /** Omits the empty objects with which S3 clients represent folders. */
@@ -90,9 +111,9 @@ export function folderOf(
   return at < 0 ? undefined : path.slice(0, at + delimiter.length)
 }
 
-function startAfter(path: string, query: ListQuery): Uint8Array {
-  const folder = folderOf(path, query)
-  if (folder === undefined) return keyAfter(utf8(fileKey(path)))
+function startAfter(query: ListQuery): Uint8Array {
+  const folder = folderOf(query.after, query)
+  if (folder === undefined) return keyAfter(utf8(fileKey(query.after)))
   // UTF-8 never contains the byte 0xff, so the span has an end.
   return spanOfPrefix(utf8(fileKey(folder))).end as Uint8Array
 }

@@ -4,6 +4,7 @@ import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
+import type { Folders } from '../../../base/protocol/merged-scan.ts'
 import type { Consistency } from '../../../base/protocol/request.ts'
 import {
   type KeySpan,
@@ -70,6 +71,8 @@ export interface StreamQuery extends ScanQuery {
   readonly prefixes?: readonly ScanPrefix[] | undefined
   /** As in ScanRequest. */
   readonly marksLeases?: boolean
+  /** As in MergedScanRequest. Pages that no node merges have all keys. */
+  readonly folders?: Folders | undefined
 }
 
 export interface StreamEntry extends ScanEntry {
@@ -310,14 +313,14 @@ export class ScanStream {
 
   /** Fetches the first pages of `groups`. A group that the node does not serve is fetched alone. */
   #fetchMerged(context: PageContext<'merged-scan'>, groups: readonly MergedGroup[]): void {
-    const { span, reverse, keysOnly, marksLeases, consistency } = this.#query
+    const { span, reverse, keysOnly, marksLeases, consistency, folders } = this.#query
     const byGroup = new Map(this.#sources.map((source) => [source.group, source]))
     const sources = groups.map(({ group }) => byGroup.get(group) as StreamSource)
     const { length } = this.#sources
     const entriesMax = entriesOfPart(this.#remaining, groups.length / length)
     const share = Math.min(entriesMax, entriesFor(this.#remaining, length, STREAM_SPARE_ENTRIES))
     const scan = { ...span, reverse, keysOnly, marksLeases, entriesMax, bytesMax: this.#pageBytes }
-    const operation = { kind: 'merged-scan', groups, scan, share, consistency } as const
+    const operation = { kind: 'merged-scan', groups, scan, share, consistency, folders } as const
     const options = { deadline: this.#deadline(), trace: this.#options.trace }
     let cancel: Cancel | undefined
     const cancelOnce = (): void => {

@@ -18,7 +18,7 @@ import type { ReplicaHost } from '../replica-host.ts'
 import { ok, type ReplyContent, type Responder } from '../replies.ts'
 
 /** The size limit of the entries in a reply. The first entry is always sent. */
-const REPLY_BYTES_MAX = 4 * 1024 * 1024
+export const REPLY_BYTES_MAX = 4 * 1024 * 1024
 const EMPTY_PAGE: ScanPage = { entries: [], next: undefined }
 const NO_BYTES = new Uint8Array(0)
 
@@ -27,6 +27,22 @@ export interface ServedPage {
   readonly applied: Index
   /** The staleness of an `eventual` read. */
   readonly waitMs: number
+}
+
+/** A page of each group, or undefined if it is not served. Only entries before `next` count. */
+export interface MergedPages {
+  readonly served: readonly (ServedPage | undefined)[]
+  readonly next: Uint8Array | undefined
+  /** The entries of all pages before `next`, in any order. */
+  readonly entries: readonly ScanEntry[]
+}
+
+/** One read of all groups. */
+interface Round {
+  readonly scan: ScanRequest
+  readonly bound: Uint8Array | undefined
+  readonly done: (pages: MergedPages) => void
+  hasRepeated: boolean
 }
 
 export interface Scan {
@@ -68,8 +84,6 @@ export class MergedScan {
   readonly #consistency: Consistency
   readonly #responder: Responder
   readonly #parts: readonly Part[]
-  #bound: Uint8Array | undefined
-  #hasRepeated = false
 
   constructor(
     deps: MergedScanDeps,
@@ -88,7 +102,8 @@ export class MergedScan {
     })
   }
 
-  start(): void {
+  /** Calls `done` when the replicas are current enough to be read. */
+  confirm(done: () => void): void {
     const { scan } = this.#request
     this.#forEach(
       this.#parts,
@@ -96,7 +111,7 @@ export class MergedScan {
         const { consistency, responder, index } = this.#scanOf(part, replica, scan, end)
         replica.read(consistency, responder, end, index)
       },
-      () => this.#readAll()
+      done
     )
   }
 
@@ -142,20 +157,24 @@ export class MergedScan {
 
   readonly #isExpired = (now: number): boolean => this.#responder.isExpired(now)
 
-  #readAll(): void {
+  /** Reads the beginning of `scan`, with `share` entries of each group whose keys are not cached. */
+  read({ scan, share }: Pick<MergedScanRequest, 'scan' | 'share'>, onPages: Round['done']): void {
     const { cache, host, read } = this.#deps
-    const { scan } = this.#request
     const { reverse, entriesMax } = scan
-    for (const part of this.#parts) if (!part.replica?.tryRead()) part.replica = undefined
+    for (const part of this.#parts) {
+      if (!part.replica?.tryRead()) part.replica = undefined
+      part.served = undefined
+      part.entriesMax = share
+    }
     const parts = this.#parts.filter(({ replica }) => replica !== undefined)
     const groups = parts.map(({ replica }) => (replica as Replica).group)
     const [gte, lt] = dataSpan(scan)
     const { bound, counts } = cache.countFirstKeys(groups, { gte, lt, reverse }, entriesMax)
-    this.#bound = bound && userKeyOf(bound)
+    const round = { scan, bound: bound && userKeyOf(bound), done: onPages, hasRepeated: false }
     const { start, end } = scan
     const bounded = reverse
-      ? { ...scan, start: this.#bound ?? start }
-      : { ...scan, end: this.#bound ?? end }
+      ? { ...scan, start: round.bound ?? start }
+      : { ...scan, end: round.bound ?? end }
     let at = 0
     const readPart = (part: Part, replica: Replica, done: () => void): void => {
       const count = counts[at++]
@@ -172,21 +191,26 @@ export class MergedScan {
       const request = count === undefined ? { ...scan, entriesMax: part.entriesMax } : bounded
       read(this.#scanOf(part, replica, request, done))
     }
-    this.#forEach(parts, readPart, () => this.#merge())
+    this.#forEach(parts, readPart, () => this.#merge(round))
   }
 
-  #merge(): void {
-    const { scan } = this.#request
-    let next = this.#bound
+  #merge(round: Round): void {
+    let next = round.bound
     for (const { served } of this.#parts) {
       const own = served?.page.next
       if (own !== undefined && (next === undefined || this.#order(own, next) < 0)) next = own
     }
     const entries: ScanEntry[] = []
     for (const { served } of this.#parts) entries.push(...this.#before(next, served?.page))
-    if (entries.length < scan.entriesMax && next !== undefined && this.#repeatFull(next)) return
-    next = this.#limit(entries) ?? next
-    const pages = this.#parts.map(({ served }) => {
+    const isShort = entries.length < round.scan.entriesMax
+    if (isShort && next !== undefined && this.#repeatFull(round, next)) return
+    round.done({ served: this.#parts.map(({ served }) => served), next, entries })
+  }
+
+  reply(merged: MergedPages): void {
+    const { scan } = this.#request
+    const next = this.#limit(merged.entries) ?? merged.next
+    const pages = merged.served.map((served) => {
       if (served === undefined) return undefined
       const { page, applied, waitMs } = served
       const own = this.#before(next, page)
@@ -200,33 +224,33 @@ export class MergedScan {
   }
 
   /** Once, reads more of the groups whose share has ended the pages at `next`. */
-  #repeatFull(next: Uint8Array): boolean {
-    const { scan } = this.#request
+  #repeatFull(round: Round, next: Uint8Array): boolean {
+    const { scan } = round
     const full = this.#parts.filter(({ served, entriesMax }) => {
       const { entries, next: own } = served?.page ?? EMPTY_PAGE
       const isFull = entries.length === entriesMax && entriesMax < scan.entriesMax
       return isFull && own !== undefined && equalBytes(own, next)
     })
-    if (this.#hasRepeated || full.length === 0) return false
+    if (round.hasRepeated || full.length === 0) return false
     probe('replication: a merged scan reads more of one group')
-    this.#hasRepeated = true
+    round.hasRepeated = true
     this.#forEach(
       full,
       (part, replica, end) => this.#deps.read(this.#scanOf(part, replica, scan, end)),
-      () => this.#merge()
+      () => this.#merge(round)
     )
     return true
   }
 
   /** The bound that cuts `entries` to the limits of the reply, if they exceed one. */
-  #limit(entries: ScanEntry[]): Uint8Array | undefined {
+  #limit(entries: readonly ScanEntry[]): Uint8Array | undefined {
     const { reverse, entriesMax } = this.#request.scan
     let bytes = 0
     for (const { key, value } of entries) bytes += key.length + value.length
     if (entries.length <= entriesMax && bytes <= REPLY_BYTES_MAX) return undefined
     bytes = 0
     const first = entries
-      .sort((a, b) => this.#order(a.key, b.key))
+      .toSorted((a, b) => this.#order(a.key, b.key))
       .find(({ key, value }, i) => {
         bytes += key.length + value.length
         return i === entriesMax || (i > 0 && bytes > REPLY_BYTES_MAX)

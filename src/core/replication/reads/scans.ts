@@ -28,6 +28,7 @@ import { spanRejection } from '../quarantine-rules.ts'
 import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from '../replies.ts'
+import { FolderScan } from './folder-scan.ts'
 import { redirectToLeader } from './follower-reads.ts'
 import { type KeyCounts, MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
 import type { ReadView } from './read-view.ts'
@@ -99,7 +100,13 @@ export class Scans {
       cache: this.#cache,
       read: (scan: Scan) => this.#admit(scan)
     }
-    new MergedScan(deps, request, consistency, responder).start()
+    const merged = new MergedScan(deps, request, consistency, responder)
+    const { scan, folders } = request
+    const maySkip = folders !== undefined && consistency === 'strong' && !scan.reverse
+    merged.confirm(() => {
+      if (maySkip) new FolderScan(merged, scan, folders).start()
+      else merged.read(request, (pages) => merged.reply(pages))
+    })
   }
 
   /**

@@ -1,0 +1,82 @@
+import { compareBytes } from '../../../base/protocol/bytes.ts'
+import type { Folders } from '../../../base/protocol/merged-scan.ts'
+import { type ScanEntry, type ScanRequest, spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { keyText } from '../../state/row-keys.ts'
+import { type MergedPages, type MergedScan, REPLY_BYTES_MAX } from './merged-scan.ts'
+
+/** Bounds the work of a request, and the recursion while all keys are cached. */
+const ROUNDS_MAX = 64
+/** A folder is probably followed by another folder, and a key outside folders by more such keys. */
+const AFTER_FOLDER = { entriesMax: 1, share: 1 }
+const AFTER_KEY = { entriesMax: 16, share: 4 }
+
+/**
+ * Answers a `merged-scan` that needs only one key of each folder. It reads the groups in rounds,
+ * and each round begins after the last folder found. Later rounds may see a newer state, which is
+ * safe.
+ */
+export class FolderScan {
+  readonly #merged: Pick<MergedScan, 'read' | 'reply'>
+  readonly #scan: ScanRequest
+  readonly #folders: Folders
+  /** The entries of the reply, each with the position of its group in the request. */
+  readonly #found = new Map<ScanEntry, number>()
+  /** The pages of the latest round. */
+  #served: MergedPages['served'] = []
+  #rounds = 0
+  #bytes = 0
+
+  constructor(merged: Pick<MergedScan, 'read' | 'reply'>, scan: ScanRequest, folders: Folders) {
+    this.#merged = merged
+    this.#scan = scan
+    this.#folders = folders
+  }
+
+  start(): void {
+    this.#read(this.#scan.start, AFTER_FOLDER)
+  }
+
+  #read(start: Uint8Array, { entriesMax, share }: typeof AFTER_FOLDER): void {
+    this.#merged.read({ scan: { ...this.#scan, start, entriesMax }, share }, (pages) => {
+      // A group that is no longer served must stay in the reply, because it may have supplied the
+      // only key of a folder.
+      if (this.#served.some((page, i) => page && !pages.served[i])) this.#reply(start)
+      else this.#add(pages)
+    })
+  }
+
+  #add({ served, entries, next }: MergedPages): void {
+    this.#served = served
+    let folderEnd: Uint8Array | undefined
+    for (const entry of entries.toSorted((a, b) => compareBytes(a.key, b.key))) {
+      if (folderEnd !== undefined && compareBytes(entry.key, folderEnd) < 0) continue
+      folderEnd = endOfFolder(entry.key, this.#folders)
+      const position = served.findIndex((one) => one?.page.entries.includes(entry))
+      this.#found.set(entry, position)
+      this.#bytes += entry.key.length + entry.value.length
+    }
+    const start = next && folderEnd && compareBytes(folderEnd, next) > 0 ? folderEnd : next
+    const { end, entriesMax } = this.#scan
+    const isLast = start === undefined || (end !== undefined && compareBytes(start, end) >= 0)
+    const isFull = this.#found.size >= entriesMax || this.#bytes >= REPLY_BYTES_MAX
+    if (isLast || isFull || ++this.#rounds === ROUNDS_MAX) this.#reply(start)
+    else this.#read(start, folderEnd === undefined ? AFTER_KEY : AFTER_FOLDER)
+  }
+
+  #reply(next: Uint8Array | undefined): void {
+    const entries = [...this.#found.keys()]
+    const byGroup = Map.groupBy(entries, (entry) => this.#found.get(entry))
+    const served = this.#served.map(
+      (one, i) => one && { ...one, page: { entries: byGroup.get(i) ?? [], next } }
+    )
+    this.#merged.reply({ served, next, entries })
+  }
+}
+
+/** The bound after all keys of the folder of `key`. Undefined if there is no such folder or bound. */
+function endOfFolder(key: Uint8Array, { offset, delimiter }: Folders): Uint8Array | undefined {
+  const at = keyText(key).indexOf(keyText(delimiter), offset)
+  return at < 0
+    ? undefined
+    : spanOfPrefix(new Uint8Array(key.subarray(0, at + delimiter.length))).end
+}

@@ -1,0 +1,30 @@
+import { utf8 } from '../../base/protocol/bytes.ts'
+import { FOLDER_SCANS_SINCE } from '../../base/protocol/merged-scan.ts'
+import type { Entry, KeyMesh, ScanOptions } from '../../client/api.ts'
+import { internalsOf } from '../../client/internals.ts'
+import { checkScan, iterateScan, partitionCount, scanTarget } from '../../client/scan.ts'
+
+/**
+ * Like a strong `kv.scan`, but may omit all keys of a folder except the first. Keys form a folder if
+ * they are equal up to the first `delimiter` after the prefix.
+ */
+export function scanFolders(
+  kv: KeyMesh,
+  options: ScanOptions,
+  delimiter: string
+): AsyncIterable<Entry<unknown>> {
+  const internals = internalsOf(kv, 'openFiles')
+  const { context, namespace } = internals
+  internals.checkOpen()
+  const { signal, timeout = internals.timeoutMs, ...checked } = checkScan(options)
+  const target = scanTarget(namespace, options, partitionCount(context))
+  const offset = namespace.range(options).prefix.length
+  const isSupported = (context.map?.clusterVersion ?? 1) >= FOLDER_SCANS_SINCE
+  const folders = isSupported ? { offset, delimiter: utf8(delimiter) } : undefined
+  const query = { ...checked, ...target, consistency: 'strong', folders } as const
+  return iterateScan(context, query, {
+    timeoutMs: timeout,
+    signal,
+    decode: (entry) => namespace.decoderForStored(entry.key).lazyEntry(entry)
+  })
+}
