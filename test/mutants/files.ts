@@ -59,5 +59,37 @@ export const FILE_MUTANTS: readonly Mutant[] = [
     detectedBy: COLLECTOR,
     description: 'an upload completes with a part that was replaced meanwhile',
     edits: [{ file: 'src/layers/files/multipart.ts', from: 'tx.scan', to: 'records.scan' }]
+  },
+  {
+    id: 'M2940',
+    detectedBy: 'test/simulation/backup/files.test.ts',
+    description: 'an immediate delete leaves a file without chunks if its tags have changed',
+    edits: [
+      { file: 'src/layers/files/changes.ts', from: '=== versionOf(record)', to: '=== undefined' }
+    ]
+  },
+  {
+    id: 'M2941',
+    detectedBy: 'test/simulation/files/listing.test.ts',
+    description: 'a scan that skips a folder also skips the key after it',
+    edits: [
+      {
+        file: 'src/core/replication/reads/folder-scan.ts',
+        from: 'compareBytes(entry.key, folderEnd) < 0',
+        to: 'compareBytes(entry.key, folderEnd) <= 0'
+      }
+    ]
+  },
+  {
+    id: 'M2942',
+    detectedBy: 'test/unit/core/replication/folder-scan.test.ts',
+    description: 'a scan skips a folder whose only returned key it then drops',
+    edits: [
+      {
+        file: 'src/core/replication/reads/folder-scan.ts',
+        from: 'page && !pages.served[i]',
+        to: 'false'
+      }
+    ]
   }
 ]

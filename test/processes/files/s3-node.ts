@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { S3, type S3ClientConfig } from '@aws-sdk/client-s3'
 import { expect } from 'vitest'
+import type { ClusterOptions } from '../../../cluster/process-cluster.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
@@ -10,6 +11,8 @@ export interface Credentials {
   readonly accessKeyId: string
   readonly secretAccessKey: string
 }
+
+const MASTER_KEY = `${'ab'.repeat(32)}\n`
 
 /** Keeps S3 clients away from the developer's AWS settings and from the EC2 metadata service. */
 export const AWS_ISOLATION = {
@@ -26,6 +29,22 @@ export function s3Client(endpoint: string, credentials: Credentials, config: S3C
   return new S3({ ...local, maxAttempts: 1, ...config })
 }
 
+export const fails = (call: Promise<unknown>, name: string) =>
+  expect(call).rejects.toMatchObject({ name })
+
+/** Starts a cluster whose nodes all serve S3, and adds an access key. */
+export async function startS3Cluster(sandbox: NodeSandbox, options: ClusterOptions) {
+  const file = join(sandbox.directory, 's3.key')
+  writeFileSync(file, MASTER_KEY)
+  const environment = { KEYMESH_TIMEOUT: '60s', KEYMESH_S3_MASTER_KEY_FILE: file }
+  const args = ['--s3', '127.0.0.1:0']
+  const cluster = await sandbox.cluster({ ...options, args, environment }).start()
+  const credentials: Credentials = JSON.parse(await cluster.run('s3', 'add-key', '--json'))
+  const endpointOf = async (i: number) => (await cluster.nodes[i]?.listening('s3')) ?? ''
+  const clientOf = async (i: number) => s3Client(await endpointOf(i), credentials)
+  return { cluster, credentials, endpointOf, clientOf }
+}
+
 /** One node that serves S3, and the `keymesh` command for it. */
 export class S3Node {
   readonly sandbox: NodeSandbox
@@ -40,7 +59,7 @@ export class S3Node {
   }
 
   async start(...args: string[]): Promise<void> {
-    writeFileSync(this.path('s3.key'), `${'ab'.repeat(32)}\n`)
+    writeFileSync(this.path('s3.key'), MASTER_KEY)
     const all = ['--bootstrap', '--partitions', '4', '--s3', '127.0.0.1:0', ...args]
     const node = this.sandbox.start('node', all, this.environment)
     this.http = await node.ready(READY_MS_MAX)

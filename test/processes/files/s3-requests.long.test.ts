@@ -4,7 +4,7 @@ import type { LookupFunction } from 'node:net'
 import { S3 } from '@aws-sdk/client-s3'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { contentOf } from '../../simulation/files/workload.ts'
-import { type Credentials, S3Node, s3Client } from './s3-node.ts'
+import { type Credentials, fails, S3Node, s3Client } from './s3-node.ts'
 
 // Host names, conditions, listings, forms and version 2 URLs.
 
@@ -22,7 +22,6 @@ beforeAll(async () => {
 })
 afterAll(() => node.sandbox[Symbol.asyncDispose]())
 
-const fails = (call: Promise<unknown>, name: string) => expect(call).rejects.toMatchObject({ name })
 const read = async (Key: string, bucket = Bucket) =>
   await (await s3.getObject({ Bucket: bucket, Key })).Body?.transformToString()
 
@@ -193,11 +192,19 @@ function signForm(version: number, fields: Record<string, string>, extra: readon
   return { ...all, 'x-amz-signature': signature.toString('hex') }
 }
 
-function post(fields: object, content: Uint8Array | string): Promise<Response> {
-  const body = new FormData()
-  for (const [name, value] of Object.entries(fields)) body.append(name, value)
-  body.append('file', new Blob([Buffer.from(content)]), 'ü $&.txt')
-  return fetch(`${node.endpoint}/${Bucket}`, { method: 'POST', body, redirect: 'manual' })
+async function post(fields: object, content: Uint8Array | string, encoding?: BufferEncoding) {
+  const form = new FormData()
+  for (const [name, value] of Object.entries(fields)) form.append(name, value)
+  form.append('file', new Blob([Buffer.from(content)]), 'ü $&.txt')
+  const encoded = new Response(form)
+  const body = encoding ? Buffer.from(await encoded.text(), encoding) : await encoded.arrayBuffer()
+  const { headers } = encoded
+  return await fetch(`${node.endpoint}/${Bucket}`, {
+    method: 'POST',
+    headers,
+    body,
+    redirect: 'manual'
+  })
 }
 
 test.each([2, 4])('a form of version %i uploads only what its policy allows', async (version) => {
@@ -236,6 +243,19 @@ test.each([2, 4])('a form of version %i uploads only what its policy allows', as
   expect(query).toEqual({ a: '1', bucket: Bucket, key: at.Key, etag: `"${hash('md5', '')}"` })
 })
 
+test('a form sets tags, and its key must be UTF-8', async () => {
+  const tagging =
+    '<Tagging><TagSet><Tag><Key>ü +</Key><Value>&amp;=</Value></Tag></TagSet></Tagging>'
+  expect((await post(signForm(4, { tagging }), 'x')).status).toBe(204)
+  const { TagSet } = await s3.getObjectTagging({ Bucket, Key: 'forms/ü $&.txt' })
+  expect(TagSet).toEqual([{ Key: 'ü +', Value: '&=' }])
+  expect(await (await post(signForm(4, { tagging: 'a=b' }), 'x')).text()).toContain('MalformedXML')
+
+  const form = signForm(4, {})
+  expect(await (await post(form, 'x', 'latin1')).text()).toContain('the key is not valid UTF-8')
+  expect((await post({ ...form, key: 'forms/fixed' }, 'x', 'latin1')).status).toBe(204)
+})
+
 test('a version 2 URL allows its own request until it expires, and no other', async () => {
   const path = `/${Bucket}/old%20link`
   const urlOf = (head: string, headers = '', seconds = 600) => {
@@ -260,6 +280,7 @@ test('a version 2 URL allows its own request until it expires, and no other', as
     fetch(get.replace('old%20link', 'source')),
     fetch(get.replace('Expires=', 'Expires=1')),
     fetch(get, { method: 'DELETE' }),
+    fetch(`${withMetadata}&tagging`, upload),
     fetch(`${get}&response-content-type=text/html`),
     fetch(withMetadata, { ...upload, headers: { 'content-type': 'text/html' } }),
     fetch(`${withMetadata}&x-amz-copy-source=${Bucket}/source`, upload)

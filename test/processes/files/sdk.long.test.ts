@@ -12,7 +12,7 @@ import { getSignedUrl } from '@aws-sdk/s3-request-presigner'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
 import { contentOf, recount, toArray } from '../../simulation/files/workload.ts'
-import { type Credentials, S3Node, s3Client } from './s3-node.ts'
+import { type Credentials, fails, S3Node, s3Client } from './s3-node.ts'
 
 const node = new S3Node()
 const Bucket = 'objects'
@@ -27,8 +27,6 @@ beforeAll(async () => {
   await s3.createBucket({ Bucket })
 })
 afterAll(() => node.sandbox[Symbol.asyncDispose]())
-
-const fails = (call: Promise<unknown>, name: string) => expect(call).rejects.toMatchObject({ name })
 
 async function expectObject(Key: string, content: Uint8Array | string, Range?: string) {
   const read = await (await s3.getObject({ Bucket, Key, Range })).Body?.transformToByteArray()

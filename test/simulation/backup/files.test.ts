@@ -2,6 +2,7 @@ import { PassThrough, Readable } from 'node:stream'
 import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { Files } from '../../../src/layers/files/api.ts'
+import { setTags } from '../../../src/layers/files/changes.ts'
 import { checkStore } from '../../../src/layers/files/check.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
@@ -252,4 +253,40 @@ scenario('the check reports nothing while files change', async (kv, files, s) =>
   isRunning = false
   await changes
   return { a: textOf('a'), b: textOf('b'), c: textOf('c') }
+})
+
+const TAGS = [['state', 'done']] as const
+
+scenario('tags come back, also if nothing else has changed', async (kv, files) => {
+  const store = storeOf(kv)
+  await files.write('a', textOf('a'))
+  await setTags(store, 'a', TAGS)
+  const upload = await MultipartUpload.create(store, 'b', { type: 'a/b', tags: TAGS })
+  await upload.writePart(1, part('b'))
+  const backup = await save(kv)
+  await setTags(store, 'a', undefined)
+  await upload.abort()
+  await files.collect({ immediate: true })
+  await restore(kv, backup)
+  await upload.complete(allParts)
+  for (const path of ['a', 'b']) expect((await store.file(path))?.tags).toEqual(TAGS)
+  return { a: textOf('a'), b: textOf('b') }
+})
+
+scenario('a change of tags stops neither a repair nor an immediate delete', async (kv, files) => {
+  const store = storeOf(kv)
+  const whileTagging = async <T>(work: Promise<T>): Promise<T> => {
+    let isDone = false
+    const result = work.finally(() => {
+      isDone = true
+    })
+    while (!isDone) await setTags(store, 'copy/a', TAGS)
+    return await result
+  }
+  await files.write('a', textOf('a'))
+  await copyRawKeys(kv, await save(kv), 'files/m/', 'files/m/copy/')
+  expect(await whileTagging(problemsOf(kv, true))).toEqual(['shared copy/a repaired'])
+  expect(await problemsOf(kv)).toEqual([])
+  await whileTagging(files.delete('copy/a', { immediate: true }))
+  return { a: textOf('a') }
 })

@@ -7,7 +7,7 @@ import { fileKey } from '../../../src/layers/files/layout.ts'
 import { type ListQuery, listEntries } from '../../../src/layers/files/listing.ts'
 import { bestEffort, Store, StoreState } from '../../../src/layers/files/store.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { longTest } from '../../scale.ts'
+import { longTest } from '../../long-test.ts'
 import { toArray } from './workload.ts'
 
 const RECORD = { etag: '', extents: [], size: 0 }
