@@ -54,7 +54,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
   docs: { paths: ['README.md', 'docs/', 'test/docs/'] },
   files: {
     paths: src('layers/files', 'interfaces/s3', 'cli/files'),
-    packages: ['rclone', 'restic']
+    packages: ['awscli', 'rclone', 'restic']
   },
   'flow-control': {
     paths: src('base/platform', 'base/transport', 'interfaces/http', 'interfaces/redis/server'),
