@@ -38,7 +38,7 @@ const FORMATTERS = [
   'src/interfaces/console/text/format.ts#sentence',
   'src/interfaces/redis/engine/command-table.ts#runCommand',
   'src/interfaces/redis/scripting/redis-library.ts#withErrorCode',
-  'src/interfaces/s3/xml.ts#readXml'
+  'src/interfaces/s3/xml.ts#parseRoot'
 ]
 
 const EXCEPTIONS = [...Object.keys(TRANSLATIONS), ...FORMATTERS]

@@ -90,6 +90,6 @@ export const notImplemented = (feature: string): S3Error =>
 
 export const noEncryption = (): S3Error =>
   notImplemented(
-    'server-side encryption; turn it off in the client, and either encrypt the disks of the nodes ' +
-      'or encrypt objects before the upload'
+    'server-side encryption; turn it off in the client, and either encrypt the disks of the ' +
+      'nodes or encrypt objects before the upload'
   )

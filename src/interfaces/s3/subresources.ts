@@ -7,7 +7,8 @@ const SUBRESOURCE = new RegExp(
     'encryption|intelligent-tiering|inventory|legal-hold|lifecycle|list-type|location|logging|' +
     'metadataConfiguration|metadata\\w*Table|metrics|notification|object-lock|ownershipControls|' +
     'partNumber|policy|policyStatus|publicAccessBlock|renameObject|replication|requestPayment|' +
-    'restore|retention|select|session|tagging|torrent|uploadId|uploads|versioning|versions|website)$'
+    'restore|retention|select|session|tagging|torrent|uploadId|uploads|versioning|' +
+    'versions|website)$'
 )
 const IN_ANY_CASE = new RegExp(`${SUBRESOURCE.source}|^versionId$`, 'i')
 

@@ -9,7 +9,7 @@ const SCAN_RECORDS_MAX = 512
 /** Subfolders with fewer files than this are cheaper to read than to skip. */
 const RECORDS_PER_ENTRY = 32
 /** Enough to tell whether subfolders are large, and few enough for the nodes to merge the scan. */
-const SHORT_SCAN_RECORDS = 2 * RECORDS_PER_ENTRY
+const FIRST_STEP: ScanStep = { limit: 2 * RECORDS_PER_ENTRY, skipsFolders: false }
 
 export interface ListQuery {
   readonly prefix: string
@@ -40,13 +40,13 @@ export function infoOf(path: string, record: FileRecord): FileInfo {
 /**
  * Lists files and folders. Folders are derived from the file paths. The cost grows with the number
  * of entries listed, not with the contents of subfolders: a scan starts after the last subfolder,
- * and its limit follows the number of entries that the previous scan found. If that found only one
- * subfolder, the nodes skip the contents of the next ones.
+ * and its limit follows the number of entries that the previous scan found. If that found large
+ * subfolders, the nodes skip the contents of the next ones.
  */
 export async function* listEntries(store: Store, query: ListQuery): AsyncGenerator<FolderEntry> {
   const { prefix } = query
   let last = query.after
-  let step: ScanStep = { limit: SHORT_SCAN_RECORDS, skipsFolders: false }
+  let step = FIRST_STEP
   for (;;) {
     let scanned = 0
     let listed = 0
@@ -66,11 +66,12 @@ export async function* listEntries(store: Store, query: ListQuery): AsyncGenerat
   }
 }
 
-function nextStep({ skipsFolders }: ScanStep, listed: number): ScanStep {
+function nextStep({ limit, skipsFolders }: ScanStep, listed: number): ScanStep {
   // A scan that skips does not show how large the subfolders are, so the next one finds out.
-  if (skipsFolders || listed === 1)
-    return { limit: SHORT_SCAN_RECORDS, skipsFolders: !skipsFolders }
-  return { limit: Math.min(listed * RECORDS_PER_ENTRY, SCAN_RECORDS_MAX), skipsFolders: false }
+  if (skipsFolders) return FIRST_STEP
+  const records = listed * RECORDS_PER_ENTRY
+  if (records <= limit) return { ...FIRST_STEP, skipsFolders: true }
+  return { limit: Math.min(records, SCAN_RECORDS_MAX), skipsFolders: false }
 }
 
 function scanRecords(store: Store, query: ListQuery, { limit, skipsFolders }: ScanStep) {

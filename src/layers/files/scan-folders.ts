@@ -5,8 +5,8 @@ import { internalsOf } from '../../client/internals.ts'
 import { checkScan, iterateScan, partitionCount, scanTarget } from '../../client/scan.ts'
 
 /**
- * Like a strong `kv.scan`, but may omit all keys of a folder except the first. Keys form a folder if
- * they are equal up to the first `delimiter` after the prefix.
+ * Like a strong `kv.scan`, but may omit all keys of a folder except the first. Keys form a folder
+ * if they are equal up to the first `delimiter` after the prefix.
  */
 export function scanFolders(
   kv: KeyMesh,

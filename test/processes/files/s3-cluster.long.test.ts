@@ -134,9 +134,9 @@ test("a program's own query parameters are allowed, unlike unsupported operation
 
 test('a request for encryption is told what to do', async () => {
   const [at, advice] = [{ Bucket, Key: 'secret' }, 'turn it off in the client']
-  await expect(s3().putObject({ ...at, Body: 'x', ServerSideEncryption: 'AES256' })).rejects.toThrow(
-    advice
-  )
+  await expect(
+    s3().putObject({ ...at, Body: 'x', ServerSideEncryption: 'AES256' })
+  ).rejects.toThrow(advice)
   await expect(s3().createMultipartUpload({ ...at, BucketKeyEnabled: true })).rejects.toThrow(
     advice
   )

@@ -56,12 +56,16 @@ function countWork(kv: KeyMesh) {
 }
 
 test.each([
-  { folders: 20, files: 100, callsMax: 2, recordsMax: 100 },
-  { folders: 200, files: 3, callsMax: 12, recordsMax: 800 }
+  { folders: 20, files: 100, siblings: 0, callsMax: 2, recordsMax: 100 },
+  { folders: 20, files: 70, siblings: 1, callsMax: 2, recordsMax: 120 },
+  { folders: 200, files: 3, siblings: 0, callsMax: 12, recordsMax: 800 }
 ])('$folders folders of $files files are listed with little work', async (shape) => {
   await simulate({ seed: 1, nodes: 1, partitions: 4 }, async ({ clients: [kv] }) => {
     const store = storeOf(kv)
-    const paths = numbered('a/', shape.folders).flatMap((name) => numbered(`${name}/`, shape.files))
+    const paths = numbered('a/', shape.folders).flatMap((name) => [
+      ...numbered(`${name}.`, shape.siblings),
+      ...numbered(`${name}/`, shape.files)
+    ])
     await create(store, paths)
     const work = countWork(kv)
     await expectListing(store, paths, { prefix: 'a/', delimiter: '/', after: '' })

@@ -73,7 +73,9 @@ export class FolderScan {
   }
 }
 
-/** The bound after all keys of the folder of `key`. Undefined if there is no such folder or bound. */
+/**
+ * The bound after all keys of the folder of `key`. Undefined if there is no such folder or bound.
+ */
 function endOfFolder(key: Uint8Array, { offset, delimiter }: Folders): Uint8Array | undefined {
   const at = keyText(key).indexOf(keyText(delimiter), offset)
   return at < 0

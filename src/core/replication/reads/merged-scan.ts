@@ -157,7 +157,9 @@ export class MergedScan {
 
   readonly #isExpired = (now: number): boolean => this.#responder.isExpired(now)
 
-  /** Reads the beginning of `scan`, with `share` entries of each group whose keys are not cached. */
+  /**
+   * Reads the beginning of `scan`, with `share` entries of each group whose keys are not cached.
+   */
   read({ scan, share }: Pick<MergedScanRequest, 'scan' | 'share'>, onPages: Round['done']): void {
     const { cache, host, read } = this.#deps
     const { reverse, entriesMax } = scan
