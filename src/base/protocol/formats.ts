@@ -12,6 +12,7 @@ import { PROTOCOL_VERSION } from './handshake.ts'
 import { type DataOperation, isPlainIncrement } from './key-operation.ts'
 import { TRANSACTION_OPERATIONS_MAX } from './limits.ts'
 import { decodeLockView, encodeLockView } from './lock.ts'
+import { FOLDER_SCANS_SINCE, hasFolders } from './merged-scan.ts'
 import { OPERATIONS, partsOf } from './operations.ts'
 import { decodeRead, encodeRead } from './read.ts'
 import type { Request, RequestKind } from './request.ts'
@@ -275,6 +276,7 @@ export function requestSince(request: Pick<Request, 'kind' | 'body' | 'allowsFol
   const { kind, body } = request
   if (request.allowsFollower) return FOLLOWER_READS_SINCE
   const since = REQUESTS[kind].since
+  if (kind === 'merged-scan' && hasFolders(body)) return FOLDER_SCANS_SINCE
   if (kind === 'scan' && marksLeases(body)) return LEASES_SINCE
   if (kind !== 'mutate' || operationTypeOf(body) === undefined) return since
   return Math.max(since, commandSince(decodeCommand(body).operation))

@@ -17,6 +17,7 @@ import type {
   Lost
 } from '../../base/protocol/lock.ts'
 import type { LockSetRequest, LockSetStatus, Priority } from '../../base/protocol/lock-set.ts'
+import type { Folders } from '../../base/protocol/merged-scan.ts'
 import type { RefusedIncrement } from '../../base/protocol/out-of-bounds.ts'
 import type { PartitionBytes } from '../../base/protocol/partition-sizes.ts'
 import type { JobRequest } from '../../base/protocol/queue.ts'
@@ -75,6 +76,7 @@ export type CallOperation =
       readonly groups: readonly MergedGroup[]
       readonly scan: ScanRequest
       readonly share: number
+      readonly folders?: Folders | undefined
       readonly consistency: Consistency
     }
   | {
