@@ -32,7 +32,7 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/shares/session-eviction.ts',
-        from: 'maySpare && isOfSmallUser(state, session)',
+        from: 'fill < SPARED_SHARE && isSpared(state, session)',
         to: 'false'
       }
     ]
@@ -106,6 +106,54 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
         file: 'src/core/two-phase-commit/coordinator.ts',
         from: 'expiryOf(running, outcome) ?? ',
         to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2980',
+    detectedBy: 'test/unit/core/server/shares/session-eviction.test.ts',
+    description: 'newcomers displace the oldest sessions',
+    edits: [
+      {
+        file: 'src/core/server/shares/session-eviction.ts',
+        from: 'fill < RETAINED_SHARE ||',
+        to: 'false ||'
+      }
+    ]
+  },
+  {
+    id: 'M2981',
+    detectedBy: 'test/unit/core/server/shares/session-eviction.test.ts',
+    description: 'a session is evicted while its client may retry',
+    edits: [
+      {
+        file: 'src/core/server/shares/session-eviction.ts',
+        from: 'time > (retriesUntil.get(id) ?? 0)',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M2982',
+    detectedBy: 'test/unit/core/server/shares/session-eviction.test.ts',
+    description: 'a new leader evicts sessions before their retries arrive',
+    edits: [
+      {
+        file: 'src/core/server/shares/session-eviction.ts',
+        from: 'now + CLOSED_MS_MIN',
+        to: 'now'
+      }
+    ]
+  },
+  {
+    id: 'M2983',
+    detectedBy: 'test/unit/core/server/shares/request-shares.test.ts',
+    description: 'entries of an older version fill the large tables',
+    edits: [
+      {
+        file: 'src/core/state/state-machine.ts',
+        from: 'select(hasLargeTables)',
+        to: 'select(true)'
       }
     ]
   }

@@ -1,4 +1,4 @@
-/** Whole numbers by name, and their sum. A name whose number is 0 takes no memory. */
+/** Numbers by name, and their sum. A name whose number is 0 takes no memory. */
 export class Tally {
   readonly #counts = new Map<string, number>()
   #total = 0

@@ -204,6 +204,9 @@ export const LEASES_SINCE = 3
 
 export const CLOSE_SESSION_SINCE = OPERATIONS['close-session'].since
 
+/** Entries in which a partition's tables are twice as large, so that they can be shared. */
+export const LARGE_TABLES_SINCE = 4
+
 export const SESSION_EVICTION_SINCE = OPERATIONS['evict-sessions'].since
 
 /** The first version in which the holders and waiters of a lock have a principal. */

@@ -38,7 +38,7 @@ const BOUNDS: LinkBounds = {
   dialTimeoutMs: 3_000,
   upgradeTimeoutMs: 3_000,
   acceptTimeoutMs: 30_000,
-  clientsMax: 1_024,
+  clientsMax: 1_200,
   queuedBytesMax: 16 * 1024 * 1024,
   closeTimeoutMs: 500,
   drainTimeoutMs: 60_000,

@@ -69,7 +69,7 @@ const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   replicaMax(
     'keymesh_group_lock_places_max',
     'Highest number of lock holders and waiters in one partition that this node leads; the ' +
-      'limit is 20,000.',
+      'limit is 40,000.',
     (replica) => ledLocks(replica).holders + ledLocks(replica).waiters
   ),
   replicaSum(
@@ -253,7 +253,7 @@ const WATCH_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_watch_waiting',
-    'Watch requests that are waiting for a change; the limit is 10,000.',
+    'Watch requests that are waiting for a change; the limit is 12,000.',
     ({ server }) => server.host.watches.waiting
   ),
   gauge(

@@ -8,7 +8,7 @@ import type { Transport } from '../../base/transport/transport.ts'
 import type { AuditOutput, AuditSettings } from '../auth/audit-log.ts'
 import type { VerifyToken } from '../auth/visitors.ts'
 import type { ReplicaObserver } from '../replication/ports.ts'
-import type { StateLimits } from '../state/state-machine.ts'
+import type { StateLimits } from '../state/state-limits.ts'
 import type { FormationOptions } from './cluster/membership.ts'
 import type { NodeLimits } from './limits.ts'
 

@@ -101,7 +101,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   replicaMax(
     'keymesh_group_sessions_max',
-    'Highest number of client sessions in one replica on this node; the limit is 10,000.',
+    'Highest number of client sessions in one replica on this node; the limit is 20,000.',
     ({ state }) => state.sessions.count
   ),
   replicaMax(
@@ -117,7 +117,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   replicaMax(
     'keymesh_group_idempotency_keys_max',
-    'Highest number of idempotency keys in one replica on this node; the limit is 50,000.',
+    'Highest number of idempotency keys in one replica on this node; the limit is 100,000.',
     ({ state }) => state.idempotencyKeys.count
   ),
   replicaMax(

@@ -1,6 +1,6 @@
 import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import { Tally } from '../../base/platform/tally.ts'
+import { Holdings } from '../../base/protocol/access/holdings.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import { LOCK_OWNER_BYTES_MAX, PRINCIPAL_LENGTH_MAX } from '../../base/protocol/limits.ts'
 import type {
@@ -109,7 +109,7 @@ const STORED_ENTRIES_MAX = 100_000
  */
 export class Locks {
   /** The holders and waiters that have a principal. */
-  readonly byPrincipal = new Tally()
+  readonly byPrincipal = new Holdings()
   readonly #limits: LockLimits
   readonly #nextNumber: () => number
   readonly #leases: Leases

@@ -5,6 +5,7 @@ import {
   ATTRIBUTES_SINCE,
   commandSince,
   isOlderVersion,
+  LARGE_TABLES_SINCE,
   REPLY_RESERVATIONS_SINCE,
   SECTIONS_SINCE,
   SHARED_LOGS_SINCE
@@ -24,6 +25,8 @@ export interface EntryBody {
   readonly separatesReplies: boolean
   /** Whether partitions count the keys of Redis databases. From version 3. */
   readonly countsDatabases: boolean
+  /** See VersionedLimits. From version 4. */
+  readonly hasLargeTables: boolean
   /** The group time at which the leader proposed the entry, in Unix ms. */
   readonly time: number
   /** Encoded commands, in the order they apply; views into the entry. */
@@ -36,7 +39,7 @@ export interface EntryBody {
 }
 
 /** The last cluster version that changed how entries are applied. */
-const VERSION_MAX = REPLY_RESERVATIONS_SINCE
+const VERSION_MAX = LARGE_TABLES_SINCE
 /** The commands of the entries that this node has checked or proposed, until it applies them. */
 const DECODED = new WeakMap<Uint8Array, readonly (Command | undefined)[]>()
 /** This bit of the version byte marks an entry of a shared log. */
@@ -71,12 +74,13 @@ function detached(bytes: Uint8Array): Uint8Array {
 export function encodeSharedBody(
   time: number,
   groups: readonly GroupId[],
-  commands: readonly Uint8Array[]
+  commands: readonly Uint8Array[],
+  clusterVersion = 1
 ): Uint8Array {
   let size = 1 + 8 + 8
   for (const command of commands) size += command.length + 7
   const writer = new ByteWriter(size)
-    .u8(SHARED | SHARED_LOGS_SINCE)
+    .u8(SHARED | Math.max(SHARED_LOGS_SINCE, Math.min(clusterVersion, VERSION_MAX)))
     .varint(time)
     .varint(commands.length)
   for (let i = 0; i < commands.length; i++)
@@ -105,6 +109,7 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
     flagsCounters: version >= ATTRIBUTES_SINCE,
     separatesReplies,
     countsDatabases: version >= SECTIONS_SINCE,
+    hasLargeTables: version >= LARGE_TABLES_SINCE,
     time,
     commands,
     groups

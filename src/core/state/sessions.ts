@@ -1,6 +1,6 @@
 import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import { Tally } from '../../base/platform/tally.ts'
+import { Holdings } from '../../base/protocol/access/holdings.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import type { Command, EvictSessions } from '../../base/protocol/command.ts'
 import { hex, type SessionId, writeSession } from '../../base/protocol/ids.ts'
@@ -43,6 +43,11 @@ export const SESSION_LIMITS: SessionLimits = {
 export type Rejection = 'session_expired' | 'stale_request' | 'overloaded'
 
 const SHARE_RESERVED_FOR_NODES = 0.1
+
+/** The size of the table without the share that is reserved for nodes. */
+export const clientSessionsMax = ({ sessionsMax }: SessionLimits): number =>
+  Math.ceil(sessionsMax * (1 - SHARE_RESERVED_FOR_NODES))
+
 /**
  * A closed session is kept this long after its last use. Evicting it rejects the first commands
  * that other clients prepared before that use, and those have usually finished by then.
@@ -94,10 +99,11 @@ const REPLY_BYTES_PER_KEY = 16
  */
 export class Sessions {
   /** Counts the sessions whose principal is known, and their results. */
-  readonly byPrincipal = { sessions: new Tally(), results: new Tally() } as const
+  readonly byPrincipal = { sessions: new Holdings(), results: new Holdings() } as const
   readonly #limits: SessionLimits
   /** Least recently used first. */
   readonly #sessions = new Map<SessionId, Session>()
+  readonly #byAge: Set<Session>
   /** The closed ones of `#sessions`, by rank. */
   readonly #closed: Set<Session>
   /** The highest rank in `#closed`, or 0. A restart must arrive at the same value. */
@@ -117,6 +123,7 @@ export class Sessions {
   constructor(limits: SessionLimits, saved: readonly Session[], minKnownApplied: number) {
     this.#limits = limits
     this.#minKnownApplied = minKnownApplied
+    this.#byAge = new Set(saved.toSorted((a, b) => a.minKnownApplied - b.minKnownApplied))
     const closed = saved.filter(({ closedRank }) => closedRank > 0)
     this.#closed = new Set(closed.sort((a, b) => a.closedRank - b.closedRank))
     this.#closedRankMax = closed.at(-1)?.closedRank ?? 0
@@ -135,11 +142,6 @@ export class Sessions {
     return this.#results
   }
 
-  /** The size of the table without the share that is reserved for nodes. */
-  get clientSessionsMax(): number {
-    return Math.ceil(this.#limits.sessionsMax * (1 - SHARE_RESERVED_FOR_NODES))
-  }
-
   /**
    * The number of sessions, or 0 if an idle session can be evicted to make room. Monitoring uses it
    * to show how close the group is to refusing new sessions.
@@ -148,18 +150,13 @@ export class Sessions {
     return this.#evictable(time).next().done ? this.#sessions.size : 0
   }
 
-  /** Whether the session table is full except for the share that is reserved for nodes. */
-  get isNearlyFull(): boolean {
-    return this.#sessions.size >= this.clientSessionsMax
-  }
-
   /**
    * Whether a remote client may use session `id`. The last tenth of the slots is reserved for the
    * nodes' local clients, which serve the HTTP API.
    */
-  admitsClient(id: SessionId, time: number): boolean {
-    if (!this.isNearlyFull || this.#sessions.has(id)) return true
-    const { sessionsMax } = this.#limits
+  admitsClient(id: SessionId, time: number, limits = this.#limits): boolean {
+    if (this.count < clientSessionsMax(limits) || this.#sessions.has(id)) return true
+    const { sessionsMax } = limits
     const reserved = sessionsMax * SHARE_RESERVED_FOR_NODES
     let spare = sessionsMax - this.#sessions.size
     for (const _ of this.#evictable(time)) if (++spare > reserved) return true
@@ -175,9 +172,9 @@ export class Sessions {
     return this.#sessions.get(id)
   }
 
-  /** Least recently used first. */
-  all(): Iterable<Session> {
-    return this.#sessions.values()
+  /** Oldest first. A restart restores this order only roughly, so no result may depend on it. */
+  byAge(): Iterable<Session> {
+    return this.#byAge
   }
 
   /** Sets the principal of a session that has none. This changes no replicated state. */
@@ -388,6 +385,7 @@ export class Sessions {
     if (session.principal !== undefined) this.byPrincipal.sessions.add(session.principal, -1)
     if (session.recordHash !== undefined) this.#hash.remove(session.recordHash)
     this.#sessions.delete(session.id)
+    this.#byAge.delete(session)
     if (this.#closed.delete(session) && session.closedRank === this.#closedRankMax)
       this.#closedRankMax = [...this.#closed].at(-1)?.closedRank ?? 0
     if (session === this.#mostRecent) this.#mostRecent = undefined
@@ -420,7 +418,7 @@ export class Sessions {
     this.#changed.add(session)
     if (session === this.#mostRecent) return
     this.#mostRecent = session
-    this.#sessions.delete(session.id)
+    if (!this.#sessions.delete(session.id)) this.#byAge.add(session)
     this.#sessions.set(session.id, session)
   }
 
@@ -456,11 +454,9 @@ export type SessionsView = Pick<
   | 'count'
   | 'resultCount'
   | 'activeCount'
-  | 'clientSessionsMax'
-  | 'isNearlyFull'
   | 'admitsClient'
   | 'find'
-  | 'all'
+  | 'byAge'
   | 'attribute'
   | 'byPrincipal'
 >

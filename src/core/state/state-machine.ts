@@ -12,7 +12,7 @@ import { Backups } from './backup/backups.ts'
 import { Restores } from './backup/restores.ts'
 import { BackupRows } from './backup/rows.ts'
 import { ClusterMapState } from './cluster.ts'
-import { IDEMPOTENCY_LIMITS, IdempotencyKeys, type IdempotencyLimits } from './idempotency-keys.ts'
+import { IdempotencyKeys } from './idempotency-keys.ts'
 import {
   type ChangeListener,
   type CommandContext,
@@ -21,7 +21,7 @@ import {
   Keys
 } from './keys.ts'
 import { Leases } from './leases.ts'
-import { LOCK_LIMITS, type LockLimits, Locks } from './locks.ts'
+import { Locks } from './locks.ts'
 import type { EntryBody } from './log-entry.ts'
 import { decodeBody } from './log-entry.ts'
 import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
@@ -43,13 +43,12 @@ import { META_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
 import {
   type Rejection,
-  SESSION_LIMITS,
   type Session,
-  type SessionLimits,
   Sessions,
   type SessionsView,
   storedResult
 } from './sessions.ts'
+import { type StateLimits, VersionedLimits } from './state-limits.ts'
 import { type Blocked, type Blocker, Transactions } from './transactions.ts'
 
 /** Except with `result`, the command did not run and no result is stored. */
@@ -64,7 +63,7 @@ export type ApplyResult =
 export interface StateMachineOptions {
   readonly group: GroupId
   readonly table: Table
-  /** Overrides STATE_LIMITS, for tests. */
+  /** Overrides the limits of all versions, for tests. */
   readonly limits?: Partial<StateLimits> | undefined
 }
 
@@ -94,15 +93,6 @@ const DONE: Result = { type: 'done' }
 const ANSWERED_BY_IDEMPOTENCY_KEY: Result = { type: 'aborted', why: 'ended' }
 const NO_BYTES = new Uint8Array(0)
 
-/** These limits affect the results of commands, so all replicas and versions must agree on them. */
-export type StateLimits = SessionLimits & IdempotencyLimits & LockLimits
-
-const STATE_LIMITS: StateLimits = {
-  ...SESSION_LIMITS,
-  ...IDEMPOTENCY_LIMITS,
-  ...LOCK_LIMITS
-}
-
 /**
  * The replicated state machine of one group. It is deterministic: replicas that applied the same
  * entries have the same state, regardless of flushes, restarts and snapshots.
@@ -120,7 +110,7 @@ export class StateMachine {
   readonly #idempotencyKeys: IdempotencyKeys
   readonly #cluster: ClusterMapState | undefined
   readonly group: GroupId
-  readonly limits: StateLimits
+  readonly limits: VersionedLimits
   readonly transactions: Transactions
   readonly locks: Locks
   readonly leases: Leases
@@ -146,16 +136,16 @@ export class StateMachine {
     this.#system = options.group === SYSTEM_GROUP
     this.#table = options.table
     this.#hash = saved.dataHash
+    this.limits = new VersionedLimits(options.limits)
+    const limits = this.limits.ofEntry
     const backupRows = new BackupRows(options.table, this.#hash)
-    this.backups = new Backups(options.table, backupRows, () => this.#time)
+    this.backups = new Backups(options.table, backupRows, () => this.#time, limits)
     this.#keys = new Keys(this.backups, this.#hash, {
       count: meta?.keys ?? 0,
       appliedIndex: meta?.index ?? 0,
       databases: meta?.databases
     })
     this.chunks = new ChunkedWrite({ ...options, hash: this.#hash, keys: this.#keys }, meta?.chunks)
-    const limits = { ...STATE_LIMITS, ...options.limits }
-    this.limits = limits
     this.#sessions = new Sessions(limits, saved.sessions, meta?.minKnownApplied ?? 0)
     this.#idempotencyKeys = new IdempotencyKeys(options.table, this.#hash, limits)
     this.#cluster = this.#system ? new ClusterMapState(options.table, this.#hash) : undefined
@@ -309,8 +299,9 @@ export class StateMachine {
   /** Call before `run` or `admit`, for the commands of one entry. */
   beginEntry(
     { index, term }: LogPosition,
-    { time, flagsCounters, separatesReplies, countsDatabases }: EntryBody
+    { time, flagsCounters, separatesReplies, countsDatabases, hasLargeTables }: EntryBody
   ): void {
+    this.limits.select(hasLargeTables)
     this.#separatesReplies = separatesReplies
     this.#flagsCounters = flagsCounters
     this.#advance(index, term)

@@ -92,7 +92,7 @@ type QueueEndpoint = keyof typeof QUEUE_ENDPOINTS
 
 type Handlers = Readonly<Record<EndpointName, Handler>>
 
-const CONNECTIONS_MAX = 10_000
+const CONNECTIONS_MAX = 12_000
 
 /** Rejects if it cannot listen on `address`. */
 export async function startHttpServer(options: HttpOptions): Promise<HttpServer> {

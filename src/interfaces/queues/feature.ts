@@ -1,4 +1,4 @@
-import { Tally } from '../../base/platform/tally.ts'
+import { Holdings } from '../../base/protocol/access/holdings.ts'
 import { partitionOfGroup } from '../../base/protocol/ids.ts'
 import { decodeJobRequest } from '../../base/protocol/queue.ts'
 import { isLost } from '../../core/replication/quarantine-rules.ts'
@@ -15,7 +15,7 @@ import { Dispatcher } from './dispatcher.ts'
 import { QueueStatistics } from './statistics.ts'
 
 /** Limits per partition. Each write to the partition is compared with all its queues. */
-const QUEUES_MAX = 256
+const QUEUES_MAX = 288
 const POLLS_PER_QUEUE_MAX = 10_000
 /** A queue is forgotten when no worker has asked for a job for this long. */
 const IDLE_MS = 30_000
@@ -96,7 +96,7 @@ export class QueueFeature implements Feature {
   #shareRefusal(replica: Replica, prefix: Uint8Array, principal: string): string | undefined {
     const queues = this.#current(replica)?.queues
     if (queues === undefined || queues.has(keyText(prefix))) return undefined
-    const held = new Tally()
+    const held = new Holdings()
     for (const queue of queues.values()) held.add(queue.principal, 1)
     const usage = { ...usageOf('queues', QUEUES_MAX, held), group: replica.group }
     return this.#node.shares.refusal(usage, principal)

@@ -2,7 +2,6 @@ import type { Cancel } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import {
   BACKUP_LEASE_MS,
-  BACKUPS_MAX,
   type BackupRef,
   type BackupStep
 } from '../../base/protocol/backup/operation.ts'
@@ -56,7 +55,7 @@ const UNSTABLE = failure(
 )
 const TOO_MANY = failure(
   'overloaded',
-  `${BACKUPS_MAX} backups are in progress, which is the maximum. A killed backup still ` +
+  'too many backups are in progress. A killed backup still ' +
     `counts as in progress for ${BACKUP_LEASE_MS / 60_000} minutes`
 )
 

@@ -58,7 +58,7 @@ async function fill(user: string): Promise<{ sockets: WebSocket[]; refusal: stri
 
 test('a node refuses surplus WebSockets, and keeps those that it has', async () => {
   const [ada, bob, root] = [await fill('ada'), await fill('bob'), await fill('root')]
-  expect([ada, bob, root].map(({ sockets }) => sockets.length)).toEqual([17, 6, 5])
+  expect([ada, bob, root].map(({ sockets }) => sockets.length)).toEqual([26, 1, 1])
   expect(root.refusal).toContain('429')
   expect(node.server.shares.fullTables).toMatchObject([{ table: 'WebSockets', user: 'ada' }])
   const idle = [0, 1, 2, 3].map(() => connectTcp(Number(http.url.port), '127.0.0.1').resume())
@@ -69,7 +69,7 @@ test('a node refuses surplus WebSockets, and keeps those that it has', async () 
     socket.close()
     await once(socket, 'close')
   }
-  expect((await fill('ada')).sockets.length).toBeGreaterThan(15)
+  expect((await fill('ada')).sockets.length).toBeGreaterThan(24)
 })
 
 test('a lock that is taken over HTTP counts against its user', async () => {
@@ -93,7 +93,7 @@ test('the HTTP watches of one user leave room for those of another', async () =>
     return new TextDecoder().decode((await body?.getReader().read())?.value).includes('overloaded')
   }
   for (let i = 0; i < 6; i++) {
-    const refusals = await Promise.all(Array.from({ length: 100 }, () => isRefused('ada')))
+    const refusals = await Promise.all(Array.from({ length: 181 }, () => isRefused('ada')))
     expect(refusals).not.toContain(true)
   }
   expect([await isRefused('ada'), await isRefused('bob')]).toEqual([true, false])

@@ -1,12 +1,14 @@
 import { expect, test } from 'vitest'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { CLOSED_MS_MIN } from '../../../src/core/state/sessions.ts'
+import { GROUP, Tables } from '../../unit/core/server/shares/tables-fixture.ts'
 import { keyIn, LOG_COUNTS, runProgram } from './program.ts'
 
-const TABS = 12
+const TABS = 24
 
 test.each(LOG_COUNTS)('clients go on after their sessions are evicted (%i logs)', async (logs) => {
-  const options = { logs, stateLimits: { sessionsMax: 10 } }
+  const options = { logs, stateLimits: { sessionsMax: 20 } }
   await runProgram('eviction', options, async ({ clients: [kv], connect, runtime }) => {
     const keys = [keyIn(0, 'n'), keyIn(1, 'n')]
     const increments = keys.map((increment) => ({ increment, by: 1 }))
@@ -26,4 +28,32 @@ test.each(LOG_COUNTS)('clients go on after their sessions are evicted (%i logs)'
     await lock.release()
     expect(await kv.getMany(keys)).toEqual([2 * TABS, 2 * TABS])
   })
+})
+
+test.each([false, true])('an evicted commit never runs again (in order: %s)', (inOrder) => {
+  const shape = { nodes: 6, replicas: 3, partitions: 4, logs: 4 }
+  const tables = new Tables({ ...shape, stateLimits: { sessionsMax: 20 } }, false)
+  const { cluster } = tables
+  const groups = [GROUP, GROUP + 1]
+  const keyOf = (group: number) => utf8(keyIn(group - 1, 'n'))
+  const parts = groups.map((group) => {
+    const writes = [{ type: 'increment', key: keyOf(group), by: 1 }] as const
+    return { group, knownApplied: 0, checks: [], writes }
+  })
+  const commits = Array.from({ length: 12 }, () =>
+    tables.command({ type: 'transact', inOrder, parts })
+  )
+  const sendAll = () => commits.flatMap((commit) => tables.send('', commit))
+  expect(sendAll()).toEqual(commits.map(() => 'ok'))
+  expect(tables.server.transactions.coordinator.counts.twoPhase).toBe(12)
+  tables.leader.kill()
+  cluster.run(2 * CLOSED_MS_MIN)
+  expect(sendAll()).toEqual(commits.map((_, i) => (i < 9 ? 'ok' : 'session_expired')))
+  cluster.run(2_000)
+  for (const group of groups) {
+    for (const { state } of cluster.nodes.flatMap(({ server }) => server?.host.get(group) ?? [])) {
+      expect(utf8Text(state.read(keyOf(group))?.value ?? utf8(''))).toBe('12')
+      expect(state.transactions.counts.parts).toBe(0)
+    }
+  }
 })

@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import type { FormationOptions } from '../../../src/core/server/cluster/membership.ts'
 import type { NodeLimits } from '../../../src/core/server/limits.ts'
-import type { StateLimits } from '../../../src/core/state/state-machine.ts'
+import type { StateLimits } from '../../../src/core/state/state-limits.ts'
 import type { PlacementName } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
 

@@ -129,8 +129,8 @@ test('errors become warnings without a hook, or if the hook throws', async () =>
 longTest('a worker beyond the limit of queues says why it gets no jobs', async () => {
   await simulate(SMALL, async ({ clients: [kv] }) => {
     const { promise, resolve: onError } = Promise.withResolvers()
-    for (let i = 0; i <= 256; i++)
+    for (let i = 0; i <= 288; i++)
       void queue(kv.namespace('{acme}/'), `q${i}`).work({ onError }, () => {})
-    expect(String(await promise)).toContain('limit of 256 queues')
+    expect(String(await promise)).toContain('limit of 288 queues')
   })
 })

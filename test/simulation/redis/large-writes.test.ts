@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { StateLimits } from '../../../src/core/state/state-machine.ts'
+import type { StateLimits } from '../../../src/core/state/state-limits.ts'
 import { startCluster } from '../harness/cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, homeLeader, numbered } from './connection.ts'

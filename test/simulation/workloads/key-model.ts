@@ -3,7 +3,8 @@ import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.t
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { loadSavedState, NO_ROWS } from '../../../src/core/state/meta.ts'
 import type { Table } from '../../../src/core/state/rows.ts'
-import { type StateLimits, StateMachine } from '../../../src/core/state/state-machine.ts'
+import type { StateLimits } from '../../../src/core/state/state-limits.ts'
+import { StateMachine } from '../../../src/core/state/state-machine.ts'
 import type { Shadows } from '../../../src/testing/simulation/invariants/shadow-logs.ts'
 import { type ExpectedKey, textOf } from '../checkers/scans.ts'
 

@@ -73,7 +73,6 @@ const STEPS = ['begin', 'confirm', 'renew', 'release'] as const
 
 // All replicas and versions must agree on the following limits.
 export const BACKUP_LEASE_MS = 5 * 60_000
-export const BACKUPS_MAX = 16
 /** The maximum number of rows or records in one command. */
 export const BACKUP_BATCH_MAX = 1_024
 /** The highest revision that a restore may set. It leaves half of the range for later writes. */

@@ -60,7 +60,7 @@ export class Proposal {
     const commands = items.map(({ write }) => write?.bytes ?? NO_COMMAND)
     const groups = isShared ? items.map(({ proposer }) => proposer.group) : undefined
     const bytes = groups
-      ? encodeSharedBody(time, groups, commands)
+      ? encodeSharedBody(time, groups, commands, clusterVersion)
       : encodeBody(time, commands, clusterVersion)
     keepCommands(
       bytes,

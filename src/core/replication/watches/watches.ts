@@ -23,9 +23,9 @@ import { HistoryBudget, type HistoryLimits } from './history-budget.ts'
 import { WatchEncoder } from './watch-encoder.ts'
 import { History, type HistoryCopy, type HistoryEntry } from './watch-history.ts'
 
-export const POLLS_MAX = 10_000
+export const POLLS_MAX = 12_000
 /** The maximum number of watched groups, summed over all pending watches. */
-export const WATCHED_GROUPS_MAX = 200_000
+export const WATCHED_GROUPS_MAX = 240_000
 /**
  * The maximum number of polls examined or answered per turn. A large poll counts as several: each
  * amount in POLL_COST counts as one more poll.

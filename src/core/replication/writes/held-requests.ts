@@ -8,7 +8,7 @@ import { keepsWaiting, type ReplyContent, type Responder, rejected } from '../re
 import type { Write } from './write.ts'
 
 /** The maximum number of requests per partition that wait for transactions, and for locks. */
-export const WAITING_MAX = 10_000
+export const WAITING_MAX = 12_000
 const RETRY_LATER = { waitMs: 100 } as const
 
 /**

@@ -28,9 +28,9 @@ import type { IntentWaits } from './intent-waits.ts'
 import type { Write } from './write.ts'
 
 /** Limits per group. */
-export const LOCK_SETS_MAX = 4_096
-export const LOCK_SET_BYTES_MAX = 32 * 1024 * 1024
-const WRITES_MAX = 10_000
+export const LOCK_SETS_MAX = 4_608
+export const LOCK_SET_BYTES_MAX = 36 * 1024 * 1024
+const WRITES_MAX = 12_000
 /** A waiting `acquire` is answered after this time, before its caller would try another node. */
 const POLL_MS = 400
 /** How long a write that was let through stays ahead of younger lock sets. */

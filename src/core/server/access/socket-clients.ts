@@ -1,5 +1,5 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
-import { Tally } from '../../../base/platform/tally.ts'
+import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { frameSince } from '../../../base/protocol/formats.ts'
 import { fragmentsOf } from '../../../base/protocol/fragments.ts'
@@ -82,7 +82,7 @@ export const isSocketPeer = (peer: PeerId): boolean => peer.startsWith(PEER_PREF
 export class SocketClients {
   readonly #deps: SocketClientsDeps
   readonly #clients = new Map<PeerId, SocketClient>()
-  readonly #loggedIn = new Tally()
+  readonly #loggedIn = new Holdings()
   #isStopped = false
 
   constructor(deps: SocketClientsDeps) {

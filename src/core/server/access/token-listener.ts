@@ -1,6 +1,6 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
-import { Tally } from '../../../base/platform/tally.ts'
+import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { equalBytes, utf8Text } from '../../../base/protocol/bytes.ts'
 import { CLIENT_HELLO, decodeHello, encodeHello } from '../../../base/protocol/handshake.ts'
 import type {
@@ -66,7 +66,7 @@ export class TokenListener {
   readonly #deps: TokenListenerDeps
   readonly #byPeer = new Map<PeerId, TokenLink>()
   readonly #byId = new Map<PeerId, TokenLink>()
-  readonly #loggedIn = new Tally()
+  readonly #loggedIn = new Holdings()
   #transport: Transport | undefined
   #signatures: readonly Uint8Array[] = []
   /**

@@ -60,7 +60,7 @@ export function fitsUnflushed(
 export const PREPARE_EXTRA_BYTES = 2 * COMMAND_BYTES_MAX
 
 /** The limit for requests that wait for other writes or locks, and have left the other limits. */
-export const PARKED_BYTES_MAX = 16 * MIB
+export const PARKED_BYTES_MAX = 19 * MIB
 export const PARKED_OVERHEAD_BYTES = 1_024
 
 /**

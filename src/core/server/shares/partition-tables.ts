@@ -1,12 +1,14 @@
-import { Tally } from '../../../base/platform/tally.ts'
-import { BACKUPS_MAX } from '../../../base/protocol/backup/operation.ts'
+import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
-import { SESSION_EVICTION_SINCE } from '../../../base/protocol/formats.ts'
+import { LARGE_TABLES_SINCE } from '../../../base/protocol/formats.ts'
 import type { SharedTable } from '../../../base/protocol/health/full-tables.ts'
 import type { SessionId } from '../../../base/protocol/ids.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../base/protocol/limits.ts'
 import type { Replica } from '../../replication/replica.ts'
+import { WAITING_MAX } from '../../replication/writes/held-requests.ts'
 import { LOCK_SET_BYTES_MAX, LOCK_SETS_MAX } from '../../replication/writes/lock-sets.ts'
+import { clientSessionsMax } from '../../state/sessions.ts'
+import type { StateLimits } from '../../state/state-limits.ts'
 import { entriesFor, type Usage } from './shares.ts'
 
 /** The entries that a request would add to one table. */
@@ -14,7 +16,7 @@ export interface Demand {
   readonly usage: Usage
   readonly count: number
   /** Counts the entries while the request runs, because the table does not have them yet. */
-  readonly pending?: Tally
+  readonly pending?: Holdings
   /** These two are called only if the request is admitted. */
   readonly onStart?: () => void
   readonly onEnd?: (isServed: boolean) => void
@@ -22,6 +24,14 @@ export interface Demand {
 
 /** Idempotency keys are counted per period, so that the leader needs no memory for each key. */
 const PERIOD_MS = 60_000
+
+/** Small tables have no shares, because one user may need all of them. */
+export const hasLargeTables = ({ clusterVersion }: Replica): boolean =>
+  clusterVersion >= LARGE_TABLES_SINCE
+
+/** The limits for the commands that the replica proposes now. */
+export const limitsOf = (replica: Replica): StateLimits =>
+  replica.state.limits[hasLargeTables(replica) ? 'large' : 'small']
 
 /**
  * Who holds how much of one partition's tables. Locks last for up to a day, so their principals are
@@ -31,17 +41,18 @@ const PERIOD_MS = 60_000
 export class PartitionTables {
   readonly #replica: Replica
   readonly #pending = {
-    sessions: new Tally(),
-    locks: new Tally(),
-    backups: new Tally(),
-    keys: new Tally()
+    sessions: new Holdings(),
+    locks: new Holdings(),
+    backups: new Holdings(),
+    keys: new Holdings(),
+    waits: new Holdings()
   } as const
   /** The sessions whose first command is running. Their further commands need no other one. */
   readonly #opening = new Set<SessionId>()
   /** By backup id. */
   #backupPrincipals = new Map<string, string>()
   /** The new idempotency keys of each period, by the group time at which that began. */
-  readonly #recentKeys = new Map<number, Tally>()
+  readonly #recentKeys = new Map<number, Holdings>()
 
   constructor(replica: Replica) {
     this.#replica = replica
@@ -50,12 +61,12 @@ export class PartitionTables {
   /** The tables that can stay full without further requests. */
   get usages(): readonly Usage[] {
     const usages = [this.#locks(), this.#backups(), this.#idempotencyKeys()]
-    return this.#evictsSessions ? [...usages, this.#sessions(), this.#results()] : usages
+    // A small table keeps idle sessions until it is full, so its size says little.
+    return hasLargeTables(this.#replica) ? [...usages, this.#sessions(), this.#results()] : usages
   }
 
   /** What a client's command needs for its session and its result. */
   sessionDemands({ session: id, ackedUpTo }: Command): readonly Demand[] {
-    if (!this.#evictsSessions) return []
     const session = this.#replica.state.sessions.find(id)
     // A command that acknowledges a result must pass, or the client could never free any.
     for (const seq of session?.results.keys() ?? []) if (seq <= ackedUpTo) return []
@@ -90,18 +101,21 @@ export class PartitionTables {
   }
 
   lockSetDemand(bytes: number): Demand {
-    const countOf = (size: number): number => entriesFor(size, LOCK_SET_BYTES_MAX, LOCK_SETS_MAX)
-    const held = new Tally()
+    const countOf = (size: number): number =>
+      Math.max(1, entriesFor(size, LOCK_SET_BYTES_MAX, LOCK_SETS_MAX))
+    const held = new Holdings()
     for (const set of this.#replica.lockSets.all) held.add(set.principal, countOf(set.bytes))
     const usage = this.#usage('pessimistic locks', LOCK_SETS_MAX, held.total, [held])
     return { usage, count: countOf(bytes) }
   }
 
-  /**
-   * Before that version, the table keeps idle sessions until it is full, so its size says little.
-   */
-  get #evictsSessions(): boolean {
-    return this.#replica.clusterVersion >= SESSION_EVICTION_SINCE
+  waitDemand(): Demand {
+    const usage = this.#usage('waiting requests', WAITING_MAX, 0, [])
+    return { usage, count: 1, pending: this.#pending.waits }
+  }
+
+  get #limits(): StateLimits {
+    return limitsOf(this.#replica)
   }
 
   #keyDemand(key: Uint8Array, bytes: number, principal: string): Demand | undefined {
@@ -111,20 +125,21 @@ export class PartitionTables {
     const onEnd = (isServed: boolean): void => {
       if (!isServed) return
       const period = Math.floor(clock.peek() / PERIOD_MS) * PERIOD_MS
-      const tally = this.#recentKeys.get(period) ?? new Tally()
-      tally.add(principal, count)
-      this.#recentKeys.set(period, tally)
+      const held = this.#recentKeys.get(period) ?? new Holdings()
+      held.add(principal, count)
+      this.#recentKeys.set(period, held)
     }
     return { usage: this.#idempotencyKeys(), count, pending: this.#pending.keys, onEnd }
   }
 
   #keysFor(bytes: number): number {
-    const { idempotencyBytesMax, idempotencyKeysMax } = this.#replica.state.limits
+    const { idempotencyBytesMax, idempotencyKeysMax } = this.#limits
     return entriesFor(bytes, idempotencyBytesMax, idempotencyKeysMax)
   }
 
   #idempotencyKeys(): Usage {
-    const { idempotencyKeys: keys, limits } = this.#replica.state
+    const keys = this.#replica.state.idempotencyKeys
+    const limits = this.#limits
     const time = this.#replica.clock.peek()
     const keptMs = PERIOD_MS + IDEMPOTENT_REQUEST_TTL_MS + limits.retentionMs
     for (const period of this.#recentKeys.keys())
@@ -138,20 +153,20 @@ export class PartitionTables {
   }
 
   #sessions(): Usage {
-    const { clientSessionsMax, count, byPrincipal } = this.#replica.state.sessions
-    return this.#usage('sessions', clientSessionsMax, count, [byPrincipal.sessions])
+    const { count, byPrincipal } = this.#replica.state.sessions
+    return this.#usage('sessions', clientSessionsMax(this.#limits), count, [byPrincipal.sessions])
   }
 
   #results(): Usage {
-    const { sessions, limits } = this.#replica.state
+    const { sessions } = this.#replica.state
     const holdings = [sessions.byPrincipal.results]
-    return this.#usage('stored results', limits.resultsMax, sessions.resultCount, holdings)
+    return this.#usage('stored results', this.#limits.resultsMax, sessions.resultCount, holdings)
   }
 
   #locks(): Usage {
-    const { locks, limits } = this.#replica.state
+    const { locks } = this.#replica.state
     const { holders, waiters } = locks.counts
-    return this.#usage('locks', limits.lockEntriesMax, holders + waiters, [locks.byPrincipal])
+    return this.#usage('locks', this.#limits.lockEntriesMax, holders + waiters, [locks.byPrincipal])
   }
 
   #backups(): Usage {
@@ -160,12 +175,12 @@ export class PartitionTables {
       .filter(({ expiresAt }) => clock.peek() < expiresAt)
       .map(({ id }) => [id, this.#backupPrincipals.get(id) ?? ''] as const)
     this.#backupPrincipals = new Map(open)
-    const held = new Tally()
+    const held = new Holdings()
     for (const [, principal] of open) held.add(principal, 1)
-    return this.#usage('backups', BACKUPS_MAX, held.total, [held])
+    return this.#usage('backups', this.#limits.backupsMax, held.total, [held])
   }
 
-  #usage(table: SharedTable, capacity: number, used: number, holdings: readonly Tally[]): Usage {
+  #usage(table: SharedTable, capacity: number, used: number, holdings: readonly Holdings[]): Usage {
     return { table, group: this.#replica.group, capacity, used, holdings }
   }
 }

@@ -1,5 +1,4 @@
-import { Tally } from '../../../base/platform/tally.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import {
   type Command,
   decodeCommand,
@@ -19,11 +18,12 @@ import type { ReplicaHost } from '../../replication/replica-host.ts'
 import { decodeOrReject, lookupResult, rejected } from '../../replication/replies.ts'
 import { POLLS_MAX, WATCHED_GROUPS_MAX } from '../../replication/watches/watches.ts'
 import { WAITING_MAX } from '../../replication/writes/held-requests.ts'
+import { clientSessionsMax } from '../../state/sessions.ts'
 import type { Caller } from '../cluster/peer-links.ts'
 import type { ActiveRequest } from '../requests/active-request.ts'
 import { PARKED_BYTES_MAX, PARKED_OVERHEAD_BYTES } from '../requests/admission-control.ts'
-import { type Demand, PartitionTables } from './partition-tables.ts'
-import { SessionEviction } from './session-eviction.ts'
+import { type Demand, hasLargeTables, limitsOf, PartitionTables } from './partition-tables.ts'
+import { isCrowded, SessionEviction } from './session-eviction.ts'
 import { entriesFor, type Shares, type Usage } from './shares.ts'
 
 const RETRY_MS = 1_000
@@ -37,13 +37,12 @@ const ALWAYS_COUNTED: ReadonlySet<Operation['type'] | undefined> = new Set([
   'once'
 ] as const)
 const TOO_MANY_CLIENTS =
-  'too many clients have recently written to this partition (the limit is 10,000 sessions). ' +
+  'too many clients have recently written to this partition. ' +
   'Reuse one connected client, call close() on each that is done, or use the HTTP API'
 
 export interface RequestSharesDeps {
   readonly host: ReplicaHost
   readonly shares: Shares
-  map(): ClusterMap | undefined
   callerOf(peer: PeerId): Caller
 }
 
@@ -56,8 +55,8 @@ export class RequestShares {
   readonly #deps: RequestSharesDeps
   readonly #tables = new WeakMap<Replica, PartitionTables>()
   readonly #eviction = new SessionEviction()
-  readonly #polls = new Tally()
-  readonly #waiting = new Tally()
+  readonly #polls = new Holdings()
+  readonly #waiting = new Holdings()
   #countsTransactions = false
   #observeAt = 0
 
@@ -68,7 +67,6 @@ export class RequestShares {
   /** Call it about ten times a second. */
   tick(now: number): void {
     const { host, shares } = this.#deps
-    const hasUsers = this.#deps.map()?.policy !== undefined
     const observes = now >= this.#observeAt
     if (observes) {
       this.#observeAt = now + OBSERVE_MS
@@ -79,7 +77,7 @@ export class RequestShares {
       if (!replica.hasState || replica.group === SYSTEM_GROUP) continue
       this.#countsTransactions ||= isFilling(replica)
       if (!replica.mayServe) continue
-      this.#eviction.tick(replica, hasUsers)
+      this.#eviction.tick(replica, now)
       if (observes) for (const usage of this.#tablesOf(replica).usages) shares.observe(usage)
     }
   }
@@ -87,12 +85,10 @@ export class RequestShares {
   admits(active: ActiveRequest, replica: Replica): boolean {
     const { kind, principal } = active.request
     if (!replica.isLeader) return true
-    if (kind === 'mutate' && this.#needsSessionOfNodes(active, replica))
-      return this.#refuse(active, TOO_MANY_CLIENTS)
+    if (kind === 'mutate') return this.#admitsMutation(active, replica)
     if (principal === '' || replica.group === SYSTEM_GROUP) return true
-    if (kind === 'mutate') return this.#admitsCommand(active, replica)
     if (kind === 'lock-set') return this.#admitsLockSet(active, replica)
-    return kind !== 'await-grant' || this.admitsWait(active)
+    return kind !== 'await-grant' || this.#grant(active, [this.#tablesOf(replica).waitDemand()])
   }
 
   admitsPoll(active: ActiveRequest): boolean {
@@ -107,18 +103,33 @@ export class RequestShares {
     return this.#grant(active, [{ usage, count, pending: this.#polls }])
   }
 
-  /** For a request that waits for a lock or a transaction. */
+  /** For a read or write that waits for a lock or a transaction. */
   admitsWait(active: ActiveRequest): boolean {
-    if (active.request.principal === '') return true
+    const { principal, group } = active.request
+    if (principal === '') return true
     const count = entriesFor(active.bytes + PARKED_OVERHEAD_BYTES, PARKED_BYTES_MAX, WAITING_MAX)
     const usage: Usage = { table: 'waiting requests', capacity: WAITING_MAX, used: 0, holdings: [] }
-    return this.#grant(active, [{ usage, count, pending: this.#waiting }])
+    const replica = this.#deps.host.get(group)
+    const ofPartition = replica === undefined ? [] : [this.#tablesOf(replica).waitDemand()]
+    return this.#grant(active, [{ usage, count, pending: this.#waiting }, ...ofPartition])
   }
 
-  #needsSessionOfNodes({ from, request }: ActiveRequest, { state, clock }: Replica): boolean {
-    if (!state.sessions.isNearlyFull || this.#deps.callerOf(from) !== 'client') return false
-    const session = sessionOf(request.body)
-    return session !== undefined && !state.sessions.admitsClient(session, clock.peek())
+  #admitsMutation(active: ActiveRequest, replica: Replica): boolean {
+    if (this.#needsSessionOfNodes(active, replica)) return this.#refuse(active, TOO_MANY_CLIENTS)
+    const { request, from } = active
+    const hasShare =
+      request.principal !== '' && replica.group !== SYSTEM_GROUP && hasLargeTables(replica)
+    if (hasShare && !this.#admitsCommand(active, replica)) return false
+    if (isCrowded(replica.state))
+      this.#eviction.onCommand(replica, request, this.#deps.callerOf(from))
+    return true
+  }
+
+  #needsSessionOfNodes({ from, request }: ActiveRequest, replica: Replica): boolean {
+    const { sessions } = replica.state
+    if (sessions.count < clientSessionsMax(replica.state.limits.small)) return false
+    const id = this.#deps.callerOf(from) === 'client' ? sessionOf(request.body) : undefined
+    return id !== undefined && !sessions.admitsClient(id, replica.clock.peek(), limitsOf(replica))
   }
 
   #admitsCommand(active: ActiveRequest, replica: Replica): boolean {
@@ -143,7 +154,7 @@ export class RequestShares {
     if (ALWAYS_COUNTED.has(type) || (type === 'transact' && this.#countsTransactions)) return true
     if (!ownsSession || type === 'close-session') return false
     const { sessions, limits } = state
-    if (sessions.resultCount > UNCOUNTED_SHARE * limits.resultsMax) return true
+    if (sessions.resultCount > UNCOUNTED_SHARE * limits.large.resultsMax) return true
     return sessions.find(sessionOf(body) ?? '')?.principal === undefined
   }
 
@@ -222,10 +233,10 @@ function withPending({ usage, pending }: Demand): Usage {
 /** Whether one of the tables that transactions add to is beyond UNCOUNTED_SHARE. */
 function isFilling({ state: { sessions, idempotencyKeys, limits } }: Replica): boolean {
   const fill = Math.max(
-    sessions.count / limits.sessionsMax,
-    sessions.resultCount / limits.resultsMax,
-    idempotencyKeys.count / limits.idempotencyKeysMax,
-    idempotencyKeys.bytes / limits.idempotencyBytesMax
+    sessions.count / limits.large.sessionsMax,
+    sessions.resultCount / limits.large.resultsMax,
+    idempotencyKeys.count / limits.large.idempotencyKeysMax,
+    idempotencyKeys.bytes / limits.large.idempotencyBytesMax
   )
   return fill > UNCOUNTED_SHARE
 }

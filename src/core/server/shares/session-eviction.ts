@@ -1,18 +1,38 @@
+import { LruMap } from '../../../base/platform/lru-map.ts'
 import { issuerOf } from '../../../base/protocol/access/principal.ts'
+import { isDecisionType, operationTypeOf, sessionOf } from '../../../base/protocol/command.ts'
 import { SESSION_EVICTION_SINCE } from '../../../base/protocol/formats.ts'
 import type { SessionId } from '../../../base/protocol/ids.ts'
 import { EVICTION_BATCH_MAX } from '../../../base/protocol/limits.ts'
+import type { Request } from '../../../base/protocol/request.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { leaderCommand } from '../../replication/replies.ts'
-import { CLOSED_MS_MIN, type Session } from '../../state/sessions.ts'
+import { CLOSED_MS_MIN, clientSessionsMax, type Session } from '../../state/sessions.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
+import type { Caller } from '../cluster/peer-links.ts'
 
-/** How full idle sessions may keep the table. With users, that must be less than one's share. */
-const KEPT_SHARE = { withUsers: 0.4, withoutUsers: 0.75 } as const
+/** Beyond this part of the table, the idle sessions of visitors are evicted. */
+const CROWDED_SHARE = 0.4
+/**
+ * The oldest sessions are retained up to this part, which is the size of a small table. So only a
+ * client that such a table would refuse can lose its session early. It is less than a user's share.
+ */
+const RETAINED_SHARE = 0.5
 /** A user with at most this part of the sessions and of the results is not why they run out. */
 const SMALL_SHARE = 0.02
-/** The idle sessions of all such users are spared up to this part of the table. */
-const SPARED_SHARE = 0.2
+/** The sessions of all such users are retained up to this part of the table. */
+const SPARED_SHARE = 0.6
+const SEARCH_MS = 1_000
+
+interface Leadership {
+  readonly term: number
+  /** The group time until which the sender of each session's commands may repeat one. */
+  readonly retriesUntil: LruMap<SessionId, number>
+  searchAt: number
+}
+
+export const isCrowded = (state: StateMachine): boolean =>
+  fillOf(state, state.sessions.count, state.sessions.resultCount) > CROWDED_SHARE
 
 /**
  * Evicts idle sessions before the table is full, because a browser tab that is closed does not
@@ -20,45 +40,100 @@ const SPARED_SHARE = 0.2
  * fails with an unknown outcome, and never runs twice; see Sessions.
  */
 export class SessionEviction {
-  readonly #inFlight = new WeakSet<Replica>()
+  readonly #leaderships = new WeakMap<Replica, Leadership>()
+
+  /** Keeps the session of a client until the command's timeout, and that of a node while in use. */
+  onCommand(replica: Replica, { body, timeoutMs }: Request, sender: Caller): void {
+    const [id, type] = [sessionOf(body), operationTypeOf(body)]
+    const { retriesUntil } = this.#leaderships.get(replica) ?? {}
+    // The steps of a transaction carry its client's session, whose retries go to the anchor.
+    if (id === undefined || type === undefined || type === 'prepare' || isDecisionType(type)) return
+    const keptMs = sender === 'client' ? timeoutMs : replica.state.limits.large.unusedMsMin
+    retriesUntil?.set(id, Math.max(retriesUntil.get(id) ?? 0, replica.clock.peek() + keptMs))
+  }
 
   /** `replica` must lead its partition. */
-  tick(replica: Replica, hasUsers: boolean): void {
+  tick(replica: Replica, now: number): void {
     const { state } = replica
-    const kept = hasUsers ? KEPT_SHARE.withUsers : KEPT_SHARE.withoutUsers
-    if (fillOf(state, state.sessions.count, state.sessions.resultCount) <= kept) return
-    if (replica.clusterVersion < SESSION_EVICTION_SINCE || this.#inFlight.has(replica)) return
-    const sessions = surplusOf(state, kept, replica.clock.peek())
-    if (sessions.length === 0) return
-    this.#inFlight.add(replica)
-    const command = leaderCommand({ type: 'evict-sessions', sessions, index: state.applied.index })
-    const respond = (): void => void this.#inFlight.delete(replica)
-    replica.propose(command, { respond, isExpired: () => false })
+    if (replica.clusterVersion < SESSION_EVICTION_SINCE) return
+    const leadership = this.#leadershipOf(replica, now)
+    if (now < leadership.searchAt || !isCrowded(state)) return
+    leadership.searchAt = now + SEARCH_MS
+    const surplus = surplusOf(state, leadership, replica.clock.peek())
+    for (const id of surplus) leadership.retriesUntil.delete(id)
+    for (let i = 0; i < surplus.length; i += EVICTION_BATCH_MAX) {
+      const sessions = surplus.slice(i, i + EVICTION_BATCH_MAX)
+      const { index } = state.applied
+      const command = leaderCommand({ type: 'evict-sessions', sessions, index })
+      leadership.searchAt = Number.POSITIVE_INFINITY
+      const respond = (): void => {
+        leadership.searchAt = now + SEARCH_MS
+      }
+      replica.propose(command, { respond, isExpired: () => false })
+    }
+  }
+
+  #leadershipOf(replica: Replica, now: number): Leadership {
+    const { term, state } = replica
+    const known = this.#leaderships.get(replica)
+    if (known?.term === term) return known
+    const retriesUntil = known?.retriesUntil ?? new LruMap(state.limits.large.sessionsMax)
+    // After an outage all sessions look idle, so a new leader waits for the retries.
+    const leadership = { term, retriesUntil, searchAt: now + CLOSED_MS_MIN }
+    this.#leaderships.set(replica, leadership)
+    return leadership
   }
 }
 
 /** The sessions to evict, least recently used first. */
-function surplusOf(state: StateMachine, kept: number, time: number): readonly SessionId[] {
-  const { sessions, limits } = state
+function surplusOf(
+  state: StateMachine,
+  { retriesUntil }: Leadership,
+  time: number
+): readonly SessionId[] {
+  const { count, resultCount } = state.sessions
+  const isIdle = ({ id, pins, lastUsed, closedRank }: Session): boolean =>
+    pins === 0 &&
+    time - lastUsed.time > CLOSED_MS_MIN &&
+    (closedRank > 0 || time > (retriesUntil.get(id) ?? 0))
+  const idle = unretainedOf(state, time).filter(isIdle)
   const surplus: SessionId[] = []
-  const spared = { sessions: 0, results: 0 }
-  let results = sessions.resultCount
-  for (const session of sessions.all()) {
-    const idleMs = time - session.lastUsed.time
-    if (idleMs <= CLOSED_MS_MIN || surplus.length === EVICTION_BATCH_MAX) break
-    if (fillOf(state, sessions.count - surplus.length, results) <= kept) break
-    if (session.pins > 0) continue
-    const isInUse = session.closedRank === 0 && idleMs <= limits.unusedMsMin
-    const maySpare = isInUse && fillOf(state, spared.sessions, spared.results) < SPARED_SHARE
-    if (maySpare && isOfSmallUser(state, session)) {
-      spared.sessions++
-      spared.results += session.results.size
-    } else {
-      surplus.push(session.id)
-      results -= session.results.size
-    }
+  let results = resultCount
+  for (const session of idle.sort((a, b) => a.lastUsed.number - b.lastUsed.number)) {
+    const isExpendable = isOfVisitor(session) || isUnused(state, session, time)
+    const kept = isExpendable ? CROWDED_SHARE : RETAINED_SHARE
+    if (fillOf(state, count - surplus.length, results) <= kept) continue
+    surplus.push(session.id)
+    results -= session.results.size
   }
   return surplus
+}
+
+function unretainedOf(state: StateMachine, time: number): readonly Session[] {
+  const unretained: Session[] = []
+  const retained = { sessions: 0, results: 0 }
+  for (const session of state.sessions.byAge()) {
+    const fill = fillOf(state, retained.sessions, retained.results)
+    const hasRoom = fill < RETAINED_SHARE || (fill < SPARED_SHARE && isSpared(state, session))
+    const isInUse = session.closedRank === 0 && !isUnused(state, session, time)
+    if (hasRoom && isInUse && !isOfVisitor(session)) {
+      retained.sessions++
+      retained.results += session.results.size
+    } else unretained.push(session)
+  }
+  return unretained
+}
+
+const isOfVisitor = ({ principal = '' }: Session): boolean => issuerOf(principal) !== undefined
+
+const isUnused = ({ limits }: StateMachine, { lastUsed }: Session, time: number): boolean =>
+  time - lastUsed.time > limits.large.unusedMsMin
+
+/** A node's blocked Redis commands have sessions of their own, which `onCommand` does not see. */
+function isSpared(state: StateMachine, session: Session): boolean {
+  const [result] = session.results.values()
+  const isOfRedis = session.principal === undefined && result?.type === 'evaluated'
+  return isOfRedis || isOfSmallUser(state, session)
 }
 
 /** The sessions without a known principal, such as those of nodes, count as one user's. */
@@ -67,9 +142,8 @@ function isOfSmallUser(state: StateMachine, { principal }: Session): boolean {
   const { sessions, results } = byPrincipal
   if (principal === undefined)
     return fillOf(state, count - sessions.total, resultCount - results.total) <= SMALL_SHARE
-  if (issuerOf(principal) !== undefined) return false
   return fillOf(state, sessions.of(principal), results.of(principal)) <= SMALL_SHARE
 }
 
 const fillOf = ({ limits }: StateMachine, sessions: number, results: number): number =>
-  Math.max(sessions / limits.sessionsMax, results / limits.resultsMax)
+  Math.max(sessions / clientSessionsMax(limits.large), results / limits.large.resultsMax)

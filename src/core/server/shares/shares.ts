@@ -1,5 +1,6 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import { Tally } from '../../../base/platform/tally.ts'
+import type { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { issuerOf } from '../../../base/protocol/access/principal.ts'
 import type {
   FullTable,
@@ -11,7 +12,7 @@ import type { AccessControl } from '../../auth/access-control.ts'
 
 export interface Usage extends TableSize {
   /** Together, the entries of each principal. Entries of unknown principals may be missing. */
-  readonly holdings: readonly Tally[]
+  readonly holdings: readonly Holdings[]
 }
 
 /**
@@ -19,12 +20,39 @@ export interface Usage extends TableSize {
  * `factor` times the room below that. So it always leaves room for callers that hold less, however
  * many there are. Network switches share their buffers by the same rule, a "dynamic threshold".
  */
-const RULES = {
-  admin: { ceiling: 1, factor: Number.POSITIVE_INFINITY },
+interface Rule {
+  readonly ceiling: number
+  readonly factor: number
+}
+
+type Rank = 'admin' | 'user' | 'visitor'
+
+const ALL: Rule = { ceiling: 1, factor: Number.POSITIVE_INFINITY }
+/** One user gets 60%. Entries outlast their clients, so the others need room for a long time. */
+const REPLICATED_RULES: Readonly<Record<Rank, Rule>> = {
+  admin: ALL,
   user: { ceiling: 0.9, factor: 2 },
   visitor: { ceiling: 0.75, factor: 1 / 8 }
-} as const
+}
+/** One user gets 90%, because spare room costs memory and file descriptors. */
+const TRANSIENT_RULES: Readonly<Record<Rank, Rule>> = {
+  admin: ALL,
+  user: { ceiling: 0.98, factor: 12 },
+  visitor: { ceiling: 0.95, factor: 1 / 8 }
+}
+/** The factor for all visitors of one issuer together. */
+const ISSUER_FACTOR = 4
+const REPLICATED_TABLES: ReadonlySet<SharedTable> = new Set([
+  'sessions',
+  'stored results',
+  'locks',
+  'idempotency keys',
+  'backups'
+] as const)
 
+/** A power of two, so that sums of such parts of an entry are exact. */
+const ENTRY_PARTS = 64
+const REPORTED_FILL = 0.9
 const ADMIN = [{ permission: 'admin' }] as const
 /** A table is reported for this long after it was last full. */
 const REPORT_MS = 60_000
@@ -58,25 +86,43 @@ export class Shares {
   refusal(usage: Usage, principal: string, count = 1): string | undefined {
     const { table, group, capacity, used, holdings } = usage
     const rank = this.#rankOf(principal)
-    const { ceiling, factor } = RULES[rank]
-    const room = ceiling * capacity - used
-    const held = holdings.reduce((sum, tally) => sum + tally.of(principal), 0)
-    if (count <= room && held < factor * room) return undefined
+    const rules = REPLICATED_TABLES.has(table) ? REPLICATED_RULES : TRANSIENT_RULES
+    const { ceiling, factor } = rules[rank]
+    const issuer = issuerOf(principal)
+    const held = sumOf(holdings, (each) => each.of(principal))
+    const ofIssuer = issuer === undefined ? 0 : sumOf(holdings, ({ issuers }) => issuers.of(issuer))
+    const fitsWithout = (entries: number): boolean => {
+      const room = ceiling * (capacity - entries) - (used - entries)
+      return count <= room && held < factor * room && ofIssuer < ISSUER_FACTOR * room
+    }
+    // What removed users have left only makes the table smaller, so it uses up no rank's room.
+    if (fitsWithout(0) || fitsWithout(this.#ofRemovedUsers(holdings))) return undefined
     this.#record(usage)
     const place = group === undefined ? 'this node' : groupName(group)
     if (rank === 'admin') return `${place} has reached its limit of ${capacity} ${table}`
     return (
-      `${place} has no room for more ${table} of ${rank} ${principal}, who holds ${held}: ` +
-      `${used} of ${capacity} are in use, and the rest is kept for others. Retry later`
+      `${place} has no room for more ${table} of ${rank} ${principal}, who holds ` +
+      `${Math.ceil(held)}: ${Math.ceil(used)} of ${capacity} are in use, and the rest is kept ` +
+      'for others. Retry later'
     )
   }
 
-  /** Reports the table if only the reserve of the admins is left. */
+  /** Reports the table if it is nearly full. */
   observe(usage: Usage): void {
-    if (usage.used >= RULES.user.ceiling * usage.capacity) this.#record(usage)
+    if (usage.used >= REPORTED_FILL * usage.capacity) this.#record(usage)
   }
 
-  #rankOf(principal: string): keyof typeof RULES {
+  #ofRemovedUsers(holdings: readonly Holdings[]): number {
+    const isRemoved = (user: string): boolean =>
+      this.#access.checkPrincipal(user, [])?.code === 'unauthenticated'
+    const entries = holdings.flatMap(({ users, issuers }) => [
+      ...users.entries(),
+      ...issuers.entries()
+    ])
+    return sumOf(entries, ([user, count]) => (isRemoved(user) ? count : 0))
+  }
+
+  #rankOf(principal: string): Rank {
     if (issuerOf(principal) !== undefined) return 'visitor'
     return this.#access.checkPrincipal(principal, ADMIN) === undefined ? 'admin' : 'user'
   }
@@ -86,33 +132,39 @@ export class Shares {
     const at = this.#clock.monotonic()
     const last = this.#full.get(name)
     if (last !== undefined && at - last.at < RECOUNT_MS) return
-    this.#full.set(name, { at, table: { ...size, ...largestHolder(holdings, size.used) } })
+    this.#full.set(name, {
+      at,
+      table: { ...size, used: Math.ceil(size.used), ...largestHolder(holdings, size.used) }
+    })
   }
 }
 
 /** The visitors of one user count together. */
-function largestHolder(holdings: readonly Tally[], used: number): Omit<FullTable, keyof TableSize> {
+function largestHolder(
+  holdings: readonly Holdings[],
+  used: number
+): Omit<FullTable, keyof TableSize> {
   const [users, visitors] = [new Tally(), new Tally()]
-  for (const tally of holdings) {
-    for (const [principal, count] of tally.entries()) {
-      const issuer = issuerOf(principal)
-      if (issuer !== undefined) visitors.add(issuer, count)
-      else if (principal !== '') users.add(principal, count)
-    }
+  for (const each of holdings) {
+    for (const [user, count] of each.users.entries()) if (user !== '') users.add(user, count)
+    for (const [issuer, count] of each.issuers.entries()) visitors.add(issuer, count)
   }
   let largest = { user: '', isOfVisitors: false, held: used - users.total - visitors.total }
   for (const tally of [users, visitors]) {
     for (const [user, held] of tally.entries())
       if (held > largest.held) largest = { user, isOfVisitors: tally === visitors, held }
   }
-  return largest
+  return { ...largest, held: Math.ceil(largest.held) }
 }
+
+const sumOf = <T>(items: readonly T[], countOf: (item: T) => number): number =>
+  items.reduce((sum, item) => sum + countOf(item), 0)
 
 /** For a table that is also limited in size: how many average entries `size` amounts to. */
 export const entriesFor = (size: number, sizeMax: number, capacity: number): number =>
-  Math.ceil((size * capacity) / sizeMax)
+  Math.ceil((ENTRY_PARTS * size * capacity) / sizeMax) / ENTRY_PARTS
 
 /** The usage of a table, all of whose entries are in `held`. */
-export function usageOf(table: SharedTable, capacity: number, held: Tally): Usage {
+export function usageOf(table: SharedTable, capacity: number, held: Holdings): Usage {
   return { table, capacity, used: held.total, holdings: [held] }
 }

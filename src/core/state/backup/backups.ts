@@ -1,7 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import {
   BACKUP_LEASE_MS,
-  BACKUPS_MAX,
   type BackupRef,
   type BackupStep,
   type PurgeBackup
@@ -39,6 +38,14 @@ import {
   savedKey
 } from './rows.ts'
 
+/** All replicas must use the same limits; see StateLimits. */
+export interface BackupLimits {
+  /** The maximum number of open backups. */
+  readonly backupsMax: number
+}
+
+export const BACKUP_LIMITS: BackupLimits = { backupsMax: 16 }
+
 interface Parts {
   readonly keys: Keys
   readonly transactions: Transactions
@@ -56,12 +63,14 @@ const TOO_MANY: KeyResult = { type: 'refused', reason: 'overloaded: too many bac
 export class Backups implements Table {
   readonly #table: Table
   readonly #rows: BackupRows
+  readonly #limits: BackupLimits
   readonly #time: () => number
 
   /**
    * `time` returns the group time. It never decreases, so an expired backup lease stays expired.
    */
-  constructor(table: Table, rows: BackupRows, time: () => number) {
+  constructor(table: Table, rows: BackupRows, time: () => number, limits: BackupLimits) {
+    this.#limits = limits
     this.#table = table
     this.#rows = rows
     this.#time = time
@@ -142,7 +151,8 @@ export class Backups implements Table {
   }
 
   #begin({ id, prefix }: BackupRef, parts: Parts, context: CommandPosition): KeyResult {
-    if (this.all.filter((one) => this.#isLeased(one)).length >= BACKUPS_MAX) return TOO_MANY
+    if (this.all.filter((one) => this.#isLeased(one)).length >= this.#limits.backupsMax)
+      return TOO_MANY
     const { number: position, time } = context
     const expiresAt = time + BACKUP_LEASE_MS
     const backup = { id, prefix: prefix.slice(), position, unchangedUpTo: position, expiresAt }

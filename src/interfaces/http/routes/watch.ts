@@ -2,7 +2,7 @@ import type { ServerResponse } from 'node:http'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realTimers } from '../../../base/platform/system.ts'
-import { Tally } from '../../../base/platform/tally.ts'
+import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { groupOfPartition } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
@@ -27,7 +27,7 @@ import { errorResponseOf, sendError } from '../response.ts'
 import { traceOf } from '../tracing.ts'
 import { decodeUrlKey, type Encoding } from '../url-keys.ts'
 
-const WATCHES_MAX = 1_000
+const WATCHES_MAX = 1_200
 const TOO_MANY = `this node has reached its limit of ${WATCHES_MAX} open watches; use another node`
 /** Backpressure is checked after each chunk of this size. */
 const CHUNK_CHARACTERS = 64 * 1024
@@ -52,7 +52,7 @@ const read = requestReader(API.watch)
 export class WatchRoutes {
   readonly #backend: BackendOf
   readonly #streams = new Set<EventStream>()
-  readonly #byPrincipal = new Tally()
+  readonly #byPrincipal = new Holdings()
   readonly #polls = new SharedPolls(realTimers)
   #isClosed = false
 

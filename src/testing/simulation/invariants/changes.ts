@@ -4,7 +4,8 @@ import { changedKey, changedRecord, type KeyChange } from '../../../core/state/k
 import { loadSavedState } from '../../../core/state/meta.ts'
 import { DATA_PREFIX } from '../../../core/state/row-keys.ts'
 import type { Table } from '../../../core/state/rows.ts'
-import { type StateLimits, StateMachine } from '../../../core/state/state-machine.ts'
+import type { StateLimits } from '../../../core/state/state-limits.ts'
+import { StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
 import type { Shadows } from './shadow-logs.ts'
 

@@ -6,16 +6,22 @@ import { decodeBody, encodeBody } from '../../../../src/core/state/log-entry.ts'
 test('an entry body round-trips', () => {
   const commands = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 20 })
   fc.assert(
-    fc.property(fc.maxSafeNat(), commands, fc.constantFrom(1, 2, 3), (time, original, version) => {
-      const flagsCounters = version > 1
-      expect(decodeBody(encodeBody(time, original, version))).toEqual({
-        flagsCounters,
-        separatesReplies: version > 2,
-        countsDatabases: version > 2,
-        time,
-        commands: original
-      })
-    })
+    fc.property(
+      fc.maxSafeNat(),
+      commands,
+      fc.constantFrom(1, 2, 3, 4),
+      (time, original, version) => {
+        const flagsCounters = version > 1
+        expect(decodeBody(encodeBody(time, original, version))).toEqual({
+          flagsCounters,
+          separatesReplies: version > 2,
+          countsDatabases: version > 2,
+          hasLargeTables: version > 3,
+          time,
+          commands: original
+        })
+      }
+    )
   )
 })
 
@@ -32,6 +38,6 @@ test('an invalid body throws Malformed', () => {
   const body = encodeBody(5, [Uint8Array.of(1, 2)])
   expect(() => decodeBody(body.subarray(0, body.length - 1))).toThrow(Malformed)
   expect(() => decodeBody(Uint8Array.of(...body, 0))).toThrow(Malformed)
-  expect(() => decodeBody(Uint8Array.of(4, 0, 0))).toThrow(/version/)
+  expect(() => decodeBody(Uint8Array.of(5, 0, 0))).toThrow(/version/)
   expect(() => decodeBody(Uint8Array.of(1, 0, 0xff, 0xff, 0xff, 0xff, 1))).toThrow(Malformed)
 })

@@ -1,9 +1,5 @@
 import { expect, test } from 'vitest'
-import {
-  BACKUP_LEASE_MS,
-  BACKUPS_MAX,
-  type BackupStep
-} from '../../../../src/base/protocol/backup/operation.ts'
+import { BACKUP_LEASE_MS, type BackupStep } from '../../../../src/base/protocol/backup/operation.ts'
 import { type Cut, decodeBackupReply } from '../../../../src/base/protocol/backup/query.ts'
 import type { BackupRecord } from '../../../../src/base/protocol/backup/records.ts'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
@@ -14,6 +10,7 @@ import { spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
 import { WritePause } from '../../../../src/core/replication/backup/write-pause.ts'
 import { leaderCommand } from '../../../../src/core/replication/replies.ts'
 import { HeldRequests } from '../../../../src/core/replication/writes/held-requests.ts'
+import { BACKUP_LIMITS } from '../../../../src/core/state/backup/backups.ts'
 import type { OpenBackup } from '../../../../src/core/state/backup/rows.ts'
 import { HASH_BYTES } from '../../../../src/core/state/record-hash.ts'
 import { pageSpan } from '../../../../src/core/state/redis/pages.ts'
@@ -50,7 +47,8 @@ test('a write invalidates an unconfirmed cut, but the steps of another backup do
 
 test('backups are limited in number, bound to their prefix, and end with their lease', () => {
   const partition = new PartitionFixture()
-  for (let i = 1; i < BACKUPS_MAX; i++) partition.run(i, step('begin', `${i}`.padStart(32, '0')))
+  for (let i = 1; i < BACKUP_LIMITS.backupsMax; i++)
+    partition.run(i, step('begin', `${i}`.padStart(32, '0')))
   partition.run(20, step('begin', A))
   expect(partition.result(21, step('begin', B))).toMatchObject({ type: 'refused' })
   expect(partition.result(22, { ...step('renew'), prefix: utf8('x') })).toEqual(ABSENT)

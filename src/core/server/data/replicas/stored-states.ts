@@ -17,7 +17,7 @@ import {
   TRANSACTION_PREFIX
 } from '../../../state/row-keys.ts'
 import type { Row } from '../../../state/rows.ts'
-import type { StateLimits } from '../../../state/state-machine.ts'
+import type { StateLimits } from '../../../state/state-limits.ts'
 import { StateMachine } from '../../../state/state-machine.ts'
 import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
 

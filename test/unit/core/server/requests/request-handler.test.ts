@@ -5,7 +5,7 @@ import { encodeCommand, type Operation } from '../../../../../src/base/protocol/
 import type { Request } from '../../../../../src/base/protocol/request.ts'
 import type { ReplyContent } from '../../../../../src/core/replication/replies.ts'
 import type { NodeServer } from '../../../../../src/core/server/node.ts'
-import type { StateLimits } from '../../../../../src/core/state/state-machine.ts'
+import type { StateLimits } from '../../../../../src/core/state/state-limits.ts'
 import { SimulatedCluster } from '../../../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'

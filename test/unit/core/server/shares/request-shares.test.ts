@@ -27,7 +27,7 @@ function backup(tables: Tables, i: number): Content {
   })
 }
 
-/** It counts as 25 of the 4,096 sets. */
+/** It counts as about 24 of the 4,608 sets. */
 function largeLockSet(id: number): Content {
   const shared = Array.from({ length: 50 }, (_, i) => utf8(`${i}`.padEnd(4_000)))
   const set = { priority: { time: 0, id }, number: 0, shared, exclusive: [], spans: [] }
@@ -42,14 +42,16 @@ test.each([
   ['sessions', { sessionsMax: 100 }, 54, (tables: Tables) => tables.command(INCREMENT)],
   ['locks', { lockEntriesMax: 100 }, 60, (tables: Tables, i: number) => tables.command(acquire(i))],
   ['idempotency keys', { idempotencyKeysMax: 100 }, 60, claim],
-  ['queues', {}, 154, (_: Tables, i: number) => awaitJobs(i)],
-  ['backups', {}, 10, backup],
-  ['pessimistic locks', {}, 99, (_: Tables, i: number) => largeLockSet(i)]
+  ['queues', {}, 261, (_: Tables, i: number) => awaitJobs(i)],
+  ['backups', {}, 20, backup],
+  ['pessimistic locks', {}, 171, (_: Tables, i: number) => largeLockSet(i)]
 ])('one user gets only a share of the %s', (table, stateLimits, share, contentOf) => {
   const tables = new Tables({ stateLimits })
   const admitted = (principal: string, count: number): number =>
     tables.admitted(principal, count, (i) => contentOf(tables, i))
-  expect([admitted('ada', 160), admitted('ada', 1), admitted('bob', 2)]).toEqual([share, 0, 2])
+  // Each new queue begins with a scan, and a new node admits only 256 at once.
+  const ofAda = admitted('ada', 10) + admitted('ada', share - 5)
+  expect([ofAda, admitted('ada', 1), admitted('bob', 2)]).toEqual([share, 0, 2])
   expect(tables.warningsAt()).toEqual([expect.stringMatching(`for ${table}: .* by user ada$`)])
 })
 
@@ -63,9 +65,7 @@ test('locks count against their user under a new leader, until they end', () => 
   cluster.run(2_000)
   for (const { server } of cluster.nodes)
     expect(tables.warningsAt(server)).toEqual([expect.stringContaining('6 by user ada')])
-  for (const node of cluster.nodes) node.kill()
-  for (const node of cluster.nodes) node.boot()
-  cluster.run(6_000)
+  tables.restart()
   expect(tables.send('ada', first, asBob(1))).toEqual(['ok', 'overloaded'])
   cluster.run(21_000)
   expect(tables.admitted('ada', 10, asBob)).toBe(6)
@@ -120,7 +120,7 @@ test('the polls of a visitor count until they end', () => {
   const positions = [{ group: GROUP, after: tables.state.counter }]
   const query = { span: spanOfPrefix(utf8('a')), bytesMax: 1_000, holdMs: 5_000, positions }
   const poll = (): Content => ({ kind: 'watch', body: encodeWatchQuery(query) })
-  expect(tables.admitted('ada/1', 900, poll)).toBe(834)
+  expect(tables.admitted('ada/1', 1_300, poll)).toBe(1_267)
   expect(['ada/1', 'ada/2', 'ada'].map((it) => tables.admitted(it, 1, poll))).toEqual([0, 1, 1])
   tables.server.requestHandler.onLinkDown('client of ada/1')
   expect(tables.admitted('ada/1', 1, poll)).toBe(1)
@@ -130,7 +130,7 @@ test('the writes of one visitor that wait for a lock leave room for those of oth
   const tables = new Tables()
   tables.send('', tables.command({ ...acquire(0), guard: true }))
   const put = () => tables.command({ type: 'put', key: utf8('0'), value: new Uint8Array(15_000) })
-  expect([tables.admitted('ada/1', 100, put), tables.admitted('ada/2', 1, put)]).toEqual([84, 1])
+  expect([tables.admitted('ada/1', 150, put), tables.admitted('ada/2', 1, put)]).toEqual([131, 1])
 })
 
 test.each(['ada', 'bob/1'])('%s overloads the node, and other users are served', (principal) => {
@@ -141,3 +141,20 @@ test.each(['ada', 'bob/1'])('%s overloads the node, and other users are served',
   tables.cluster.run(200)
   expect(others.flat()).toEqual(['ok', 'ok', 'overloaded'])
 })
+
+test.each([1, 4])(
+  'the upgrade enlarges the tables on all replicas (%i partitions)',
+  (partitions) => {
+    const tables = new Tables({ nodes: 3, replicas: 3, partitions, version: 3 })
+    const admitted = (principal: string) => tables.admitted(principal, 25, (i) => backup(tables, i))
+    const open = () =>
+      tables.cluster.nodes.map(({ server }) => server?.host.get(GROUP)?.state.backups.all.length)
+    admitted('ada')
+    tables.cluster.run(500)
+    expect(open()).toEqual([16, 16, 16])
+    tables.upgrade()
+    admitted('root')
+    tables.restart()
+    expect(open()).toEqual([32, 32, 32])
+  }
+)

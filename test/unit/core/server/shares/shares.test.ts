@@ -1,18 +1,26 @@
 import { expect, test } from 'vitest'
-import { Tally } from '../../../../../src/base/platform/tally.ts'
+import { Holdings } from '../../../../../src/base/protocol/access/holdings.ts'
 import { failure } from '../../../../../src/base/protocol/errors.ts'
+import type { SharedTable } from '../../../../../src/base/protocol/health/full-tables.ts'
 import { Shares, usageOf } from '../../../../../src/core/server/shares/shares.ts'
 
 class Table {
   now = 0
-  readonly held = new Tally()
+  name: SharedTable = 'locks'
+  readonly removed = new Set<string>()
+  readonly held = new Holdings()
   readonly shares = new Shares(
-    { checkPrincipal: (name) => (name === 'root' ? undefined : failure('forbidden', 'no admin')) },
+    {
+      checkPrincipal: (name, needs) => {
+        if (this.removed.has(name)) return failure('unauthenticated', 'no user')
+        return name === 'root' || needs.length === 0 ? undefined : failure('forbidden', 'no admin')
+      }
+    },
     { monotonic: () => this.now }
   )
 
   refusal(principal: string): string | undefined {
-    return this.shares.refusal(usageOf('locks', 1_000, this.held), principal)
+    return this.shares.refusal(usageOf(this.name, 1_000, this.held), principal)
   }
 
   /** Adds entries until one is refused, and returns how many the principal then holds. */
@@ -33,7 +41,24 @@ test('a visitor leaves room for others, and all leave room for their issuer', ()
   const table = new Table()
   expect(table.fill('shop/ada')).toBe(84)
   for (let i = 0; i < 1_000; i++) table.fill(`shop/${i}`)
+  expect([table.held.total, table.fill('blog/ada')]).toEqual([600, 17])
+  for (let i = 0; i < 1_000; i++) table.fill(`issuer${i}/ada`)
   expect([table.held.total, table.fill('shop')]).toEqual([750, 100])
+})
+
+test('one user gets nine tenths of the sockets, and still leaves some for each rank', () => {
+  const table = new Table()
+  table.name = 'WebSockets'
+  expect(['ada', 'shop/eve', 'bob', 'root'].map((it) => table.fill(it))).toEqual([905, 5, 65, 25])
+})
+
+test('what removed users and their visitors have left keeps no rank out', () => {
+  const table = new Table()
+  table.held.add('ada/eve', 600)
+  table.held.add('bob', 300)
+  expect(['shop/eve', 'shop'].map((it) => table.fill(it))).toEqual([0, 0])
+  table.removed.add('ada').add('bob')
+  expect(['shop/eve', 'shop', 'root'].map((it) => table.fill(it))).toEqual([9, 54, 37])
 })
 
 test('the largest holder is reported for a minute, but not named to other callers', () => {

@@ -6,8 +6,11 @@ import {
   encodeCommand,
   type Operation
 } from '../../../../../src/base/protocol/command.ts'
+import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
+import { SYSTEM_GROUP } from '../../../../../src/base/protocol/ids.ts'
 import type { Request } from '../../../../../src/base/protocol/request.ts'
 import { policyCall } from '../../../../../src/client/auth/administration.ts'
+import type { CallOperation } from '../../../../../src/client/routing/types.ts'
 import { clusterStatus } from '../../../../../src/core/placement/cluster-status.ts'
 import type { NodeServer } from '../../../../../src/core/server/node.ts'
 import type { StateMachine } from '../../../../../src/core/state/state-machine.ts'
@@ -20,9 +23,9 @@ import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { USERS } from '../../auth/users.ts'
 
 export const GROUP = 1
-export const INCREMENT: Operation = { type: 'increment', key: utf8('n'), by: 1 }
+export const INCREMENT = { type: 'increment', key: utf8('n'), by: 1 } as const
 
-export type Content = Pick<Request, 'kind' | 'body'>
+export type Content = Pick<Request, 'kind' | 'body'> & { readonly timeoutMs?: number }
 
 export const idOf = (number: number): string => number.toString(16).padStart(32, '0')
 
@@ -36,10 +39,7 @@ export class Tables {
     this.cluster = new SimulatedCluster(new Simulator('shares'), shape)
     this.cluster.boot()
     expect(this.cluster.runTo(20_000, () => this.cluster.isHealthy)).toBe(true)
-    if (!hasUsers) return
-    const call = policyCall({ type: 'user import', policy: USERS })
-    this.server.call(call, { timeoutMs: 1_000 }, ({ ok }) => expect(ok).toBe(true))
-    this.cluster.run(1_000)
+    if (hasUsers) this.#change(policyCall({ type: 'user import', policy: USERS }))
   }
 
   get leader(): SimulatedNode {
@@ -54,6 +54,27 @@ export class Tables {
 
   get state(): StateMachine {
     return this.server.host.get(GROUP)?.state as StateMachine
+  }
+
+  restart(downMs = 0): void {
+    const { cluster } = this
+    for (const node of cluster.nodes) node.kill()
+    cluster.run(downMs)
+    for (const node of cluster.nodes) node.boot()
+    cluster.run(6_000)
+  }
+
+  upgrade(): void {
+    for (const node of this.cluster.nodes) node.version = PROTOCOL_VERSION
+    this.restart()
+    const change = { type: 'upgrade', version: PROTOCOL_VERSION } as const
+    const operation = { type: 'change-cluster', change } as const
+    this.#change({ kind: 'mutate', group: SYSTEM_GROUP, operation })
+  }
+
+  #change(call: CallOperation): void {
+    this.server.call(call, { timeoutMs: 1_000 }, ({ ok }) => expect(ok).toBe(true))
+    this.cluster.run(1_000)
   }
 
   /** By default, the first command of a new session. */
