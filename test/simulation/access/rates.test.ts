@@ -19,3 +19,21 @@ test('a throttled user can renew locks', () => {
     result: { statuses: [{ type: 'held' }] }
   })
 })
+
+test('a transaction waits for its rate before it locks keys, and not while it holds them', () => {
+  const secured = new SecuredCluster('lock sets', { partitions: 1 }).enable()
+  expect(secured.change({ type: 'role set', role: { ...ownerRole('ada'), rate: 1 } })).toBe('')
+  secured.cluster.run(500)
+  const ada = secured.connect('ada')
+  const keys = [utf8('ada/a'), utf8('ada/b')]
+  const priority = { time: 1, id: 1 }
+  const set = { priority, number: 0, shared: [], exclusive: keys, spans: [] }
+  const lock = { kind: 'lock-set', group: 1, request: { type: 'acquire', ...set } } as const
+  const reads = keys.map((key) => ({ kind: 'get', key, consistency: 'strong' }) as const)
+  const writes = keys.map((key) => ({ type: 'delete', key }) as const)
+  const commit = { kind: 'transact', checks: [], writes, inOrder: false, priority } as const
+  for (const code of ['ok', 'overloaded']) {
+    const codes = [lock, ...reads, commit].map((call) => secured.codeOf(ada, call))
+    expect(codes).toEqual([code, code, code, code])
+  }
+})

@@ -11,6 +11,7 @@ import type { AccessControl } from '../../auth/access-control.ts'
 import { outcomeOfResult } from '../../auth/audit-log.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { checkHttpRights } from '../../auth/http-rights.ts'
+import { LockedKeys } from '../../auth/locked-keys.ts'
 import type { Action } from '../../auth/permissions.ts'
 import { isRateLimited } from '../../auth/rate-limits.ts'
 import { actionOfRequest } from '../../auth/rules.ts'
@@ -42,6 +43,7 @@ export class ClientGuard {
    * id. It receives the reply, if there is one.
    */
   readonly #open = new Map<number, (answer?: ReplyContent) => void>()
+  readonly #lockedKeys = new LockedKeys()
   #session: { readonly id: string; readonly scoped: Uint8Array | undefined } | undefined
   /** Whether the client has read or written keys. Operator commands do not. */
   hasUsedKeys = false
@@ -91,10 +93,10 @@ export class ClientGuard {
       refuse(request, rejected(refusal.code, refusal.message))
       return undefined
     }
-    const isLimited = caller.rate !== undefined && isRateLimited(action)
-    if (isLimited && this.#refusesBeyondRate(request)) return undefined
+    const hasRate = caller.rate !== undefined
+    if (hasRate && this.#refusesBeyondRate(request, action)) return undefined
     const admitted = { ...request, principal, body: this.#withScopedSession(request) }
-    if (isLongPoll || isLimited || caller.isAudited(action))
+    if (isLongPoll || (hasRate && isRateLimited(action)) || caller.isAudited(action))
       this.#track(admitted, action, requestId)
     return admitted
   }
@@ -122,11 +124,15 @@ export class ClientGuard {
     return true
   }
 
-  #refusesBeyondRate(request: Request): boolean {
+  /** A transaction waits for the rate before it gets locks, and not while it holds them. */
+  #refusesBeyondRate(request: Request, action: Action): boolean {
     const { caller, refuse } = this.#deps
-    const refusal = caller.throttle()
+    const takesLocks = request.kind === 'lock-set' && action.needs.length > 0
+    if (!takesLocks && !isRateLimited(action)) return false
+    const refusal = !takesLocks && this.#lockedKeys.use(action) ? undefined : caller.throttle()
     if (refusal === undefined) {
-      caller.charge(1, request.body.length)
+      if (takesLocks) this.#lockedKeys.onAcquire(action)
+      else caller.charge(1, request.body.length)
       return false
     }
     const { code, message, retryAfterMs: waitMs = 0 } = refusal
