@@ -5,9 +5,11 @@ import type { ClusterMap, NodeRecord } from '../../../src/base/protocol/cluster-
 import { encodeHello, type Hello } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { currentPolicyOf } from '../../../src/cli/access/changes.ts'
+import { policyCall } from '../../../src/client/auth/administration.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { IDENTITY_KEY, roleOf, USERS, userOf } from '../../unit/core/auth/users.ts'
+import { RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { SecuredCluster } from './secured-cluster.ts'
 
 const APPROVED: PolicyChange = { type: 'cluster joining', needsApproval: true }
@@ -105,4 +107,30 @@ test('approved joins, rates and issuers wait for cluster version 4', () => {
     { type: 'user import', policy: { ...USERS, roles: [role] } }
   ]
   for (const change of changes) expect(secured.change(change), change.type).toMatch(/version 4/)
+})
+
+test('a recovered cluster needs a new approval for each node', () => {
+  const fixture = new RecoveryFixture('approved joins')
+  const change = (requested: PolicyChange): void => {
+    const { server } = fixture.node(1)
+    server?.call(policyCall(requested), { timeoutMs: 1_000 }, ({ ok }) => expect(ok).toBe(true))
+    fixture.run(500)
+  }
+  fixture.boot(1, 2, 3)
+  change({ type: 'user import', policy: USERS })
+  for (const node of ['node1', 'node2', 'node3'])
+    change({ type: 'listen', listener: { node, addresses: [node], recoveryHash: IDENTITY_KEY } })
+  change({ type: 'auth enable', now: 0 })
+  change(APPROVED)
+  change(admit('node4'))
+  expect(fixture.node(1).server?.access.policy.admitted).toEqual(['node4'])
+  for (const number of [1, 2, 3]) fixture.node(number).kill()
+  expect(fixture.recover(1)).not.toBeInstanceOf(Error)
+  fixture.boot(1)
+  const newcomer = fixture.node(4)
+  const hasJoined = (): boolean => newcomer.server?.membership.isMember === true
+  newcomer.boot()
+  expect(fixture.runTo(3_000, hasJoined)).toBe(false)
+  change(admit('node4'))
+  expect(fixture.runTo(20_000, hasJoined)).toBe(true)
 })

@@ -4,6 +4,7 @@ import type { Disk, DiskFault } from '../../../../base/platform/disk.ts'
 import { isError } from '../../../../base/platform/errors.ts'
 import type { Random } from '../../../../base/platform/random.ts'
 import type { StateWrite } from '../../../../base/platform/state-store.ts'
+import { encodePolicy, policyOf } from '../../../../base/protocol/access/policy.ts'
 import type { ClusterMap, NodeRecord } from '../../../../base/protocol/cluster-map.ts'
 import {
   type ClusterId,
@@ -412,6 +413,13 @@ function singleNodeMap(before: ClusterMap, node: NodeRecord, clusterId: ClusterI
   const { settings, epoch } = before
   const { placements, nextReplica } = initialPlacement([node], settings, before.nextReplica)
   const replicas = { firstReplicas: nextReplica - 1, nextReplica }
-  const { destinations: _, ...kept } = before
+  const { destinations: _, ...kept } = withoutAdmissions(before)
   return { ...kept, clusterId, epoch: epoch + 1, nodes: [node], placements, ...replicas }
+}
+
+/** The new map forgets which nodes were removed, so their old admissions must not let them in. */
+function withoutAdmissions(map: ClusterMap): ClusterMap {
+  const policy = policyOf(map)
+  if (policy.admitted === undefined) return map
+  return { ...map, policy: encodePolicy({ ...policy, admitted: [] }) }
 }
