@@ -313,7 +313,8 @@ zones whose loss would stop partitions, and why moves and merges wait.`,
       'wait',
       'wait until the cluster is healthy and no logs split or merge; exit with 1 once a ' +
         '--timeout flag runs out'
-    )
+    ),
+    flag('usage', 'also show the busiest users and keys; needs the admin permission')
   ]),
   examples: ['keymesh status', 'keymesh status --json', 'keymesh status --wait --timeout 5m'],
   run: async (invocation) => (await import('./cluster/status.ts')).status(invocation)

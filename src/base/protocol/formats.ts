@@ -132,6 +132,8 @@ export const LOCK_SETS_SINCE = REQUESTS['lock-set'].since
 
 export const SIZES_SINCE = REQUESTS.sizes.since
 
+export const USAGE_SINCE = REQUESTS.usage.since
+
 export const INSPECTION_SINCE = REQUESTS.inspect.since
 /** The `queues` query of an `inspect` request. */
 export const QUEUE_REPORTS_SINCE = 4

@@ -74,6 +74,8 @@ export const REQUESTS = {
   inspect: { ...NODE, tag: 17, since: 2, sender: 'node' },
   /** Nothing → PartitionBytes, for the partitions that the node leads. */
   sizes: { ...NODE, tag: 30, since: 4, limit: 'scans' },
+  /** Nothing → UsageReport. */
+  usage: { ...NODE, tag: 32, since: 4 },
   /** Step[] → StepReply[], for the partitions of one log. Each step is admitted by itself. */
   steps: { ...REPLICA, tag: 29, since: 3, sender: 'node' },
   /** JobRequest → the ids of jobs, from the leader. */

@@ -10,6 +10,7 @@ import { formatTable } from '../table.ts'
 import { formatAdvice } from './advice.ts'
 import { formatLoad, type LoadSummary, summarizeLoad } from './load.ts'
 import { pollNow, pollUntil } from './poll.ts'
+import { fetchUsage, formatUsage, usageJson } from './usage.ts'
 
 type Partition = ClusterStatus['partitions'][number]
 
@@ -68,7 +69,15 @@ const LISTED_LINKS_MAX = 5
 export async function status(invocation: Invocation): Promise<CommandResult> {
   const view = await pollUntil(invocation, obstacleToWait)
   const waits = invocation.values.get('wait') === true
-  const result = statusResult(summarizeView(view), waits)
+  const summary = summarizeView(view)
+  const usage = invocation.values.get('usage') === true && (await fetchUsage(invocation, view.map))
+  const result = {
+    ...statusResult(summary, waits),
+    ...(usage && {
+      json: () => ({ ...summary, usage: usageJson(usage) }),
+      plain: () => [...formatSummary(summary), '', formatUsage(usage)].join('\n')
+    })
+  }
   return waits && obstacleToWait(view) !== undefined ? { ...result, exitCode: EXIT.no } : result
 }
 

@@ -164,6 +164,7 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   },
   policy: { ...read('policy'), decode: raw('policy') },
   clients: { ...read('clients', NEVER), decode: raw('clients') },
+  usage: { ...read('usage', NEVER), decode: raw('usage') },
   sizes: {
     ...read('sizes', NEVER),
     decode: decoded('sizes', (body) => ({ sizes: decodePartitionBytes(body) }))

@@ -129,7 +129,7 @@ export type CallOperation =
   | { readonly kind: 'prospect' }
   | { readonly kind: 'policy' }
   /** Sent only to `node`. */
-  | { readonly kind: 'clients' | 'view' | 'sizes'; readonly node: NodeId }
+  | { readonly kind: 'clients' | 'view' | 'sizes' | 'usage'; readonly node: NodeId }
   | { readonly kind: 'inspect'; readonly node: NodeId; readonly body: Uint8Array }
 
 export type CallKind = CallOperation['kind']
@@ -208,6 +208,7 @@ export interface CallResults {
   'await-keys': Undecoded<'evaluate'>
   policy: Undecoded<'policy'>
   clients: Undecoded<'clients'>
+  usage: Undecoded<'usage'>
   sizes: Served<'sizes'> & { readonly sizes: PartitionBytes }
   view: Undecoded<'view'>
   inspect: Undecoded<'inspect'>

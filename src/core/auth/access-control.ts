@@ -20,6 +20,7 @@ import {
 import { ADDRESSES_MAX, LOGIN_WAIT_MS_MAX, LoginThrottle } from './login-throttle.ts'
 import { type Action, ADMIN_PERMISSIONS, type Need, type Permissions } from './permissions.ts'
 import { RateLimits } from './rate-limits.ts'
+import { UserCounters } from './user-counters.ts'
 import { type VerifyToken, Visitors } from './visitors.ts'
 
 export type LoginResult =
@@ -91,6 +92,7 @@ export class AccessControl {
    */
   isActive = true
   readonly logins = { ok: 0, failed: 0 }
+  readonly counters = new UserCounters()
   readonly #deps: AccessControlDeps
   readonly #context: CallerContext
   readonly #adminHashes: readonly Uint8Array[]
@@ -114,6 +116,7 @@ export class AccessControl {
       audit,
       accounts: new Accounts(),
       rates: new RateLimits(clock),
+      counters: this.counters,
       generation: 0,
       rechecks: new TransientMap(),
       refusals: { unauthenticated: 0, forbidden: 0 }
@@ -161,6 +164,7 @@ export class AccessControl {
     if (before !== undefined && this.audit !== undefined) this.#recordNodeChanges(before, map)
     if (map.policy === undefined) return
     this.#context.accounts = new Accounts(map)
+    this.counters.forgetRemoved(this.#context.accounts)
     this.#recheck()
   }
 

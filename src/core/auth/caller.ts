@@ -9,12 +9,14 @@ import type { Accounts } from './accounts.ts'
 import type { AuditEvent, AuditLog, Origin } from './audit-log.ts'
 import { type Action, describeNeed, type Need, Permissions } from './permissions.ts'
 import { BYTES_PER_REQUEST, type RateLimits } from './rate-limits.ts'
+import type { Counters, UserCounters } from './user-counters.ts'
 
 /** The state that all callers of a node share. */
 export interface CallerContext {
   readonly clock: Clock
   readonly audit: AuditLog | undefined
   readonly rates: RateLimits
+  readonly counters: UserCounters
   accounts: Accounts
   /** Grows when the policy changes or a token expires. */
   generation: number
@@ -74,6 +76,7 @@ export class Caller {
   readonly issuer: string | undefined
   readonly origin: Origin
   readonly #context: CallerContext
+  readonly #counters: Counters
   readonly #resolve: Credentials['resolve']
   #permissions: Permissions | Failure
   #generation: number
@@ -85,6 +88,7 @@ export class Caller {
     this.issuer = issuerOf(principal)
     this.origin = origin
     this.#context = context
+    this.#counters = context.counters.of(principal)
     this.#resolve = resolve
     this.#permissions = resolve()
     this.#generation = context.generation
@@ -123,6 +127,7 @@ export class Caller {
    * audit log is failing. If the result is undefined, run the action and then call `record`.
    */
   authorize(action: Action, requestId = ''): Failure | undefined {
+    if (action.category === 'read' || action.category === 'write') this.#counters.requests++
     const isExcluded = this.issuer !== undefined && action.excludesVisitors
     const refusal = isExcluded ? NOT_FOR_VISITORS : this.check(action.needs)
     if (refusal !== undefined) {
@@ -149,6 +154,7 @@ export class Caller {
   throttle(): Failure | undefined {
     const { waitMs } = this
     if (waitMs === 0) return undefined
+    this.#counters.limited++
     this.#context.rates.onThrottled(this.principal)
     const { user, rate } = this
     const message = `user ${user} exceeds its rate of ${rate} requests per second; retry later`
@@ -185,6 +191,7 @@ export class Caller {
   recordRefusal(action: Action, { code }: Failure, requestId: string): void {
     const { refusals } = this.#context
     refusals[code] = (refusals[code] ?? 0) + 1
+    this.#counters.denied++
     this.#audit({ event: 'refusal', action, outcome: code, requestId })
   }
 

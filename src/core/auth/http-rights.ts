@@ -9,11 +9,12 @@ const DATA_CALLS: ReadonlySet<string> = new Set([
   ...['map', 'basis', 'position', 'status', 'close']
 ])
 
-const CLUSTER_CALLS: ReadonlySet<string> = new Set(
-  ['set', 'upgrade', 'drain', 'undrain', 'remove', 'weight', 'regroup'].map(
+const CLUSTER_CALLS: ReadonlySet<string> = new Set([
+  'usage',
+  ...['set', 'upgrade', 'drain', 'undrain', 'remove', 'weight', 'regroup'].map(
     (type) => `cluster ${type}`
   )
-)
+])
 
 /**
  * Refuses what the HTTP API does not offer, such as users, backups and restores. A caller with the

@@ -1,6 +1,6 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
-import { issuerOf, visitorPrincipal } from '../../base/protocol/access/principal.ts'
+import { countedName, issuerOf } from '../../base/protocol/access/principal.ts'
 import type { Action } from './permissions.ts'
 
 /** This much data counts as one more request. */
@@ -49,8 +49,7 @@ export class RateLimits {
   }
 
   onThrottled(principal: string): void {
-    const issuer = issuerOf(principal)
-    const name = issuer === undefined ? principal : visitorPrincipal(issuer, '*')
+    const name = countedName(principal)
     this.#throttled.set(name, (this.#throttled.get(name) ?? 0) + 1)
   }
 

@@ -122,6 +122,9 @@ export function actionOfCall(call: CallOperation): Action {
   }
 }
 
+/** It reveals key names, so it is audited as a read. */
+export const READ_USAGE: Action = { call: 'usage', category: 'read', needs: ADMIN }
+
 const KEYLESS_ACTIONS = {
   map: { call: 'map', category: 'other', needs: [] },
   basis: { call: 'basis', category: 'other', needs: [] },
@@ -130,6 +133,7 @@ const KEYLESS_ACTIONS = {
   outcome: { call: 'outcome', category: 'other', needs: [] },
   prospect: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   sizes: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
+  usage: READ_USAGE,
   policy: { call: 'read users', category: 'read', needs: ADMIN },
   clients: { call: 'auth status', category: 'other', needs: ADMIN }
 } as const satisfies Record<string, Action>

@@ -41,7 +41,7 @@ const VIEWS: Readonly<Record<ViewName, View>> = {
   redis: [RedisView, () => ({ topics: [] })],
   queues: [QueuesView, () => ({ topics: ['queues'] })],
   locks: [LocksView, locksSubscription],
-  cluster: [ClusterView, () => ({ topics: ['stats', 'load', 'plan', 'slow', 'events'] })],
+  cluster: [ClusterView, () => ({ topics: ['stats', 'load', 'plan', 'slow', 'events', 'usage'] })],
   query: [QueryView, () => ({ topics: [] })]
 }
 
@@ -81,6 +81,7 @@ function useConnection(connection: Connection, subscription: Subscription): Conn
   const [state, setState] = useState(connection.state)
   // The stream is also reopened when the user gains the permission for more topics.
   const lacksMonitor = state.live.whoami?.monitor === false
+  const lacksAdmin = state.live.whoami?.admin === false
   useLayoutEffect(() => {
     connection.onChange = () => setState(connection.state)
     // Hidden tabs close their streams, because a browser opens only six connections to one host.
@@ -89,7 +90,7 @@ function useConnection(connection: Connection, subscription: Subscription): Conn
     update()
     document.addEventListener('visibilitychange', update)
     return () => document.removeEventListener('visibilitychange', update)
-  }, [JSON.stringify(subscription), lacksMonitor])
+  }, [JSON.stringify(subscription), lacksMonitor, lacksAdmin])
   return state
 }
 

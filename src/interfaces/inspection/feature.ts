@@ -1,3 +1,4 @@
+import { encodeUsageReport } from '../../base/protocol/access/usage-report.ts'
 import { ok } from '../../core/replication/replies.ts'
 import type { Feature } from '../../core/server/feature.ts'
 import type { NodeServer } from '../../core/server/node.ts'
@@ -85,9 +86,15 @@ export class InspectionFeature implements Feature {
 
   serve(active: ActiveRequest): boolean {
     const { kind } = active.request
-    if (kind !== 'inspect' && kind !== 'sizes') return false
-    this.#report(active)
+    if (kind === 'usage') active.respond(ok(0, this.#usage()))
+    else if (kind === 'inspect' || kind === 'sizes') this.#report(active)
+    else return false
     return true
+  }
+
+  #usage(): Uint8Array {
+    const keys = this.deps.requests.keys.busiest(this.deps.clock.monotonic())
+    return encodeUsageReport({ users: this.#node.access.counters.all, keys })
   }
 
   #report(active: ActiveRequest): void {

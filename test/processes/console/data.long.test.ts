@@ -228,6 +228,14 @@ test('queues show their jobs, and lead to their keys', async () => {
   await expectText(page.getByRole('main'), 'pending/')
 })
 
+test('the cluster view shows the busiest keys', async () => {
+  await using kv = await connect({ seeds: await node.listening() })
+  await Promise.all(Array.from({ length: 2_000 }, () => kv.get('popular')))
+  const page = await open(`${url}/ui/#cluster`)
+  await expectText(page.getByRole('row', { name: 'popular' }), /popular [\d,]+$/)
+  await expectAccessible(page)
+})
+
 test('the pages of locks say which rows they show, and Next stays in its place', async () => {
   await using kv = await connect({ seeds: await node.listening() })
   const names = Array.from({ length: 250 }, (_, i) => `paged:${1_000 + i}`)

@@ -115,6 +115,7 @@ test.each(['direct', 'forwarded'])('a user reaches only their own prefix: %s', (
   const privileged: CallOperation[] = [
     { kind: 'prospect' },
     { kind: 'sizes', node: 'node1' },
+    { kind: 'usage', node },
     { kind: 'policy' },
     { kind: 'clients', node },
     policyCall({ type: 'user set', name: 'ada', roles: ['root'] }),

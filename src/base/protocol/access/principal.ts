@@ -8,3 +8,9 @@ export function issuerOf(principal: string): string | undefined {
   const slash = principal.indexOf('/')
   return slash < 0 ? undefined : principal.slice(0, slash)
 }
+
+/** The name under which a principal is counted. The visitors of an issuer count together. */
+export function countedName(principal: string): string {
+  const issuer = issuerOf(principal)
+  return issuer === undefined ? principal : visitorPrincipal(issuer, '*')
+}

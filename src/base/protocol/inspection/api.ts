@@ -11,7 +11,8 @@ import type {
   QUEUES,
   SLOW_REQUESTS,
   STATS,
-  TRANSACTIONS
+  TRANSACTIONS,
+  USAGE
 } from './bodies.ts'
 import type { KEY_OWNER, REDIS_KEYS, ROWS, TABLES } from './browsing.ts'
 import type { ValueOf } from './schema.ts'
@@ -123,6 +124,7 @@ export interface LiveTopics {
   readonly lock: LockList
   readonly transactions: TransactionList
   readonly queues: QueueList
+  readonly usage: ValueOf<typeof USAGE>
   /** The newest changes since the previous event, oldest first. `skipped` counts the others. */
   readonly changes: { readonly changes: readonly KeyChange[]; readonly skipped: number }
 }

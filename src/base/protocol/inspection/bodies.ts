@@ -268,6 +268,24 @@ export const TRANSACTIONS = object({
   missingPartitions
 })
 
+export const USAGE = object({
+  ...merged,
+  users: list(
+    object({
+      user: described(text, '`ISSUER/*` stands for all visitors of that user.'),
+      requests: described(count, 'Reads and writes since each node started.'),
+      denied: described(count, 'Refusals for lack of a token or permission.'),
+      limited: described(count, 'Refusals because of a rate or a share.')
+    })
+  ),
+  keys: list(
+    object({
+      key: described(KEY, 'The first 128 bytes of the key.'),
+      perMinute: described(count, 'Requests, estimated from a sample.')
+    })
+  )
+})
+
 export const QUEUES = object({
   time,
   queues: list(

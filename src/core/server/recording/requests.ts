@@ -1,6 +1,7 @@
 import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { SlowRequest } from '../../../base/protocol/inspection/api.ts'
 import { keyText } from '../../state/row-keys.ts'
+import { KeySample } from './key-sample.ts'
 import { RecentItems } from './recent-items.ts'
 import { COUNTED_KINDS } from './traffic.ts'
 
@@ -14,9 +15,10 @@ const COPIED_FIELDS = ['kind', 'code', 'tookMs', 'trace', 'turnMs', 'syncMs', 'r
  */
 export type SlowRecord = Omit<SlowRequest, 'node' | 'key'> & { readonly key?: string }
 
-/** The slow requests and partition load that the request log records for the inspection API. */
+/** The slow requests, busy keys and partition load that the request log records. */
 export class RequestRecords {
   readonly slow = new RecentItems<SlowRecord>(SLOW_REQUESTS_MAX)
+  readonly keys = new KeySample()
   /** Set only while the partition load is being polled. Otherwise requests are not counted. */
   load: GroupLoad | undefined
 

@@ -3,7 +3,8 @@ import type { Logger, LogLevel } from '../../../base/platform/logger.ts'
 import { OperationMetrics } from '../../../base/platform/metrics.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
-import { keyOf } from '../../../base/protocol/operations.ts'
+import { decodeKeys } from '../../../base/protocol/get-many.ts'
+import { keyOf, partsOf } from '../../../base/protocol/operations.ts'
 import { hash64 } from '../../../base/protocol/partitioning.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { REQUESTS } from '../../../base/protocol/request.ts'
@@ -79,6 +80,9 @@ export class RequestLog {
     this.stats[caller].record(kind, result, now - startedAt)
     // Such a request covers many groups, and names only one of them.
     if (!isScanOfMany(request.kind)) this.records.load?.count(request.group, kind, result)
+    // The coordinator of a transaction counts the keys of all its parts.
+    if (this.records.keys.isDue() && result === 'ok' && kind !== 'prepare')
+      this.records.keys.add(keysOfServed(request), now)
     this.finished++
     if (result === 'overloaded') this.shed++
     if (
@@ -232,6 +236,17 @@ function keyOfRequest({ kind, body }: Request): Uint8Array | undefined {
     if (!(error instanceof Malformed)) throw error
     return undefined
   }
+}
+
+/** A request that was served is well-formed. */
+function keysOfServed({ kind, body }: Request): readonly Uint8Array[] {
+  if (kind === 'get') return [body]
+  if (kind === 'get-many') return decodeKeys(body)
+  if (kind !== 'mutate') return []
+  const { operation } = decodeCommand(body)
+  const written = partsOf(operation).flatMap(({ writes }) => writes.map(({ key }) => key))
+  const key = keyOf(operation)
+  return key === undefined || written.length > 0 ? written : [key]
 }
 
 /** Returns log fields that identify a key by its hash, without revealing the key. */

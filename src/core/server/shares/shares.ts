@@ -60,7 +60,7 @@ const REPORT_MS = 60_000
 const RECOUNT_MS = 1_000
 const REPORTED_MAX = 16
 
-type Access = Pick<AccessControl, 'checkPrincipal'>
+type Access = Pick<AccessControl, 'checkPrincipal' | 'counters'>
 
 /** Divides bounded tables among principals, and remembers which tables were full. */
 export class Shares {
@@ -98,6 +98,7 @@ export class Shares {
     // What removed users have left only makes the table smaller, so it uses up no rank's room.
     if (fitsWithout(0) || fitsWithout(this.#ofRemovedUsers(holdings))) return undefined
     this.#record(usage)
+    this.#access.counters.of(principal).limited++
     const place = group === undefined ? 'this node' : groupName(group)
     if (rank === 'admin') return `${place} has reached its limit of ${capacity} ${table}`
     return (

@@ -10,6 +10,7 @@ import { NodeTable } from './node-table.tsx'
 import { membersOf } from './nodes.ts'
 import { Progress } from './plan.tsx'
 import { Settings } from './settings.tsx'
+import { Usage } from './usage.tsx'
 
 export function ClusterView() {
   const { live, identity, failures } = useSession()
@@ -34,6 +35,7 @@ export function ClusterView() {
         <SlowRequests />
         <Events limit={20} />
       </div>
+      {identity.admin && <Usage />}
     </>
   )
 }

@@ -46,7 +46,7 @@ const SILENCE_MS_MAX = 5_000
 const RETRY_MS = 500
 const SAMPLES_MS = 120_000
 const CHANGES_MAX = 50
-/** The topics that every user may subscribe to. All others need the `monitor` permission. */
+/** The topics that every user may subscribe to. All others need at least `monitor`. */
 const USER_TOPICS: readonly Topic[] = ['whoami', 'locks', 'lock', 'changes']
 
 export const isLoopback = (host: string): boolean =>
@@ -162,7 +162,9 @@ export class Connection {
     try {
       const whoami = await this.#identify(api, signal)
       const wanted: Topic[] = ['whoami', 'cluster', ...this.#subscription.topics]
-      const topics = wanted.filter((topic) => whoami.monitor || USER_TOPICS.includes(topic))
+      const topics = wanted.filter((topic) =>
+        topic === 'usage' ? whoami.admin : whoami.monitor || USER_TOPICS.includes(topic)
+      )
       const query = { ...this.#subscription.query, topics: topics.join() }
       const response = await api.call('/v1/live', { query, signal })
       this.#onConnected(api, whoami)

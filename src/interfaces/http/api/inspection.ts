@@ -11,7 +11,8 @@ import {
   QUEUES,
   SLOW_REQUESTS,
   STATS,
-  TRANSACTIONS
+  TRANSACTIONS,
+  USAGE
 } from '../../../base/protocol/inspection/bodies.ts'
 import { PLACEMENT_SETTINGS } from '../../../base/protocol/inspection/status.ts'
 import { EVENTS_MAX } from '../../../core/server/recording/events.ts'
@@ -36,6 +37,7 @@ const TOPICS: readonly (keyof LiveTopics)[] = [
   'lock',
   'transactions',
   'queues',
+  'usage',
   'changes'
 ]
 
@@ -152,6 +154,13 @@ export const INSPECTION_API = {
     query: { timeout, limit: limitOf(EVENTS_MAX) },
     responses: respondsWith('The events, newest first.', EVENTS)
   },
+  usage: {
+    ...READ,
+    path: '/v1/cluster/usage',
+    summary: 'List the requests and refusals of each user, and the busiest keys',
+    query: { ...KEY_QUERY, limit: limitOf(LISTED_MAX) },
+    responses: respondsWith('The users and the keys, the busiest first.', USAGE)
+  },
   slowRequests: {
     ...READ,
     path: '/v1/cluster/slow',
@@ -262,5 +271,6 @@ export const INSPECTION_PERMISSIONS = {
   events: 'monitor',
   slowRequests: 'monitor',
   plan: 'monitor',
+  usage: 'admin',
   transferLeader: 'admin'
 } as const satisfies Record<InspectionEndpoint, string>

@@ -46,6 +46,7 @@ const TOPIC_OF = {
   events: 'events',
   slowRequests: 'slow',
   listLocks: 'locks',
+  usage: 'usage',
   listQueues: 'queues',
   listTransactions: 'transactions'
 } as const satisfies Partial<Record<InspectionEndpoint, TopicName>>

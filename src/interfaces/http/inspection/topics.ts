@@ -3,8 +3,9 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { LiveTopics } from '../../../base/protocol/inspection/api.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Action } from '../../../core/auth/permissions.ts'
-import { rangeAction } from '../../../core/auth/rules.ts'
+import { READ_USAGE, rangeAction } from '../../../core/auth/rules.ts'
 import { clusterStatus } from '../../../core/placement/cluster-status.ts'
+import { keyText } from '../../../core/state/row-keys.ts'
 import {
   readChanges,
   readLocks,
@@ -15,7 +16,8 @@ import {
 import { readEvents } from '../../inspection/cluster/events.ts'
 import { readHistory, readLoad, statsOf } from '../../inspection/cluster/figures.ts'
 import { readPlan } from '../../inspection/cluster/moves.ts'
-import type { NodeReports, Survey } from '../../inspection/cluster/survey.ts'
+import { type NodeReports, PARTIAL_WAIT_MS, type Survey } from '../../inspection/cluster/survey.ts'
+import { readUsage } from '../../inspection/cluster/usage.ts'
 import { keyBytes } from '../../inspection/queries.ts'
 import { lockListAction, monitorAction, type Viewer } from './viewer.ts'
 
@@ -144,6 +146,17 @@ export const TOPICS: { readonly [Name in TopicName]: Topic<LiveTopics[Name]> } =
     rounds: 2,
     variant: ({ limit }) => limit,
     read: ({ viewer, survey }) => readQueues(survey, viewer.limit)
+  },
+  usage: {
+    action: () => READ_USAGE,
+    rounds: 2,
+    variant: displayOf,
+    read: async ({ viewer: { deps, format, limit }, survey }) => {
+      const waitMs = Math.min(PARTIAL_WAIT_MS, survey.remainingMs)
+      const { users, keys, unreachable } = await readUsage(deps, survey.map, waitMs)
+      const named = keys.slice(0, limit).map((row) => ({ ...row, key: format(keyText(row.key)) }))
+      return { time: deps.time(), unreachable, users: users.slice(0, limit), keys: named }
+    }
   },
   changes: {
     action: ({ prefix }) => rangeAction('watch', spanOfPrefix(keyBytes(prefix))),

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { Holdings } from '../../../../../src/base/protocol/access/holdings.ts'
 import { failure } from '../../../../../src/base/protocol/errors.ts'
 import type { SharedTable } from '../../../../../src/base/protocol/health/full-tables.ts'
+import { UserCounters } from '../../../../../src/core/auth/user-counters.ts'
 import { Shares, usageOf } from '../../../../../src/core/server/shares/shares.ts'
 
 class Table {
@@ -9,8 +10,10 @@ class Table {
   name: SharedTable = 'locks'
   readonly removed = new Set<string>()
   readonly held = new Holdings()
+  readonly counters = new UserCounters()
   readonly shares = new Shares(
     {
+      counters: this.counters,
       checkPrincipal: (name, needs) => {
         if (this.removed.has(name)) return failure('unauthenticated', 'no user')
         return name === 'root' || needs.length === 0 ? undefined : failure('forbidden', 'no admin')
@@ -67,6 +70,7 @@ test('the largest holder is reported for a minute, but not named to other caller
   for (let i = 0; i < 600; i++) table.held.add(`shop/${i}`, 1)
   expect(table.shares.fullTables).toEqual([])
   expect(table.refusal('bob')).not.toMatch(/ada|shop/)
+  expect(table.counters.all).toMatchObject([{ user: 'bob', limited: 1 }])
   table.now += 59_000
   expect(table.shares.fullTables).toEqual([
     { table: 'locks', capacity: 1_000, used: 900, user: 'shop', isOfVisitors: true, held: 600 }
