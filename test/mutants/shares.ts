@@ -156,5 +156,29 @@ export const SHARE_MUTANTS: readonly Mutant[] = [
         to: 'select(true)'
       }
     ]
+  },
+  {
+    id: 'M2984',
+    detectedBy: 'test/unit/core/server/shares/shares.test.ts',
+    description: 'the visitors of one issuer crowd out all others',
+    edits: [
+      {
+        file: 'src/core/server/shares/shares.ts',
+        from: ' && ofIssuer < ISSUER_FACTOR * room',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M2985',
+    detectedBy: 'test/unit/core/server/shares/shares.test.ts',
+    description: 'the locks of removed users keep others out',
+    edits: [
+      {
+        file: 'src/core/server/shares/shares.ts',
+        from: 'this.#ofRemovedUsers(holdings)',
+        to: '0'
+      }
+    ]
   }
 ]

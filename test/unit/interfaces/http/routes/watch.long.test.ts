@@ -149,7 +149,7 @@ test('a starting, stopping or overloaded node still returns 200', async () => {
   await stopped
   const other = await open((watch) => watch.items.push(progress('1-a-1-0')))
   // Batches stay below the listen backlog; a dropped SYN would cost a second.
-  for (let batch = 0; batch < 10; batch++) {
+  for (let batch = 0; batch < 12; batch++) {
     const clients = Array.from({ length: 100 }, () => new RawHttp(new URL(other)))
     for (const client of clients) client.write(rawRequest('GET /v1/watch?prefix='))
     await poll(() => clients.every(({ statuses }) => statuses[0] === 200)).toBe(true)
