@@ -116,7 +116,8 @@ const browserModules = {
     replace(/\/connectors\/libp2p\.ts$/, 'libp2p.ts')
     replace(/\/byte-string\.ts$/, 'byte-string.ts')
     replace(/^msgpackr\/pack$/, 'msgpack-writer.ts')
-    replace(/^node:diagnostics_channel$/, 'diagnostics-channel.ts')
+    replace(/\/tracing\.ts$/, 'tracing.ts')
+    replace(/\/(internal-calls|internal-operations|view-health)\.ts$/, 'omissions.ts')
     // Edge runtimes, and pages with a content security policy, may not compile WebAssembly.
     plugin.onLoad({ filter: /xxhash-wasm\.js$/ }, () => ({
       contents: 'export default async () => undefined'

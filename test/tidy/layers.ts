@@ -57,7 +57,7 @@ export const PURE_FILES: ReadonlySet<string> = new Set([
 /** The files that the package exports, runs as a process, or substitutes in the browser build. */
 export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
-  ...['byte-string', 'diagnostics-channel', 'libp2p', 'msgpack-writer'].map(
+  ...['byte-string', 'libp2p', 'msgpack-writer', 'omissions', 'tracing'].map(
     (name) => `src/client/browser/${name}.ts`
   ),
   'src/layers/files/index.ts',

@@ -12,8 +12,9 @@ import {
   writePlacement
 } from './cluster-map.ts'
 import { type Failure, failure } from './errors.ts'
-import { LOADS_SINCE, readLoad, writeLoad } from './health/load.ts'
-import { decodeHealthReport, encodeHealthReport, type HealthReport } from './health/report.ts'
+import { LOADS_SINCE, writeLoad } from './health/load.ts'
+import { encodeHealthReport, type HealthReport } from './health/report.ts'
+import { readViewHealth } from './health/view-health.ts'
 import type { GroupId, NodeId } from './ids.ts'
 import type { NodeLoad } from './inspection/api.ts'
 import { mapFor } from './map-downgrade.ts'
@@ -129,15 +130,7 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
   const versions = readVersions(reader, map)
   if (reader.remaining === 0) return { ...view, versions }
   const tag = reader.u8()
-  if (tag === 0) {
-    const reports = readReports(reader, map)
-    return {
-      ...view,
-      versions,
-      reports,
-      ...(reader.remaining > 0 && { loads: readLoads(reader, names) })
-    }
-  }
+  if (tag === 0) return { ...view, versions, ...readViewHealth(reader, map, names) }
   const code = REFUSAL_CODES[tag]
   return { ...view, versions, ...(code && { refusal: failure(code, reader.text()) }) }
 }
@@ -154,15 +147,6 @@ function writeReports(
   }
 }
 
-function readReports(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, HealthReport> {
-  const reports = new Map<NodeId, HealthReport>()
-  for (const { id } of map.nodes) {
-    const bytes = reader.bytes()
-    if (bytes.length > 0) reports.set(id, decodeHealthReport(bytes))
-  }
-  return reports
-}
-
 function writeLoads(
   writer: ByteWriter,
   loads: ReadonlyMap<NodeId, NodeLoad>,
@@ -171,10 +155,6 @@ function writeLoads(
   const known = [...loads].filter(([node]) => nodeIndexes.has(node))
   writer.varint(known.length)
   for (const [node, load] of known) writeLoad(writer.varint(nodeIndexes.get(node) as number), load)
-}
-
-function readLoads(reader: ByteReader, names: readonly NodeId[]): ReadonlyMap<NodeId, NodeLoad> {
-  return new Map(reader.list(NODES_MAX, () => [nameAt(names, reader.varint()), readLoad(reader)]))
 }
 
 function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, number> {

@@ -1,29 +1,11 @@
-import { BACKUP_CODECS, type BackupOperation } from './backup/operation.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
-import { CLUSTER_CODEC, type ClusterOperation } from './cluster-operation.ts'
-import {
-  IDEMPOTENT_REQUEST_BYTES_MAX,
-  type IdempotentRequest,
-  readIdempotentRequest,
-  writeIdempotentRequest
-} from './idempotency.ts'
-import { readSession, type SessionId, writeSession } from './ids.ts'
-import {
-  DATA_CODEC,
-  DATA_CODECS,
-  type DataOperation,
-  SWEEP_CODEC,
-  type SweepOperation
-} from './key-operation.ts'
-import { COMMAND_BYTES_MAX, EVICTION_BATCH_MAX } from './limits.ts'
+import { readSession, SESSION_BYTES, type SessionId, writeSession } from './ids.ts'
+import { INTERNAL_CODECS, type InternalOperation } from './internal-operations.ts'
+import { DATA_CODECS, type DataOperation } from './key-operation.ts'
+import { COMMAND_BYTES_MAX } from './limits.ts'
 import { LOCK_CODECS, type LockOperation } from './lock.ts'
-import type { LogOperation } from './log-change.ts'
-import { LOG_CODEC } from './log-change.ts'
 import { UnionCodec } from './operation-codec.ts'
-import type { FlushSections, SweepSections } from './redis/databases.ts'
-import { SECTION_CODECS } from './redis/databases.ts'
-import { EVALUATION_CODECS, type EvaluationOperation } from './redis/operations.ts'
-import { TRANSACTION_CODECS, type TransactionOperation } from './transaction.ts'
+import { TRANSACT_CODEC, type TransactionOperation } from './transaction.ts'
 
 /**
  * An operation with the numbers that make it apply exactly once:
@@ -42,100 +24,30 @@ export interface Command {
 
 export type Operation =
   | DataOperation
-  /** Reserves an idempotency key for a request, in the partition that the key hashes to. */
-  | { readonly type: 'claim'; readonly idempotency: IdempotentRequest }
-  /** Runs `operation` and stores its result, or returns the result that is already stored. */
-  | {
-      readonly type: 'once'
-      readonly idempotency: IdempotentRequest
-      readonly operation: DataOperation
-    }
-  /** Changes no data, but advances the group's time to the time of its log entry. */
-  | { readonly type: 'tick' }
   | CloseSession
-  | EvictSessions
-  /** System group only: admits a node, or changes its addresses. Body: an encoded NodeRecord. */
-  | { readonly type: 'register-node'; readonly node: Uint8Array }
   | TransactionOperation
   | LockOperation
-  | EvaluationOperation
-  | SweepOperation
-  | FlushSections
-  | SweepSections
-  | ClusterOperation
-  | BackupOperation
-  | LogOperation
+  | InternalOperation
 
 /** The sender has ended. Its session may soon be evicted, if the group needs the space. */
 export interface CloseSession {
   readonly type: 'close-session'
 }
 
-/** Evicts those of `sessions` that were not used after `index`. Proposed by the leader. */
-export interface EvictSessions {
-  readonly type: 'evict-sessions'
-  readonly index: number
-  readonly sessions: readonly SessionId[]
-}
-
 export type DecisionType = 'commit' | 'abort' | 'resolve' | 'forget'
 
 const CODEC = new UnionCodec<Operation>({
   ...DATA_CODECS,
-  ...TRANSACTION_CODECS,
   ...LOCK_CODECS,
-  ...EVALUATION_CODECS,
-  ...SECTION_CODECS,
-  ...BACKUP_CODECS,
-  sweep: SWEEP_CODEC,
-  'change-cluster': CLUSTER_CODEC,
-  'change-log': LOG_CODEC,
-  tick: { tags: [4], size: () => 0, write: () => {}, read: () => ({ type: 'tick' }) },
+  ...INTERNAL_CODECS,
+  transact: TRANSACT_CODEC,
   'close-session': {
     tags: [96],
     size: () => 0,
     write: () => {},
     read: () => ({ type: 'close-session' })
-  },
-  'evict-sessions': {
-    tags: [97],
-    size: ({ sessions }) => (sessions.length + 1) * SESSION_BYTES,
-    write(writer, { index, sessions }) {
-      writer.varint(index).varint(sessions.length)
-      for (const session of sessions) writeSession(writer, session)
-    },
-    read: (reader) => ({
-      type: 'evict-sessions',
-      index: reader.varint(),
-      sessions: reader.list(EVICTION_BATCH_MAX, () => readSession(reader))
-    })
-  },
-  'register-node': {
-    tags: [5],
-    size: ({ node }) => node.length,
-    write: (writer, { node }) => writer.bytes(node),
-    read: (reader) => ({ type: 'register-node', node: reader.bytes(64 * 1024) })
-  },
-  claim: {
-    tags: [7],
-    size: () => IDEMPOTENT_REQUEST_BYTES_MAX,
-    write: (writer, { idempotency }) => writeIdempotentRequest(writer, idempotency),
-    read: (reader) => ({ type: 'claim', idempotency: readIdempotentRequest(reader) })
-  },
-  once: {
-    tags: [8],
-    size: ({ operation }) => IDEMPOTENT_REQUEST_BYTES_MAX + DATA_CODEC.size(operation),
-    write(writer, { idempotency, operation }) {
-      writeIdempotentRequest(writer, idempotency)
-      DATA_CODEC.write(writer, operation)
-    },
-    read(reader) {
-      const idempotency = readIdempotentRequest(reader)
-      return { type: 'once', idempotency, operation: DATA_CODEC.read(reader) }
-    }
   }
 })
-const SESSION_BYTES = 16
 const COMMAND_VERSION = 1
 
 /** Layout: version u8 · session 16 bytes · seq, ackedUpTo, knownApplied varints · operation. */

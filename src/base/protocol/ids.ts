@@ -57,6 +57,8 @@ export function hex(bytes: Uint8Array): string {
   return text
 }
 
+export const SESSION_BYTES = 16
+
 /** Writes the 32 hex digits of `session` as 16 bytes. */
 export function writeSession(writer: ByteWriter, session: SessionId): void {
   let bytes = encodedSessions.get(session)

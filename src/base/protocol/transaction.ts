@@ -191,24 +191,28 @@ const PRIORITY = 7
 const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
 const GROUP_MAX = 0xffff_ffff
 
-export const TRANSACTION_CODECS: Codecs<TransactionOperation> = {
-  transact: {
-    tags: [TRANSACT, IDEMPOTENT_TRANSACT, LOW_DISK_TRANSACT],
-    tagOf: ({ idempotent, allowsLowDisk }) =>
-      idempotent !== undefined ? IDEMPOTENT_TRANSACT : allowsLowDisk ? LOW_DISK_TRANSACT : TRANSACT,
-    size: ({ parts, idempotent }) =>
-      parts.reduce((sum, part) => sum + workSize(part) + 16, idempotentSize(idempotent)),
-    write(writer, { idempotent, inOrder, parts }) {
-      if (idempotent !== undefined) writeIdempotentTransaction(writer, idempotent)
-      writer.u8(inOrder ? 1 : 0).varint(parts.length)
-      for (const part of parts) writeWork(writer.varint(part.group).varint(part.knownApplied), part)
-    },
-    read(reader, tag) {
-      const idempotent = tag === IDEMPOTENT_TRANSACT ? readIdempotentTransaction(reader) : undefined
-      const transact = readTransact(reader, idempotent)
-      return tag === LOW_DISK_TRANSACT ? { ...transact, allowsLowDisk: true } : transact
-    }
+export const TRANSACT_CODEC: Codecs<TransactionOperation>['transact'] = {
+  tags: [TRANSACT, IDEMPOTENT_TRANSACT, LOW_DISK_TRANSACT],
+  tagOf: ({ idempotent, allowsLowDisk }) =>
+    idempotent !== undefined ? IDEMPOTENT_TRANSACT : allowsLowDisk ? LOW_DISK_TRANSACT : TRANSACT,
+  size: ({ parts, idempotent }) =>
+    parts.reduce((sum, part) => sum + workSize(part) + 16, idempotentSize(idempotent)),
+  write(writer, { idempotent, inOrder, parts }) {
+    if (idempotent !== undefined) writeIdempotentTransaction(writer, idempotent)
+    writer.u8(inOrder ? 1 : 0).varint(parts.length)
+    for (const part of parts) writeWork(writer.varint(part.group).varint(part.knownApplied), part)
   },
+  read(reader, tag) {
+    const idempotent = tag === IDEMPOTENT_TRANSACT ? readIdempotentTransaction(reader) : undefined
+    const transact = readTransact(reader, idempotent)
+    return tag === LOW_DISK_TRANSACT ? { ...transact, allowsLowDisk: true } : transact
+  }
+}
+
+/** A step of two-phase commit. */
+export type CommitStep = Exclude<TransactionOperation, { readonly type: 'transact' }>
+
+export const COMMIT_STEP_CODECS: Codecs<CommitStep> = {
   create: {
     tags: [CREATE, IDEMPOTENT_CREATE],
     tagOf: ({ idempotent }) => (idempotent === undefined ? CREATE : IDEMPOTENT_CREATE),

@@ -1,10 +1,10 @@
 import {
   type CloseSession,
   type DecisionType,
-  type EvictSessions,
   isDecisionType,
   type Operation
 } from '../../base/protocol/command.ts'
+import type { EvictSessions } from '../../base/protocol/internal-operations.ts'
 import type { LogOperation } from '../../base/protocol/log-change.ts'
 import type { EvaluationOperation } from '../../base/protocol/redis/operations.ts'
 import type { TransactionOperation } from '../../base/protocol/transaction.ts'
