@@ -142,7 +142,7 @@ export const TOPICS: { readonly [Name in TopicName]: Topic<LiveTopics[Name]> } =
     read: ({ viewer, survey }) => readTransactions(survey, viewer.limit, viewer)
   },
   queues: {
-    action: () => monitorAction('list queues'),
+    action: () => monitorAction('list queues', 'read'),
     rounds: 2,
     variant: ({ limit }) => limit,
     read: ({ viewer, survey }) => readQueues(survey, viewer.limit)
