@@ -77,7 +77,9 @@ export class Terminal implements AsyncDisposable {
     const job = this.#spawn(`set -aeo pipefail; . ./.variables
       trap 'export -p > ~/.variables' EXIT\n${command}`)
     await job.closed
-    expect(job.child.exitCode, `${line}\n${job.output}`).toBe(0)
+    // An endless command that has failed, such as a node, is often the cause.
+    const failed = this.#jobs.filter((one) => one === job || one.child.exitCode)
+    expect(job.child.exitCode, [line, ...failed.map((one) => one.output)].join('\n')).toBe(0)
     expect(job.output.replace(WAITING_NOTICE, ''), line).toMatch(output)
   }
 
