@@ -1,18 +1,20 @@
 import { MERGED_SCANS_SINCE } from '../../base/protocol/formats.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
+import type { Folders } from '../../base/protocol/merged-scan.ts'
 import type { Consistency } from '../../base/protocol/request.ts'
 import { BATCH_PAGES_MAX } from '../../base/protocol/scan-batch.ts'
 import { minAppliedIn } from './call.ts'
 import type { LeaderCache } from './leader-cache.ts'
 import type { MergedGroup, MinApplied } from './types.ts'
 
-/** Fewer groups gain nothing from being merged. */
+/** Fewer groups gain nothing from being merged, unless the node can skip folders. */
 const GROUPS_MIN = 3
 
 export interface GroupsQuery {
   readonly groups: readonly GroupId[]
   readonly consistency: Consistency
   readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
+  readonly folders?: Folders | undefined
 }
 
 /**
@@ -20,7 +22,7 @@ export interface GroupsQuery {
  * for other than strong reads those with the same nodes. A group may be in none of the sets.
  */
 export function mergeableGroups(leaders: LeaderCache, query: GroupsQuery): MergedGroup[][] {
-  const { groups, consistency, minApplied } = query
+  const { groups, consistency, minApplied, folders } = query
   if ((leaders.map?.clusterVersion ?? 1) < MERGED_SCANS_SINCE) return []
   const sets: MergedGroup[][] = []
   const open = new Map<string, MergedGroup[]>()
@@ -37,5 +39,5 @@ export function mergeableGroups(leaders: LeaderCache, query: GroupsQuery): Merge
     if (consistency !== 'session') set.push({ group, applied: 0 })
     else set.push({ group, ...minAppliedIn(minApplied, route) })
   }
-  return sets.filter(({ length }) => length >= GROUPS_MIN)
+  return folders === undefined ? sets.filter(({ length }) => length >= GROUPS_MIN) : sets
 }

@@ -38,8 +38,10 @@ async function expectListing(store: Store, paths: readonly string[], query: List
 function countWork(kv: KeyMesh) {
   const work = { calls: 0, records: 0 }
   const count = (outcome: CallOutcome): void => {
-    assert(outcome.ok && (outcome.kind === 'scan' || outcome.kind === 'merged-scan'))
     work.calls++
+    // A scan cancels the pages that it no longer needs.
+    if (!outcome.ok) return
+    assert(outcome.kind === 'scan' || outcome.kind === 'merged-scan')
     for (const one of outcome.kind === 'scan' ? [outcome] : outcome.pages) {
       work.records += one?.page.entries.length ?? 0
     }
@@ -66,6 +68,22 @@ test.each([
       ...numbered(`${name}.`, shape.siblings),
       ...numbered(`${name}/`, shape.files)
     ])
+    await create(store, paths)
+    const work = countWork(kv)
+    await expectListing(store, paths, { prefix: 'a/', delimiter: '/', after: '' })
+    expect(work.calls).toBeLessThanOrEqual(shape.callsMax)
+    expect(work.records).toBeLessThanOrEqual(shape.recordsMax)
+  })
+})
+
+test.each([
+  { nodes: 1, partitions: 1, callsMax: 2, recordsMax: 80 },
+  { nodes: 3, partitions: 4, callsMax: 8, recordsMax: 180 }
+])('a node that leads few of $partitions partitions skips folders too', async (shape) => {
+  const { nodes, partitions } = shape
+  await simulate({ seed: 1, nodes, partitions, logs: partitions }, async ({ clients: [kv] }) => {
+    const store = storeOf(kv)
+    const paths = numbered('a/', 12).flatMap((name) => numbered(`${name}/`, 70))
     await create(store, paths)
     const work = countWork(kv)
     await expectListing(store, paths, { prefix: 'a/', delimiter: '/', after: '' })

@@ -197,7 +197,8 @@ export class ScanStream {
       return { prefix, group, entries: [], rest: span, cancel: undefined, entriesMax }
     })
     const isShort = limit !== undefined && limit <= MERGED_LIMIT_MAX
-    const mayMerge = isShort && query.prefixes === undefined && groups.length > 1
+    const savesWork = groups.length > 1 || query.folders !== undefined
+    const mayMerge = isShort && query.prefixes === undefined && savesWork
     this.#sets = (mayMerge && context.merging?.mergeableGroups(query)) || []
   }
 
