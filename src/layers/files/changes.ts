@@ -57,8 +57,8 @@ export function deleteFile(store: Store, target: Target): Promise<boolean> {
 }
 
 /**
- * Deletes the file and its chunks now. The file's
- * record is deleted last, so that a failure leaves no orphaned chunks.
+ * Deletes the file and its chunks now. The file's record is deleted last, so that a failure leaves
+ * no orphaned chunks.
  */
 export async function deleteImmediately(store: Store, target: Target): Promise<boolean> {
   const key = fileKey(target.path)
