@@ -189,9 +189,9 @@ test('rejectAll rejects each blocked request once', () => {
 test('the number of blocked requests is limited', () => {
   const fixture = new Fixture()
   const ref = fixture.prepare(1)
-  for (let i = 0; i < 10_000; i++) fixture.wait(ref, 'early')
+  for (let i = 0; i < 12_000; i++) fixture.wait(ref, 'early')
   fixture.wait(ref, 'late')
-  expect([fixture.log, fixture.intentWaits.count]).toEqual([['late gets overloaded'], 10_000])
+  expect([fixture.log, fixture.intentWaits.count]).toEqual([['late gets overloaded'], 12_000])
 })
 
 test.each<[TransactionStatus, string]>([
