@@ -256,6 +256,22 @@ test('a form sets tags, and its key must be UTF-8', async () => {
   expect((await post({ ...form, key: 'forms/fixed' }, 'x', 'latin1')).status).toBe(204)
 })
 
+test('the file name stays text in a tag of a form, and must be UTF-8 there', async () => {
+  const tagsWith = (value: string) => ({
+    tagging: `<Tagging><TagSet><Tag><Key>name</Key><Value>${value}</Value></Tag></TagSet></Tagging>`
+  })
+  const formFor = (name: string) => ({
+    ...signForm(4, tagsWith(name)),
+    ...tagsWith(`\${filename}`),
+    key: 'forms/named'
+  })
+  expect((await post(formFor('ü $&.txt'), 'x')).status).toBe(204)
+  const { TagSet } = await s3.getObjectTagging({ Bucket, Key: 'forms/named' })
+  expect(TagSet).toEqual([{ Key: 'name', Value: 'ü $&.txt' }])
+  const refusal = await post(formFor('\ufffd $&.txt'), 'x', 'latin1')
+  expect(await refusal.text()).toContain('a tag is not valid UTF-8')
+})
+
 test('a version 2 URL allows its own request until it expires, and no other', async () => {
   const path = `/${Bucket}/old%20link`
   const urlOf = (head: string, headers = '', seconds = 600) => {

@@ -2,6 +2,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { quote } from '../../http/bad-request.ts'
 import { OBJECT_CHECKSUMS } from '../checksums.ts'
 import { notImplemented, S3Error } from '../errors.ts'
+import type { Form } from '../form.ts'
 import { checkPolicy, type SizeRange } from '../form-policy.ts'
 import { checkHeaders } from '../headers.ts'
 import { Payload } from '../payload.ts'
@@ -21,20 +22,16 @@ export async function postObject(context: Context): Promise<Result> {
   }
   const unsigned = Object.keys(context.headers).find((name) => name.startsWith('x-amz-'))
   if (unsigned !== undefined) throw notImplemented(`${quote(unsigned)} outside the form's fields`)
-  const expand = (text: string): string => text.replace(FILENAME, () => form.filename)
-  const fields = new Map([...form.fields].map(([name, value]) => [name, expand(value)]))
-  const key = checkKey(expand(form.required('key')))
+  const fields = new Map([...form.fields].map(([name, value]) => [name, expand(form, value)]))
+  const key = checkKey(expandUtf8(form, form.required('key'), 'the key'))
   if (key === '')
     throw new S3Error('InvalidArgument', 'the key is empty, because the file has no name')
-  if (!form.isUtf8 && key.includes('\ufffd')) {
-    throw new S3Error('InvalidArgument', 'the key is not valid UTF-8; send the form in UTF-8')
-  }
   if ((fields.get('bucket') ?? bucket) !== bucket) {
     throw new S3Error('AccessDenied', `the form is for another bucket than ${quote(bucket)}`)
   }
   const sizes = checkPolicy(form.required('policy'), fields.set('bucket', bucket), Date.now())
   const redirect = redirectOf(fields)
-  const request = { ...context, key, headers: headersOf(fields) }
+  const request = { ...context, key, headers: { ...headersOf(fields), ...taggingOf(form) } }
   const file = checkSize(form.readFile(transfers.receive(input)), sizes)
   const { headers = {} } = await putObject({
     ...request,
@@ -54,6 +51,14 @@ export async function postObject(context: Context): Promise<Result> {
   return { ...result, status: 201, xml: { PostResponse } }
 }
 
+const expand = ({ filename }: Form, text: string): string => text.replace(FILENAME, () => filename)
+
+function expandUtf8(form: Form, text: string, subject: string): string {
+  const expanded = expand(form, text)
+  if (form.isUtf8 || !expanded.includes('\ufffd')) return expanded
+  throw new S3Error('InvalidArgument', `${subject} is not valid UTF-8; send the form in UTF-8`)
+}
+
 function headersOf(fields: ReadonlyMap<string, string>): IncomingHttpHeaders {
   const entries = [...fields].map(([name, value]) => {
     // Metadata is encoded when it is sent, unlike the other stored headers.
@@ -64,10 +69,17 @@ function headersOf(fields: ReadonlyMap<string, string>): IncomingHttpHeaders {
   })
   const headers: IncomingHttpHeaders = Object.fromEntries(entries)
   checkHeaders(headers, OBJECT_CHECKSUMS)
-  const tagging = fields.get('tagging')
-  if (tagging)
-    headers[TAGGING] = new URLSearchParams(tagsOfXml(parseRoot(tagging, 'Tagging'))).toString()
   return headers
+}
+
+/** The file name is inserted after parsing, so that it cannot change the XML. */
+function taggingOf(form: Form): IncomingHttpHeaders {
+  const xml = form.fields.get('tagging')
+  if (!xml) return {}
+  const tags = new URLSearchParams()
+  for (const [key, value] of tagsOfXml(parseRoot(xml, 'Tagging')))
+    tags.append(expandUtf8(form, key, 'a tag'), expandUtf8(form, value, 'a tag'))
+  return { [TAGGING]: tags.toString() }
 }
 
 function redirectOf(fields: ReadonlyMap<string, string>): URL | undefined {
