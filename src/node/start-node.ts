@@ -1,4 +1,4 @@
-import { errorCode } from '../base/platform/errors.ts'
+import { errorCode, errorMessage } from '../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../base/platform/logger.ts'
 import { memoryLimit } from '../base/platform/memory-limit.ts'
 import {
@@ -146,7 +146,7 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)
     })
     withDiskFault(`initialize ${checked.data}`, () => markDataDirectory(checked.data))
-    features = addFeatures(server, redisLoader(limits, lifecycle), processOf(resources))
+    features = addFeatures(server, redisLoader(server, lifecycle), processOf(resources))
     server.start()
   } catch (error) {
     if (error instanceof StoreDamaged) store.verification?.revoke()
@@ -212,14 +212,18 @@ function handleOf(
   }
 }
 
-function redisLoader(limits: NodeLimits, lifecycle: Lifecycle): LoadRedis {
-  return async (onLoaded) => {
+/** A node that cannot load the code fails, so that others take over its Redis databases. */
+function redisLoader(server: NodeServer, lifecycle: Lifecycle): LoadRedis {
+  const load = async (onLoaded: Parameters<LoadRedis>[0]): Promise<void> => {
     const { RedisService } = await import('../interfaces/redis/service.ts')
     const { Threads } = await import('../interfaces/redis/long-calls/threads.ts')
-    const workers = new Threads(limits.redisThreadsMax)
+    const workers = new Threads(server.deps.limits.redisThreadsMax)
     lifecycle.onEnded(() => workers.close())
     onLoaded((deps) => new RedisService(deps, { measure: measureThread, workers }))
   }
+  const fail = (cause: unknown): void =>
+    server.fail(new Error(`cannot load the Redis commands: ${errorMessage(cause)}`, { cause }))
+  return (onLoaded) => void load(onLoaded).catch(fail)
 }
 
 /** Validates the options and creates the data directory. */

@@ -135,7 +135,7 @@ export class NodeServer implements NodeComponents {
 
   /** Opens identity, log and state. Throws UnusableData, LogCorrupt, or DiskFault. */
   constructor(rawDeps: NodeDeps) {
-    const fatal = (fault: Error): void => this.#fail(fault)
+    const fatal = (fault: Error): void => this.fail(fault)
     const faultGuard = new FaultGuard(fatal)
     this.syncTimer = new SyncTimer(rawDeps)
     const guarded = faultGuard.wrapDeps({ ...rawDeps, disk: this.syncTimer.disk })
@@ -225,7 +225,7 @@ export class NodeServer implements NodeComponents {
         this.#statusAt = 0
       },
       mayLead: (node, group) => this.peerLinks.mayLead(node, group),
-      fatal: (fault) => this.#fail(fault),
+      fatal: (fault) => this.fail(fault),
       startQueued: () => this.requestHandler.startQueued(),
       transactions: this.transactions,
       onLeadership: (group) => this.localClient.setLeader(group, this.deps.transport.self),
@@ -261,7 +261,7 @@ export class NodeServer implements NodeComponents {
       identity: () => this.membership.identity,
       onReleased: () => this.placementLoop.advanceLogChanges(),
       send: (node, parts) => void this.relays.send(node, parts),
-      fatal: (fault) => this.#fail(fault)
+      fatal: (fault) => this.fail(fault)
     })
   }
 
@@ -417,7 +417,7 @@ export class NodeServer implements NodeComponents {
     }
     const close = unlessClosed(() => this.#close(done))
     const commit = unlessClosed(() =>
-      log.commit((fault) => (fault === undefined ? close() : this.#fail(fault)))
+      log.commit((fault) => (fault === undefined ? close() : this.fail(fault)))
     )
     const flush = unlessClosed(() => flusher.flush(commit))
     this.#evictor.run(
@@ -476,7 +476,7 @@ export class NodeServer implements NodeComponents {
     if (result.type === 'accept') this.#messages.onLinkUp(link, result.hello)
     else if (result.type === 'refuse') this.#refuse(link, result)
     else
-      this.#fail(
+      this.fail(
         new UnusableData('two nodes were started with --bootstrap: pass it to exactly one node')
       )
   }
@@ -489,7 +489,7 @@ export class NodeServer implements NodeComponents {
     const isOther = refusal.reason === 'wrong_cluster' && seed !== undefined && !this.#wasReady
     const hasOthers = (map?.nodes.length ?? 0) > 1
     if (isOther && !(hasOthers && isYounger(refusal.clusterId, identity.clusterId))) {
-      this.#fail(otherClusterError(identity, seed))
+      this.fail(otherClusterError(identity, seed))
       return
     }
     this.#messages.refuse(link, refusal)
@@ -587,7 +587,7 @@ export class NodeServer implements NodeComponents {
     if (view !== undefined) this.localClient.updateView(view)
   }
 
-  #fail(fault: Error): void {
+  fail(fault: Error): void {
     if (this.#isClosed) return
     this.#isClosed = true
     this.host.stop()

@@ -1,5 +1,6 @@
+import { errorMessage } from '../../base/platform/errors.ts'
 import { encodeUsageReport } from '../../base/protocol/access/usage-report.ts'
-import { ok } from '../../core/replication/replies.ts'
+import { ok, rejected } from '../../core/replication/replies.ts'
 import type { Feature } from '../../core/server/feature.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import { EventLog } from '../../core/server/recording/events.ts'
@@ -101,9 +102,19 @@ export class InspectionFeature implements Feature {
     if (this.deps.host.isStopped) return
     const { kind, body } = active.request
     if (kind === 'inspect' && body.length === 0) active.respond(ok(0, body))
-    else if (this.#reporter === undefined)
-      void this.load().then(() => this.deps.timers.soon(() => this.#report(active)))
+    else if (this.#reporter === undefined) this.#loadAndReport(active)
     else if (kind === 'sizes') this.#reporter.serveSizes(active)
     else this.#reporter.serve(body, active)
+  }
+
+  #loadAndReport(active: ActiveRequest): void {
+    const { timers } = this.deps
+    this.load().then(
+      () => timers.soon(() => this.#report(active)),
+      (error: unknown) => {
+        const message = `the node cannot load its code for reports: ${errorMessage(error)}`
+        timers.soon(() => active.respond(rejected('internal', message)))
+      }
+    )
   }
 }

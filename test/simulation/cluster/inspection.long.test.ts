@@ -50,6 +50,21 @@ const acquire = (key: string, owner: string, guard = false): CallOperation => ({
   }
 })
 
+test('a node that cannot load its reporter says so', async () => {
+  const cluster = startCluster('no reporter', 1, 0)
+  const inspection = cluster.nodes[0]?.features?.inspection
+  assert(inspection !== undefined)
+  inspection.load = () => Promise.reject(new Error('EMFILE'))
+  const messages: string[] = []
+  inspection.deps.call({ kind: 'sizes', node: 'node1' }, { timeoutMs: 5_000 }, (outcome) => {
+    if (!outcome.ok) messages.push(outcome.failure.message)
+  })
+  cluster.run(100)
+  await Promise.resolve()
+  cluster.run(100)
+  expect(messages).toEqual([expect.stringMatching(/cannot load .* EMFILE/)])
+})
+
 /** `inspect` runs a call on the first node, and the simulator until that call has ended. */
 async function start(seed: string, nodes = 3, options: Partial<ClusterOptions> = {}) {
   const cluster = startCluster(seed, nodes, 0, options)
