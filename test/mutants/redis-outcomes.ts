@@ -183,5 +183,17 @@ export const REDIS_OUTCOME_MUTANTS: readonly Mutant[] = [
     edits: [
       { file: 'src/client/routing/call-limiter.ts', from: 'group.queued.size === 0 && ', to: '' }
     ]
+  },
+  {
+    id: 'M3000',
+    detectedBy: POPS,
+    description: 'a pop ignores a value of another type that preceded it',
+    edits: [
+      {
+        file: 'src/interfaces/redis/executor/pops/pop-queue.ts',
+        from: 'this.#hasProof(pop) ? pop.blocked',
+        to: '!this.#notYetBlocked.has(pop) ? pop.blocked'
+      }
+    ]
   }
 ]

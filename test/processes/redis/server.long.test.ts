@@ -224,6 +224,17 @@ test('a blocked client is served, and can be unblocked and killed', async () => 
   await client.closed
 })
 
+test('CLIENT UNBLOCK returns 1 only if the command gets no element', async () => {
+  const worker = redis.duplicate()
+  onTestFinished(() => worker.disconnect())
+  const id = await worker.client('ID')
+  await redis.rpush('ready', ...Array(20).fill('job'))
+  for (let round = 0; round < 20; round++) {
+    const replies = await Promise.all([worker.blpop('ready', 0), redis.client('UNBLOCK', id)])
+    expect(replies).toEqual([['ready', 'job'], 0])
+  }
+})
+
 test('subscribers receive messages and keyspace notifications', async () => {
   using client = new RawClient(node.redis)
   await client.send('psubscribe n*; subscribe __keyspace@0__:k').expect(/:2$/)

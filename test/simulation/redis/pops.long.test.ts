@@ -89,6 +89,15 @@ describe('a node that has not heard of a push', () => {
     expect(startUninformed().worker().run(`blpop ${A} ${B} 0.01`)).toEqual([A, 'urgent'])
   })
 
+  test.each([0, 0.01])('reports the wrong type to a pop with a timeout of %d', (timeout) => {
+    const { cluster, worker } = startUninformed()
+    const redis = worker()
+    const pending = redis.send(`bzpopmin ${A} ${B} ${timeout}`)
+    cluster.run(5)
+    expect(redis.session.isBlocked).toBe(false)
+    expect(pending.wait()).toMatch(/^-WRONGTYPE/)
+  })
+
   test('does not pop from a later key', () => {
     const { worker, local } = startUninformed()
     local.run(`rpush ${C} later`)
@@ -149,6 +158,34 @@ test('a command is unblocked although its wait has not begun', () => {
   redis.send('xread streams block 0')
   redis.sendExec('blpop a 0')
   expect(redis.session.unblock()).toBe(false)
+})
+
+test.each([
+  [`blpop ${B} 0`, 1],
+  [`blpop ${A} ${B} 0`, 2]
+])('unblocking %s reports its effect', (command, entriesUntilPop) => {
+  const { cluster, replica, worker, local } = start()
+  const redis = worker()
+  const reports: boolean[] = []
+  const unblock = () => redis.session.unblock(undefined, (was) => reports.push(was))
+  const idle = redis.block(command)
+  expect([unblock(), unblock(), idle.wait()]).toEqual([true, true, null])
+  expect(reports.splice(0).sort()).toEqual([false, true])
+  const served = redis.block(command)
+  const { lastIndex } = replica.raft.status
+  local.send(`rpush ${B} job`)
+  while (replica.raft.status.lastIndex < lastIndex + entriesUntilPop) cluster.run(0.01)
+  expect([unblock(), served.wait(), reports]).toEqual([true, [B, 'job'], [false]])
+})
+
+test('each pop of a batch raises its keyspace events once', () => {
+  const { cluster, worker, local } = start()
+  local.start((done) => local.service.setKeyspaceEvents('Klg', done)).wait()
+  const received = local.subscribe()
+  for (const name of ['blpop', 'brpop', 'blpop']) worker().block(`${name} ${A} ${B} 0`)
+  local.run(`rpush ${B} 1 2`)
+  cluster.run(500)
+  expect(received.map((event) => event.split(' ')[1])).toEqual(['rpush', 'lpop', 'rpop', 'del'])
 })
 
 test.each([

@@ -6,6 +6,9 @@ import type { KeyspaceStats } from './key-counts.ts'
 
 export type OnReply = (reply: Reply) => void
 
+/** Gets false if the command has ended for another reason, such as an element. */
+export type OnUnblocked = (wasUnblocked: boolean) => void
+
 export interface HeldReplies {
   readonly bytes: number
   /** What to reserve for the next attempt if they are refused. Default: `bytes`. */
@@ -33,6 +36,8 @@ export interface RedisSession {
   /** The user whose permissions apply to later calls. The empty string allows all keys. */
   principal: string
   /** Whether a blocking command is waiting. */
+  readonly isWaiting: boolean
+  /** Whether it is also certain to have found no data. Other clients are told only this. */
   readonly isBlocked: boolean
   readonly watchedKeyCount: number
   /** Called when a blocking command starts to wait. */
@@ -54,9 +59,10 @@ export interface RedisSession {
   unwatch(): void
   /**
    * Ends the wait of the first unanswered blocking command with `reply`, or as if it had timed out,
-   * even if that wait has yet to begin. Returns false if there is no such command.
+   * even if that wait has yet to begin. Returns false if there is no such command. Otherwise
+   * `done` is called, even if the session closes.
    */
-  unblock(reply?: Reply): boolean
+  unblock(reply?: Reply, done?: OnUnblocked): boolean
   /** Drops the commands that have not started. No callback is called afterwards. */
   close(): void
 }

@@ -19,7 +19,7 @@ import {
 } from '../../../client/redis/reply.ts'
 import { hasValidArity } from '../engine/command.ts'
 import { CHANGE_BYTES_MAX } from '../evaluation/write-limits.ts'
-import type { OnReply, RedisSession, ReplyFlow } from './api.ts'
+import type { OnReply, OnUnblocked, RedisSession, ReplyFlow } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { DistributedCall } from './distributed-call.ts'
@@ -153,6 +153,10 @@ export class Pipeline implements RedisSession, TaskOwner {
     return this.#watched.size
   }
 
+  get isWaiting(): boolean {
+    return this.#tasks[this.#head]?.isWaiting ?? false
+  }
+
   get isBlocked(): boolean {
     return this.#tasks[this.#head]?.isBlocked ?? false
   }
@@ -193,10 +197,10 @@ export class Pipeline implements RedisSession, TaskOwner {
     this.#watched.clear()
   }
 
-  unblock(reply?: Reply): boolean {
+  unblock(reply?: Reply, done?: OnUnblocked): boolean {
     const task = this.#tasks.find(({ mayBlock }) => mayBlock)
     if (task === undefined) return false
-    this.deps.context.timers.soon(() => task.unblock(reply))
+    this.deps.context.timers.soon(() => task.unblock(reply, done))
     return true
   }
 
@@ -323,8 +327,7 @@ export class Pipeline implements RedisSession, TaskOwner {
     ) {
       this.#head++
       this.#answeredInRound++
-      task.reservation?.release()
-      task.done(task.reply)
+      task.deliver(task.reply)
     }
   }
 

@@ -25,7 +25,7 @@ import { withPlacement } from '../../../client/redis/settings.ts'
 import { runSteps } from '../../../client/redis/steps.ts'
 import { commandKeys } from '../engine/command.ts'
 import { encodeInSteps, hasManyItems } from '../server/reply-encoder.ts'
-import type { OnReply, RedisSession } from './api.ts'
+import type { OnReply, OnUnblocked, RedisSession } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { isServerCommand, supplyInput } from './inputs.ts'
@@ -81,7 +81,6 @@ export class Task {
   call: Call
   /** An upper bound of the encoded size of `call`. */
   bytes: number
-  readonly done: OnReply
   reply: Reply | undefined
   /** Counts the replies up to this one against the output budget, until it is delivered. */
   reservation: Reservation | undefined
@@ -95,6 +94,7 @@ export class Task {
   /** Set by the pipeline if the call may run beside calls for other groups. */
   concurrent: { readonly group: GroupId; isSent: boolean } | undefined
   readonly #owner: TaskOwner
+  readonly #done: OnReply
   #isDistributed = false
   #heldRetries = 0
   #serverCommands = 0
@@ -103,20 +103,25 @@ export class Task {
   #stopTimer: Cancel | undefined
   /** Set once the call must not wait any longer. `reply` replaces the reply of a timeout. */
   #unblocked: { readonly reply: Reply | undefined } | undefined
+  #onUnblocked: OnUnblocked | undefined
   #isAbandoned = false
 
   constructor(owner: TaskOwner, call: Call, done: OnReply) {
     this.#owner = owner
     this.call = call
     this.bytes = callBytes(call)
-    this.done = done
+    this.#done = done
     for (const argv of call.commands) {
       if (owner.deps.commands.find(argv[0])?.isReadOnly === false) this.isReadOnly = false
     }
   }
 
-  get isBlocked(): boolean {
+  get isWaiting(): boolean {
     return this.#blocking !== undefined && this.reply === undefined
+  }
+
+  get isBlocked(): boolean {
+    return this.isWaiting && !this.#currentWait?.isTentative?.()
   }
 
   /** Whether the call is unanswered, and waits if it finds no data. */
@@ -164,6 +169,12 @@ export class Task {
     this.#owner.onAttemptEnded(this)
   }
 
+  deliver(reply: Reply): void {
+    this.reservation?.release()
+    this.#reportUnblocked(false)
+    this.#done(reply)
+  }
+
   /** Begins an attempt in one of `queues`. Returns false if the call is not such a pop. */
   joinPops(queues: PopQueues, { runAlone, done }: Pick<Pop, 'runAlone' | 'done'>): boolean {
     const blocked = this.mayBlock ? describePop(this.#owner.deps, this.call) : undefined
@@ -191,9 +202,17 @@ export class Task {
     return true
   }
 
-  unblock(reply?: Reply): void {
-    this.#unblocked = { reply: reply ?? this.#unblocked?.reply }
+  /** Only the first call has an effect. */
+  unblock(reply?: Reply, done?: OnUnblocked): void {
+    if (this.reply !== undefined || this.#unblocked !== undefined) return done?.(false)
+    this.#unblocked = { reply }
+    this.#onUnblocked = done
     this.#currentWait?.end()
+  }
+
+  #reportUnblocked(wasUnblocked: boolean): void {
+    this.#onUnblocked?.(wasUnblocked)
+    this.#onUnblocked = undefined
   }
 
   /**
@@ -203,7 +222,9 @@ export class Task {
   abandon(): void {
     this.#isAbandoned = true
     this.reservation?.release()
-    this.unblock()
+    this.#reportUnblocked(false)
+    this.#unblocked = { reply: undefined }
+    this.#currentWait?.end()
   }
 
   /** `outcome` is undefined if the call was not evaluated. */
@@ -331,8 +352,9 @@ export class Task {
 
   #onWaitEnded(outcome: Outcome | undefined): void {
     this.#clearWait()
-    if (outcome !== undefined || this.#remainingMs > 0) this.onOutcome(outcome)
-    else this.settle(this.#unblocked?.reply ?? this.#blocking?.timeoutReply)
+    if (outcome !== undefined || this.#remainingMs > 0) return this.onOutcome(outcome)
+    this.#reportUnblocked(true)
+    this.settle(this.#unblocked?.reply ?? this.#blocking?.timeoutReply)
   }
 
   #awaitRelease(storedKey: ByteString): void {

@@ -19,6 +19,8 @@ export type OnWaitEnded = (outcome: Outcome | undefined) => void
 export interface Wait {
   /** Requests an early end of the wait. The blocked call may still run before the wait ends. */
   end(): void
+  /** Whether it is not yet certain that the call has found no data. */
+  isTentative?(): boolean
 }
 
 interface BlockedCall {

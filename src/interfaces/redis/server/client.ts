@@ -1,6 +1,7 @@
 import type { Cancel, Clock, Timers } from '../../../base/platform/clock.ts'
 import type { InputBudget } from '../../../base/platform/input-budget.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
+import type { LruMap } from '../../../base/platform/lru-map.ts'
 import type { OutputBudget } from '../../../base/platform/output-budget.ts'
 import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
 import type { TurnAllowance } from '../../../base/platform/turn-allowance.ts'
@@ -58,6 +59,8 @@ export interface ServerState extends ServerDeps {
   readonly settings: Map<string, ByteString>
   readonly stats: ServerStats
   readonly slowLog: SlowLog
+  /** The replies to recent `CLIENT UNBLOCK`s, by sender and target. Null while undecided. */
+  readonly unblockings: LruMap<string, { count: number | null }>
 }
 
 /** Undefined means that the command has sent its replies with `push`, or has none. */

@@ -100,7 +100,7 @@ export class ConnectionInput {
   #progress(): number | undefined {
     const output = this.#output
     if (output.isUnread) return this.#receivedBytes + (output.socket.progress() ?? 0)
-    return this.#awaitsClient || this.#owner.client.session.isBlocked
+    return this.#awaitsClient || this.#owner.client.session.isWaiting
       ? this.#receivedBytes
       : undefined
   }

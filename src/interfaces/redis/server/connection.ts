@@ -167,7 +167,7 @@ export class Connection implements ClientLink {
     if (this.#state !== 'open' || this.#output.isUnread) return this.disconnect('input_budget')
     this.#countDisconnect('input_budget')
     const reply = errorReply(`ERR ${ABORT_MESSAGES[reason]}`)
-    if (this.client.session.isBlocked) this.client.session.unblock(reply)
+    if (this.client.session.isWaiting) this.client.session.unblock(reply)
     else this.#reply(reply)
     this.quit()
   }
@@ -242,8 +242,8 @@ export class Connection implements ClientLink {
     } else if (!this.#hasInputEnded) {
       // Cut any blocking command short, but wait for its reply. Closing now could lose an element
       // that it has just popped.
-      if (this.client.session.isBlocked) this.client.session.unblock()
-    } else if (this.client.session.isBlocked) {
+      if (this.client.session.isWaiting) this.client.session.unblock()
+    } else if (this.client.session.isWaiting) {
       // End the connection, so that the blocking command does not take an element for a client that
       // may be gone.
       this.#end()

@@ -1,3 +1,4 @@
+import { LruMap } from '../../../base/platform/lru-map.ts'
 import { TurnAllowance } from '../../../base/platform/turn-allowance.ts'
 import type { CommandSpec } from '../engine/command.ts'
 import type { Command, ServerDeps, ServerState } from './client.ts'
@@ -10,6 +11,7 @@ import { INTROSPECTION_COMMANDS } from './commands/introspection.ts'
 import { PUBSUB_COMMANDS, PUBSUB_QUERIES } from './commands/pubsub.ts'
 import { SERVER_COMMANDS } from './commands/server.ts'
 import { SLOW_LOG_COMMANDS } from './commands/slow-log.ts'
+import { UNBLOCK_QUERIES, UNBLOCKINGS_MAX } from './commands/unblock.ts'
 import { Connection } from './connection.ts'
 import type { ClientSocket } from './connection-output.ts'
 import { findEndpoints } from './endpoints.ts'
@@ -35,7 +37,7 @@ const LOCAL_COMMANDS: readonly Command[] = [
   ...TRANSACTION_COMMANDS
 ]
 const QUERIES = new Map(
-  Object.entries({ ...CLIENT_QUERIES, ...DISCOVERY_QUERIES, ...PUBSUB_QUERIES })
+  Object.entries({ ...CLIENT_QUERIES, ...DISCOVERY_QUERIES, ...PUBSUB_QUERIES, ...UNBLOCK_QUERIES })
 )
 
 /** A local command replaces a command of the executor that has the same name. */
@@ -67,6 +69,7 @@ export class RedisServer {
           state.subscriptions.deliver(channel, message, false, isSentinelChannel)
       }),
       slowLog: new SlowLog(deps.slowMs),
+      unblockings: new LruMap(UNBLOCKINGS_MAX),
       settings: new Map()
     }
     this.#state = state

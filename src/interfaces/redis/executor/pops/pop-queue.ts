@@ -1,4 +1,5 @@
 import { unreachable } from '../../../../base/platform/assert.ts'
+import type { Cancel } from '../../../../base/platform/clock.ts'
 import { GUARANTEED_BYTES } from '../../../../base/platform/output-budget.ts'
 import type { Failure } from '../../../../base/protocol/errors.ts'
 import { completed, type Outcome } from '../../../../client/redis/call.ts'
@@ -10,6 +11,9 @@ import type { AwaitedKeys } from './awaited-keys.ts'
 import type { BatchPacer } from './batch-pacer.ts'
 import type { Pop } from './pop.ts'
 import { type BatchResult, PopBatch, type PopSource } from './pop-batch.ts'
+
+/** A proof costs a transaction, which is saved for the pops that are served within this time. */
+const PROOF_DELAY_MS = 250
 
 /** What the queues of one node share. */
 export interface SharedPopState {
@@ -23,8 +27,9 @@ export interface SharedPopState {
  * The pops of one node that wait for the same keys. They are served in their order of arrival, by
  * one batch at a time, so the work for an element does not grow with their number.
  *
- * A pop blocks as soon as the keys seem absent. It times out only with proof that all were absent
- * at one moment after its arrival, or it could miss an element that was pushed before it was sent.
+ * A pop waits as soon as the keys seem absent, so it may have missed a write that preceded it. It
+ * needs proof that all were absent at one moment after its arrival before it times out, ignores a
+ * value of another type, or appears as blocked to other clients.
  */
 export class PopQueue implements PopSource {
   readonly deps: ExecutorDeps
@@ -42,6 +47,9 @@ export class PopQueue implements PopSource {
   #arrivals = 0
   /** The pops up to this number have the proof. */
   #provenUpTo = 0
+  /** The pops up to this number have waited long enough to get it. */
+  #proofDueUpTo = 0
+  #stopProofTimer: Cancel | undefined
   #batch: PopBatch | undefined
   #alone: Pop | undefined
   /** Whether `#advance` is going to be called. */
@@ -66,7 +74,10 @@ export class PopQueue implements PopSource {
   }
 
   get needsProof(): boolean {
-    return this.#ending.size > 0
+    if (this.#ending.size > 0) return true
+    if (this.#provenUpTo >= this.#proofDueUpTo) return false
+    const [oldest = Number.POSITIVE_INFINITY] = this.#pops.values()
+    return oldest <= this.#proofDueUpTo
   }
 
   pops(): Iterable<Pop> {
@@ -76,8 +87,9 @@ export class PopQueue implements PopSource {
   add(pop: Pop): Wait {
     this.#pops.set(pop, ++this.#arrivals)
     this.#notYetBlocked.add(pop)
+    this.#scheduleProof()
     this.wake()
-    return { end: () => this.#end(pop) }
+    return { end: () => this.#end(pop), isTentative: () => !this.#hasProof(pop) }
   }
 
   wake(): void {
@@ -103,6 +115,16 @@ export class PopQueue implements PopSource {
     return pop.call.resumes !== undefined || (this.#pops.get(pop) as number) <= this.#provenUpTo
   }
 
+  #scheduleProof(): void {
+    const arrivals = this.#arrivals
+    this.#stopProofTimer ??= this.deps.context.timers.after(PROOF_DELAY_MS, () => {
+      this.#stopProofTimer = undefined
+      this.#proofDueUpTo = arrivals
+      if (this.#arrivals > arrivals) this.#scheduleProof()
+      this.wake()
+    })
+  }
+
   #advance(): void {
     const storedKeys = [...this.keys.values()]
     const seemsEmpty = storedKeys.every((storedKey) => this.awaitedKeys.seemsAbsent(storedKey))
@@ -113,6 +135,7 @@ export class PopQueue implements PopSource {
     this.releaseEnded()
     if (this.#pops.size === 0) {
       for (const storedKey of storedKeys) this.awaitedKeys.remove(storedKey, this)
+      this.#stopProofTimer?.()
       this.#onEmpty()
     } else if (seemsEmpty && !this.needsProof) this.#isBusy = false
     else this.#runBatch()
@@ -182,7 +205,7 @@ export class PopQueue implements PopSource {
     if (pop === undefined) return this.#advance()
     const arrivals = this.#arrivals
     // A resumed call keeps waiting if its key gets a value of another type.
-    const resumes = this.#notYetBlocked.has(pop) ? pop.call.resumes : pop.blocked
+    const resumes = this.#hasProof(pop) ? pop.blocked : undefined
     this.#alone = pop
     pop.runAlone({ ...pop.call, resumes }, (outcome) => {
       this.#alone = undefined

@@ -1,10 +1,11 @@
 import { pairsOf } from '../../../../client/redis/pairs.ts'
-import { type Argv, errorReply, OK, type Reply } from '../../../../client/redis/reply.ts'
+import { type Argv, OK, type Reply } from '../../../../client/redis/reply.ts'
 import { fail, integerAtLeast, oneOf, SYNTAX_ERROR } from '../../engine/arguments.ts'
 import { subcommands } from '../../subcommands.ts'
 import { mayMonitor } from '../authorization.ts'
 import type { Client, LocalResult, ServerState } from '../client.ts'
 import { commandGroup, type Queries, queryCluster, textReply } from './definition.ts'
+import { unblock } from './unblock.ts'
 
 // `CLIENT LIST`, `KILL` and `UNBLOCK` cover all nodes, because programs such as BullMQ use the list
 // to find their workers.
@@ -12,7 +13,6 @@ import { commandGroup, type Queries, queryCluster, textReply } from './definitio
 const ATTRIBUTE_BYTES_MAX = 1_024
 const MUTED_REPLIES = { on: 0, skip: 2, off: Number.POSITIVE_INFINITY }
 const CLIENT_TYPES = ['normal', 'pubsub', 'master', 'replica', 'slave']
-const UNBLOCKED = errorReply('UNBLOCKED client unblocked via CLIENT UNBLOCK')
 
 export const CLIENT_COMMANDS = commandGroup('connection', {
   client: {
@@ -40,10 +40,9 @@ export const CLIENT_COMMANDS = commandGroup('connection', {
       setname: [3, (client, [name = '']) => setAttribute(client, 'name', name)],
       unblock: [
         -3,
-        async ({ server }, [id = '', text = 'timeout']) => {
+        (client, [id = '', text = 'timeout']) => {
           const invalid = 'ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR'
-          const query = ['unblock', checkId(id), oneOf(text, ['timeout', 'error'], invalid)]
-          return (await queryCluster(server, query)).length
+          return unblock(client, checkId(id), oneOf(text, ['timeout', 'error'], invalid))
         }
       ]
     })
@@ -62,9 +61,7 @@ export const CLIENT_QUERIES: Queries = {
       else client.link.disconnect('killed')
     }
     return clients.map(({ id }) => id)
-  },
-  unblock: ({ clients }, [id = '', reason]) =>
-    clients.get(Number(id))?.session.unblock(reason === 'error' ? UNBLOCKED : undefined) ? [id] : []
+  }
 }
 
 export function setAttribute(
