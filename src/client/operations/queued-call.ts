@@ -14,6 +14,12 @@ import type {
 
 /** Random back-off, added to the retry time that the node requests. */
 const BACK_OFF: BackOffPolicy = { firstMs: 20, maxMs: 500, jitter: 'full' }
+/**
+ * A retry leaves this share of the timeout for its reply, up to REPLY_MS_MAX. A later one would
+ * often turn a clear rejection into an unknown outcome.
+ */
+const REPLY_SHARE = 1 / 10
+const REPLY_MS_MAX = 1_000
 
 export interface BaseContext extends Pick<RequestRouter, 'call' | 'clock' | 'timers' | 'random'> {
   readonly limiter: Semaphore
@@ -103,10 +109,11 @@ export class QueuedCall<Kind extends CallKind> {
   }
 
   #onOverloaded(rejection: Failure): void {
-    const { context, isDone, remainingMs } = this.#caller
+    const { context, options, isDone, remainingMs } = this.#caller
     const waitMs =
       (rejection.retryAfterMs ?? 0) + backOff(this.#rejections++, context.random, BACK_OFF)
-    if (isDone || this.#isCancelled || waitMs >= remainingMs) {
+    const replyMs = Math.min(REPLY_MS_MAX, REPLY_SHARE * options.timeoutMs)
+    if (isDone || this.#isCancelled || waitMs + replyMs >= remainingMs) {
       this.#end(rejection)
       return
     }

@@ -63,6 +63,14 @@ test('retries stop at the deadline, and never follow an unknown outcome', () => 
   expect(inDoubt.calls).toHaveLength(1)
 })
 
+test('an overloaded call is not retried too late for a reply', () => {
+  const rejection = { ...OVERLOADED, retryAfterMs: 950 }
+  const { store, calls, outcomes, send } = setUp(() => rejection)
+  send()
+  store.run(2_000)
+  expect([calls.length, outcomes]).toEqual([1, [{ ok: false, failure: rejection }]])
+})
+
 test('a call is not retried after cancellation or the end of its loop', () => {
   const cancelled = setUp(() => OVERLOADED)
   const cancel = cancelled.send()
