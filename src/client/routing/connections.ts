@@ -166,11 +166,7 @@ export class Connections {
   /** The dialled addresses and their errors, as a suffix for error messages. */
   get dialErrors(): string {
     const dials = [...this.#dials].slice(0, LISTED_ADDRESSES_MAX)
-    return dials
-      .map(
-        ([address, { dialling, reason }]) => `; ${address}: ${dialling ? 'no answer yet' : reason}`
-      )
-      .join('')
+    return dials.map(([address, { reason }]) => `; ${address}: ${reason}`).join('')
   }
 
   unreachableAddresses(downNodes: readonly NodeId[]): readonly string[] {
@@ -178,8 +174,7 @@ export class Connections {
     if (this.#links.size === 0) return addresses
     for (const [address, { node, failures, reason }] of this.#dials) {
       const isUnreachable = node !== undefined && !this.#links.has(node) && failures > 0
-      if (isUnreachable && !downNodes.includes(node))
-        addresses.push(`${address}: ${reason === '' ? 'no answer yet' : reason}`)
+      if (isUnreachable && !downNodes.includes(node)) addresses.push(`${address}: ${reason}`)
     }
     return addresses
   }
@@ -296,14 +291,14 @@ export class Connections {
 
   #start(addresses: readonly string[], node: NodeId | undefined, now: number): boolean {
     for (const address of addresses) {
-      const failures = this.#dials.get(address)?.failures ?? 0
+      const last = this.#dials.get(address)
       const until = now + DIAL_TIMEOUT_MS
       this.#dials.set(address, {
         node,
-        failures,
+        failures: last?.failures ?? 0,
         until,
         dialling: true,
-        reason: '',
+        reason: last?.failure === undefined ? 'no answer yet' : last.reason,
         failure: undefined
       })
       this.#linkedAt = Math.min(this.#linkedAt, now)

@@ -1,7 +1,9 @@
 import { expect, test } from 'vitest'
+import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import type { TransportHandlers } from '../../../../src/base/transport/transport.ts'
 import type { DialError } from '../../../../src/client/routing/connections.ts'
+import { Connections } from '../../../../src/client/routing/connections.ts'
 import { RequestRouter } from '../../../../src/client/routing/request-router.ts'
 import type { CallOperation } from '../../../../src/client/routing/types.ts'
 import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
@@ -155,4 +157,14 @@ test('a watch poll also fails with wrong_cluster', () => {
   }
   // The first poll may fail as unavailable, before all dials have completed.
   expect(client.outcomes.at(-1)).toMatchObject(failed('wrong_cluster'))
+})
+
+test('an address keeps the reason of its failure while it is dialled again', () => {
+  const dialled: string[] = []
+  const connections = new Connections(['a'], seededRandom('a'), (address) => dialled.push(address))
+  connections.dialSeeds(0)
+  expect(connections.dialErrors).toBe('; a: no answer yet')
+  connections.onDialFailed({ address: 'a', failure: 'refused', reason: 'refused' }, 1)
+  connections.dialSeeds(1_000)
+  expect([dialled, connections.dialErrors]).toEqual([['a', 'a'], '; a: refused'])
 })
