@@ -1,4 +1,4 @@
-import { existsSync, renameSync, writeFileSync } from 'node:fs'
+import { existsSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
@@ -46,16 +46,23 @@ beforeAll(async () => {
 })
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
+const status = async () => (await (await fetch(`${urls[0]}/v1/cluster`)).json()) as ClusterStatus
+
+const countLedBy = async (node: string): Promise<number> =>
+  (await status()).partitions.filter(({ leader }) => leader === node).length
+
 /** The groups that have no leader in zone b or c. */
 async function leaderless(): Promise<readonly unknown[]> {
-  const response = await fetch(`${urls[0]}/v1/cluster`)
-  const { system, partitions } = (await response.json()) as ClusterStatus
+  const { system, partitions } = await status()
   return [system, ...partitions].filter(({ leader }) => leader === null || ids.includes(leader))
 }
 
 test.each(MOVE_STEPS)('all partitions serve if a zone dies as a leader %s', async (step) => {
   const [drained = '', other = ''] = MOVE_STEPS.indexOf(step) % 2 === 0 ? ids : ids.toReversed()
   await cluster('undrain', other, '--wait')
+  // A node that has just restarted leads nothing for a few seconds, so it could not hand over.
+  if (step === 'hands over to a new voter')
+    await expect.poll(() => countLedBy(drained), { timeout: 60_000 }).toBeGreaterThanOrEqual(3)
   const load = new Load(`step${loads.length}`, () => urls)
   loads.push(load)
   try {
@@ -70,6 +77,7 @@ test.each(MOVE_STEPS)('all partitions serve if a zone dies as a leader %s', asyn
     // These writes reach every partition.
     await load.waitForWrites(200)
   } finally {
+    rmSync(orderFile, { force: true })
     await load.stop()
   }
   await load.expectAll([urls[1]])
