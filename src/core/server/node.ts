@@ -46,9 +46,9 @@ import { LocalReplicas } from './data/replicas/local-replicas.ts'
 import { FaultGuard, isPermanentFault } from './fault-guard.ts'
 import type { Feature } from './feature.ts'
 import { FailureDetector } from './health/failure-detector.ts'
-import { leaderlessReason } from './health/first-elections.ts'
 import { LinkMonitor } from './health/link-monitor.ts'
 import { NodeHealth } from './health/node-health.ts'
+import { addressReason, leaderlessReason } from './health/startup.ts'
 import { SyncTimer } from './health/sync-timer.ts'
 import { callsUntilClosed, LocalTransport, openLocalClient } from './local-client.ts'
 import { MessageHandler, type NodeComponents } from './messages.ts'
@@ -383,8 +383,9 @@ export class NodeServer implements NodeComponents {
     if (this.#isRefused) reasons.push(...this.linkLog.reasons)
     else if (this.time.isWaiting) reasons.push('this node waits for the cluster time')
     const openMs = this.deps.clock.monotonic() - this.#openAt
-    const leaderless = leaderlessReason(this.host.logs(), openMs)
-    return leaderless === undefined ? reasons : [...reasons, leaderless]
+    let reason = leaderlessReason(this.host.logs(), openMs)
+    if (!this.#wasReady) reason ??= addressReason(this.membership.record, this.#location(), openMs)
+    return reason === undefined ? reasons : [...reasons, reason]
   }
 
   /** Whether so many members refuse this node that it cannot be part of a majority. */

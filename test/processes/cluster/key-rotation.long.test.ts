@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { fixedPorts } from '../../../cluster/process-cluster.ts'
 import { connect } from '../../../src/client/index.ts'
 import { NodeSandbox } from '../harness.ts'
 
@@ -11,8 +12,10 @@ test('the cluster key is changed while a client writes', async () => {
   await using sandbox = new NodeSandbox()
   const file = join(sandbox.directory, 'cluster.key')
   writeFileSync(file, OLD)
+  // The client is idle during the restarts, so it relies on its seeds.
+  const portsOf = await fixedPorts(3)
   const cluster = await sandbox
-    .cluster({ partitions: 4, args: ['--cluster-key-file', file] })
+    .cluster({ partitions: 4, portsOf, args: ['--cluster-key-file', file] })
     .start()
   const open = async (clusterKey: string) => {
     const seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))

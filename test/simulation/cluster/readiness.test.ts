@@ -51,3 +51,16 @@ test('a node is unready only when a majority rejects it', () => {
   first.server?.linkLog.onRefusedBy(third.name, 'unknown_node')
   expect(first.server?.notReadyReasons).toHaveLength(2)
 })
+
+test('a node with a new address is ready only when the map has that address', () => {
+  const cluster = startCluster('new address', 3)
+  for (const node of cluster.nodes) {
+    node.kill()
+    node.http = `http://${node.name}:1`
+    node.boot()
+    const isReady = (): boolean => node.server?.notReadyReasons.length === 0
+    for (let ms = 0; ms < 10_000 && !isReady(); ms++) cluster.run(1)
+    expect(isReady()).toBe(true)
+    expect(node.server?.membership.record?.http).toBe(node.http)
+  }
+})

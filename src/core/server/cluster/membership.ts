@@ -424,6 +424,9 @@ export class Registration {
  */
 function isCurrent(record: NodeRecord, location: NodeLocation): boolean {
   if (record.state === 'down' || record.machine !== location.machine) return false
-  const same = record.http === location.http && record.zone === location.zone
-  return same && record.addresses.join(' ') === location.addresses.join(' ')
+  return record.zone === location.zone && hasAddressesOf(record, location)
+}
+
+export function hasAddressesOf(record: NodeRecord, { http, addresses }: NodeLocation): boolean {
+  return record.http === http && record.addresses.join(' ') === addresses.join(' ')
 }

@@ -1,4 +1,8 @@
+import type { NodeRecord } from '../../../base/protocol/cluster-map.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
+import { hasAddressesOf, type NodeLocation } from '../cluster/membership.ts'
+
+// What a starting node waits for before it is ready.
 
 /** How long readiness waits for the first elections, which are slow if many nodes start at once. */
 const ELECTIONS_MS_MAX = 30_000
@@ -16,4 +20,18 @@ export function leaderlessReason(logs: Iterable<LogReplica>, openMs: number): st
   }
   if (leaderless === 0 || (led > 0 && openMs > ELECTIONS_MS_MAX)) return undefined
   return `${leaderless} partitions are waiting for their first leader`
+}
+
+/**
+ * Clients find a node through the map. If a rolling restart went on before that has the node's new
+ * address, they could be left with old addresses only.
+ */
+export function addressReason(
+  record: NodeRecord | undefined,
+  location: NodeLocation,
+  openMs: number
+): string | undefined {
+  if (record === undefined || hasAddressesOf(record, location) || openMs > ELECTIONS_MS_MAX)
+    return undefined
+  return 'the cluster map has an old address of this node'
 }
