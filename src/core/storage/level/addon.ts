@@ -1,3 +1,4 @@
+import { statSync } from 'node:fs'
 import type { ClassicLevel } from 'classic-level'
 import { errorMessage } from '../../../base/platform/errors.ts'
 import { StoreUnsupported } from '../errors.ts'
@@ -7,6 +8,9 @@ import { StoreUnsupported } from '../errors.ts'
  * installed on platforms where it has no binary and cannot be compiled.
  */
 export async function loadLevel(): Promise<typeof ClassicLevel> {
+  // If the last stat was of a pipe or socket, such as standard output, `realpathSync` of Node.js
+  // leaves symbolic links unresolved. A linked package then cannot find its dependencies.
+  statSync('/')
   try {
     return (await import('classic-level')).ClassicLevel
   } catch (cause) {
