@@ -93,6 +93,8 @@ test('released commands read that status', async () => {
 test('the logs merge once the disk has recovered', async () => {
   rmSync(fileOf('a2'))
   expect(await keymesh('cluster set logs 1 --wait')).toMatch(/^0 .*has a slow disk/)
+  // A disk can be fast enough for a merge some seconds before its warning ends.
+  await expect.poll(() => keymesh('status'), SOON).not.toContain('slow disk')
   expect(await keymesh('status --wait')).toMatch(/^0 healthy: [^;]*\nlogs +2;/)
 })
 

@@ -41,15 +41,16 @@ beforeAll(async () => {
   urls = await Promise.all([b.ready(READY_MS_MAX), c.ready(READY_MS_MAX)])
   const addresses = await Promise.all(zone.map((node) => node.listening()))
   ids = addresses.map((address) => address.slice(address.lastIndexOf('/') + 1))
-  // Only a leader that is drained hands over, so each node must lead a log.
+  // Every node then leads a log, and each drain consists of several moves.
   await cluster('set', 'logs', '16', '--wait')
 })
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
 const status = async () => (await (await fetch(`${urls[0]}/v1/cluster`)).json()) as ClusterStatus
 
-const countLedBy = async (node: string): Promise<number> =>
-  (await status()).partitions.filter(({ leader }) => leader === node).length
+/** The partitions that have no leader in zone a. */
+const ledElsewhere = async (): Promise<readonly unknown[]> =>
+  (await status()).partitions.filter(({ leader }) => !ids.includes(leader ?? ''))
 
 /** The groups that have no leader in zone b or c. */
 async function leaderless(): Promise<readonly unknown[]> {
@@ -60,9 +61,10 @@ async function leaderless(): Promise<readonly unknown[]> {
 test.each(MOVE_STEPS)('all partitions serve if a zone dies as a leader %s', async (step) => {
   const [drained = '', other = ''] = MOVE_STEPS.indexOf(step) % 2 === 0 ? ids : ids.toReversed()
   await cluster('undrain', other, '--wait')
-  // A node that has just restarted leads nothing for a few seconds, so it could not hand over.
-  if (step === 'hands over to a new voter')
-    await expect.poll(() => countLedBy(drained), { timeout: 60_000 }).toBeGreaterThanOrEqual(3)
+  // Only a leader that is drained hands over, so it must lead until its replacement is a voter.
+  const handsOver = step === 'hands over to a new voter'
+  await cluster('set', 'leader-zones', handsOver ? 'a' : '', '--wait')
+  if (handsOver) await expect.poll(ledElsewhere, { timeout: 60_000 }).toEqual([])
   const load = new Load(`step${loads.length}`, () => urls)
   loads.push(load)
   try {
