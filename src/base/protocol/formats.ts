@@ -228,6 +228,9 @@ export const SETS_SINCE = CLUSTER_CHANGES.regroup
 /** The first version in which the cluster map has the time of the last backup. */
 export const BACKUP_TIMES_SINCE = CLUSTER_CHANGES['record-backup']
 
+/** The first version in which entries have stamps, and partitions can keep a history. */
+export const HISTORY_SINCE = 4
+
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
 )

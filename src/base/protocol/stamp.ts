@@ -1,0 +1,16 @@
+/**
+ * The place of a change in the order of all changes of a cluster: cluster time in microseconds,
+ * kept as a hybrid logical clock (docs/internals.md). It is 0 before cluster version 4.
+ */
+export type Stamp = number
+
+/** A client's stamp counts only up to this far above cluster time. */
+export const STAMP_LEAD_MS_MAX = 5_000
+
+const STAMPS_PER_MS = 1_000
+
+/** The first stamp of a time in Unix ms. */
+export const stampAt = (time: number): Stamp => time * STAMPS_PER_MS
+
+/** In whole Unix ms. */
+export const timeOfStamp = (stamp: Stamp): number => Math.floor(stamp / STAMPS_PER_MS)
