@@ -74,8 +74,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
       },
       {
         file: STATE,
-        from: '    this.#resolvePart(part, true, context)\n',
-        to: '    if (part !== undefined) this.#resolvePart(part, true, context)\n'
+        from: '    this.#resolvePart(part, COMMITTED, context)\n',
+        to: '    if (part !== undefined) this.#resolvePart(part, COMMITTED, context)\n'
       },
       {
         file: STATE,
@@ -166,13 +166,13 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
       {
         file: STATE,
         from: `    const part = this.#prepared.get(id)
-    if (part !== undefined) this.#resolvePart(part, committed, context)
+    if (part !== undefined) this.#resolvePart(part, received, context)
     else probe`,
         to: `    let part = this.#prepared.get(id)
     for (const other of this.#prepared.all()) {
       if (other.ref.session === id.session) part ??= other
     }
-    if (part !== undefined) this.#resolvePart(part, committed, context)
+    if (part !== undefined) this.#resolvePart(part, received, context)
     else probe`
       }
     ]

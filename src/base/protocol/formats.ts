@@ -96,7 +96,8 @@ const FRAMES: Since<keyof typeof FRAME> = {
   fragment: 4,
   rowQuery: 4,
   rowReply: 4,
-  snapshotRequest: 4
+  snapshotRequest: 4,
+  closeRequest: 4
 }
 
 /** The first version in which nodes forward client requests to other nodes. */
@@ -241,6 +242,7 @@ export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?
 /** The version that `operation` requires, including the operations nested in it. */
 export function commandSince(operation: Operation): number {
   if (operation.type === 'transact' && operation.allowsLowDisk) return LOW_DISK_TRANSACTIONS_SINCE
+  if (operation.type === 'resolve' && operation.stamp) return HISTORY_SINCE
   if ('why' in operation && typeof operation.why !== 'string') return BOUNDS_SINCE
   if (operation.type === 'acquire' && operation.principal !== undefined)
     return LOCK_PRINCIPALS_SINCE

@@ -46,7 +46,8 @@ export const FRAME = {
   /** See repair-frames.ts. */
   rowQuery: 42,
   rowReply: 43,
-  snapshotRequest: 44
+  snapshotRequest: 44,
+  closeRequest: 45
 } as const
 
 const KIND_MAX = 255

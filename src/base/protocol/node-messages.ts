@@ -5,6 +5,7 @@ import { encodeFrame, FRAME } from './frame.ts'
 import type { GroupId, LogId, NodeId, ReplicaId } from './ids.ts'
 import { DISK_LEVELS, type DiskLevel, LOG_NUMBER_MAX } from './limits.ts'
 import { asArray, asBoolean, asChoice, asInteger, asPeerId, asText, asTuple } from './msgpack.ts'
+import type { Stamp } from './stamp.ts'
 
 type Parts = readonly Uint8Array[]
 type Head = readonly unknown[]
@@ -184,6 +185,15 @@ export function encodeClockReply({ queriedAt, time, isKnown }: ClockReply): Part
 export function decodeClockReply(head: Head): ClockReply {
   const [, queriedAt, time, isKnown] = asTuple(head, 4)
   return { queriedAt: asInteger(queriedAt), time: asInteger(time), isKnown: asBoolean(isKnown) }
+}
+
+/** A follower asks its leader for an entry with at least this stamp. Head: [kind, group, stamp] */
+export const encodeCloseRequest = (group: GroupId, stamp: Stamp): Parts =>
+  encodeFrame([FRAME.closeRequest, group, stamp])
+
+export function decodeCloseRequest(head: Head): { readonly group: GroupId; readonly stamp: Stamp } {
+  const [, group, stamp] = asTuple(head, 3)
+  return { group: asInteger(group), stamp: asInteger(stamp) }
 }
 
 export interface KnownPeer {

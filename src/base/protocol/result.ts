@@ -2,6 +2,7 @@ import { type ByteReader, type ByteWriter, Malformed } from './bytes.ts'
 import { type GroupId, readSession, type SessionId, writeSession } from './ids.ts'
 import { PART_OPERATIONS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_GROUPS_MAX } from './limits.ts'
 import { LOCK_RESULT, type LockResult, readLockResult, writeLockResult } from './lock.ts'
+import type { Stamp } from './stamp.ts'
 
 /** The result of a command. The session stores the result until the client acknowledges it. */
 export type Result = KeyResult | TransactionResult | LockResult | EvaluatedResult
@@ -59,7 +60,7 @@ export type TransactionResult =
   /** The transaction changed nothing, and never will under this sequence number. */
   | { readonly type: 'aborted'; readonly why: AbortReason }
   /** Only whether the transaction committed, without its results or abort reason. */
-  | { readonly type: 'ended'; readonly committed: boolean }
+  | ({ readonly type: 'ended' } & Decision)
   | { readonly type: 'pending' }
   /** No outcome is stored, for example because the client has acknowledged it. */
   | { readonly type: 'gone' }
@@ -196,7 +197,7 @@ export function writeResult(writer: ByteWriter, result: Result): void {
       writeAbortReason(writer, result.why)
       return
     case 'ended':
-      writer.u8(result.committed ? 1 : 0)
+      writeDecision(writer, result)
       return
     case 'absent':
     case 'not-a-number':
@@ -286,7 +287,7 @@ export function readResult(reader: ByteReader): Result {
     case RESULT.aborted:
       return { type: 'aborted', why: readAbortReason(reader) }
     case RESULT.ended:
-      return { type: 'ended', committed: reader.boolean() }
+      return { type: 'ended', ...readDecision(reader) }
     case RESULT.pending:
       return { type: 'pending' }
     case RESULT.gone:
@@ -335,4 +336,26 @@ function readKeyResultFields(reader: ByteReader, kind: number): KeyResult {
 
 function readCounted(reader: ByteReader): Extract<Result, { type: 'counted' }> {
   return { type: 'counted', value: reader.signed(), revision: reader.varint() }
+}
+
+export interface Decision {
+  readonly committed: boolean
+  /** The stamp of the commit, in a RESOLVE and in the result of an ABORT that came too late. */
+  readonly stamp?: Stamp | undefined
+}
+
+const STAMPED_COMMIT = 2
+
+/** Layout: 0 if aborted, 1 if committed, or 2 and the stamp, which needs cluster version 4. */
+export function writeDecision(writer: ByteWriter, { committed, stamp }: Decision): void {
+  if (committed && stamp) writer.u8(STAMPED_COMMIT).varint(stamp)
+  else writer.u8(committed ? 1 : 0)
+}
+
+export function readDecision(reader: ByteReader): Decision {
+  const kind = reader.u8()
+  if (kind < STAMPED_COMMIT) return { committed: kind === 1 }
+  const stamp = kind === STAMPED_COMMIT ? reader.varint() : 0
+  if (stamp === 0) throw new Malformed('invalid decision')
+  return { committed: true, stamp }
 }

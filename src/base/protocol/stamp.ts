@@ -8,9 +8,13 @@ export type Stamp = number
 export const STAMP_LEAD_MS_MAX = 5_000
 
 const STAMPS_PER_MS = 1_000
+/** In the year 2255. */
+const STAMP_MAX = Number.MAX_SAFE_INTEGER
 
 /** The first stamp of a time in Unix ms. */
-export const stampAt = (time: number): Stamp => time * STAMPS_PER_MS
+export const stampAt = (time: number): Stamp => Math.min(time * STAMPS_PER_MS, STAMP_MAX)
+
+export const stampAfter = (stamp: Stamp): Stamp => Math.min(stamp + 1, STAMP_MAX)
 
 /** In whole Unix ms. */
 export const timeOfStamp = (stamp: Stamp): number => Math.floor(stamp / STAMPS_PER_MS)

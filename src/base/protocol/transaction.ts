@@ -31,10 +31,13 @@ import {
 } from './range-check.ts'
 import {
   type AbortReason,
+  type Decision,
   readAbortReason,
+  readDecision,
   readVote,
   type Vote,
   writeAbortReason,
+  writeDecision,
   writeVote
 } from './result.ts'
 
@@ -172,7 +175,7 @@ export type TransactionOperation =
    */
   | { readonly type: 'abort'; readonly why: AbortReason; readonly knownApplied: number }
   /** At a participant: applies the decision. */
-  | { readonly type: 'resolve'; readonly committed: boolean }
+  | ({ readonly type: 'resolve' } & Decision)
   /** Deletes the anchor's records of transactions that are aborted or fully resolved. */
   | { readonly type: 'forget'; readonly transactions: readonly TransactionId[] }
 
@@ -277,8 +280,8 @@ export const COMMIT_STEP_CODECS: Codecs<CommitStep> = {
   resolve: {
     tags: [14],
     size: () => 8,
-    write: (writer, { committed }) => writer.u8(committed ? 1 : 0),
-    read: (reader) => ({ type: 'resolve', committed: reader.boolean() })
+    write: writeDecision,
+    read: (reader) => ({ type: 'resolve', ...readDecision(reader) })
   },
   forget: {
     tags: [15],

@@ -1,11 +1,13 @@
 import { encodeFrame, FRAME } from '../../base/protocol/frame.ts'
-import type { LogId, NodeId } from '../../base/protocol/ids.ts'
+import type { GroupId, LogId, NodeId } from '../../base/protocol/ids.ts'
 import {
   type ConfirmGroup,
+  encodeCloseRequest,
   encodeConfirm,
   encodeIndexQuery,
   type IndexQuery
 } from '../../base/protocol/node-messages.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Channel } from '../../base/transport/transport.ts'
 import { encodeGroupMessages, type GroupMessage, headBytesMax } from '../raft/codec.ts'
 import type { Message } from '../raft/types.ts'
@@ -73,6 +75,10 @@ export class MessageBatcher implements Outbox {
 
   queryIndex(node: NodeId, query: Omit<IndexQuery, 'nonce'>): void {
     this.#transport.send(node, encodeIndexQuery({ ...query, nonce: this.#nonce }))
+  }
+
+  requestClose(node: NodeId, group: GroupId, stamp: Stamp): void {
+    this.#transport.send(node, encodeCloseRequest(group, stamp))
   }
 
   flush(): void {

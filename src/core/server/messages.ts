@@ -422,6 +422,7 @@ export class MessageHandler {
       case FRAME.confirmReply:
       case FRAME.indexQuery:
       case FRAME.indexReply:
+      case FRAME.closeRequest:
       case FRAME.staleness:
       case FRAME.stalenessReply:
         onReadFrame(this.#node, this.#bootNonce, peer, frame)

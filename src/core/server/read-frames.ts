@@ -1,6 +1,7 @@
 import { FRAME, type Frame } from '../../base/protocol/frame.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import {
+  decodeCloseRequest,
   decodeConfirm,
   decodeConfirmReply,
   decodeIndexQuery,
@@ -51,6 +52,12 @@ export function onReadFrame(
     case FRAME.indexReply: {
       const { nonce, id, index } = decodeIndexReply(head)
       if (nonce === bootNonce) host.indexQueries.onReply(id, index)
+      return
+    }
+    case FRAME.closeRequest: {
+      const { group, stamp } = decodeCloseRequest(head)
+      const replica = host.get(group)
+      if (replica !== undefined) host.closer.onRequest(replica, stamp)
       return
     }
     case FRAME.staleness:

@@ -10,6 +10,7 @@ import { readPageChanges, writePageChanges } from '../../base/protocol/redis/pag
 import { readVote, type Vote, writeVote } from '../../base/protocol/result.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
 import { stateSlab } from '../../base/protocol/slab.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { AnchoredTransaction, TransactionId } from '../../base/protocol/transaction.ts'
 import { isWithin } from '../../base/protocol/watch.ts'
 import type { KeyRecord } from './keys.ts'
@@ -63,8 +64,9 @@ export type Hold =
 /** This group's part of a transaction, prepared and waiting for the commit or abort decision. */
 export interface PreparedPart {
   readonly ref: AnchoredTransaction
-  /** The time of the log entry that prepared the part. */
+  /** The time and the stamp of the log entry that prepared the part. */
   readonly time: number
+  readonly stamp: Stamp
   readonly vote: Vote
   readonly holds: readonly Hold[]
   /** The spans that the transaction scanned. No other transaction may write a key in them. */
@@ -76,11 +78,14 @@ interface PartHead {
   readonly anchor: number
   readonly knownApplied: number
   readonly time: number
+  readonly stamp: Stamp
   readonly vote: Vote
   readonly count: number
 }
 
 const VERSION = 1
+/** It needs cluster version 4. */
+const STAMPED_VERSION = 2
 const READ = 0
 const DELETE = 1
 const PUT = 2
@@ -103,6 +108,8 @@ export class PreparedParts {
   readonly #locks = new TransientMap<string, Lock>()
   readonly #withRanges = new Set<PreparedPart>()
   readonly #rows = new StoredRows<PreparedPart>(rowsOf)
+  /** Undefined until it is needed after a change. */
+  #oldestStamp: Stamp | undefined
 
   /** Throws Malformed if `rows` are inconsistent. */
   constructor(rows: readonly Row[]) {
@@ -114,6 +121,12 @@ export class PreparedParts {
 
   get count(): number {
     return this.#parts.size
+  }
+
+  /** Infinity without parts. */
+  get oldestStamp(): Stamp {
+    this.#oldestStamp ??= Math.min(...this.#parts.values().map(({ stamp }) => stamp))
+    return this.#oldestStamp
   }
 
   all(): Iterable<PreparedPart> {
@@ -205,12 +218,20 @@ export class PreparedParts {
   /** The part's intents and locks must be distinct and must not conflict with other parts. */
   add(part: PreparedPart): void {
     // Copy the keys and values, because views would keep the whole log entry in memory.
-    const { ref, time, vote, holds, ranges } = part
-    this.#index({ ref, time, vote, holds: holds.map(copyHold), ranges: ranges?.map(copySpan) })
+    const { ref, time, stamp, vote, holds, ranges } = part
+    this.#index({
+      ref,
+      time,
+      stamp,
+      vote,
+      holds: holds.map(copyHold),
+      ranges: ranges?.map(copySpan)
+    })
   }
 
   remove(part: PreparedPart): void {
     assert(this.#parts.delete(part.ref), 'the transaction is not prepared')
+    if (part.stamp === this.#oldestStamp) this.#oldestStamp = undefined
     if (part.ranges?.length) this.#withRanges.delete(part)
     for (const hold of part.holds) this.#unlock(part, hold)
   }
@@ -225,6 +246,7 @@ export class PreparedParts {
 
   #index(part: PreparedPart): void {
     this.#parts.set(part)
+    this.#oldestStamp &&= Math.min(this.#oldestStamp, part.stamp)
     if (part.ranges?.length) this.#withRanges.add(part)
     for (const hold of part.holds) {
       const name = holdText(hold)
@@ -279,10 +301,10 @@ export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
         throw new Malformed('a prepared transaction has the wrong number of intents and locks')
     }
     count -= head.count
-    const { anchor, knownApplied, time, vote } = head
+    const { anchor, knownApplied, time, stamp, vote } = head
     const ref = { ...id, anchor, knownApplied }
     const ranges = holds.filter((hold) => 'start' in hold)
-    return { ref, time, vote, holds: holds.filter((hold) => 'key' in hold), ranges }
+    return { ref, time, stamp, vote, holds: holds.filter((hold) => 'key' in hold), ranges }
   })
   if (count !== 0) throw new Malformed('an intent or lock belongs to no prepared transaction')
   checkLocks(parts)
@@ -309,10 +331,14 @@ function holdText(hold: Hold): string {
   return hold.type === 'lock' ? lockText(hold) : keyText(hold.key)
 }
 
-/** Layout: version u8 · anchor, knownApplied, time, number of holds varints · vote. */
-function encodePartHead({ ref, time, vote, holds, ranges = [] }: PreparedPart): Uint8Array {
-  const writer = new ByteWriter(32 + vote.results.length * 12)
-  writer.u8(VERSION).varint(ref.anchor).varint(ref.knownApplied).varint(time)
+/**
+ * Layout: version u8 · anchor, knownApplied, time, stamp if any, number of holds varints · vote.
+ */
+function encodePartHead({ ref, time, stamp, vote, holds, ranges = [] }: PreparedPart): Uint8Array {
+  const writer = new ByteWriter(40 + vote.results.length * 12)
+  writer.u8(stamp === 0 ? VERSION : STAMPED_VERSION)
+  writer.varint(ref.anchor).varint(ref.knownApplied).varint(time)
+  if (stamp > 0) writer.varint(stamp)
   writer.varint(holds.length + ranges.length)
   writeVote(writer, vote)
   return stateSlab.copy(writer.finish())
@@ -320,14 +346,17 @@ function encodePartHead({ ref, time, vote, holds, ranges = [] }: PreparedPart): 
 
 function decodePartHead(bytes: Uint8Array): PartHead {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== VERSION) throw new Malformed('unknown version of a prepared transaction')
+  const version = reader.u8()
+  if (version !== VERSION && version !== STAMPED_VERSION)
+    throw new Malformed('unknown version of a prepared transaction')
   const anchor = reader.varint()
   const knownApplied = reader.varint()
   const time = reader.varint()
+  const stamp = version === VERSION ? 0 : reader.varint()
   const count = reader.varint()
   const vote = readVote(reader)
   reader.end()
-  return { anchor, knownApplied, time, count, vote }
+  return { anchor, knownApplied, time, stamp, count, vote }
 }
 
 /**

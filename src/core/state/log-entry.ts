@@ -4,6 +4,7 @@ import { decodeCommand } from '../../base/protocol/command.ts'
 import {
   ATTRIBUTES_SINCE,
   commandSince,
+  HISTORY_SINCE,
   isOlderVersion,
   LARGE_TABLES_SINCE,
   REPLY_RESERVATIONS_SINCE,
@@ -13,6 +14,7 @@ import {
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { COMMAND_BYTES_MAX, FRAME_BODY_BYTES_MAX } from '../../base/protocol/limits.ts'
+import { type Stamp, stampAt } from '../../base/protocol/stamp.ts'
 
 /** The data of a command entry: one batch of proposals. */
 export interface EntryBody {
@@ -29,6 +31,8 @@ export interface EntryBody {
   readonly hasLargeTables: boolean
   /** The group time at which the leader proposed the entry, in Unix ms. */
   readonly time: number
+  /** The stamp that the leader proposed; see `entryStamp`. It is 0 before version 4. */
+  readonly stamp: Stamp
   /** Encoded commands, in the order they apply; views into the entry. */
   readonly commands: Uint8Array[]
   /**
@@ -38,31 +42,43 @@ export interface EntryBody {
   readonly groups?: readonly GroupId[] | undefined
 }
 
+/** What a leader adds to the commands of an entry. */
+export interface EntryHead extends Pick<EntryBody, 'time' | 'stamp'> {
+  readonly clusterVersion: number
+}
+
 /** The last cluster version that changed how entries are applied. */
 const VERSION_MAX = LARGE_TABLES_SINCE
 /** The commands of the entries that this node has checked or proposed, until it applies them. */
 const DECODED = new WeakMap<Uint8Array, readonly (Command | undefined)[]>()
 /** This bit of the version byte marks an entry of a shared log. */
 const SHARED = 0x80
+const HEAD_BYTES_MAX = 1 + 3 * 8
 const SPARE_BYTES_MAX = 1_024
 
 /**
- * Layout: version (u8), time (varint), count (varint), then each command after its length. The
- * version byte is derived from `clusterVersion`, so that every replica applies the entry by the
- * same rules.
+ * Layout: version (u8), time (varint), from version 4 the stamp (varint), count (varint), then each
+ * command after its length. The version byte is derived from `clusterVersion`, so that every
+ * replica applies the entry by the same rules.
  */
 export function encodeBody(
   time: number,
   commands: readonly Uint8Array[],
-  clusterVersion = 1
+  clusterVersion = 1,
+  stamp = stampAt(time)
 ): Uint8Array {
-  let size = 1 + 8 + 8
+  let size = HEAD_BYTES_MAX
   for (const command of commands) size += command.length + 4
   const writer = new ByteWriter(size)
   writer.u8(Math.min(clusterVersion, VERSION_MAX))
-  writer.varint(time).varint(commands.length)
+  writeTimes(writer, { time, stamp, clusterVersion }).varint(commands.length)
   for (const command of commands) writer.bytes(command)
   return detached(writer.finish())
+}
+
+function writeTimes(writer: ByteWriter, { time, stamp, clusterVersion }: EntryHead): ByteWriter {
+  writer.varint(time)
+  return clusterVersion < HISTORY_SINCE ? writer : writer.varint(stamp)
 }
 
 /** An entry can stay in memory for hours, and must not keep a writer's shared buffer alive. */
@@ -72,17 +88,15 @@ function detached(bytes: Uint8Array): Uint8Array {
 
 /** Like `encodeBody`, with the partition of each command (varint) before its length. */
 export function encodeSharedBody(
-  time: number,
+  head: EntryHead,
   groups: readonly GroupId[],
-  commands: readonly Uint8Array[],
-  clusterVersion = 1
+  commands: readonly Uint8Array[]
 ): Uint8Array {
-  let size = 1 + 8 + 8
+  let size = HEAD_BYTES_MAX
   for (const command of commands) size += command.length + 7
   const writer = new ByteWriter(size)
-    .u8(SHARED | Math.max(SHARED_LOGS_SINCE, Math.min(clusterVersion, VERSION_MAX)))
-    .varint(time)
-    .varint(commands.length)
+  writer.u8(SHARED | Math.max(SHARED_LOGS_SINCE, Math.min(head.clusterVersion, VERSION_MAX)))
+  writeTimes(writer, head).varint(commands.length)
   for (let i = 0; i < commands.length; i++)
     writer.varint(groups[i] as GroupId).bytes(commands[i] as Uint8Array)
   return detached(writer.finish())
@@ -98,6 +112,7 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
   if (version < (isShared ? SHARED_LOGS_SINCE : 1) || version > VERSION_MAX)
     throw new Malformed(`unknown entry version ${version}`)
   const time = reader.varint()
+  const stamp = version < HISTORY_SINCE ? 0 : reader.varint()
   const groups: GroupId[] | undefined = isShared ? [] : undefined
   const commands = reader.list(reader.remaining, () => {
     groups?.push(reader.varint())
@@ -111,6 +126,7 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
     countsDatabases: version >= SECTIONS_SINCE,
     hasLargeTables: version >= LARGE_TABLES_SINCE,
     time,
+    stamp,
     commands,
     groups
   }

@@ -4,6 +4,7 @@ import type { Command } from '../../base/protocol/command.ts'
 import type { GroupId, LogId, NodeId } from '../../base/protocol/ids.ts'
 import { groupName, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { LogChange, NewLog } from '../../base/protocol/log-change.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Part } from '../../base/protocol/transaction.ts'
 import { isRangeCheck } from '../../base/protocol/transaction.ts'
 import { decodeConfiguration, encodeConfiguration } from '../raft/codec.ts'
@@ -15,6 +16,7 @@ import { decodeBody, takeCommands } from './log-entry.ts'
 import type { Guest, LogLayout, LogPosition, Release } from './log-layout.ts'
 import { newLayout } from './log-layout.ts'
 import { commitInOneEntry, SKIPPED } from './one-entry-commit.ts'
+import { entryStamp } from './stamps.ts'
 import type { ApplyResult, StateMachine } from './state-machine.ts'
 
 export interface AppliedEntry {
@@ -40,6 +42,7 @@ interface Partition {
 /** The entry that is being applied. */
 interface Step {
   readonly body: EntryBody
+  readonly stamp: Stamp
   readonly touched: StateMachine[]
 }
 
@@ -63,6 +66,7 @@ export class LogState {
   /** Its `applied` and `guests` are renewed only for a flush. */
   #layout: LogLayout | undefined
   #time = 0
+  #stamp: Stamp = 0
   #isHostLost = false
 
   /** `guests` must be those of the host's layout. Throws Malformed if they do not match it. */
@@ -103,6 +107,16 @@ export class LogState {
   /** The highest time of any partition. */
   get time(): number {
     return this.#time
+  }
+
+  /** The highest stamp of any partition. Every later entry gets a higher one. */
+  get stamp(): Stamp {
+    return this.#stamp
+  }
+
+  /** No change of the partition at or below this stamp can follow, in this log or another. */
+  closedStamp(group: GroupId): Stamp {
+    return this.get(group)?.stamps.closedAt(this.#stamp) ?? 0
   }
 
   get size(): number {
@@ -184,7 +198,7 @@ export class LogState {
     const { groups } = body
     const commands = takeCommands(data, body)
     this.#applied = position
-    const step: Step = { body, touched: [] }
+    const step: Step = { body, stamp: entryStamp(this.#stamp, body.stamp), touched: [] }
     if (groups === undefined) this.#enter(this.group, step)
     let hasChanges = false
     const results = commands.map((command, i) => {
@@ -195,7 +209,10 @@ export class LogState {
     })
     const { touched } = step
     for (const state of touched) state.endEntry()
-    if (touched.length > 0) this.#time = Math.max(this.#time, body.time)
+    if (touched.length > 0) {
+      this.#time = Math.max(this.#time, body.time)
+      this.#stamp = step.stamp
+    }
     if (!hasChanges) return { results, touched, created: NONE, adopted: NONE }
     const moved: Moved = { created: [], adopted: [] }
     for (const [i, command] of commands.entries()) {
@@ -206,7 +223,7 @@ export class LogState {
   }
 
   /** Returns the partition, advanced to this entry, if the log still writes it. */
-  #enter(group: GroupId, { body, touched }: Step): StateMachine | undefined {
+  #enter(group: GroupId, { body, stamp, touched }: Step): StateMachine | undefined {
     const partition = this.#partitions.get(group)
     if (partition === undefined || this.release !== undefined) return undefined
     if (this.#isHostLost && group === this.group) return undefined
@@ -215,7 +232,8 @@ export class LogState {
     partition.touchedAt = this.#applied.index
     state.beginEntry(
       { index: state.applied.index + 1, term: this.#applied.term + termOffset },
-      body
+      body,
+      stamp
     )
     touched.push(state)
     return state
@@ -299,6 +317,7 @@ export class LogState {
       ...Partition[]
     ]
     for (const group of partitions) this.#partitions.delete(group)
+    for (const { stamps } of [this.host, host.state]) stamps.inherit(this.#stamp)
     const { index, term } = this.#applied
     const layout = {
       ...newLayout({ index, term: term + host.termOffset }),
@@ -340,6 +359,7 @@ export class LogState {
   #add(state: StateMachine, termOffset: number): void {
     this.#partitions.set(state.group, { state, termOffset, touchedAt: 0 })
     this.#time = Math.max(this.#time, state.time)
+    this.#stamp = Math.max(this.#stamp, state.stamps.applied)
   }
 }
 

@@ -1,6 +1,7 @@
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
 import { stateSlab } from '../../base/protocol/slab.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Index, Term } from '../raft/types.ts'
 import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
 import { readRole, writeRole } from './log-layout.ts'
@@ -21,6 +22,8 @@ export interface Meta {
   readonly counter: number
   /** The highest time of any applied entry, in Unix ms. */
   readonly time: number
+  /** See PartitionStamps.applied. */
+  readonly stamp?: Stamp
   /** The current Raft configuration (opaque here) and its log index. */
   readonly configurationIndex: Index
   readonly configuration: Uint8Array
@@ -66,19 +69,23 @@ const DATABASES_META_VERSION = 4
 const FULL_META_VERSION = 5
 /** This bit of the version byte marks a record with pending chunks. */
 const HAS_CHUNKS = 0x80
+/** This one marks a record with stamps. It needs cluster version 4. */
+const HAS_STAMPS = 0x40
 
 /**
  * Layout: version u8 · index, term, counter, time, configurationIndex varints · configuration with
  * its length · keys, sessions, minKnownApplied varints · data and session hashes 4 × u32 · role ·
- * databases · pending chunks · hash of the preceding bytes 2 × u32.
+ * databases · stamp · pending chunks · hash of the preceding bytes 2 × u32.
  */
 export function encodeMeta(meta: Meta): Uint8Array {
   const writer = new ByteWriter(96 + meta.configuration.length)
   const versions = meta.databases
     ? ([DATABASES_META_VERSION, FULL_META_VERSION] as const)
     : ([META_VERSION, ROLE_META_VERSION] as const)
+  const { stamp = 0 } = meta
+  const flags = (meta.chunks ? HAS_CHUNKS : 0) | (stamp > 0 ? HAS_STAMPS : 0)
   writer
-    .u8(versions[meta.role === undefined ? 0 : 1] | (meta.chunks ? HAS_CHUNKS : 0))
+    .u8(versions[meta.role === undefined ? 0 : 1] | flags)
     .varint(meta.index)
     .varint(meta.term)
     .varint(meta.counter)
@@ -88,7 +95,8 @@ export function encodeMeta(meta: Meta): Uint8Array {
   meta.sessionHash.write(writer)
   if (meta.role !== undefined) writeRole(writer, meta.role, meta.copy)
   if (meta.databases !== undefined) writeDatabases(writer, meta.databases)
-  if (meta.chunks !== undefined) writePendingChunks(writer, meta.chunks)
+  if (stamp > 0) writer.varint(stamp)
+  if (meta.chunks !== undefined) writePendingChunks(writer, meta.chunks, stamp > 0)
   const [a, b] = hashItem(META_KEY, writer.written, 0)
   writer.u32(a >>> 0).u32(b >>> 0)
   return stateSlab.copy(writer.finish())
@@ -97,7 +105,8 @@ export function encodeMeta(meta: Meta): Uint8Array {
 export function decodeMeta(bytes: Uint8Array): Meta {
   const reader = new ByteReader(bytes)
   const first = reader.u8()
-  const version = first & ~HAS_CHUNKS
+  const version = first & ~(HAS_CHUNKS | HAS_STAMPS)
+  const hasStamps = (first & HAS_STAMPS) !== 0
   if (version < META_VERSION || version > FULL_META_VERSION)
     throw new Malformed('unknown meta version')
   const hasRole = version === ROLE_META_VERSION || version === FULL_META_VERSION
@@ -115,7 +124,8 @@ export function decodeMeta(bytes: Uint8Array): Meta {
     sessionHash: readMultisetHash(reader),
     ...(hasRole && readRole(reader)),
     ...(version >= DATABASES_META_VERSION && { databases: readDatabases(reader) }),
-    ...(first !== version && { chunks: readPendingChunks(reader) })
+    ...(hasStamps && { stamp: reader.varint() }),
+    ...((first & HAS_CHUNKS) !== 0 && { chunks: readPendingChunks(reader, hasStamps) })
   }
   const [a, b] = hashItem(META_KEY, bytes.subarray(0, reader.offset), 0)
   const isIntact = reader.u32() === a >>> 0 && reader.u32() === b >>> 0

@@ -1,4 +1,4 @@
-import { assert, panic, unreachable } from '../../base/platform/assert.ts'
+import { assert, panic } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Command, decodeCommand } from '../../base/protocol/command.ts'
@@ -6,7 +6,7 @@ import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/
 import { isDataOperation } from '../../base/protocol/key-operation.ts'
 import { type EvaluationOperation, isEvaluation } from '../../base/protocol/redis/operations.ts'
 import type { KeyResult, Result } from '../../base/protocol/result.ts'
-import { needsTwoPhases, type TransactionOperation } from '../../base/protocol/transaction.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Index, Term } from '../raft/types.ts'
 import { Backups } from './backup/backups.ts'
 import { Restores } from './backup/restores.ts'
@@ -26,14 +26,9 @@ import type { EntryBody } from './log-entry.ts'
 import { decodeBody } from './log-entry.ts'
 import type { LayoutCopy, LogPosition, LogRole } from './log-layout.ts'
 import { encodeMeta, type SavedState } from './meta.ts'
-import { NOT_A_PARTITION, NOT_SINGLE_GROUP, NOT_SYSTEM } from './misplaced-commands.ts'
+import { NOT_A_PARTITION, NOT_SYSTEM } from './misplaced-commands.ts'
 import type { MultisetHash } from './multiset-hash.ts'
-import {
-  type DecisionOperation,
-  isDecision,
-  type SessionEnd,
-  type SessionOperation
-} from './operation-kinds.ts'
+import { isDecision, type SessionEnd, type SessionOperation } from './operation-kinds.ts'
 import { isExpiry, type Parts, runBackup, runExpiry, runLock } from './partition-commands.ts'
 import { runEvaluation } from './redis/batches.ts'
 import { ChunkedWrite, runsBesideChunks } from './redis/chunked-write.ts'
@@ -48,7 +43,9 @@ import {
   type SessionsView,
   storedResult
 } from './sessions.ts'
+import { entryStamp, PartitionStamps } from './stamps.ts'
 import { type StateLimits, VersionedLimits } from './state-limits.ts'
+import { runDecision, runTransaction } from './transaction-commands.ts'
 import { type Blocked, type Blocker, Transactions } from './transactions.ts'
 
 /** Except with `result`, the command did not run and no result is stored. */
@@ -111,6 +108,7 @@ export class StateMachine {
   readonly #cluster: ClusterMapState | undefined
   readonly group: GroupId
   readonly limits: VersionedLimits
+  readonly stamps: PartitionStamps
   readonly transactions: Transactions
   readonly locks: Locks
   readonly leases: Leases
@@ -138,6 +136,10 @@ export class StateMachine {
     this.#hash = saved.dataHash
     this.limits = new VersionedLimits(options.limits)
     const limits = this.limits.ofEntry
+    const stamps = new PartitionStamps(meta?.stamp ?? 0, () =>
+      Math.min(this.transactions.oldestStamp, this.chunks.pending?.stamp ?? Infinity)
+    )
+    this.stamps = stamps
     const backupRows = new BackupRows(options.table, this.#hash)
     this.backups = new Backups(options.table, backupRows, () => this.#time, limits)
     this.#keys = new Keys(this.backups, this.#hash, {
@@ -145,7 +147,8 @@ export class StateMachine {
       appliedIndex: meta?.index ?? 0,
       databases: meta?.databases
     })
-    this.chunks = new ChunkedWrite({ ...options, hash: this.#hash, keys: this.#keys }, meta?.chunks)
+    const chunkTables = { ...options, hash: this.#hash, keys: this.#keys, stamps }
+    this.chunks = new ChunkedWrite(chunkTables, meta?.chunks)
     this.#sessions = new Sessions(limits, saved.sessions, meta?.minKnownApplied ?? 0)
     this.#idempotencyKeys = new IdempotencyKeys(options.table, this.#hash, limits)
     this.#cluster = this.#system ? new ClusterMapState(options.table, this.#hash) : undefined
@@ -157,7 +160,7 @@ export class StateMachine {
     this.locks = new Locks(limits, saved.locks, this.#nextNumber, this.leases)
     const { locks, leases } = this
     const tables = { keys: this.#keys, sessions: this.#sessions, locks, leases }
-    const deps = { ...tables, idempotencyKeys: this.#idempotencyKeys }
+    const deps = { ...tables, stamps, idempotencyKeys: this.#idempotencyKeys }
     this.transactions = new Transactions(options.group, saved.transactions, deps)
     this.restores = new Restores(backupRows, {
       ...deps,
@@ -290,7 +293,7 @@ export class StateMachine {
   apply(index: Index, term: Term, bytes: Uint8Array): readonly ApplyResult[] {
     const body = decodeBody(bytes)
     const commands = body.commands.map(decodeCommand)
-    this.beginEntry({ index, term }, body)
+    this.beginEntry({ index, term }, body, entryStamp(this.stamps.applied, body.stamp))
     const results = commands.map((command) => this.run(command))
     this.endEntry()
     return results
@@ -299,13 +302,15 @@ export class StateMachine {
   /** Call before `run` or `admit`, for the commands of one entry. */
   beginEntry(
     { index, term }: LogPosition,
-    { time, flagsCounters, separatesReplies, countsDatabases, hasLargeTables }: EntryBody
+    { time, flagsCounters, separatesReplies, countsDatabases, hasLargeTables }: EntryBody,
+    stamp: Stamp
   ): void {
     this.limits.select(hasLargeTables)
     this.#separatesReplies = separatesReplies
     this.#flagsCounters = flagsCounters
     this.#advance(index, term)
     if (time > this.#time) this.#time = time
+    this.stamps.beginEntry(stamp)
     if (countsDatabases && !this.#system) this.databases.begin(this.#counter, this.keyCount > 0)
     this.#sessions.evict(index, this.#time)
     this.#idempotencyKeys.evict(this.#time)
@@ -314,6 +319,7 @@ export class StateMachine {
 
   endEntry(): void {
     this.locks.endEntry()
+    this.stamps.endEntry()
   }
 
   /** The stored result of a command, if any. Check this before proposing the command. */
@@ -374,6 +380,7 @@ export class StateMachine {
       term: this.#applied.term,
       counter: this.#counter,
       time: this.#time,
+      stamp: this.stamps.applied,
       configurationIndex: this.#configurationIndex,
       configuration: this.#configuration,
       keys: this.#keys.count,
@@ -424,7 +431,7 @@ export class StateMachine {
     const { operation } = command
     if (this.chunks.pending && !runsBesideChunks(operation)) return { type: 'skipped' }
     if (isDecision(operation))
-      return { type: 'result', result: this.#decide(command, operation, this.#nextContext()) }
+      return { type: 'result', result: runDecision(this, command, operation, this.#nextContext()) }
     if (isExpiry(operation))
       return { type: 'result', result: runExpiry(this.#parts, operation, this.#nextContext()) }
     if (isEvaluation(operation)) return this.#runEvaluation(operation, this.#nextContext())
@@ -483,26 +490,6 @@ export class StateMachine {
     return before === 'stale_request' ? this.#rejected(before) : { type: 'result', result: before }
   }
 
-  /**
-   * Applies a command that ends a transaction. Such commands skip deduplication, because they are
-   * idempotent and any node may send them.
-   */
-  #decide(id: Command, operation: DecisionOperation, context: CommandContext): Result {
-    if (this.#system) return NOT_A_PARTITION
-    switch (operation.type) {
-      case 'commit':
-        return this.transactions.commit(id, operation, context)
-      case 'abort':
-        return this.transactions.abort(id, operation, context)
-      case 'resolve':
-        return this.transactions.resolve(id, operation.committed, context)
-      case 'forget':
-        return this.transactions.forget(operation.transactions)
-      default:
-        return unreachable(operation)
-    }
-  }
-
   #execute(
     command: Command,
     operation: SessionOperation,
@@ -532,7 +519,7 @@ export class StateMachine {
       case 'prepare':
       case 'decide':
       case 'decline':
-        return this.#runTransaction(command, operation, context)
+        return runTransaction(this, command, operation, context)
       case 'acquire':
       case 'renew':
       case 'release':
@@ -540,37 +527,6 @@ export class StateMachine {
         return this.#system ? NOT_A_PARTITION : runLock(this, operation, context)
       default:
         return this.#system ? NOT_A_PARTITION : runBackup(this.#parts, operation, context)
-    }
-  }
-
-  #runTransaction(
-    { session, seq, knownApplied }: Command,
-    operation: Exclude<TransactionOperation, DecisionOperation>,
-    context: CommandContext
-  ): Result | Blocked {
-    if (this.#system) return operation.type === 'transact' ? NOT_SINGLE_GROUP : NOT_A_PARTITION
-    const { transactions } = this
-    const { term } = this.#applied
-    const id = { session, seq }
-    switch (operation.type) {
-      case 'transact': {
-        const { parts, idempotent } = operation
-        const work = parts[0]
-        if (work?.group !== this.group || needsTwoPhases(parts)) return NOT_SINGLE_GROUP
-        return transactions.transact(id, idempotent ? { work, idempotent } : { work }, context)
-      }
-      case 'create':
-        return transactions.create(id, operation, { term, knownApplied, context })
-      case 'prepare': {
-        const { anchor, anchorKnownApplied: knownApplied, work } = operation
-        return transactions.prepare({ session, seq, anchor, knownApplied }, work, context)
-      }
-      case 'decide':
-        return transactions.decide(id, operation, term, context)
-      case 'decline':
-        return transactions.decline(id, operation.why)
-      default:
-        return unreachable(operation)
     }
   }
 

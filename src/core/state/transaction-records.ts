@@ -5,6 +5,7 @@ import type { GroupId } from '../../base/protocol/ids.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_GROUPS_MAX } from '../../base/protocol/limits.ts'
 import type { KeyResult, StoredTransactionResult, Vote } from '../../base/protocol/result.ts'
 import { stateSlab } from '../../base/protocol/slab.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { TransactionId } from '../../base/protocol/transaction.ts'
 import type { IdempotencyId, IdempotencyKeys } from './idempotency-keys.ts'
 import type { MultisetHash } from './multiset-hash.ts'
@@ -28,11 +29,15 @@ export interface TransactionRecord {
   /** The group time at creation. */
   readonly time: number
   readonly state: (typeof STATES)[number]
+  /** The stamp of the entry that committed the transaction. All its changes get it. */
+  readonly stamp?: Stamp
   readonly idempotent?: IdempotencyId
 }
 
 const VERSION = 1
 const IDEMPOTENT_VERSION = 2
+/** This bit of the version byte needs cluster version 4. */
+const HAS_STAMP = 0x80
 
 export class TransactionRecords {
   readonly #records = new TransactionMap<TransactionRecord>(({ id }) => id)
@@ -156,25 +161,27 @@ function rowOf(record: TransactionRecord): Row {
 
 /**
  * Layout: version u8 · term, time varints · state u8 · count, groups varints. With an idempotency
- * key, the key with its length and the digest follow.
+ * key, the key with its length and the digest follow, and then any stamp.
  */
 function encodeTransactionRecord(record: TransactionRecord): Uint8Array {
-  const { term, time, state, others, idempotent } = record
-  const writer = new ByteWriter(32 + others.length * 4 + (idempotent === undefined ? 0 : 168))
+  const { term, time, state, others, idempotent, stamp } = record
+  const writer = new ByteWriter(40 + others.length * 4 + (idempotent === undefined ? 0 : 168))
   writer
-    .u8(idempotent === undefined ? VERSION : IDEMPOTENT_VERSION)
+    .u8((idempotent === undefined ? VERSION : IDEMPOTENT_VERSION) | (stamp ? HAS_STAMP : 0))
     .varint(term)
     .varint(time)
   writer.u8(STATES.indexOf(state)).varint(others.length)
   for (const group of others) writer.varint(group)
   if (idempotent !== undefined) writer.bytes(idempotent.key).raw(idempotent.digest)
+  if (stamp) writer.varint(stamp)
   return stateSlab.copy(writer.finish())
 }
 
 export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): TransactionRecord {
   const { session, seq } = readTransactionKey(key)
   const reader = new ByteReader(value)
-  const version = reader.u8()
+  const first = reader.u8()
+  const version = first & ~HAS_STAMP
   if (version !== VERSION && version !== IDEMPOTENT_VERSION) {
     throw new Malformed('unknown version of a transaction record')
   }
@@ -188,9 +195,10 @@ export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): Tra
   const others: GroupId[] = []
   for (let i = 0; i < count; i++) others.push(reader.varint())
   const idempotent = version === IDEMPOTENT_VERSION ? { idempotent: readIdempotencyId(reader) } : {}
+  const stamp = first & HAS_STAMP ? { stamp: reader.varint() } : {}
   reader.end()
   const id = { session, seq }
-  return { id, term, time, state, others, ...idempotent }
+  return { id, term, time, state, others, ...idempotent, ...stamp }
 }
 
 function readIdempotencyId(reader: ByteReader): IdempotencyId {

@@ -5,8 +5,9 @@ import type { GroupId } from '../../base/protocol/ids.ts'
 import { isSatisfied } from '../../base/protocol/key-checks.ts'
 import type { LockName } from '../../base/protocol/lock.ts'
 import type { LockSet } from '../../base/protocol/lock-set.ts'
-import type { AbortReason, KeyResult, Result, Vote } from '../../base/protocol/result.ts'
+import type { AbortReason, Decision, KeyResult, Result, Vote } from '../../base/protocol/result.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
 import {
   type AnchoredTransaction,
   isRangeCheck,
@@ -38,6 +39,7 @@ import { MultisetHash } from './multiset-hash.ts'
 import { keyText, lockText } from './row-keys.ts'
 import type { RecordPart, Row, Table } from './rows.ts'
 import type { Sessions } from './sessions.ts'
+import type { PartitionStamps } from './stamps.ts'
 import {
   IdempotentTransactions,
   type TransactionRecord,
@@ -65,8 +67,8 @@ export interface Blocked {
   readonly by: Blocker
 }
 
-export const COMMITTED: Result = { type: 'ended', committed: true }
-const ABORTED: Result = { type: 'ended', committed: false }
+export const COMMITTED = { type: 'ended', committed: true } as const
+const ABORTED = { type: 'ended', committed: false } as const
 const GONE: Result = { type: 'gone' }
 const PENDING: Result = { type: 'pending' }
 /** Per-group limits on records and prepared parts. All replicas and versions must agree on them. */
@@ -92,6 +94,7 @@ export class Transactions {
   readonly #sessions: Sessions
   readonly #locks: Locks
   readonly #leases: Leases
+  readonly #stamps: PartitionStamps
   readonly #prepared: PreparedParts
   readonly #records: TransactionRecords
   readonly #idempotent: IdempotentTransactions
@@ -105,6 +108,7 @@ export class Transactions {
       readonly sessions: Sessions
       readonly locks: Locks
       readonly leases: Leases
+      readonly stamps: PartitionStamps
       readonly idempotencyKeys: IdempotencyKeys
     }
   ) {
@@ -113,6 +117,7 @@ export class Transactions {
     this.#sessions = deps.sessions
     this.#locks = deps.locks
     this.#leases = deps.leases
+    this.#stamps = deps.stamps
     const { records, others } = TransactionRecords.split(rows)
     this.#records = new TransactionRecords(records)
     this.#prepared = new PreparedParts(others)
@@ -128,6 +133,11 @@ export class Transactions {
   /** Whether there is any prepared transaction or pessimistic lock that could block a write. */
   get holdsAny(): boolean {
     return this.#prepared.count > 0 || this.#locks.hasLoggedLocks
+  }
+
+  /** The lowest stamp of any prepared part, or Infinity. */
+  get oldestStamp(): Stamp {
+    return this.#prepared.oldestStamp
   }
 
   parts(): Iterable<PreparedPart> {
@@ -279,7 +289,8 @@ export class Transactions {
     if (own.type !== 'transacted') return own
     const others = votes.map(({ group }) => group)
     this.#sessions.pin(id.session)
-    this.#records.set({ id, term, others, time: context.time, state: 'committed' })
+    const stamp = this.#stamps.applied
+    this.#records.set({ id, term, others, time: context.time, state: 'committed', stamp })
     return { type: 'transacted', votes: own.votes.concat(votes) }
   }
 
@@ -313,8 +324,8 @@ export class Transactions {
       probe('state: a commit comes after the decision')
       return this.#decision(id)
     }
-    this.#records.set({ ...record, state: 'committed' })
-    this.#resolvePart(part, true, context)
+    this.#records.set({ ...record, state: 'committed', stamp: this.#stamps.applied })
+    this.#resolvePart(part, COMMITTED, context)
     const result = { type: 'transacted', votes: [part.vote, ...votes] } as const
     this.#idempotent.commit(record, result.votes)
     this.#sessions.storeDecision(id, result, context)
@@ -332,10 +343,12 @@ export class Transactions {
       this.#records.set({ ...record, state: 'aborted' })
       this.#idempotent.abort(record)
       const part = this.#prepared.get(id)
-      if (part !== undefined) this.#resolvePart(part, false, context)
+      if (part !== undefined) this.#resolvePart(part, ABORTED, context)
       this.#sessions.storeDecision(id, { type: 'aborted', why }, context)
       return ABORTED
     }
+    // A participant that resolves its own part needs the stamp, which only the record has.
+    if (record?.stamp) return { ...COMMITTED, stamp: record.stamp }
     const decision = this.#decision(id)
     if (decision !== GONE || this.#sessions.isAcknowledged(id)) return decision
     // Do not record an abort if the session may have been evicted: the transaction may have
@@ -349,11 +362,11 @@ export class Transactions {
   }
 
   /** Applies the decision at a participant. Idempotent. */
-  resolve(id: TransactionId, committed: boolean, context: CommandPosition): Result {
+  resolve(id: TransactionId, received: Decision, context: CommandPosition): Result {
     const part = this.#prepared.get(id)
-    if (part !== undefined) this.#resolvePart(part, committed, context)
+    if (part !== undefined) this.#resolvePart(part, received, context)
     else probe('state: a decision finds nothing prepared')
-    const decision = committed ? COMMITTED : ABORTED
+    const decision = received.committed ? COMMITTED : ABORTED
     // Store the decision so that a delayed `prepare` does not run. Failing to store it is safe: the
     // session table is then full, so the `prepare` is rejected anyway.
     this.#sessions.storeDecision(id, decision, context)
@@ -440,14 +453,17 @@ export class Transactions {
     const vote = this.#vote(evaluation, context)
     this.#sessions.pin(ref.session)
     const ranges = work.checks.filter(isRangeCheck)
-    this.#prepared.add({ ref, time: context.time, vote, holds: evaluation.holds, ranges })
+    const stamp = this.#stamps.applied
+    this.#prepared.add({ ref, time: context.time, stamp, vote, holds: evaluation.holds, ranges })
     return { type: 'prepared', vote }
   }
 
-  #resolvePart(part: PreparedPart, committed: boolean, context: CommandPosition): void {
+  #resolvePart(part: PreparedPart, decision: Decision, context: CommandPosition): void {
+    const { committed, stamp = 0 } = decision
     this.#prepared.remove(part)
     this.#sessions.unpin(part.ref.session)
-    if (committed) this.#applyWrites(part, context)
+    if (committed) this.#stamps.applyAt(stamp, () => this.#applyWrites(part, context))
+    // A lease may have ended after the commit, so its keys expire with the stamp of this entry.
     if (this.#locks.wasUsed) this.#leases.onResolved(part)
   }
 

@@ -378,7 +378,8 @@ export class Coordinator {
 
   #resolve(running: ActiveTransaction, group: GroupId, decision: 'committed' | 'aborted'): void {
     const committed = decision === 'committed'
-    const bytes = decisionCommand(running.id, { type: 'resolve', committed })
+    const stamp = running.anchor.record(running.id)?.stamp
+    const bytes = decisionCommand(running.id, { type: 'resolve', committed, stamp })
     this.#sender.send(group, bytes, this.#sender.stepMs(), (outcome) => {
       if (!this.#isCurrent(running, 'resolving')) return
       if (outcome.type !== 'result' && committed) {
@@ -510,7 +511,7 @@ function clientOutcome(outcome: CommandOutcome): CommandOutcome {
   if (outcome.type === 'result' && outcome.result.type === 'gone') return { type: 'unknown' }
   if (outcome.type !== 'result' || outcome.result.type !== 'ended') return outcome
   if (!outcome.result.committed) return { ...outcome, result: { type: 'aborted', why: 'ended' } }
-  // The transaction committed, but its results were dropped when the client acknowledged them.
+  // The transaction committed. A retry gets its results, unless the client has acknowledged them.
   return { type: 'unknown' }
 }
 

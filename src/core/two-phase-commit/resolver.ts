@@ -58,14 +58,16 @@ export class Resolver {
       knownApplied: ref.knownApplied
     })
     this.#sender.send(ref.anchor, abort, this.#sender.stepMs(), (outcome) => {
-      const decision = outcome.type === 'result' ? decisionOf(outcome.result) : undefined
+      const result = outcome.type === 'result' ? outcome.result : undefined
+      const decision = result && decisionOf(result)
       if (decision === undefined || ref.anchor === group) {
         done()
         return
       }
       probe('two-phase-commit: a participant resolves its own part')
       const committed = decision === 'committed'
-      const resolve = decisionCommand(ref, { type: 'resolve', committed })
+      const stamp = result?.type === 'ended' ? result.stamp : undefined
+      const resolve = decisionCommand(ref, { type: 'resolve', committed, stamp })
       this.#sender.send(group, resolve, this.#sender.stepMs(), done)
     })
   }

@@ -384,6 +384,7 @@ export class LogReplica implements ReplicaLog {
 
   /** Gives each of `states` a replica, and forgets the other replicas. */
   #matchReplicas(): void {
+    this.#deps.stamps.observe(this.states.stamp)
     for (const [group, replica] of this.#replicas) {
       if (this.states.get(group) !== undefined) continue
       replica.close()
@@ -427,8 +428,8 @@ export class LogReplica implements ReplicaLog {
       proposal.respondAll(notLeader)
       return
     }
-    const isShared = this.states.layout !== undefined
-    const data = proposal.encode(this.clock.now(), this.#deps.clusterVersion(), isShared)
+    const head = this.#deps.stamps.headAt(this.clock.now())
+    const data = proposal.encode(head, this.states.layout !== undefined)
     const result = this.raft.propose(data)
     if (result.accepted) {
       proposal.index = result.index
@@ -510,10 +511,11 @@ export class LogReplica implements ReplicaLog {
   }
 
   #applyToStates(entries: readonly Entry[], touched: Set<Replica>): void {
-    const { counts, observer } = this.#deps
+    const { counts, observer, stamps } = this.#deps
     for (const entry of entries) {
       const wasReleased = this.states.release !== undefined
       const applied = this.states.apply(entry, this.#findLog)
+      stamps.observe(this.states.stamp)
       for (const state of applied.touched) {
         const replica = this.#replicas.get(state.group) as Replica
         replica.checkpoints.record(state)

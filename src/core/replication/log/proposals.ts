@@ -1,6 +1,11 @@
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Index, Term } from '../../raft/types.ts'
-import { encodeBody, encodeSharedBody, keepCommands } from '../../state/log-entry.ts'
+import {
+  type EntryHead,
+  encodeBody,
+  encodeSharedBody,
+  keepCommands
+} from '../../state/log-entry.ts'
 import { SKIPPED } from '../../state/one-entry-commit.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
 import type { ReplyContent, Responder } from '../replies.ts'
@@ -55,13 +60,13 @@ export class Proposal {
     this.#items = this.#items.filter(({ responder }) => !responder.isExpired(now))
   }
 
-  encode(time: number, clusterVersion: number, isShared: boolean): Uint8Array {
+  encode(head: EntryHead, isShared: boolean): Uint8Array {
     const items = isShared ? this.#all : this.#items
     const commands = items.map(({ write }) => write?.bytes ?? NO_COMMAND)
     const groups = isShared ? items.map(({ proposer }) => proposer.group) : undefined
     const bytes = groups
-      ? encodeSharedBody(time, groups, commands, clusterVersion)
-      : encodeBody(time, commands, clusterVersion)
+      ? encodeSharedBody(head, groups, commands)
+      : encodeBody(head.time, commands, head.clusterVersion, head.stamp)
     keepCommands(
       bytes,
       items.map(({ write }) => write?.command)

@@ -9,6 +9,7 @@ import type { ApplyResult } from '../../state/state-machine.ts'
 import type { Blocker } from '../../state/transactions.ts'
 import type { WritePause } from '../backup/write-pause.ts'
 import type { Proposal, Proposer } from '../log/proposals.ts'
+import type { StampClock } from '../log/stamp-clock.ts'
 import { type Access, type ObstacleSources, obstacleOf } from '../obstacles.ts'
 import { writeRejection } from '../quarantine-rules.ts'
 import type { LogView } from '../replica-view.ts'
@@ -51,6 +52,7 @@ interface WrittenReplica extends WrittenPartition, ObstacleSources {
 }
 
 export interface WriteDeps extends SpaceDeps {
+  readonly stamps: StampClock
   /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
   checkOperation(operation: Operation): string | undefined
 }
@@ -84,6 +86,9 @@ export class LeaderWrites implements Proposer {
       write.responder.respond(replica.notLeader())
       return false
     }
+    const { operation } = write.command
+    // Whatever follows a RESOLVE must come after its commit, even if the part only read.
+    if (operation.type === 'resolve') this.#deps.stamps.observe(operation.stamp ?? 0)
     if (replica.clusterVersion >= DECIDE_SINCE) replica.intentWaits.onCommand(write.command)
     const reply = this.#replyWithoutEntry(write.command)
     if (reply === undefined) return this.#passes(write)

@@ -3,20 +3,25 @@ import type { Operation } from '../../../base/protocol/command.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { decodeChunk } from '../../../base/protocol/redis/chunks.ts'
 import type { StoreChunks } from '../../../base/protocol/redis/operations.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { StateDamaged } from '../damage.ts'
 import type { CommandContext, Keys } from '../keys.ts'
 import type { MultisetHash } from '../multiset-hash.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
 import { chunkKey } from '../row-keys.ts'
 import type { Table } from '../rows.ts'
+import type { PartitionStamps } from '../stamps.ts'
 
 /** The write whose chunks are being applied. */
 export interface PendingChunks {
   /** The number of chunks that are left. Their rows are numbered down from this to 1. */
   readonly count: number
-  /** The time of the write's evaluation, and its counter value. All its changes get these. */
+  /**
+   * The time of the write's evaluation, its counter value and its stamp. All its changes get these.
+   */
   readonly time: number
   readonly number: number
+  readonly stamp: Stamp
 }
 
 interface ChunkTables {
@@ -24,6 +29,7 @@ interface ChunkTables {
   readonly table: Table
   readonly hash: MultisetHash
   readonly keys: Keys
+  readonly stamps: PartitionStamps
 }
 
 /**
@@ -46,7 +52,7 @@ export class ChunkedWrite {
 
   /** Requires: no write is pending. */
   begin({ chunks, time }: StoreChunks, number: number): void {
-    const { table, hash } = this.#tables
+    const { table, hash, stamps } = this.#tables
     for (const [at, chunk] of chunks.entries()) {
       const rowKey = chunkKey(chunks.length - at)
       const row = new Uint8Array(HASH_BYTES + chunk.length)
@@ -54,24 +60,27 @@ export class ChunkedWrite {
       hash.add(recordHash(sealRecord(rowKey, row)))
       table.set(rowKey, row)
     }
-    if (chunks.length > 0) this.#pending = { count: chunks.length, time, number }
+    if (chunks.length > 0)
+      this.#pending = { count: chunks.length, time, number, stamp: stamps.applied }
   }
 
   /** Throws StateDamaged. */
   applyNext(current: CommandContext): void {
     if (this.#pending === undefined) return
-    const { group, table, hash, keys } = this.#tables
-    const { count, time, number } = this.#pending
+    const { group, table, hash, keys, stamps } = this.#tables
+    const { count, time, number, stamp } = this.#pending
     const rowKey = chunkKey(count)
     const row = table.get(rowKey)
     if (row === undefined) throw new StateDamaged(group, 'a chunk of a large write is missing')
     const { writes, pages } = decodeChunk(row.subarray(HASH_BYTES))
     const context = { ...current, time, number }
-    for (const write of writes) keys.applyEvaluated(write, context)
-    for (const [pageSet, changes] of pages) keys.pages.change(pageSet, changes)
+    stamps.applyAt(stamp, () => {
+      for (const write of writes) keys.applyEvaluated(write, context)
+      for (const [pageSet, changes] of pages) keys.pages.change(pageSet, changes)
+    })
     hash.remove(recordHash(row))
     table.set(rowKey, undefined)
-    this.#pending = count === 1 ? undefined : { count: count - 1, time, number }
+    this.#pending = count === 1 ? undefined : { count: count - 1, time, number, stamp }
   }
 }
 
@@ -88,10 +97,20 @@ export function checkChunkRow(rowKey: Uint8Array, row: Uint8Array): void {
   decodeChunk(row.subarray(HASH_BYTES))
 }
 
-export function writePendingChunks(writer: ByteWriter, pending: PendingChunks): void {
+export function writePendingChunks(
+  writer: ByteWriter,
+  pending: PendingChunks,
+  hasStamp: boolean
+): void {
   writer.varint(pending.count).varint(pending.time).varint(pending.number)
+  if (hasStamp) writer.varint(pending.stamp)
 }
 
-export function readPendingChunks(reader: ByteReader): PendingChunks {
-  return { count: reader.varint(), time: reader.varint(), number: reader.varint() }
+export function readPendingChunks(reader: ByteReader, hasStamp: boolean): PendingChunks {
+  return {
+    count: reader.varint(),
+    time: reader.varint(),
+    number: reader.varint(),
+    stamp: hasStamp ? reader.varint() : 0
+  }
 }

@@ -12,12 +12,13 @@ test('an entry body round-trips', () => {
       fc.constantFrom(1, 2, 3, 4),
       (time, original, version) => {
         const flagsCounters = version > 1
-        expect(decodeBody(encodeBody(time, original, version))).toEqual({
+        expect(decodeBody(encodeBody(time, original, version, 7))).toEqual({
           flagsCounters,
           separatesReplies: version > 2,
           countsDatabases: version > 2,
           hasLargeTables: version > 3,
           time,
+          stamp: version > 3 ? 7 : 0,
           commands: original
         })
       }

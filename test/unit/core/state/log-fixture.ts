@@ -3,7 +3,7 @@ import { encodeCommand, type Operation } from '../../../../src/base/protocol/com
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { LogChange } from '../../../../src/base/protocol/log-change.ts'
 import { beginStates } from '../../../../src/core/server/data/replicas/stored-states.ts'
-import { encodeSharedBody } from '../../../../src/core/state/log-entry.ts'
+import { type EntryHead, encodeSharedBody } from '../../../../src/core/state/log-entry.ts'
 import { type AppliedEntry, LogState } from '../../../../src/core/state/log-state.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
@@ -15,6 +15,7 @@ export const MEMBERS = [...'abc'].map((node, i) => ({ replica: i + 1, node, vote
 export class LogFixture {
   log: LogState
   term = 1
+  head: EntryHead = { time: 1_000, stamp: 0, clusterVersion: 3 }
   /** The log that an adoption finds on the same node. */
   source: LogFixture | undefined
   readonly #tables = new Map<GroupId, MapTable>()
@@ -67,7 +68,7 @@ export class LogFixture {
       knownApplied: 1,
       operation
     })
-    const data = encodeSharedBody(1_000, [group], [command])
+    const data = encodeSharedBody(this.head, [group], [command])
     const entry = { index: this.log.applied.index + 1, term: this.term, data }
     return this.log.apply({ ...entry, kind: 'command' }, () => this.source?.log)
   }

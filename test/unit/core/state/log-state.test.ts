@@ -141,7 +141,11 @@ test.each<Operation>([
 })
 
 test('a shared entry names the partition of each command, and needs version 3', () => {
-  const bytes = encodeSharedBody(9, [300], [new Uint8Array(0)])
+  const bytes = encodeSharedBody(
+    { time: 9, stamp: 0, clusterVersion: 3 },
+    [300],
+    [new Uint8Array(0)]
+  )
   expect([...bytes]).toEqual([0x83, 9, 1, 0xac, 2, 0])
   expect(decodeBody(bytes)).toMatchObject({ time: 9, groups: [300] })
   checkEntry(bytes, 3)

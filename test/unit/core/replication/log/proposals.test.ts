@@ -40,7 +40,9 @@ class Partition implements Proposer {
 }
 
 const commandsOf = (proposal: Proposal): number[][] =>
-  decodeBody(proposal.encode(1_000, PROTOCOL_VERSION, false)).commands.map((bytes) => [...bytes])
+  decodeBody(
+    proposal.encode({ time: 1_000, stamp: 0, clusterVersion: PROTOCOL_VERSION }, false)
+  ).commands.map((bytes) => [...bytes])
 
 test('results reach the right callers after an expired request is dropped', () => {
   const [partition, proposal] = [new Partition(), new Proposal()]
