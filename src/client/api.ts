@@ -1,33 +1,14 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import type { CallOptions, Codec, Entry, Key, KeyEntry, Range, TxScanOptions } from './key-api.ts'
 import type { RedisEntry, RedisValue } from './redis/value-types.ts'
+import type { Change, InitialWatchOptions, WatchEvent, WatchOptions } from './watch-api.ts'
 
-/**
- * A key of 1 to 4,096 bytes, including any namespace prefix. Strings are encoded as UTF-8. Keys
- * that contain the same `{tag}` are stored in the same partition.
- */
-export type Key = string | Uint8Array
 /**
  * A node address: `HOST:PORT`, a multiaddr such as `/ip4/127.0.0.1/tcp/7101[/p2p/ID]`, or the
  * `ws://` or `wss://` URL of an HTTP port.
  */
 export type Multiaddr = string
-
-/**
- * Converts values to bytes and back. An exception from `encode` is reported as `invalid_argument`,
- * and one from `decode` as `UndecodableError`. A codec may keep the arrays it receives or returns.
- */
-export interface Codec<V> {
-  /** Returns the bytes to store for a value. */
-  encode(value: V): Uint8Array
-  /** Returns the value that stored bytes represent. */
-  decode(bytes: Uint8Array): V
-  /**
-   * Converts a counter written by `increment`. If omitted, `decode` gets the counter as decimal
-   * text.
-   */
-  decodeCounter?(value: number): V
-}
 
 /**
  * How up to date a read must be.
@@ -36,17 +17,6 @@ export interface Codec<V> {
  * - `eventual`: reads the nearest replica, which may be stale; works without a majority.
  */
 export type Consistency = 'strong' | 'session' | 'eventual'
-
-/** Options of every request. Unknown option names are rejected with `invalid_argument`. */
-export interface CallOptions {
-  /**
-   * Cancels the call, which then rejects with `signal.reason`, or with `UnknownOutcomeError` if a
-   * write was already sent and may still be applied.
-   */
-  signal?: AbortSignal
-  /** Time limit in milliseconds, at most 600,000. Defaults to the `timeout` of `connect`. */
-  timeout?: number
-}
 
 /** Options of `batch`, `txn` and `transaction`. */
 export interface TransactionOptions extends CallOptions {
@@ -143,109 +113,8 @@ export interface Fence {
   readonly token: number
 }
 
-/** A key with its value and metadata. The caller may keep or modify its arrays. */
-export interface Entry<V> {
-  /** The key decoded as UTF-8, without the namespace prefix. Use `keyBytes` for binary keys. */
-  readonly key: string
-  /** The key as bytes, without the namespace prefix. */
-  readonly keyBytes: Uint8Array
-  /** The value, decoded by the codec. */
-  readonly value: V
-  /** Increases with every change of the key. Pass it as `ifRevision` for a compare-and-swap. */
-  readonly revision: number
-  /** Remaining time to live in milliseconds when the key was read; absent if it has no TTL. */
-  readonly expiresIn?: number
-}
-
-/** An entry without its value, as returned by a scan with `keysOnly`. */
-export type KeyEntry = Omit<Entry<never>, 'value'>
-
-/** Selects the keys that satisfy all given bounds. Keys are compared as bytes. */
-export interface Range {
-  /** Selects keys that begin with this prefix. */
-  prefix?: Key
-  /** Inclusive lower bound. */
-  start?: Key
-  /** Exclusive upper bound. */
-  end?: Key
-}
-
 /** Options of `scan`. `timeout` applies to each request, not to the whole scan. */
 export interface ScanOptions extends TxScanOptions, ReadOptions {}
-
-/** Options of `tx.scan`. */
-export interface TxScanOptions extends Range {
-  /**
-   * Scans the same range under each of these prefixes. Sorting and the options `prefix`, `start`
-   * and `end` apply to the rest of each key. No entry of this list may begin with another entry.
-   */
-  prefixes?: readonly Key[]
-  /** Maximum number of entries. Default: no limit. */
-  limit?: number
-  /** Returns the keys in descending order. */
-  reverse?: boolean
-  /** Omits the values, so that they are not transferred. */
-  keysOnly?: boolean
-}
-
-/** The options of `watch` that do not select keys. */
-export interface Watching {
-  /** Resumes after the event that had this `cursor`. By default, the watch starts now. */
-  from?: string
-  /** Stops the watch; the iterator then rejects with `signal.reason`. */
-  signal?: AbortSignal
-}
-
-/** Options of `watch`: either one `key` or a range. With neither, all keys are watched. */
-export type WatchOptions = (Range | { key: Key }) & Watching
-
-/** An event of a watch. Pass its `cursor` as `from` to resume after it. */
-export type Change<V> =
-  | {
-      readonly type: 'put'
-      readonly key: string
-      readonly keyBytes: Uint8Array
-      readonly value: V
-      readonly revision: number
-      readonly cursor: string
-    }
-  | {
-      readonly type: 'delete'
-      readonly key: string
-      readonly keyBytes: Uint8Array
-      readonly revision: number
-      /** True if the key was deleted because its TTL ran out or its lease ended. */
-      readonly expired: boolean
-      readonly cursor: string
-    }
-  /** All changes up to this cursor have been delivered. */
-  | {
-      readonly type: 'progress'
-      readonly cursor: string
-      /**
-       * How many ms ago the watch last heard from all its partitions. It is a few seconds at most,
-       * unless a partition is unreachable or you read too slowly.
-       */
-      readonly staleness: number
-    }
-
-/** Options of a `watch` that begins with the current keys. */
-export type InitialWatchOptions = WatchOptions & {
-  /**
-   * Begins with `reset`, a `put` for each key, and `synced`. If the watch loses its position, it
-   * does so again and never fails with `compacted`. `empty` leaves out the keys, for a program that
-   * reads them itself. With `from`, it resumes without `reset` if it can.
-   */
-  initial: boolean | 'empty'
-}
-
-/** An event of a watch with `initial`. Its `cursor` is empty until `synced`. */
-export type WatchEvent<V> =
-  | Change<V>
-  /** The watch starts over. Discard what you have built from its earlier events. */
-  | { readonly type: 'reset'; readonly cursor: string }
-  /** All keys that existed at the start have been delivered. Changes follow. */
-  | { readonly type: 'synced'; readonly cursor: string }
 
 /** Options of `count`. `timeout` applies to each request. */
 export interface CountOptions extends Range, ReadOptions {}

@@ -10,9 +10,10 @@ import {
 } from '../base/protocol/limits.ts'
 import { partitionOfPrefix } from '../base/protocol/partitioning.ts'
 import { type KeySpan, spanOfPrefix } from '../base/protocol/scan.ts'
-import type { Codec, Consistency, Fence, Key, Range } from './api.ts'
+import type { Consistency, Fence } from './api.ts'
 import { withCallers } from './callers.ts'
 import { describeValue } from './codecs.ts'
+import type { Codec, Key, Range } from './key-api.ts'
 
 export interface CheckedOptions {
   readonly signal: AbortSignal | undefined

@@ -1,8 +1,9 @@
 import { compareBytes, utf8 } from '../base/protocol/bytes.ts'
 import { invalid, KeyMeshError } from '../base/protocol/errors.ts'
 import { spanOfPrefix } from '../base/protocol/scan.ts'
-import type { CallOptions, KeyMesh, Range } from './api.ts'
+import type { KeyMesh } from './api.ts'
 import { bytes, describeValue } from './codecs.ts'
+import type { CallOptions, Range } from './key-api.ts'
 
 /** Describes the keys that a layer (a library such as `keymesh/tables`) stores under its prefix. */
 export interface LayerLayout {

@@ -2,7 +2,7 @@ import { isError } from '../base/platform/errors.ts'
 import { toUint8Array, utf8 } from '../base/protocol/bytes.ts'
 import { invalid } from '../base/protocol/errors.ts'
 import { VALUE_DEPTH_MAX } from '../base/protocol/limits.ts'
-import type { Codec } from './api.ts'
+import type { Codec } from './key-api.ts'
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 

@@ -3,7 +3,7 @@ import { emitWarning } from '../base/platform/warnings.ts'
 import { errorOf, failure, invalid } from '../base/protocol/errors.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
-import type { Codec, Consistency, KeyMesh, Multiaddr } from './api.ts'
+import type { Consistency, KeyMesh, Multiaddr } from './api.ts'
 import {
   checkCodec,
   checkConsistency,
@@ -19,6 +19,7 @@ import type { Connector } from './connectors/connector.ts'
 import { libp2pConnector } from './connectors/libp2p.ts'
 import { readToken } from './connectors/token-option.ts'
 import { isSocketUrl, socketConnector } from './connectors/websocket.ts'
+import type { Codec } from './key-api.ts'
 import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
 import { RequestRouter } from './routing/request-router.ts'
 import type { RouterOptions } from './routing/types.ts'

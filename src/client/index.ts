@@ -8,12 +8,9 @@ export {
   UnknownOutcomeError
 } from '../base/protocol/errors.ts'
 export type {
-  CallOptions,
-  Change,
   Check,
   Cleared,
   ClearOptions,
-  Codec,
   Condition,
   Consistency,
   Counted,
@@ -21,13 +18,9 @@ export type {
   CountOptions,
   Deleted,
   DeleteOptions,
-  Entry,
   Fence,
   GetOptions,
   IncrementOptions,
-  InitialWatchOptions,
-  Key,
-  KeyEntry,
   KeyMesh,
   KeyOptions,
   LeasedPutOptions,
@@ -37,7 +30,6 @@ export type {
   Multiaddr,
   Op,
   PutOptions,
-  Range,
   ReadOptions,
   RedisDatabase,
   ResultOf,
@@ -48,15 +40,12 @@ export type {
   Tx,
   TxnOp,
   TxnResult,
-  TxScanOptions,
-  WatchEvent,
-  Watching,
-  WatchOptions,
   Written
 } from './api.ts'
 export { bytes, json, text } from './codecs.ts'
 export { type ConnectOptions, connect } from './connect.ts'
 export { type HoldOptions, hold } from './hold.ts'
+export type { CallOptions, Codec, Entry, Key, KeyEntry, Range, TxScanOptions } from './key-api.ts'
 export { type Locks, lockAll } from './locks.ts'
 export { mirror } from './mirror.ts'
 export type { Mirror, MirrorChanges, MirrorOptions } from './mirror-api.ts'
@@ -65,3 +54,10 @@ export { partitionOf, placementHash } from './placement.ts'
 export { hasCode } from './promises.ts'
 export type { RedisEntry, RedisFields, RedisText, RedisValue } from './redis/value-types.ts'
 export type { CallTrace, ConnectionEvent } from './tracing.ts'
+export type {
+  Change,
+  InitialWatchOptions,
+  WatchEvent,
+  Watching,
+  WatchOptions
+} from './watch-api.ts'

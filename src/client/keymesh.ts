@@ -16,23 +16,16 @@ import { outOfBounds } from '../base/protocol/out-of-bounds.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { KeyResult } from '../base/protocol/result.ts'
 import type {
-  CallOptions,
-  Change,
   Check,
   Cleared,
   ClearOptions,
-  Codec,
   Consistency,
   Counted,
   CountOptions,
   Deleted,
   DeleteOptions,
-  Entry,
   GetOptions,
   IncrementOptions,
-  InitialWatchOptions,
-  Key,
-  KeyEntry,
   KeyMesh,
   LeasedPutOptions,
   Lock,
@@ -50,8 +43,6 @@ import type {
   Tx,
   TxnOp,
   TxnResult,
-  WatchEvent,
-  WatchOptions,
   Written
 } from './api.ts'
 import {
@@ -67,6 +58,7 @@ import {
 import { closeGracefully } from './close.ts'
 import { jsonOrText } from './codecs.ts'
 import { type ClientInternals, INTERNALS } from './internals.ts'
+import type { CallOptions, Codec, Entry, Key, KeyEntry } from './key-api.ts'
 import { checkLockOptions, LockHandle, leaseCheck, lockCheck, lockStatusOf } from './locks.ts'
 import { Namespace } from './namespace.ts'
 import { type CallContext, createCallContext } from './operations/call-context.ts'
@@ -92,6 +84,7 @@ import { traceCalls } from './tracing.ts'
 import { countedOf, type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
 import { runCallback } from './transaction-callback.ts'
 import { checkWatch, decodeChange, WatchIterator } from './watch.ts'
+import type { Change, InitialWatchOptions, WatchEvent, WatchOptions } from './watch-api.ts'
 
 export interface Defaults {
   readonly timeoutMs: number

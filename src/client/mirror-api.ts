@@ -1,6 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { Entry, Key, Range } from './api.ts'
+import type { Entry, Key, Range } from './key-api.ts'
 
 /** Options of `mirror`: either one `key` or a range. With neither, all keys are mirrored. */
 export type MirrorOptions = (

@@ -1,5 +1,5 @@
-import type { Entry } from './api.ts'
 import { rejectionWith } from './callers.ts'
+import type { Entry } from './key-api.ts'
 import type { MirrorChanges } from './mirror-api.ts'
 
 type Result<V> = IteratorResult<MirrorChanges<V>, undefined>

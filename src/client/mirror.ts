@@ -6,7 +6,7 @@ import { errorOf, failure, invalid } from '../base/protocol/errors.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { KeySpan } from '../base/protocol/scan.ts'
 import { isWithin, type WatchedChange } from '../base/protocol/watch.ts'
-import type { Entry, Key, KeyMesh } from './api.ts'
+import type { KeyMesh } from './api.ts'
 import {
   checkInteger,
   checkNames,
@@ -16,6 +16,7 @@ import {
   keyPart
 } from './arguments.ts'
 import { type ClientInternals, internalsOf } from './internals.ts'
+import type { Entry, Key } from './key-api.ts'
 import type { Mirror, MirrorChanges, MirrorOptions } from './mirror-api.ts'
 import { ChangeIterator, type MirroredKey } from './mirror-changes.ts'
 import type { Namespace } from './namespace.ts'

@@ -1,8 +1,8 @@
 import { Packr } from 'msgpackr/pack'
 import { builtinTypeOf, toUint8Array } from '../base/protocol/bytes.ts'
 import { UINT8 } from '../base/protocol/msgpack-reader.ts'
-import type { Codec } from './api.ts'
 import { checkEncodable, type Format } from './codecs.ts'
+import type { Codec } from './key-api.ts'
 import { decodeMsgpack } from './msgpack-decoder.ts'
 
 const INT64_MIN = -(2n ** 63n)

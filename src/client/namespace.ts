@@ -1,7 +1,6 @@
 import { utf8Text } from '../base/protocol/bytes.ts'
 import { UndecodableError } from '../base/protocol/errors.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
-import type { Codec, Entry, Key, KeyEntry, Range } from './api.ts'
 import {
   checkCodec,
   checkKey,
@@ -11,6 +10,7 @@ import {
   resolveRange
 } from './arguments.ts'
 import { withCallers } from './callers.ts'
+import type { Codec, Entry, Key, KeyEntry, Range } from './key-api.ts'
 
 /** Decodes invalid UTF-8 to replacement characters. */
 const lenientUtf8 = new TextDecoder('utf-8', { ignoreBOM: true })

@@ -1,7 +1,7 @@
 import { invalid } from '../base/protocol/errors.ts'
 import { hash64, hashedPart } from '../base/protocol/partitioning.ts'
-import type { Key } from './api.ts'
 import { describeArgument, keyPart } from './arguments.ts'
+import type { Key } from './key-api.ts'
 
 /**
  * The unsigned 64-bit hash that places a key: xxh64 of its `{tag}`, or of the whole key if it has

@@ -1,6 +1,6 @@
 import { compareBytes, concatBytes, equalBytes } from '../base/protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../base/protocol/errors.ts'
-import type { Entry, KeyEntry, ScanOptions } from './api.ts'
+import type { ScanOptions } from './api.ts'
 import {
   type CheckedOptions,
   checkInteger,
@@ -10,6 +10,7 @@ import {
   keyPart,
   resolveRange
 } from './arguments.ts'
+import type { Entry, KeyEntry } from './key-api.ts'
 import type { Namespace } from './namespace.ts'
 import type { CallContext } from './operations/call-context.ts'
 import {

@@ -1,7 +1,7 @@
 import { invalid, UndecodableError } from '../base/protocol/errors.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { KeyResult } from '../base/protocol/result.ts'
-import type { Check, Counted, Key, TxnOp } from './api.ts'
+import type { Check, Counted, TxnOp } from './api.ts'
 import {
   COUNTER_OPTIONS,
   checkFence,
@@ -11,6 +11,7 @@ import {
   checkTtl,
   checkValue
 } from './arguments.ts'
+import type { Key } from './key-api.ts'
 import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
 import type {

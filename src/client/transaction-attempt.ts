@@ -3,18 +3,7 @@ import { errorOf, type Failure, failure, invalid } from '../base/protocol/errors
 import { SCANNED_KEYS_MAX } from '../base/protocol/range-check.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { LockCheck, WorkCheck } from '../base/protocol/transaction.ts'
-import type {
-  CallOptions,
-  Check,
-  Codec,
-  CounterOptions,
-  Entry,
-  Fence,
-  Key,
-  KeyEntry,
-  Tx,
-  TxScanOptions
-} from './api.ts'
+import type { Check, CounterOptions, Fence, Tx } from './api.ts'
 import {
   COUNTER_OPTIONS,
   checkFence,
@@ -25,6 +14,7 @@ import {
 } from './arguments.ts'
 import { withCallers } from './callers.ts'
 import { checkVersion, INTERNALS } from './internals.ts'
+import type { CallOptions, Codec, Entry, Key, KeyEntry, TxScanOptions } from './key-api.ts'
 import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
 import type { StreamEntry, StreamQuery } from './operations/scans/scan.ts'

@@ -4,8 +4,8 @@ import { errorOf, type Failure, invalid } from '../base/protocol/errors.ts'
 import { groupOfPartition } from '../base/protocol/ids.ts'
 import { partitionOf } from '../base/protocol/partitioning.ts'
 import { keyAfter } from '../base/protocol/scan.ts'
-import type { Key, Range, WatchEvent, WatchOptions } from './api.ts'
 import { checkNames, checkSignal, describeArgument, groupsOf } from './arguments.ts'
+import type { Key, Range } from './key-api.ts'
 import type { Namespace } from './namespace.ts'
 import {
   type OpenWatch,
@@ -14,6 +14,7 @@ import {
   openWatch
 } from './operations/watches/initial-watcher.ts'
 import type { WatchContext, WatchSpec } from './operations/watches/watcher.ts'
+import type { WatchEvent, WatchOptions } from './watch-api.ts'
 
 const WATCH_OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'initial', 'signal'] as const
 

@@ -11,7 +11,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     description: 'a backup uses cuts that were not confirmed',
     edits: [
       {
-        file: 'src/layers/backup/cut.ts',
+        file: 'src/client/operations/moments/cut.ts',
         from: 'confirmations.every(isDone)',
         to: 'confirmations.length > 0'
       }
@@ -23,7 +23,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     description: 'a backup omits the intents of committed transactions',
     edits: [
       {
-        file: 'src/layers/backup/moment-reader.ts',
+        file: 'src/client/operations/moments/moment-reader.ts',
         from: 'isCommitted ? intent.next : stored',
         to: 'stored'
       }
@@ -35,7 +35,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     description: 'a backup includes the intents of undecided transactions',
     edits: [
       {
-        file: 'src/layers/backup/moment-reader.ts',
+        file: 'src/client/operations/moments/moment-reader.ts',
         from: ' && this.#committed.has(intent.transaction)',
         to: ''
       }

@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { CLIENT_ENTRY_POINT } from '../docs/client-reference.ts'
 import { readApi, typeNamesIn } from '../docs/declarations.ts'
@@ -26,7 +26,9 @@ test('the reference has a section for each export', () => {
   expect(findAll(/^### \w+ (\w+)$/gm, sections).sort()).toEqual(names.sort())
 })
 
-test.each(['api.ts', 'mirror-api.ts'])('the reference has each member in %s', (file) => {
+const apiFiles = readdirSync('src/client').filter((file) => file.endsWith('api.ts'))
+
+test.each(apiFiles)('the reference has each member in %s', (file) => {
   const source = readFileSync(`src/client/${file}`, 'utf8')
   for (const declaration of findAll(/^export (interface [^\n]*\{\n.*?)^\}/gms, source)) {
     const heading = `${/^interface \w+/.exec(declaration)}\n`

@@ -1,12 +1,6 @@
 import { Buffer } from 'node:buffer'
-import type {
-  Consistency,
-  CountOptions,
-  Entry,
-  KeyEntry,
-  KeyMesh,
-  ScanOptions
-} from '../../client/api.ts'
+import type { Consistency, CountOptions, KeyMesh, ScanOptions } from '../../client/api.ts'
+import type { Entry, KeyEntry } from '../../client/key-api.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { WatchEvent, WatchOptions } from '../../client/api.ts'
+import type { WatchEvent, WatchOptions } from '../../client/watch-api.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import process from 'node:process'
 import type { StatementSync } from 'node:sqlite'
-import type { CallOptions } from '../../client/api.ts'
+import type { CallOptions } from '../../client/key-api.ts'
 import { rowJson } from '../../interfaces/http/row-json.ts'
 import { readCatalogue, type Store } from '../../layers/tables/catalogue.ts'
 import { readerOf } from '../../layers/tables/reader.ts'

@@ -1,9 +1,10 @@
 import { createCipheriv, createDecipheriv, randomBytes } from 'node:crypto'
 import { invalid } from '../../base/protocol/errors.ts'
-import type { CallOptions, KeyMesh } from '../../client/api.ts'
+import type { KeyMesh } from '../../client/api.ts'
 import { derive } from '../../client/auth/cryptography.ts'
 import { claimPrefix } from '../../client/claim-prefix.ts'
 import { bytes } from '../../client/codecs.ts'
+import type { CallOptions } from '../../client/key-api.ts'
 
 export interface AccessKeyInfo {
   readonly id: string

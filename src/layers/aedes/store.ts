@@ -1,10 +1,11 @@
 import { errorCode } from '../../base/platform/errors.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { TIMEOUT_MS_MAX, TRANSACTION_OPERATIONS_MAX } from '../../base/protocol/limits.ts'
-import type { Check, Entry, KeyEntry, KeyMesh, Op, TransactionOptions } from '../../client/api.ts'
+import type { Check, KeyMesh, Op, TransactionOptions } from '../../client/api.ts'
 import { checkInteger } from '../../client/arguments.ts'
 import { checkPrefix, claimPrefix } from '../../client/claim-prefix.ts'
 import { bytes } from '../../client/codecs.ts'
+import type { Entry, KeyEntry } from '../../client/key-api.ts'
 import type { StoreOptions } from './api.ts'
 import { checkSize, LAYOUT, PREFIX_BYTES_MAX } from './layout.ts'
 

@@ -1,6 +1,7 @@
 import { QlobberDedup } from 'qlobber'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import type { Entry, Op } from '../../client/api.ts'
+import type { Op } from '../../client/api.ts'
+import type { Entry } from '../../client/key-api.ts'
 import { mirror } from '../../client/mirror.ts'
 import type { ClientSubscription, Subscription } from './api.ts'
 import {

@@ -2,13 +2,18 @@ import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { ByteReader } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
+import {
+  type BackupContext,
+  ClusterCut,
+  type CutOptions,
+  type CutOutcome
+} from '../../client/operations/moments/cut.ts'
+import { type MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { toPromise } from '../../client/promises.ts'
 import { mapConcurrently } from '../files/window.ts'
-import { type BackupContext, ClusterCut, type CutOptions, type CutOutcome } from './cut.ts'
 import { type BackupHeader, type RecordCounts, writeBackupFile } from './file-format.ts'
 import { type BackupReader, readChain } from './file-reader.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from './merge.ts'
-import { type MomentEntry, MomentReader } from './moment-reader.ts'
 import { batchesOf, deletionsOf } from './scan-batches.ts'
 import type { Scope } from './scope.ts'
 import { entriesOfScope, type UnreadChunk } from './scope-entries.ts'

@@ -1,5 +1,6 @@
 import { equalBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
+import type { BackupContext } from '../../client/operations/moments/cut.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import {
   homePrefix,
@@ -16,7 +17,6 @@ import {
   type SettingsOutcome,
   updateSettings
 } from '../../client/redis/settings.ts'
-import type { BackupContext } from './cut.ts'
 
 const [HOME_START, SPREAD_START] = [utf8('{redis:'), utf8('redis:')]
 const UNSPREAD = new KeyLayout(NO_PLACEMENTS, 1)

@@ -1,10 +1,10 @@
 import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/scan.ts'
 import { MARKER } from '../../client/claim-prefix.ts'
+import type { MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { chunkKeys, type Extent, parseRecord } from '../files/layout.ts'
 import { descriptorKey } from '../tables/catalogue.ts'
 import { type Batches, itemsOf } from './merge.ts'
-import type { MomentEntry, MomentReader } from './moment-reader.ts'
 import { batchesOf } from './scan-batches.ts'
 import { keyPrefixOf, type Scope } from './scope.ts'
 

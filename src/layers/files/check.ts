@@ -1,5 +1,5 @@
 import { ConflictError, failure, KeyMeshError } from '../../base/protocol/errors.ts'
-import type { Entry } from '../../client/api.ts'
+import type { Entry } from '../../client/key-api.ts'
 import { readChunk } from './download.ts'
 import {
   CHUNK_BYTES,

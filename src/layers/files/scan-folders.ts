@@ -1,7 +1,8 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { FOLDER_SCANS_SINCE } from '../../base/protocol/merged-scan.ts'
-import type { Entry, KeyMesh, ScanOptions } from '../../client/api.ts'
+import type { KeyMesh, ScanOptions } from '../../client/api.ts'
 import { internalsOf } from '../../client/internals.ts'
+import type { Entry } from '../../client/key-api.ts'
 import { checkScan, iterateScan, partitionCount, scanTarget } from '../../client/scan.ts'
 
 /**

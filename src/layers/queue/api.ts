@@ -1,4 +1,5 @@
-import type { CallOptions, Codec, Tx } from '../../client/api.ts'
+import type { Tx } from '../../client/api.ts'
+import type { CallOptions, Codec } from '../../client/key-api.ts'
 
 /** Options of `queue`. */
 export interface QueueOptions<T> {

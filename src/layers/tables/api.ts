@@ -1,4 +1,5 @@
-import type { CallOptions, ReadOptions, Tx } from '../../client/api.ts'
+import type { ReadOptions, Tx } from '../../client/api.ts'
+import type { CallOptions } from '../../client/key-api.ts'
 
 /** A validator that implements Standard Schema, such as those of Zod, Valibot and ArkType. */
 export interface Schema<Input = unknown, Output = object> {

@@ -1,6 +1,6 @@
 import { compareBytes, concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import type { Entry } from '../../client/api.ts'
+import type { Entry } from '../../client/key-api.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import type { Index } from './catalogue.ts'
 import { tupleOfKey } from './layout.ts'

@@ -1,5 +1,5 @@
 import { KeyMeshError } from '../../base/protocol/errors.ts'
-import type { CallOptions } from '../../client/api.ts'
+import type { CallOptions } from '../../client/key-api.ts'
 import { IndexDroppedError } from './errors.ts'
 import type { Match } from './executor.ts'
 import { LiveResult } from './live-result.ts'

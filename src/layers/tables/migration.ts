@@ -1,5 +1,5 @@
 import type { KeyMeshError } from '../../base/protocol/errors.ts'
-import type { CallOptions } from '../../client/api.ts'
+import type { CallOptions } from '../../client/key-api.ts'
 import { Backfill } from './backfill.ts'
 import { checkCompatible, extendDescriptor, type Index, indexNamed } from './catalogue.ts'
 import type { Definition } from './definition.ts'

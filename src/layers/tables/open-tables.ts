@@ -1,9 +1,10 @@
 import { invalid } from '../../base/protocol/errors.ts'
-import type { CallOptions, KeyMesh, Tx } from '../../client/api.ts'
+import type { KeyMesh, Tx } from '../../client/api.ts'
 import { checkFlag, checkNames } from '../../client/arguments.ts'
 import { claimPrefix, isClaimed } from '../../client/claim-prefix.ts'
 import { bytes } from '../../client/codecs.ts'
 import { checkVersion, internalsOf } from '../../client/internals.ts'
+import type { CallOptions } from '../../client/key-api.ts'
 import type { Definitions, OpenOptions, Tables } from './api.ts'
 import {
   checkCompatible,

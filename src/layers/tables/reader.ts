@@ -1,4 +1,4 @@
-import type { CallOptions, Entry, Key } from '../../client/api.ts'
+import type { CallOptions, Entry, Key } from '../../client/key-api.ts'
 import type { Store } from './catalogue.ts'
 
 /** The same range in several shards. The bounds are relative to each prefix. */

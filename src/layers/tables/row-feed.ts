@@ -1,7 +1,7 @@
 import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
-import type { Change, WatchEvent } from '../../client/api.ts'
 import { withCallers } from '../../client/callers.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
+import type { Change, WatchEvent } from '../../client/watch-api.ts'
 import type { StoredTable } from './stored-table.ts'
 
 export type RowEvent = Exclude<Change<Uint8Array>, { type: 'progress' }>

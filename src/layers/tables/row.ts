@@ -1,7 +1,7 @@
 import { builtinTypeOf, equalBytes, toUint8Array } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import type { Codec } from '../../client/api.ts'
 import { describeValue } from '../../client/codecs.ts'
+import type { Codec } from '../../client/key-api.ts'
 import { msgpack } from '../../client/msgpack.ts'
 
 export type Row = Readonly<Record<string, unknown>>

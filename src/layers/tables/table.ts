@@ -1,5 +1,6 @@
-import type { CallOptions, ReadOptions } from '../../client/api.ts'
+import type { ReadOptions } from '../../client/api.ts'
 import { checkOptions } from '../../client/arguments.ts'
+import type { CallOptions } from '../../client/key-api.ts'
 import type { Page, Table, TableTypes } from './api.ts'
 import { isMaintained } from './catalogue.ts'
 import type { Definition } from './definition.ts'

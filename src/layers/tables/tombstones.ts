@@ -1,6 +1,6 @@
 import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
-import type { CallOptions, Codec, Entry } from '../../client/api.ts'
 import { json } from '../../client/codecs.ts'
+import type { CallOptions, Codec, Entry } from '../../client/key-api.ts'
 import {
   chooseTags,
   DESCRIPTOR_CODEC,

@@ -1,6 +1,7 @@
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
-import type { CallOptions, Check, Tx } from '../../client/api.ts'
+import type { Check, Tx } from '../../client/api.ts'
+import type { CallOptions } from '../../client/key-api.ts'
 import { type Descriptor, type Index, isMaintained } from './catalogue.ts'
 import { DuplicateError } from './errors.ts'
 import { type Address, EMPTY, type IndexKeys } from './layout.ts'

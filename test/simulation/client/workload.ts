@@ -1,9 +1,10 @@
 import { isDeepStrictEqual } from 'node:util'
 import { expect } from 'vitest'
 import { KeyMeshError, OutOfBoundsError } from '../../../src/base/protocol/errors.ts'
-import type { KeyMesh, WatchEvent } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api.ts'
 import { mirror } from '../../../src/client/mirror.ts'
 import type { Mirror } from '../../../src/client/mirror-api.ts'
+import type { WatchEvent } from '../../../src/client/watch-api.ts'
 import type { Program } from './program.ts'
 
 const PREFIX = 'app/'

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../src/base/platform/random.ts'
-import type { KeyMesh, Tx, TxScanOptions } from '../../../src/client/api.ts'
+import type { KeyMesh, Tx } from '../../../src/client/api.ts'
+import type { TxScanOptions } from '../../../src/client/key-api.ts'
 import { partitionOf } from '../../../src/client/placement.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled } from '../../scale.ts'

@@ -1,8 +1,15 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import {
+  type BackupContext,
+  ClusterCut,
+  type Moment
+} from '../../../src/client/operations/moments/cut.ts'
+import {
+  type MomentEntry,
+  MomentReader
+} from '../../../src/client/operations/moments/moment-reader.ts'
 import type { CallOperation, OnOutcome } from '../../../src/client/routing/types.ts'
-import { type BackupContext, ClusterCut, type Moment } from '../../../src/layers/backup/cut.ts'
-import { type MomentEntry, MomentReader } from '../../../src/layers/backup/moment-reader.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { keyNameOf } from '../../../src/testing/simulation/invariants/transaction-parts.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'

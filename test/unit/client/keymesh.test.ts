@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
-import type { Codec, KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh } from '../../../src/client/api.ts'
 import { bytes, json, text } from '../../../src/client/codecs.ts'
+import type { Codec } from '../../../src/client/key-api.ts'
 import { backendOf, openKeyMesh } from '../../../src/client/keymesh.ts'
 import { OneNode } from './one-node.ts'
 

@@ -1,12 +1,13 @@
 import { errorCode } from '../../../base/platform/errors.ts'
 import { concatBytes, startsWith, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
-import type { CallOptions, KeyMesh } from '../../../client/api.ts'
+import type { KeyMesh } from '../../../client/api.ts'
 import {
   gapsOf,
   MARKER,
   PREFIX_LENGTH_MAX,
   possiblePrefixes
 } from '../../../client/claim-prefix.ts'
+import type { CallOptions } from '../../../client/key-api.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
 import { quoteKey, type Selection } from '../selection.ts'
 import { type Layer, layerOf } from './layers.ts'

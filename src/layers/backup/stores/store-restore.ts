@@ -1,5 +1,6 @@
 import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
-import type { CallOptions, KeyMesh } from '../../../client/api.ts'
+import type { KeyMesh } from '../../../client/api.ts'
+import type { CallOptions } from '../../../client/key-api.ts'
 import type { IndexedBackup } from '../indexed-backup.ts'
 
 // A store is the prefix of a layer: files, tables or MQTT. Its invariants span several keys, so its

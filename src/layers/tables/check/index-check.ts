@@ -1,6 +1,6 @@
 import { concatBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import { KeyMeshError } from '../../../base/protocol/errors.ts'
-import type { Entry } from '../../../client/api.ts'
+import type { Entry } from '../../../client/key-api.ts'
 import { nameOfKey } from '../../../client/operations/transactions/transaction-steps.ts'
 import type { Descriptor, Index } from '../catalogue.ts'
 import {

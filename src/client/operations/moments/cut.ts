@@ -1,16 +1,16 @@
-import type { Cancel } from '../../base/platform/clock.ts'
-import { probe } from '../../base/platform/code-probe.ts'
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
 import {
   BACKUP_LEASE_MS,
   type BackupRef,
   type BackupStep
-} from '../../base/protocol/backup/operation.ts'
-import type { Cut } from '../../base/protocol/backup/query.ts'
-import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
-import { groupOfPartition, hex } from '../../base/protocol/ids.ts'
-import type { CallContext } from '../../client/operations/call-context.ts'
-import { backOff } from '../../client/routing/retry.ts'
-import type { CallOperation, CallOutcome } from '../../client/routing/types.ts'
+} from '../../../base/protocol/backup/operation.ts'
+import type { Cut } from '../../../base/protocol/backup/query.ts'
+import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { groupOfPartition, hex } from '../../../base/protocol/ids.ts'
+import { backOff } from '../../routing/retry.ts'
+import type { CallOperation, CallOutcome } from '../../routing/types.ts'
+import type { CallContext } from '../call-context.ts'
 
 export type BackupContext = Pick<CallContext, 'call' | 'clock' | 'timers' | 'random'>
 

@@ -1,21 +1,21 @@
-import { assert } from '../../base/platform/assert.ts'
-import type { Cancel } from '../../base/platform/clock.ts'
-import { probe } from '../../base/platform/code-probe.ts'
-import { Semaphore, type Slot } from '../../base/platform/semaphore.ts'
-import type { Cut, CutRow, RowsQuery } from '../../base/protocol/backup/query.ts'
-import { definedFields } from '../../base/protocol/backup/records.ts'
-import { compareBytes } from '../../base/protocol/bytes.ts'
-import { type GroupId, groupOfPartition, partitionOfGroup } from '../../base/protocol/ids.ts'
-import { partitionOf } from '../../base/protocol/partitioning.ts'
+import { assert } from '../../../base/platform/assert.ts'
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
+import type { Cut, CutRow, RowsQuery } from '../../../base/protocol/backup/query.ts'
+import { definedFields } from '../../../base/protocol/backup/records.ts'
+import { compareBytes } from '../../../base/protocol/bytes.ts'
+import { type GroupId, groupOfPartition, partitionOfGroup } from '../../../base/protocol/ids.ts'
+import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import {
   type KeySpan,
   keyAfter,
   type ScanEntry,
   type ScanPage,
   type ScanRequest
-} from '../../base/protocol/scan.ts'
-import { type ScanContext, ScanStream } from '../../client/operations/scans/scan.ts'
-import type { CallOutcome } from '../../client/routing/types.ts'
+} from '../../../base/protocol/scan.ts'
+import type { CallOutcome } from '../../routing/types.ts'
+import { type ScanContext, ScanStream } from '../scans/scan.ts'
 import type { BackupContext, Moment } from './cut.ts'
 
 export interface MomentEntry extends ScanEntry {

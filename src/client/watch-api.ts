@@ -1,0 +1,60 @@
+import type { Key, Range } from './key-api.ts'
+
+/** The options of `watch` that do not select keys. */
+export interface Watching {
+  /** Resumes after the event that had this `cursor`. By default, the watch starts now. */
+  from?: string
+  /** Stops the watch; the iterator then rejects with `signal.reason`. */
+  signal?: AbortSignal
+}
+
+/** Options of `watch`: either one `key` or a range. With neither, all keys are watched. */
+export type WatchOptions = (Range | { key: Key }) & Watching
+
+/** An event of a watch. Pass its `cursor` as `from` to resume after it. */
+export type Change<V> =
+  | {
+      readonly type: 'put'
+      readonly key: string
+      readonly keyBytes: Uint8Array
+      readonly value: V
+      readonly revision: number
+      readonly cursor: string
+    }
+  | {
+      readonly type: 'delete'
+      readonly key: string
+      readonly keyBytes: Uint8Array
+      readonly revision: number
+      /** True if the key was deleted because its TTL ran out or its lease ended. */
+      readonly expired: boolean
+      readonly cursor: string
+    }
+  /** All changes up to this cursor have been delivered. */
+  | {
+      readonly type: 'progress'
+      readonly cursor: string
+      /**
+       * How many ms ago the watch last heard from all its partitions. It is a few seconds at most,
+       * unless a partition is unreachable or you read too slowly.
+       */
+      readonly staleness: number
+    }
+
+/** Options of a `watch` that begins with the current keys. */
+export type InitialWatchOptions = WatchOptions & {
+  /**
+   * Begins with `reset`, a `put` for each key, and `synced`. If the watch loses its position, it
+   * does so again and never fails with `compacted`. `empty` leaves out the keys, for a program that
+   * reads them itself. With `from`, it resumes without `reset` if it can.
+   */
+  initial: boolean | 'empty'
+}
+
+/** An event of a watch with `initial`. Its `cursor` is empty until `synced`. */
+export type WatchEvent<V> =
+  | Change<V>
+  /** The watch starts over. Discard what you have built from its earlier events. */
+  | { readonly type: 'reset'; readonly cursor: string }
+  /** All keys that existed at the start have been delivered. Changes follow. */
+  | { readonly type: 'synced'; readonly cursor: string }
