@@ -1,6 +1,7 @@
 import type { Random } from '../../base/platform/random.ts'
-import { decodeBackupReply, encodeBackupQuery } from '../../base/protocol/backup/query.ts'
+import { decodeSources, encodeSourcesQuery } from '../../base/protocol/backup/query.ts'
 import { encodeKeys } from '../../base/protocol/get-many.ts'
+import { decodeHistoryRange } from '../../base/protocol/history-range.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { decodeLockView, writeLockEntryId, writeLockName } from '../../base/protocol/lock.ts'
 import { decodeLockSetStatus, encodeLockSetRequest } from '../../base/protocol/lock-set.ts'
@@ -102,12 +103,16 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
     target: ownGroup,
     decode: decoded('position', (body) => ({ position: decodePosition(body) }))
   },
-  backup: {
-    ...read('backup'),
-    load: 'scan',
+  'history-range': {
+    ...read('history-range'),
     target: ownGroup,
-    encode: ({ query }) => encodeBackupQuery(query),
-    decode: decoded('backup', (body) => ({ reply: decodeBackupReply(body) }))
+    decode: decoded('history-range', (body) => ({ range: decodeHistoryRange(body) }))
+  },
+  'restore-sources': {
+    ...read('backup'),
+    target: ownGroup,
+    encode: encodeSourcesQuery,
+    decode: decoded('restore-sources', (body) => ({ clusters: decodeSources(body) }))
   },
   evaluate: { ...read('evaluate'), target: ownGroup, encode: ownBody, decode: raw('evaluate') }
 }

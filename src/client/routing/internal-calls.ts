@@ -1,3 +1,4 @@
+import { decodeBackupReply, encodeBackupQuery } from '../../base/protocol/backup/query.ts'
 import { decodePlacementStatus } from '../../base/protocol/cluster-operation.ts'
 import { decodePartitionBytes } from '../../base/protocol/partition-sizes.ts'
 import { decodeStepReplies, encodeSteps } from '../../base/protocol/step-batch.ts'
@@ -7,7 +8,7 @@ import { COMMAND, decoded, encoded, NEVER, ownBody, ownGroup, raw, read } from '
 import { decodeResult, readClaim } from './reply.ts'
 import type { CallKind } from './types.ts'
 
-/** Only nodes and the command line make these calls, so the browser build omits them. */
+/** Only nodes, commands and snapshots make these calls, so the browser build omits them. */
 export const INTERNAL_CALLS = {
   claim: { ...COMMAND, decode: readClaim },
   forward: {
@@ -31,6 +32,13 @@ export const INTERNAL_CALLS = {
   prospect: {
     ...read('prospect'),
     decode: decoded('prospect', (body) => ({ placement: decodePlacementStatus(body) }))
+  },
+  backup: {
+    ...read('backup'),
+    load: 'scan',
+    target: ownGroup,
+    encode: ({ query }) => encodeBackupQuery(query),
+    decode: decoded('backup', (body) => ({ reply: decodeBackupReply(body) }))
   },
   'evaluate-write': { ...COMMAND, decode: raw('evaluate') },
   'await-keys': {

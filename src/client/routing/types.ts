@@ -4,8 +4,9 @@ import type { BackupQuery, BackupReply } from '../../base/protocol/backup/query.
 import type { PlacementStatus } from '../../base/protocol/cluster-operation.ts'
 import type { Operation } from '../../base/protocol/command.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
+import type { HistoryRange } from '../../base/protocol/history-range.ts'
 import type { IdempotentTransaction } from '../../base/protocol/idempotency.ts'
-import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import type { ClusterId, GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import type {
   Granted,
@@ -122,6 +123,8 @@ export type CallOperation =
     }
   | { readonly kind: 'lock-set'; readonly group: GroupId; readonly request: LockSetRequest }
   | { readonly kind: 'position'; readonly group: GroupId }
+  | { readonly kind: 'history-range'; readonly group: GroupId }
+  | { readonly kind: 'restore-sources'; readonly group: GroupId }
   | { readonly kind: 'backup'; readonly group: GroupId; readonly query: BackupQuery }
   /** A Redis query for the group's leader. The router does not interpret it or its answer. */
   | { readonly kind: 'evaluate' | 'await-keys'; readonly group: GroupId; readonly body: Uint8Array }
@@ -201,6 +204,8 @@ export interface CallResults {
   'lock-set': Served<'lock-set'> & { readonly status: LockSetStatus | undefined }
   watch: { readonly ok: true; readonly kind: 'watch'; readonly pages: readonly WatchPage[] }
   position: Served<'position'> & { readonly position: number }
+  'history-range': Served<'history-range'> & { readonly range: HistoryRange }
+  'restore-sources': Served<'restore-sources'> & { readonly clusters: readonly ClusterId[] }
   backup: Served<'backup'> & { readonly reply: BackupReply }
   prospect: Served<'prospect'> & { readonly placement: PlacementStatus }
   evaluate: Undecoded<'evaluate'>

@@ -129,6 +129,8 @@ const KEYLESS_ACTIONS = {
   map: { call: 'map', category: 'other', needs: [] },
   basis: { call: 'basis', category: 'other', needs: [] },
   position: { call: 'position', category: 'other', needs: [] },
+  'history-range': { call: 'position', category: 'other', needs: [] },
+  'restore-sources': backupAction({ type: 'sources' }),
   // Needs no permission: transaction ids are private, so users can ask only about their own.
   outcome: { call: 'outcome', category: 'other', needs: [] },
   prospect: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },

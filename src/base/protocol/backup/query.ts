@@ -140,6 +140,13 @@ export function decodeBackupReply(bytes: Uint8Array): BackupReply {
   })
 }
 
+/** Watches need only this query, so the browser build can omit the codecs of the others. */
+export const encodeSourcesQuery = (): Uint8Array => Uint8Array.of(TYPES.indexOf('sources'))
+
+/** Throws Malformed. */
+export const decodeSources = (reply: Uint8Array): readonly ClusterId[] =>
+  readToEnd(new ByteReader(reply.subarray(1)), readSession)
+
 /** Layout: flags u8 · [stored] · [transaction · [next]]. */
 export function writeVersions<V>(
   writer: ByteWriter,

@@ -239,11 +239,10 @@ export class Watcher {
    * backup of the cursor's cluster was restored here, and `invalid` otherwise.
    */
   #refuseForeignCursor(cursor: string, group: GroupId, invalid: Failure): void {
-    const operation = { kind: 'backup', group, query: { type: 'sources' } } as const
+    const operation = { kind: 'restore-sources', group } as const
     const { timeoutMs } = this.#spec
     const cancel = this.#context.call(operation, { timeoutMs, admitted: true }, (outcome) => {
-      const reply = outcome.ok ? outcome.reply : undefined
-      const sources = reply?.type === 'sources' ? reply.clusters : []
+      const sources = outcome.ok ? outcome.clusters : []
       this.#fail(sources.some((source) => isCursorOf(cursor, source)) ? COMPACTED : invalid)
     })
     this.#calls.add(cancel)

@@ -1,0 +1,32 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
+import type { CallKind, CallOf, CallOutcome } from '../../routing/types.ts'
+import type { CallContext } from '../call-context.ts'
+
+export const allGroups = (partitions: number): readonly GroupId[] =>
+  Array.from({ length: partitions }, (_, partition) => groupOfPartition(partition))
+
+/**
+ * Makes one or more calls in parallel, and passes their outcomes in order. `done` is not called
+ * after cancellation.
+ */
+export function callAll<Kind extends CallKind>(
+  context: Pick<CallContext, 'call'>,
+  operations: readonly CallOf<Kind>[],
+  timeoutMs: number,
+  done: (outcomes: readonly CallOutcome<Kind>[]) => void
+): Cancel {
+  const outcomes: CallOutcome<Kind>[] = []
+  let remaining = operations.length
+  let isCancelled = false
+  const cancels = operations.map((operation, i) =>
+    context.call<Kind>(operation, { timeoutMs, queues: true }, (outcome) => {
+      outcomes[i] = outcome
+      if (--remaining === 0 && !isCancelled) done(outcomes)
+    })
+  )
+  return () => {
+    isCancelled = true
+    for (const cancel of cancels) cancel()
+  }
+}

@@ -1,0 +1,33 @@
+import { invalid } from '../../../base/protocol/errors.ts'
+import type { ClusterId } from '../../../base/protocol/ids.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
+
+// The cursor of a moment is m1-CLUSTER-STAMP: the version, the first 8 digits of the cluster id,
+// and the stamp in base 36.
+
+/** A moment as callers name it: a time or a cursor. */
+export type At = Date | string
+
+const CURSOR_PATTERN = /^m1-([0-9a-f]{8})-([0-9a-z]{1,11})$/
+const CLUSTER_DIGITS = 8
+const BASE = 36
+
+export function formatMomentCursor(clusterId: ClusterId, stamp: Stamp): string {
+  return `m1-${clusterId.slice(0, CLUSTER_DIGITS)}-${stamp.toString(BASE)}`
+}
+
+/** `cluster` is the beginning of the cluster id. */
+export function parseMomentCursor(
+  text: string
+): { readonly cluster: string; readonly stamp: Stamp } | undefined {
+  const [, cluster = '', digits = ''] = CURSOR_PATTERN.exec(text) ?? []
+  const stamp = Number.parseInt(digits, BASE)
+  return Number.isSafeInteger(stamp) ? { cluster, stamp } : undefined
+}
+
+/** Checks the option `name`, and copies a Date. Throws invalid_argument. */
+export function checkMoment(value: unknown, name: string): At | undefined {
+  if (value === undefined || (typeof value === 'string' && parseMomentCursor(value))) return value
+  if (value instanceof Date && !Number.isNaN(value.getTime())) return new Date(value)
+  throw invalid(`${name} must be a valid Date, or the cursor of a snapshot or of kv.changes()`)
+}
