@@ -101,8 +101,7 @@ function stampIn(range: HistoryRange, { map, at }: RangeQuery): Stamp | Failure 
   if (stamp === undefined || (cursor && !map.clusterId.startsWith(cursor.cluster)))
     return refusal('the cursor belongs to another cluster')
   const explain = (problem: string): string =>
-    `${isoTime(cursor ? timeOfMoment(stamp) : Number(at))} is ${problem}; the history reaches ` +
-    `from ${isoTime(timeOfStamp(oldest) + 1)} to ${isoTime(timeOfMoment(now))}`
+    `${isoTime(cursor ? timeOfMoment(stamp) : Number(at))} is ${problem}; ${describeRange(range)}`
   if (stamp < oldest) return failure('compacted', explain('too old'))
   // A cursor may come from a partition whose clock is ahead of those that were asked.
   if (timeOfMoment(stamp) > timeOfMoment(now) + (cursor ? STAMP_LEAD_MS_MAX : 0))
@@ -111,6 +110,10 @@ function stampIn(range: HistoryRange, { map, at }: RangeQuery): Stamp | Failure 
     return refusal(explain('ambiguous, because clocks were set back, so use a cursor'))
   return stamp
 }
+
+/** The range must have an oldest moment. */
+export const describeRange = ({ oldest, now }: HistoryRange): string =>
+  `the history reaches from ${isoTime(timeOfStamp(oldest) + 1)} to ${isoTime(timeOfMoment(now))}`
 
 const refusal = (message: string): Failure => failure('invalid_argument', message)
 const isoTime = (time: number): string => new Date(time).toISOString()
