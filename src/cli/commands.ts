@@ -447,6 +447,8 @@ const set: ClientCommand = {
   move-rate SIZE       bytes per second that each node sends for moves
   logs N               least number of Raft logs that the partitions share
   split-size SIZE      amount of data at which a log is split
+  history TIME         how long changes are kept; 0 deletes the history
+  history-size SIZE    most history that one log keeps
   leader-zones ZONES   zones whose replicas lead, such as a,b; '' for all
   placement MODE       sets (few logs) or partitions (less data moves)
   spares on|off        nodes beyond a whole number of sets stay empty
@@ -456,6 +458,7 @@ const set: ClientCommand = {
     'keymesh cluster set',
     'keymesh cluster set replicas 5 --wait',
     'keymesh cluster set replace-after 30m',
+    'keymesh cluster set history 24h',
     'keymesh cluster set move-rate 8MiB'
   ],
   run: async (invocation) => (await import('./cluster/set.ts')).set(invocation)

@@ -54,6 +54,9 @@ export interface ClusterSettings {
   readonly logs?: number | undefined
   /** The data at which a log is split. Read it with `splitBytesOf`. */
   readonly splitBytes?: number | undefined
+  /** Read these with `historyMsOf` and `historyBytesOf`. */
+  readonly historyMs?: number | undefined
+  readonly historyBytes?: number | undefined
   /** The zones whose replicas lead if they can. Never empty. */
   readonly leaderZones?: readonly string[] | undefined
   /** Read it with `placementModeOf`. */
@@ -97,6 +100,14 @@ export interface Destination {
   readonly groups: readonly GroupId[]
 }
 
+/** Tells a partition whether it follows the current settings of the history. */
+export interface HistoryVersion {
+  /** The number of changes of those settings. */
+  readonly version: number
+  /** The version that turned the history on, or 0 while it is off. */
+  readonly since: number
+}
+
 /** The state of the system group. Every node and client caches a copy. */
 export interface ClusterMap {
   readonly clusterId: ClusterId
@@ -115,6 +126,8 @@ export interface ClusterMap {
   readonly wantsRegrouping?: true | undefined
   /** The cluster time of the last backup of all keys. */
   readonly lastBackupAt?: number | undefined
+  /** Present, like both settings of the history, once either of them has been set. */
+  readonly history?: HistoryVersion | undefined
   /** Replicas up to this id were created at bootstrap; all others joined later. */
   readonly firstReplicas: ReplicaId
   readonly nextReplica: ReplicaId
@@ -147,7 +160,8 @@ const SET_FLAGS = {
   wantsRegrouping: 4,
   splitBytes: 8,
   lastBackupAt: 16,
-  all: 31
+  history: 32,
+  all: 63
 } as const
 const CHANGE_TYPES = [undefined, 'split', 'merge'] as const
 /** A flag in the byte of the change type. */
@@ -346,17 +360,25 @@ function readPreferences(reader: ByteReader, map: ClusterMap): ClusterMap {
   return { ...map, nodes, settings }
 }
 
-const setFlagsOf = ({ settings, wantsRegrouping, lastBackupAt }: ClusterMap): number =>
+const setFlagsOf = ({ settings, wantsRegrouping, lastBackupAt, history }: ClusterMap): number =>
   (settings.placement === 'sets' ? SET_FLAGS.sets : 0) |
   (settings.spares ? SET_FLAGS.spares : 0) |
   (settings.splitBytes ? SET_FLAGS.splitBytes : 0) |
   (lastBackupAt ? SET_FLAGS.lastBackupAt : 0) |
+  (history ? SET_FLAGS.history : 0) |
   (wantsRegrouping ? SET_FLAGS.wantsRegrouping : 0)
 
-/** Layout: flags u8 · destinations · (splitBytes) · (lastBackupAt). */
+/**
+ * Layout: flags u8 · destinations · (splitBytes) · (historyMs, historyBytes, version, since) ·
+ * (lastBackupAt).
+ */
 function writeSets(writer: ByteWriter, map: ClusterMap): void {
   writeDestinations(writer.u8(setFlagsOf(map)), map.destinations ?? [])
   if (map.settings.splitBytes) writer.varint(map.settings.splitBytes)
+  if (map.history) {
+    writer.varint(map.settings.historyMs ?? 0).varint(map.settings.historyBytes ?? 0)
+    writer.varint(map.history.version).varint(map.history.since)
+  }
   if (map.lastBackupAt) writer.varint(map.lastBackupAt)
 }
 
@@ -370,8 +392,10 @@ function readSets(reader: ByteReader, map: ClusterMap): ClusterMap {
       ...map.settings,
       ...(has('sets') && { placement: 'sets' }),
       ...(has('spares') && { spares: true }),
-      ...(has('splitBytes') && { splitBytes: reader.varint() })
+      ...(has('splitBytes') && { splitBytes: reader.varint() }),
+      ...(has('history') && { historyMs: reader.varint(), historyBytes: reader.varint() })
     },
+    ...(has('history') && { history: { version: reader.varint(), since: reader.varint() } }),
     ...(has('lastBackupAt') && { lastBackupAt: reader.varint() }),
     ...(destinations.length > 0 && { destinations }),
     ...(has('wantsRegrouping') && { wantsRegrouping: true })

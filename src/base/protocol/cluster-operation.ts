@@ -115,8 +115,8 @@ const CHANGE = {
 const SET_WITH_LOGS = 14
 /** The tag of a `set` that has the leader zones after `logs`. */
 const SET_WITH_ZONES = 15
-/** The tag of a `set` that goes on with `splitBytes`, `placement`, `spares` and optional zones. */
-const SET_WITH_PLACEMENT = 17
+/** The tag of a `set` that goes on with the settings of version 4, and optional zones. */
+const SET_OF_VERSION_4 = 17
 const PLACEMENTS = [undefined, ...PLACEMENT_MODES] as const
 const SPARES = [undefined, false, true] as const
 /** The order is part of the encoding and must not change. */
@@ -126,6 +126,7 @@ const SETTINGS: readonly SettingName[] = [
   'movesMax',
   'moveBytesPerSecond'
 ]
+const VERSION_4_NUMBERS = ['splitBytes', 'historyMs', 'historyBytes'] as const
 type ChangeType = ClusterChange['type']
 const TYPES = new Map<number, ChangeType>(
   (Object.keys(CHANGE) as ChangeType[]).map((type) => [CHANGE[type], type])
@@ -208,17 +209,17 @@ function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation)
 }
 
 /** Whether `settings` has any that came with cluster version 4. */
-export const hasPlacementSettings = ({ placement, spares, splitBytes }: NewSettings): boolean =>
-  (placement ?? spares ?? splitBytes) !== undefined
+export const hasVersion4Settings = (settings: NewSettings): boolean =>
+  ([...VERSION_4_NUMBERS, 'placement', 'spares'] as const).some((name) => settings[name] !== undefined)
 
 function numbersOfSet(tag: number): readonly SettingName[] {
-  if (tag === SET_WITH_PLACEMENT) return [...SETTINGS, 'logs', 'splitBytes']
+  if (tag === SET_OF_VERSION_4) return [...SETTINGS, 'logs', ...VERSION_4_NUMBERS]
   return tag === CHANGE.set ? SETTINGS : [...SETTINGS, 'logs']
 }
 
 function tagOfSet(settings: NewSettings): number {
   const { logs, leaderZones } = settings
-  if (hasPlacementSettings(settings)) return SET_WITH_PLACEMENT
+  if (hasVersion4Settings(settings)) return SET_OF_VERSION_4
   if (leaderZones !== undefined) return SET_WITH_ZONES
   return logs === undefined ? CHANGE.set : SET_WITH_LOGS
 }
@@ -226,7 +227,7 @@ function tagOfSet(settings: NewSettings): number {
 /** Reads the fields after the tag. Throws Malformed. */
 function readClusterOperation(reader: ByteReader): ClusterOperation {
   const tag = reader.u8()
-  if (tag === SET_WITH_LOGS || tag === SET_WITH_ZONES || tag === SET_WITH_PLACEMENT)
+  if (tag === SET_WITH_LOGS || tag === SET_WITH_ZONES || tag === SET_OF_VERSION_4)
     return { type: 'change-cluster', change: { type: 'set', settings: readSettings(reader, tag) } }
   const type = TYPES.get(tag)
   if (type === undefined) throw new Malformed('unknown type of cluster change')
@@ -289,7 +290,7 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
 function writeSettings(writer: ByteWriter, tag: number, settings: NewSettings): void {
   const { placement, spares, leaderZones } = settings
   for (const name of numbersOfSet(tag)) writer.varint((settings[name] ?? -1) + 1)
-  if (tag === SET_WITH_PLACEMENT)
+  if (tag === SET_OF_VERSION_4)
     writer
       .u8(PLACEMENTS.indexOf(placement))
       .u8(SPARES.indexOf(spares))
@@ -301,7 +302,7 @@ function readSettings(reader: ByteReader, tag: number): NewSettings {
   const values = numbersOfSet(tag).map((name) => [name, reader.varint() - 1] as const)
   const numbers = Object.fromEntries(values.filter(([, value]) => value >= 0))
   if (tag === SET_WITH_ZONES) return { ...numbers, leaderZones: readZones(reader) }
-  if (tag !== SET_WITH_PLACEMENT) return numbers
+  if (tag !== SET_OF_VERSION_4) return numbers
   const [placement, spares] = [readChoice(reader, PLACEMENTS), readChoice(reader, SPARES)]
   const settings = {
     ...numbers,
@@ -310,7 +311,7 @@ function readSettings(reader: ByteReader, tag: number): NewSettings {
     ...(reader.flags(1) === 1 && { leaderZones: readZones(reader) })
   }
   // An older node cannot read this tag, and only those settings make it wait for the upgrade.
-  if (!hasPlacementSettings(settings)) throw new Malformed('a change of the placement is empty')
+  if (!hasVersion4Settings(settings)) throw new Malformed('a change has no setting of version 4')
   return settings
 }
 

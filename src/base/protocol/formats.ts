@@ -3,7 +3,7 @@ import {
   type ClusterChange,
   decodePlacementStatus,
   encodePlacementStatus,
-  hasPlacementSettings
+  hasVersion4Settings
 } from './cluster-operation.ts'
 import { decodeClusterView, encodeClusterView } from './cluster-view.ts'
 import { decodeCommand, type Operation, operationTypeOf } from './command.ts'
@@ -257,7 +257,7 @@ function changeSince(change: ClusterChange): number {
   if (change.type === 'policy') return policyChangeSince(change.change)
   if (change.type !== 'set') return CLUSTER_CHANGES[change.type]
   const { leaderZones, logs } = change.settings
-  if (hasPlacementSettings(change.settings)) return SETS_SINCE
+  if (hasVersion4Settings(change.settings)) return SETS_SINCE
   if (leaderZones !== undefined) return LEADER_ZONES_SINCE
   return logs === undefined ? CLUSTER_CHANGES.set : SHARED_LOGS_SINCE
 }

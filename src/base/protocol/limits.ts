@@ -99,7 +99,9 @@ export const SETTING_BOUNDS = {
   movesMax: [1, 1_000],
   moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3],
   logs: [1, 4_096],
-  splitBytes: [256 * 1024 ** 2, 1024 ** 4]
+  splitBytes: [256 * 1024 ** 2, 1024 ** 4],
+  historyMs: [0, 3_650 * 24 * 3_600_000],
+  historyBytes: [1024 ** 2, 1024 ** 4]
 } as const
 
 /** The inclusive [min, max] of a node's weight, which is stored in hundredths. */

@@ -4,7 +4,13 @@ import { LOGS_DEFAULT, logsDefault, SPLIT_SIZE_DEFAULT, splitSizeOf } from './lo
 /** Omits what a receiver of protocol `version` cannot read. */
 export function mapFor(version: number, map: ClusterMap): ClusterMap {
   if (version >= 4) return map
-  return version === 3 ? withoutSets(map) : withoutLogs(withoutSets(map))
+  const older = withoutSets(withoutHistory(map))
+  return version === 3 ? older : withoutLogs(older)
+}
+
+function withoutHistory({ history: _, ...map }: ClusterMap): ClusterMap {
+  const { historyMs: _ms, historyBytes: _bytes, ...settings } = map.settings
+  return { ...map, settings }
 }
 
 /** The receiver plans with its own defaults, and must arrive at the same splits and merges. */

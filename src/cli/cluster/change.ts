@@ -98,6 +98,7 @@ function hasTakenEffect(change: OperatorChange, placement: PlacementStatus): boo
     const { logs, splitBytes, replaceAfterMs, movesMax, moveBytesPerSecond } = change.settings
     if ((logs ?? splitBytes) !== undefined) return !hasLogChanges(view.map)
     if ((replaceAfterMs ?? movesMax ?? moveBytesPerSecond) !== undefined) return true
+    if ((change.settings.historyMs ?? change.settings.historyBytes) !== undefined) return true
   }
   // The planner spreads leaders only after the merges.
   if (change.type === 'weight' && hasLogChanges(view.map)) return false

@@ -31,6 +31,11 @@ const TIME: ValueFormat = {
   parse: parseDuration,
   format: formatDuration
 }
+const TIME_OR_OFF: ValueFormat = {
+  description: 'a duration such as 30m, 24h or 7d, or 0 for none',
+  parse: (text) => (text === '0' || text === 'off' ? 0 : parseDuration(text)),
+  format: (ms) => (ms === 0 ? '0' : formatDuration(ms))
+}
 const SIZE: ValueFormat = {
   description: 'a size such as 64KiB, 32MiB or 32MB',
   parse: parseSize,
@@ -65,7 +70,9 @@ const SETTINGS: Readonly<
     setting: 'splitBytes',
     type: SIZE,
     help: 'amount of data at which a log is split'
-  }
+  },
+  history: { setting: 'historyMs', type: TIME_OR_OFF, help: 'how long changes are kept; 0 turns history off and deletes it' },
+  'history-size': { setting: 'historyBytes', type: SIZE, help: 'most history that one log keeps' }
 }
 
 const LEADER_ZONES = 'leader-zones'

@@ -1,3 +1,4 @@
+import { historySettingsOf } from '../../base/protocol/history.ts'
 import type { Placement } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
@@ -76,6 +77,7 @@ export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] 
     ...settings,
     logs: logsWanted(map),
     splitBytes: splitBytesOf(map),
+    ...historySettingsOf(map),
     placement: placementModeOf(map),
     spares,
     ...(leaderZones && { leaderZones }),

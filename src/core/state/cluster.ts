@@ -1,3 +1,4 @@
+import { withNextHistoryVersion } from './history/settings.ts'
 import { assert, unreachable } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import {
@@ -281,7 +282,9 @@ function changeNumbers(
     if (value < min || value > max) return `bad_setting: ${name} is from ${min} to ${max}`
   }
   if (names.every((name) => requested[name] === map.settings[name])) return map
-  return { ...map, settings: { ...map.settings, ...requested } }
+  const changed = { ...map, settings: { ...map.settings, ...requested } }
+  const setsHistory = (requested.historyMs ?? requested.historyBytes) !== undefined
+  return setsHistory ? withNextHistoryVersion(changed) : changed
 }
 
 function changeNode(map: ClusterMap, id: NodeId, type: NodeChange): ClusterMap | string {

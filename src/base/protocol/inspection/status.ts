@@ -42,7 +42,13 @@ export const MUTABLE_SETTINGS = {
     'splitBytes',
     'The amount of data at which a log is split, in bytes.',
     'bytes'
-  )
+  ),
+  historyMs: setting(
+    'historyMs',
+    'How long changes are kept, in ms. 0 turns the history off and deletes it.',
+    'milliseconds'
+  ),
+  historyBytes: setting('historyBytes', 'The most history that one log keeps, in bytes.', 'bytes')
 } satisfies Record<SettingName, object>
 
 function setting(name: SettingName, description: string, unit?: string) {

@@ -1,3 +1,4 @@
+import { historySettingsOf } from '../../../base/protocol/history.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
 import {
@@ -103,7 +104,7 @@ function* mapEvents(before: ClusterMap, after: ClusterMap): Iterable<EventDetail
     ...settings,
     clusterVersion
   })
-  const defaults = { logs: logsWanted(before), splitBytes: splitBytesOf(before) }
+  const defaults = { logs: logsWanted(before), splitBytes: splitBytesOf(before), ...historySettingsOf(before) }
   const previous: Record<string, unknown> = { ...defaults, ...settingsOf(before) }
   for (const [name, to] of Object.entries(settingsOf(after))) {
     const from = previous[name]

@@ -29,6 +29,11 @@ const COUNT = {
   expected: 'a whole number'
 }
 const TIME = { format: formatDuration, parse: parseTime, expected: 'a duration such as 5m' }
+const TIME_OR_OFF = {
+  format: (ms: number) => (ms === 0 ? 'off' : formatDuration(ms)),
+  parse: (text: string) => (/^\s*(0|off)\s*$/.test(text) ? 0 : parseTime(text)),
+  expected: 'a duration such as 24h, or off'
+}
 const SIZE = {
   format: formatSize,
   parse: (text: string) => parseSize(text.replace(/\/s\s*$/, '').replace('bytes', 'B')),
@@ -61,6 +66,8 @@ const SETTINGS: readonly Setting[] = [
     ...COUNT
   },
   { name: 'splitBytes', label: 'Split a log at', note: 'Larger logs take longer to copy', ...SIZE },
+  { name: 'historyMs', label: 'History', note: 'Turning it off deletes it', ...TIME_OR_OFF },
+  { name: 'historyBytes', label: 'History size', note: 'At most, for each log', ...SIZE },
   { name: 'movesMax', label: 'Concurrent moves', note: 'Logs that move at once', ...COUNT },
   { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per second, for each node', ...SIZE },
   {

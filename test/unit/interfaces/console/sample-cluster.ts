@@ -4,6 +4,8 @@ const FIXED = {
   placement: 'partitions',
   spares: false,
   splitBytes: 4 * 1024 ** 3,
+  historyMs: 0,
+  historyBytes: 4 * 1024 ** 3,
   hash: 'xxh64-0',
   clusterVersion: 2
 } as const
