@@ -98,7 +98,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'the sweeper stops after a sweep that finds no expired key',
     edits: [
       {
-        file: 'src/core/state/keys.ts',
+        file: 'src/core/state/expiry-index.ts',
         from: '    this.#table.set(rowKey, NO_BYTES)\n    this.schedule(after)\n',
         to: '    this.#table.set(rowKey, NO_BYTES)\n'
       },

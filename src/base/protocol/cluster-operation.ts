@@ -210,7 +210,9 @@ function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation)
 
 /** Whether `settings` has any that came with cluster version 4. */
 export const hasVersion4Settings = (settings: NewSettings): boolean =>
-  ([...VERSION_4_NUMBERS, 'placement', 'spares'] as const).some((name) => settings[name] !== undefined)
+  ([...VERSION_4_NUMBERS, 'placement', 'spares'] as const).some(
+    (name) => settings[name] !== undefined
+  )
 
 function numbersOfSet(tag: number): readonly SettingName[] {
   if (tag === SET_OF_VERSION_4) return [...SETTINGS, 'logs', ...VERSION_4_NUMBERS]

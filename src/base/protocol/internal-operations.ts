@@ -1,5 +1,6 @@
 import { BACKUP_CODECS, type BackupOperation } from './backup/operation.ts'
 import { CLUSTER_CODEC, type ClusterOperation } from './cluster-operation.ts'
+import { HISTORY_CODEC, type HistoryOperation } from './history-operation.ts'
 import {
   IDEMPOTENT_REQUEST_BYTES_MAX,
   type IdempotentRequest,
@@ -45,6 +46,7 @@ export type InternalOperation =
   | ClusterOperation
   | BackupOperation
   | LogOperation
+  | HistoryOperation
 
 /** Evicts those of `sessions` that were not used after `index`. Proposed by the leader. */
 export interface EvictSessions {
@@ -58,6 +60,7 @@ export const INTERNAL_CODECS: Codecs<InternalOperation> = {
   ...EVALUATION_CODECS,
   ...SECTION_CODECS,
   ...BACKUP_CODECS,
+  history: HISTORY_CODEC,
   sweep: SWEEP_CODEC,
   'change-cluster': CLUSTER_CODEC,
   'change-log': LOG_CODEC,

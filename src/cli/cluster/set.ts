@@ -71,7 +71,11 @@ const SETTINGS: Readonly<
     type: SIZE,
     help: 'amount of data at which a log is split'
   },
-  history: { setting: 'historyMs', type: TIME_OR_OFF, help: 'how long changes are kept; 0 turns history off and deletes it' },
+  history: {
+    setting: 'historyMs',
+    type: TIME_OR_OFF,
+    help: 'how long changes are kept; 0 turns history off and deletes it'
+  },
   'history-size': { setting: 'historyBytes', type: SIZE, help: 'most history that one log keeps' }
 }
 

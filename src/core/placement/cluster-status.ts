@@ -1,6 +1,6 @@
-import { historySettingsOf } from '../../base/protocol/history.ts'
 import type { Placement } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { historySettingsOf } from '../../base/protocol/history.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ClusterStatus, GroupStatus, NodeStatus } from '../../base/protocol/inspection/api.ts'
 import { logOf, logsWanted, placementModeOf } from '../../base/protocol/log-placement.ts'

@@ -8,6 +8,7 @@ import {
 } from '../../base/protocol/log-settings.ts'
 import type { Index } from '../raft/types.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
+import { HISTORY_PREFIX } from '../state/row-keys.ts'
 import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
 import type { LogChangerDeps } from './log-changer.ts'
 
@@ -15,7 +16,8 @@ const MEASURE_MS = 10_000
 /** Each report changes the cluster map, so a size is reported only if it is off by this much. */
 const CHANGE_RATIO_MIN = 0.25
 const CHANGE_MIN = 4
-const ALL_ROWS = { gte: new Uint8Array(0), lt: Uint8Array.of(0xff) } as const
+/** The history has its own limit for each log, so a split would only double it. */
+const COUNTED_ROWS = { gte: new Uint8Array(0), lt: HISTORY_PREFIX } as const
 
 export interface SharingLimits {
   readonly sharedKeysMax: number
@@ -72,7 +74,7 @@ export class LogSizes {
     const keys = states.partitions.reduce((sum, { keyCount }) => sum + keyCount, 0)
     let [bytes, remaining] = [0, states.size]
     for (const group of states.groups) {
-      cache.estimateBytes(group, ALL_ROWS, (own) => {
+      cache.estimateBytes(group, COUNTED_ROWS, (own) => {
         bytes += own
         if (--remaining > 0) return
         done(

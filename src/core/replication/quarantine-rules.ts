@@ -54,7 +54,7 @@ export function writeRejection(replica: ReplicaView, operation: Operation) {
 }
 
 function lossInOperation(state: StateMachine, operation: Operation): Loss | undefined {
-  const { quarantine, group, backups } = state
+  const { quarantine, group } = state
   if (quarantine === undefined) return undefined
   switch (operation.type) {
     case 'backup':
@@ -62,7 +62,9 @@ function lossInOperation(state: StateMachine, operation: Operation): Loss | unde
       return lossInSpan(state, spanOfPrefix(operation.prefix))
     case 'sweep':
     case 'restore':
-      return quarantine.hasUnknownKeys || backups.savesRows ? { group } : undefined
+      return quarantine.hasUnknownKeys || (keepsOldValues(state) && quarantine.keys.length > 0)
+        ? { group }
+        : undefined
     case 'sweep-sections':
       return hasRedisKeys(quarantine) ? { group } : undefined
     default:
@@ -72,11 +74,11 @@ function lossInOperation(state: StateMachine, operation: Operation): Loss | unde
 
 function lossInWork(state: StateMachine | undefined, work: Work | undefined): Loss | undefined {
   if (state?.quarantine === undefined || work === undefined) return undefined
-  const { quarantine, group, backups } = state
+  const { quarantine, group } = state
   if (quarantine.hasUnknownKeys) return { group }
   for (const item of [...work.checks, ...work.writes]) {
     if (item.type === 'range' || item.type === 'lock') continue
-    const needsValue = partNeededBy(item) === 'whole' || backups.savesRows
+    const needsValue = partNeededBy(item) === 'whole' || keepsOldValues(state)
     if (needsValue && quarantine.headOf(dataLookup(item.key))) return { group, key: item.key }
   }
   return undefined
@@ -88,6 +90,9 @@ function lossInSpan({ quarantine, group }: StateMachine, span: KeySpan): Loss | 
   return key && { group, key }
 }
 
+const keepsOldValues = ({ backups, history }: StateMachine): boolean =>
+  backups.savesRows || history.isRecording
+
 const hasRedisKeys = ({ hasUnknownKeys, keys }: Quarantine): boolean =>
   hasUnknownKeys || keys.some((key) => sectionOfKey(key) !== undefined)
 
@@ -96,8 +101,10 @@ export function lossRejection(replica: ReplicaView, { group, key }: Loss): Reply
   if (!replica.log.isCurrent) return replica.notLeader()
   const name = key && JSON.stringify(new TextDecoder().decode(key))
   const where = 'damaged on all reachable replicas. Start any node that is down'
-  if (name !== undefined && !replica.log.states.get(group)?.quarantine?.hasUnknownKeys)
-    return rejected('unavailable', `the value of ${name} is ${where}, or put or delete the key`)
+  const state = replica.log.states.get(group)
+  const remedy = `${state?.history.isRecording ? 'turn history off and ' : ''}put or delete the key`
+  if (name !== undefined && !state?.quarantine?.hasUnknownKeys)
+    return rejected('unavailable', `the value of ${name} is ${where}, or ${remedy}`)
   const subject = name === undefined ? 'the request may need' : `${name} may be`
   return rejected('unavailable', `${subject} a key of ${groupName(group)} that is ${where}`)
 }

@@ -1,4 +1,3 @@
-import { withNextHistoryVersion } from './history/settings.ts'
 import { assert, unreachable } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import {
@@ -31,6 +30,7 @@ import {
   setDestinations,
   withoutReachedDestinations
 } from './cluster-target.ts'
+import { withNextHistoryVersion } from './history/settings.ts'
 import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
 import { applyPolicyChange } from './policy.ts'
 import { CLUSTER_MAP_KEY } from './row-keys.ts'

@@ -3,9 +3,11 @@ import { decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { SessionId } from '../../base/protocol/ids.ts'
 import type { TransactionId } from '../../base/protocol/transaction.ts'
 import { checkBackupRow } from './backup/rows.ts'
+import { checkExpiryRow } from './expiry-index.ts'
+import { checkHistoryRow, hashOfBlock } from './history/rows.ts'
 import { decodeBounds, decodeIdempotencyRecord, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
 import { loadParts } from './intents.ts'
-import { checkExpiryRow, decodeRecord } from './keys.ts'
+import { decodeRecord } from './keys.ts'
 import { checkLeaseRow } from './lease-index.ts'
 import { decodeLock } from './locks.ts'
 import { decodeMeta, type Meta } from './meta.ts'
@@ -19,14 +21,15 @@ import {
   CLUSTER_MAP_KEY,
   DATA_PREFIX,
   EXPIRY_PREFIX,
+  HISTORY_PREFIX,
   IDEMPOTENCY_PREFIX,
   IDEMPOTENCY_QUEUE_KEY,
   idempotencyRowKey,
   LEASE_PREFIX,
   LOCK_PREFIX,
   META_KEY,
+  numberInKey,
   PAGE_PREFIX,
-  queueSlotNumber,
   SESSION_PREFIX,
   TRANSACTION_PREFIX,
   UNREFERENCED_PREFIX
@@ -81,6 +84,9 @@ export class IntegrityCheck {
         checkBackupRow(key, value)
         this.#data.add(recordHash(value))
         return
+      case HISTORY_PREFIX[0]:
+        this.#data.add(checkHistoryRow(key, value))
+        return
       default:
         this.#addUnsealed(key, value)
     }
@@ -90,6 +96,11 @@ export class IntegrityCheck {
   countKey(record: Uint8Array): void {
     this.#data.add(recordHash(record))
     this.#keyCount++
+  }
+
+  /** Adds a block of the history without verifying it. */
+  countBlock(key: Uint8Array): void {
+    this.#data.add(hashOfBlock(key))
   }
 
   /** Adds the next page of a state, and returns the damage found. An empty page ends the state. */
@@ -198,7 +209,7 @@ export class QueueCheck {
       this.#keys.remove(hashItem(key, NO_BYTES, 0))
     } else if (key.length === 1) this.#bounds = decodeBounds(value)
     else {
-      const number = queueSlotNumber(key)
+      const number = numberInKey(key)
       this.#keys.add(hashItem(idempotencyRowKey(decodeSlot(value).key), NO_BYTES, 0))
       this.#slots++
       this.#lowest = Math.min(this.#lowest, number)

@@ -14,22 +14,22 @@ import type { PageChange, PagedFields } from '../../base/protocol/redis/pages.ts
 import type { KeyResult, OutOfBounds } from '../../base/protocol/result.ts'
 import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
 import type { KeyCheck } from '../../base/protocol/transaction.ts'
+import { ExpiryIndex } from './expiry-index.ts'
 import { LeaseIndex } from './lease-index.ts'
-import { hashItem, type MultisetHash } from './multiset-hash.ts'
+import type { MultisetHash } from './multiset-hash.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
 import type { SavedDatabases } from './redis/databases.ts'
-import { RedisDatabases } from './redis/databases.ts'
+import { type FlushRecorder, RedisDatabases } from './redis/databases.ts'
 import { KeyCreations } from './redis/key-creations.ts'
-import { Pages } from './redis/pages.ts'
+import { type PageRecorder, Pages } from './redis/pages.ts'
 import {
   BACKUP_PREFIX,
   CHUNK_PREFIX,
   DATA_PREFIX,
   dataKey,
   dataLookup,
-  expiryKey,
-  PAGE_PREFIX,
-  readExpiryKey
+  HISTORY_PREFIX,
+  PAGE_PREFIX
 } from './row-keys.ts'
 import type { RecordPart, Table } from './rows.ts'
 
@@ -73,7 +73,9 @@ const HAS_EXPIRY = 0x80
 const HAS_ATTRIBUTES = 0x40
 const HAS_LEASE = 0x20
 const FLAGS = HAS_EXPIRY | HAS_ATTRIBUTES | HAS_LEASE
-const SEALED_KINDS = [DATA_PREFIX[0], PAGE_PREFIX[0], CHUNK_PREFIX[0], BACKUP_PREFIX[0]]
+const SEALED_KINDS = [DATA_PREFIX, PAGE_PREFIX, CHUNK_PREFIX, BACKUP_PREFIX, HISTORY_PREFIX].map(
+  ([kind]) => kind
+)
 const NO_BYTES = new Uint8Array(0)
 const ABSENT = { type: 'absent' } as const
 const NOT_A_NUMBER = { type: 'not-a-number' } as const
@@ -115,6 +117,11 @@ export interface KeyChange {
  */
 export type ChangeListener = (change: KeyChange, isCreated?: boolean) => void
 
+/** Gets every change of a key, a page or a database while it `isRecording`. */
+export interface ChangeRecorder extends PageRecorder, FlushRecorder {
+  recordKey(change: KeyChange, previous: Uint8Array | undefined, wasFlushed: boolean): void
+}
+
 export class Keys {
   /** The number of stored keys, including expired and flushed ones that await their sweep. */
   count: number
@@ -126,10 +133,12 @@ export class Keys {
   readonly databases: RedisDatabases
   readonly #table: Table
   readonly #hash: MultisetHash
+  readonly #history: ChangeRecorder
 
   constructor(
     table: Table,
     hash: MultisetHash,
+    history: ChangeRecorder,
     saved: {
       readonly count: number
       readonly appliedIndex: number
@@ -138,11 +147,12 @@ export class Keys {
   ) {
     this.#table = table
     this.#hash = hash
+    this.#history = history
     this.expiries = new ExpiryIndex(table, hash)
     this.leases = new LeaseIndex(table, hash)
-    this.pages = new Pages(table, hash)
+    this.pages = new Pages(table, hash, history)
     this.count = saved.count
-    this.databases = new RedisDatabases(saved.databases)
+    this.databases = new RedisDatabases(saved.databases, history)
     this.creations = new KeyCreations(saved.appliedIndex)
   }
 
@@ -214,7 +224,7 @@ export class Keys {
   /** Deletes a key whose lease has ended. */
   expireNow(key: Uint8Array, context: CommandPosition): void {
     const rowKey = dataKey(key)
-    const stored = this.#table.get(rowKey, 'head')
+    const stored = this.#rowToChange(rowKey, 'head')
     assert(stored !== undefined, 'a leased key is missing')
     const record = decodeRecord(stored)
     this.#replace(key, { rowKey, stored, record, isExpired: true }, undefined, context)
@@ -264,7 +274,7 @@ export class Keys {
     context: CommandPosition,
     part: RecordPart
   ): Uint8Array | undefined {
-    const stored = this.#table.get(rowKey, part)
+    const stored = this.#rowToChange(rowKey, part)
     const { flushed } = this.databases
     if (stored === undefined || flushed.isEmpty) return stored
     const record = decodeRecord(stored)
@@ -279,6 +289,10 @@ export class Keys {
     return undefined
   }
 
+  #rowToChange(rowKey: Uint8Array, part: RecordPart): Uint8Array | undefined {
+    return this.#table.get(rowKey, this.#history.isRecording ? 'whole' : part)
+  }
+
   /** Stores `next`, or deletes the key if it is undefined. All key changes go through here. */
   #replace(
     key: Uint8Array,
@@ -287,12 +301,18 @@ export class Keys {
     context: CommandPosition
   ): void {
     const { rowKey, stored, isExpired, deleteRevision: revision = context.number } = previous
-    const { listener } = this
     const position = context.number
-    if (isExpired && listener !== undefined) {
+    if (isExpired) {
       // The expiry gets the revision just below the new write; see `contextAfterExpiry`.
       const expiryRevision = next === undefined ? context.number : next.revision - 1
-      listener({ position, rowKey, record: undefined, revision: expiryRevision, expired: true })
+      const change = {
+        position,
+        rowKey,
+        record: undefined,
+        revision: expiryRevision,
+        expired: true
+      }
+      this.#report(change, stored)
     }
     const pageSet = next?.attributes?.pageSet
     const storedPageSet = previous.record?.attributes?.pageSet
@@ -304,13 +324,25 @@ export class Keys {
     if (next === undefined) {
       if (stored === undefined) return
       this.#remove(rowKey, stored)
-      if (!isExpired) listener?.({ position, rowKey, record: undefined, revision, expired: false })
+      if (!isExpired)
+        this.#report({ position, rowKey, record: undefined, revision, expired: false }, stored)
       return
     }
     if (next.created === next.revision) this.creations.record(key, context.index)
     const record = this.#write(rowKey, stored, next)
-    const isCreated = stored === undefined || isExpired
-    listener?.({ position, rowKey, record, revision: next.revision, expired: false }, isCreated)
+    const change = { position, rowKey, record, revision: next.revision, expired: false }
+    this.#report(change, isExpired ? undefined : stored)
+  }
+
+  #report(change: KeyChange, previous: Uint8Array | undefined): void {
+    if (this.#history.isRecording) {
+      const { flushed } = this.databases
+      const mayBeFlushed = previous !== undefined && !flushed.isEmpty
+      const wasFlushed =
+        mayBeFlushed && flushed.has(changedKey(change), decodeRecord(previous).revision)
+      this.#history.recordKey(change, previous, wasFlushed)
+    }
+    this.listener?.(change, previous === undefined)
   }
 
   #write(rowKey: Uint8Array, stored: Uint8Array | undefined, record: KeyRecord): Uint8Array {
@@ -398,7 +430,9 @@ function expiryIn(stored: Uint8Array | undefined): number | undefined {
   return decodeRecord(stored).expiresAt
 }
 
-/** Key records, pages, chunks and backup rows begin with their own hash. */
+/**
+ * Key records, pages, chunks, and the rows of backups and the history begin with their own hash.
+ */
 export const isSealedRow = (subKey: Uint8Array): boolean => SEALED_KINDS.includes(subKey[0])
 
 /** Checks the hash of a sealed row. Other rows always pass. */
@@ -546,49 +580,4 @@ export function changedKey({ rowKey }: KeyChange): Uint8Array {
 
 export function changedRecord({ record }: KeyChange): KeyRecord | undefined {
   return record === undefined ? undefined : decodeRecord(record)
-}
-
-/**
- * Indexes keys by expiry time. Each key with a TTL has an empty row in the table, so the index
- * takes no memory and survives restarts and snapshots.
- */
-export class ExpiryIndex {
-  /** When the sweeper must run next (Unix ms): a lower bound of all expiry times. */
-  soonest = 0
-  /** The number of keys swept since the state was opened. */
-  expiredCount = 0
-  readonly #table: Table
-  readonly #hash: MultisetHash
-
-  constructor(table: Table, hash: MultisetHash) {
-    this.#table = table
-    this.#hash = hash
-  }
-
-  /** Moves `key` from expiry time `before` to `after`. Undefined means no TTL. */
-  update(key: Uint8Array, before: number | undefined, after: number | undefined): void {
-    if (before === after) return
-    if (before !== undefined) this.#remove(expiryKey(before, key))
-    if (after === undefined) return
-    const rowKey = expiryKey(after, key)
-    this.#hash.add(hashItem(rowKey, NO_BYTES, 0))
-    this.#table.set(rowKey, NO_BYTES)
-    this.schedule(after)
-  }
-
-  schedule(time: number): void {
-    if (time < this.soonest) this.soonest = time
-  }
-
-  /** Deletes an expiry row. The row is missing if the key was written before this index existed. */
-  #remove(rowKey: Uint8Array): void {
-    if (this.#table.get(rowKey) === undefined) return
-    this.#hash.remove(hashItem(rowKey, NO_BYTES, 0))
-    this.#table.set(rowKey, undefined)
-  }
-}
-
-export function checkExpiryRow(key: Uint8Array, value: Uint8Array): void {
-  readExpiryKey(key)
-  if (value.length > 0) throw new Malformed('an expiry row must have an empty value')
 }

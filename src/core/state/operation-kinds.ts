@@ -4,6 +4,7 @@ import {
   isDecisionType,
   type Operation
 } from '../../base/protocol/command.ts'
+import type { HistoryOperation } from '../../base/protocol/history-operation.ts'
 import type { EvictSessions } from '../../base/protocol/internal-operations.ts'
 import type { LogOperation } from '../../base/protocol/log-change.ts'
 import type { EvaluationOperation } from '../../base/protocol/redis/operations.ts'
@@ -17,7 +18,12 @@ export type SessionEnd = CloseSession | EvictSessions
 /** Operations that the session table deduplicates. */
 export type SessionOperation = Exclude<
   Operation,
-  DecisionOperation | ExpiryOperation | EvaluationOperation | LogOperation | SessionEnd
+  | DecisionOperation
+  | ExpiryOperation
+  | EvaluationOperation
+  | HistoryOperation
+  | LogOperation
+  | SessionEnd
 >
 
 export function isDecision(operation: Operation): operation is DecisionOperation {

@@ -1,4 +1,4 @@
-import { DATA_PREFIX, keyText, userKeyOf } from './row-keys.ts'
+import { DATA_PREFIX, isBlockKey, keyText, numberInKey, userKeyOf } from './row-keys.ts'
 
 /** A large value that is unreadable. Its reference has a checksum, which proves both fields. */
 export interface LostValue {
@@ -20,8 +20,10 @@ export class Quarantine {
   readonly #stored: Map<string, LostValue>
   /** Those of `#stored` that an unflushed write has replaced. */
   readonly #replaced = new Set<string>()
+  readonly #blocks: Set<number>
 
-  constructor(values: readonly LostValue[] | 'unknown') {
+  constructor(values: readonly LostValue[] | 'unknown', blockKeys: readonly Uint8Array[] = []) {
+    this.#blocks = new Set(blockKeys.map(numberInKey))
     const known = values === 'unknown' ? [] : values
     this.hasUnknownKeys = values === 'unknown'
     this.#stored = new Map(known.map((value) => [keyText(value.rowKey), value]))
@@ -34,12 +36,18 @@ export class Quarantine {
     )
   }
 
+  /** The last block of the history that is lost, or -1. */
+  get lastBlock(): number {
+    return Math.max(-1, ...this.#blocks)
+  }
+
   get isEmpty(): boolean {
-    return !this.hasUnknownKeys && this.#stored.size === 0
+    return !this.hasUnknownKeys && this.#stored.size + this.#blocks.size === 0
   }
 
   /** Whether the stored version of the row may be unreadable or missing. */
   covers(rowKey: Uint8Array): boolean {
+    if (isBlockKey(rowKey)) return this.#blocks.has(numberInKey(rowKey))
     return this.hasUnknownKeys ? rowKey[0] === DATA_PREFIX[0] : this.#stored.has(keyText(rowKey))
   }
 
@@ -53,6 +61,9 @@ export class Quarantine {
   }
 
   onFlushed(rows: readonly { readonly key: Uint8Array }[]): void {
-    for (const { key } of rows) this.#stored.delete(keyText(key))
+    for (const { key } of rows) {
+      if (isBlockKey(key)) this.#blocks.delete(numberInKey(key))
+      else this.#stored.delete(keyText(key))
+    }
   }
 }

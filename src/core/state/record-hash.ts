@@ -1,4 +1,5 @@
 import { putU32, u32At } from '../../base/protocol/bytes.ts'
+import { stateSlab } from '../../base/protocol/slab.ts'
 import { hashItem, type ItemHash } from './multiset-hash.ts'
 
 /** Key records and pages start with a hash of their row key and their remaining bytes. */
@@ -10,6 +11,17 @@ export function sealRecord(rowKey: Uint8Array, bytes: Uint8Array): Uint8Array {
   putU32(bytes, 0, a)
   putU32(bytes, 4, b)
   return bytes
+}
+
+/** Joins `parts` into a new row that begins with its hash. */
+export function sealedRow(rowKey: Uint8Array, parts: readonly Uint8Array[]): Uint8Array {
+  const row = stateSlab.allocate(parts.reduce((sum, { length }) => sum + length, HASH_BYTES))
+  let offset = HASH_BYTES
+  for (const part of parts) {
+    row.set(part, offset)
+    offset += part.length
+  }
+  return sealRecord(rowKey, row)
 }
 
 export function hasValidHash(rowKey: Uint8Array, bytes: Uint8Array): boolean {

@@ -29,6 +29,8 @@ import type { TransactionId } from '../../base/protocol/transaction.ts'
  *   'b' + u64 + row key    a row as it was at that cut
  *   'l' + guard u8 + key   a lock (locks.ts)
  *   'g' + u64              the leased keys of the grant with this token (lease-index.ts)
+ *   0xfe                   the head of the history, with its open block (history/rows.ts)
+ *   0xfe + u64             a sealed block of the history (history/blocks.ts)
  *
  * A transaction id is its session (16 bytes) and its seq (u64). The functions below that build a
  * row key return a new array, which the table may keep.
@@ -60,6 +62,9 @@ export const PAGE_PREFIX: Uint8Array = Uint8Array.of(0x70)
 export const UNREFERENCED_PREFIX: Uint8Array = Uint8Array.of(0x75)
 
 export const CHUNK_PREFIX: Uint8Array = Uint8Array.of(0x77)
+
+/** The last prefix, so that one range holds all other rows. */
+export const HISTORY_PREFIX: Uint8Array = Uint8Array.of(0xfe)
 
 export const EXPIRY_PREFIX: Uint8Array = Uint8Array.of(0x65)
 /** All expiry rows, ordered by expiry time. */
@@ -178,6 +183,14 @@ export const leaseKey = (token: number): Uint8Array => numberedKey(LEASE_PREFIX,
 
 export const chunkKey = (number: number): Uint8Array => numberedKey(CHUNK_PREFIX, number)
 
+export const blockKey = (block: number): Uint8Array => numberedKey(HISTORY_PREFIX, block)
+
+export const isHistoryKey = (key: Uint8Array): boolean => key[0] === HISTORY_PREFIX[0]
+
+/** Whether the row key that begins at `offset` is that of a block. */
+export const isBlockKey = (key: Uint8Array, offset = 0): boolean =>
+  key[offset] === HISTORY_PREFIX[0] && key.length > offset + 1
+
 function numberedKey(prefix: Uint8Array, number: number): Uint8Array {
   const high = Math.floor(number / 2 ** 32)
   const writer = new ByteWriter(9).raw(prefix)
@@ -185,8 +198,8 @@ function numberedKey(prefix: Uint8Array, number: number): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
-/** The inverse of `queueSlotKey`. Throws Malformed. */
-export function queueSlotNumber(key: Uint8Array): number {
+/** The number in the row key of a queue slot or a block. Throws Malformed. */
+export function numberInKey(key: Uint8Array): number {
   const reader = new ByteReader(key)
   reader.u8()
   const number = reader.u32() * 2 ** 32 + reader.u32()

@@ -12,14 +12,10 @@ import { Backups } from './backup/backups.ts'
 import { Restores } from './backup/restores.ts'
 import { BackupRows } from './backup/rows.ts'
 import { ClusterMapState } from './cluster.ts'
+import type { ExpiryIndex } from './expiry-index.ts'
+import { PartitionHistory } from './history/partition-history.ts'
 import { IdempotencyKeys } from './idempotency-keys.ts'
-import {
-  type ChangeListener,
-  type CommandContext,
-  type ExpiryIndex,
-  type KeyRecord,
-  Keys
-} from './keys.ts'
+import { type ChangeListener, type CommandContext, type KeyRecord, Keys } from './keys.ts'
 import { Leases } from './leases.ts'
 import { Locks } from './locks.ts'
 import type { EntryBody } from './log-entry.ts'
@@ -109,6 +105,7 @@ export class StateMachine {
   readonly group: GroupId
   readonly limits: VersionedLimits
   readonly stamps: PartitionStamps
+  readonly history: PartitionHistory
   readonly transactions: Transactions
   readonly locks: Locks
   readonly leases: Leases
@@ -140,9 +137,10 @@ export class StateMachine {
       Math.min(this.transactions.oldestStamp, this.chunks.pending?.stamp ?? Infinity)
     )
     this.stamps = stamps
+    this.history = new PartitionHistory({ ...options, hash: this.#hash, stamps })
     const backupRows = new BackupRows(options.table, this.#hash)
     this.backups = new Backups(options.table, backupRows, () => this.#time, limits)
-    this.#keys = new Keys(this.backups, this.#hash, {
+    this.#keys = new Keys(this.backups, this.#hash, this.history, {
       count: meta?.keys ?? 0,
       appliedIndex: meta?.index ?? 0,
       databases: meta?.databases
@@ -254,8 +252,9 @@ export class StateMachine {
 
   /**
    * Turns this state into the initial state of a new group. Keys and idempotency keys are kept;
-   * locks, leased keys, sessions and transaction records are dropped. All transactions must be
-   * resolved, and `applied` and `counter` must exceed every value that the old group may have used.
+   * locks, leased keys, sessions, transaction records and the history are dropped. All transactions
+   * must be resolved, and `applied` and `counter` must exceed every value that the old group may
+   * have used.
    */
   restart({ applied, counter, configuration, map }: GroupStart): void {
     assert(
@@ -264,6 +263,7 @@ export class StateMachine {
     )
     this.transactions.clear()
     this.locks.clear()
+    this.history.reset(counter)
     this.#sessions.clear(applied.index)
     this.#role = undefined
     if (map !== undefined) this.#cluster?.put(map)
@@ -375,6 +375,7 @@ export class StateMachine {
     this.#sessions.flush(this.#table)
     this.transactions.flush(this.#table)
     this.locks.flush(this.#table)
+    this.history.flush()
     const meta = encodeMeta({
       index: this.#applied.index,
       term: this.#applied.term,
@@ -400,7 +401,7 @@ export class StateMachine {
   /** A fingerprint for comparing replicas at the same applied index. */
   digest(): string {
     const sessions = `${this.#sessions.hash()}-${this.#sessions.minKnownApplied}`
-    const data = this.#hash.plus(this.locks.hash())
+    const data = this.#hash.plus(this.locks.hash()).plus(this.history.unflushedHash())
     return `${data}-${sessions}-${this.#counter}-${this.#keys.count}`
   }
 
@@ -436,6 +437,10 @@ export class StateMachine {
       return { type: 'result', result: runExpiry(this.#parts, operation, this.#nextContext()) }
     if (isEvaluation(operation)) return this.#runEvaluation(operation, this.#nextContext())
     if (operation.type === 'change-log') return { type: 'skipped' }
+    if (operation.type === 'history') {
+      this.history.run(operation, this.#counter)
+      return { type: 'result', result: DONE }
+    }
     if (operation.type === 'close-session' || operation.type === 'evict-sessions')
       return this.#endSessions(command.session, operation)
     const admission = this.admit(command)

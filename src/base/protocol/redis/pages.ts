@@ -53,9 +53,18 @@ export function pageDifference(page: number, stored: Uint8Array, next: Uint8Arra
     after++
   }
   if (before + after <= HEADER_BYTES) return { page, bytes: next }
-  const middle = next.subarray(HEADER_BYTES + before, next.length - after)
-  const bytes = concatBytes([next.subarray(0, HEADER_BYTES), middle])
-  return { page, bytes, kept: { before, after } }
+  const kept = { before, after }
+  return { page, bytes: withoutKept(next, kept), kept }
+}
+
+/** Cuts the two ranges out of a page. Returns undefined if it is too short to have both. */
+export function withoutKept(
+  page: Uint8Array,
+  { before, after }: NonNullable<PageChange['kept']>
+): Uint8Array | undefined {
+  if (HEADER_BYTES + before + after > page.length) return undefined
+  const middle = page.subarray(HEADER_BYTES + before, page.length - after)
+  return concatBytes([page.subarray(0, HEADER_BYTES), middle])
 }
 
 /** The inverse of `pageDifference`: returns the consecutive parts of the new page. */

@@ -11,7 +11,7 @@ import {
   isNodeRecord,
   type NodeRecord
 } from '../../../base/protocol/cluster-map.ts'
-import { SETS_SINCE, SHARED_LOGS_SINCE } from '../../../base/protocol/formats.ts'
+import { HISTORY_SINCE, SETS_SINCE, SHARED_LOGS_SINCE } from '../../../base/protocol/formats.ts'
 import {
   decodeHello,
   type Hello,
@@ -29,6 +29,7 @@ import type { Link, PeerId, Transport } from '../../../base/transport/transport.
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import { withSharedLogs } from '../../placement/log-planner.ts'
 import { initialPlacement } from '../../placement/target.ts'
+import { withNextHistoryVersion } from '../../state/history/settings.ts'
 import type { NodeLog } from '../../storage/log/log.ts'
 import type { Identity } from '../data/identity/identity.ts'
 import type { RollbackDetector } from '../data/identity/rollback-detection.ts'
@@ -374,7 +375,9 @@ export function createBootstrapMap(
     version
   }: { readonly random: Random; readonly wallMs: number; readonly version: number }
 ): ClusterMap {
-  const { logs, placement = 'sets', spares, ...common } = { ...MOVE_DEFAULTS, ...moves }
+  const { historyMs, historyBytes, ...others } = { ...MOVE_DEFAULTS, ...moves }
+  const { logs, placement = 'sets', spares, ...common } = others
+  const hasHistory = version >= HISTORY_SINCE && (historyMs ?? historyBytes) !== undefined
   const hasSets = version >= SETS_SINCE && placement === 'sets'
   const settings: ClusterSettings = {
     ...common,
@@ -382,6 +385,7 @@ export function createBootstrapMap(
     replicas,
     hash: 'xxh64-0',
     ...(version >= SHARED_LOGS_SINCE && logs !== undefined && { logs }),
+    ...(hasHistory && { historyMs, historyBytes }),
     ...(hasSets && { placement, ...(spares && { spares }) })
   }
   const { placements, nextReplica } = initialPlacement(nodes, settings, 1)
@@ -389,7 +393,7 @@ export function createBootstrapMap(
   const versions = { epoch: 1, clusterVersion: version }
   const firstReplicas = nextReplica - 1
   const map = { clusterId, ...versions, settings, nodes, placements, firstReplicas, nextReplica }
-  return withSharedLogs(map)
+  return withSharedLogs(hasHistory ? withNextHistoryVersion(map) : map)
 }
 
 /**

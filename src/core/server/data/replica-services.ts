@@ -27,6 +27,7 @@ import type { SnapshotSpaceDeps } from '../../replication/snapshots/snapshot-spa
 import { Snapshots } from '../../replication/snapshots/snapshots.ts'
 import { ENDED_BACKUPS } from '../../replication/sweeping/ended-backups.ts'
 import { EXPIRED_KEYS } from '../../replication/sweeping/expired-keys.ts'
+import { HistoryTrimming } from '../../replication/sweeping/history-trimming.ts'
 import { Sweeper } from '../../replication/sweeping/sweeper.ts'
 import type { DiskSpace } from '../../replication/writes/disk-space.ts'
 import { StateDamaged } from '../../state/damage.ts'
@@ -132,7 +133,8 @@ export function openReplicaServices(
   const transfers = createSnapshots({ host, cache, flusher, damaged }, options, deps)
   const snapshots: Snapshots = transfers.snapshots
   const staleness = createStalenessTracker(host, options, deps)
-  const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, host))
+  const jobs = [...SWEEP_JOBS, new HistoryTrimming(deps.map, diskMonitor)]
+  const sweepers = jobs.map((job) => new Sweeper(job, host))
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     const { level } = diskMonitor

@@ -1,6 +1,6 @@
-import { historySettingsOf } from '../../../base/protocol/history.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import { historySettingsOf } from '../../../base/protocol/history.ts'
 import {
   type GroupId,
   type NodeId,
@@ -104,7 +104,11 @@ function* mapEvents(before: ClusterMap, after: ClusterMap): Iterable<EventDetail
     ...settings,
     clusterVersion
   })
-  const defaults = { logs: logsWanted(before), splitBytes: splitBytesOf(before), ...historySettingsOf(before) }
+  const defaults = {
+    logs: logsWanted(before),
+    splitBytes: splitBytesOf(before),
+    ...historySettingsOf(before)
+  }
   const previous: Record<string, unknown> = { ...defaults, ...settingsOf(before) }
   for (const [name, to] of Object.entries(settingsOf(after))) {
     const from = previous[name]

@@ -39,6 +39,11 @@ interface NewVersion extends Version {
   readonly attributes?: { readonly pageSet?: string | undefined } | undefined
 }
 
+export interface FlushRecorder {
+  readonly isRecording: boolean
+  recordFlush(section: Section, before: number | undefined, after: number | undefined): void
+}
+
 const LOW_BITS = 48n
 
 /** Tells which stored records have been flushed. It never changes, so a long read can keep it. */
@@ -79,9 +84,11 @@ export class RedisDatabases {
   expiredCount: number
   readonly #counts: Map<Section, KeyCount>
   readonly #passes: Map<number, Pass>
+  readonly #history: FlushRecorder
   #hasBegun: boolean
 
-  constructor(saved: SavedDatabases | undefined) {
+  constructor(saved: SavedDatabases | undefined, history: FlushRecorder) {
+    this.#history = history
     this.#hasBegun = saved !== undefined
     this.expiredCount = saved?.expiredCount ?? 0
     this.#counts = new Map(Array.from(saved?.counts ?? [], ([at, count]) => [at, { ...count }]))
@@ -146,6 +153,7 @@ export class RedisDatabases {
       if (counts?.has(section) === false) continue
       this.flushCount++
       this.#counts.delete(section)
+      this.#recordFloor(section, floor)
       this.#passes.set(section, { floor, cursor: prefixOfSection(section) })
     }
     this.#updateFlushed()
@@ -162,9 +170,15 @@ export class RedisDatabases {
       const section = sectionOfKey(key)
       if (section !== undefined) this.#add(section, record, 1)
     }
+    if (next === undefined && pass < SECTIONS) this.#recordFloor(pass, undefined)
     if (next === undefined) this.#passes.delete(pass)
     else this.#passes.set(pass, { floor, cursor: new Uint8Array(next) })
     this.#updateFlushed()
+  }
+
+  #recordFloor(section: Section, floor: number | undefined): void {
+    if (this.#history.isRecording)
+      this.#history.recordFlush(section, this.#passes.get(section)?.floor, floor)
   }
 
   #isCounted(section: Section, key: Uint8Array, { revision }: Version): boolean {

@@ -8,8 +8,9 @@ import {
   splicedParts
 } from '../../../base/protocol/redis/pages.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
+import { differenceOf, type PageDifference } from '../history/page-difference.ts'
 import type { MultisetHash } from '../multiset-hash.ts'
-import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
+import { HASH_BYTES, hasValidHash, recordHash, sealedRow } from '../record-hash.ts'
 import { PAGE_PREFIX, UNREFERENCED_PREFIX } from '../row-keys.ts'
 import type { Table } from '../rows.ts'
 
@@ -25,6 +26,11 @@ export const ALL_PAGES_SPAN = { gte: PAGE_PREFIX, lt: Uint8Array.of(0x71) } as c
 /** The rows that mark page sets as unreferenced. */
 export const UNREFERENCED_SPAN = { gte: UNREFERENCED_PREFIX, lt: Uint8Array.of(0x76) } as const
 
+export interface PageRecorder {
+  readonly isRecording: boolean
+  recordPage(difference: PageDifference): void
+}
+
 /**
  * The pages of Redis collections. Scans and watches do not see them, and they change only together
  * with the key that owns them. When that key is deleted or overwritten, its page set is only marked
@@ -36,8 +42,10 @@ export class Pages {
   mayHaveUnreferenced = true
   readonly #table: Table
   readonly #hash: MultisetHash
+  readonly #history: PageRecorder | undefined
 
-  constructor(table: Table, hash: MultisetHash) {
+  constructor(table: Table, hash: MultisetHash, history?: PageRecorder) {
+    this.#history = history
     this.#table = table
     this.#hash = hash
   }
@@ -52,7 +60,7 @@ export class Pages {
       const rowKey = pageKey(pageSet, page)
       if (bytes === undefined) this.#write(rowKey, undefined)
       else if (kept === undefined) this.#write(rowKey, [bytes])
-      else this.#write(rowKey, splicedParts(this.#read(rowKey) ?? NO_BYTES, bytes, kept))
+      else this.#write(rowKey, splicedParts(this.#read(rowKey) ?? NO_BYTES, bytes, kept), kept)
     }
   }
 
@@ -83,21 +91,19 @@ export class Pages {
   }
 
   /** Stores a hash followed by `parts`, or deletes the row if `parts` is undefined. */
-  #write(rowKey: Uint8Array, parts: readonly Uint8Array[] | undefined): void {
+  #write(
+    rowKey: Uint8Array,
+    parts: readonly Uint8Array[] | undefined,
+    kept?: PageChange['kept']
+  ): void {
     const stored = this.#table.get(rowKey)
+    const row = parts && sealedRow(rowKey, parts)
+    if (stored === undefined && row === undefined) return
     if (stored !== undefined) this.#hash.remove(recordHash(stored))
-    if (parts === undefined) {
-      if (stored !== undefined) this.#table.set(rowKey, undefined)
-      return
-    }
-    const row = stateSlab.allocate(parts.reduce((sum, { length }) => sum + length, HASH_BYTES))
-    let offset = HASH_BYTES
-    for (const part of parts) {
-      row.set(part, offset)
-      offset += part.length
-    }
-    this.#hash.add(recordHash(sealRecord(rowKey, row)))
+    if (row !== undefined) this.#hash.add(recordHash(row))
     this.#table.set(rowKey, row)
+    if (this.#history?.isRecording && rowKey[0] === PAGE_PREFIX[0])
+      this.#history.recordPage(differenceOf(rowKey, stored, row, kept))
   }
 }
 

@@ -3,6 +3,7 @@ import type { StateStore, StateWrite } from '../../../base/platform/state-store.
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { Quarantine } from '../../state/quarantine.ts'
+import { isBlockKey, isHistoryKey } from '../../state/row-keys.ts'
 import type { RecordPart, Table } from '../../state/rows.ts'
 import type { LargeRowSizes } from '../compaction/stale-data.ts'
 import {
@@ -32,7 +33,10 @@ export interface GroupCacheDeps {
   readonly onDamage: (damage: StateDamaged) => void
 }
 
-/** One group's unflushed changes and cached records, layered over its records in the store. */
+/**
+ * One group's unflushed changes and cached records, layered over its records in the store. The rows
+ * of the history bypass the record cache and the key filter, where they would displace keys.
+ */
 export class GroupCache implements Table {
   readonly group: GroupId
   readonly keyOrder: KeyOrderCache
@@ -111,6 +115,7 @@ export class GroupCache implements Table {
     const slot = this.#records.find(key)
     if (slot !== undefined) return slot.value
     if (this.quarantine?.covers(key)) return this.#getQuarantined(key, part)
+    if (isHistoryKey(key)) return this.#getUncached(key, isBlockKey(key))
     if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
     const stored = this.#store.get(stateKey(this.#prefix, key))
     if (stored === undefined) {
@@ -122,11 +127,16 @@ export class GroupCache implements Table {
     return stored
   }
 
-  #getQuarantined(key: Uint8Array, part: RecordPart): Uint8Array {
+  #getQuarantined(key: Uint8Array, part: RecordPart): Uint8Array | undefined {
     const head = this.quarantine?.headOf(key)
     if (head !== undefined && part === 'head') return head
+    return this.#getUncached(key, true)
+  }
+
+  #getUncached(key: Uint8Array, mustExist: boolean): Uint8Array | undefined {
     const stored = this.#store.get(stateKey(this.#prefix, key))
-    if (stored === undefined || !this.#isIntact(key, stored)) throw this.reportBadRow(key)
+    if (stored === undefined ? mustExist : !this.#isIntact(key, stored))
+      throw this.reportBadRow(key)
     return stored
   }
 
@@ -141,7 +151,7 @@ export class GroupCache implements Table {
     if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - (before ?? 0)
     else {
       if (key === this.#missingKey || !this.#storedKeys.mayContain(added.hash))
-        added.mayBeStored = false
+        added.mayBeStored &&= isHistoryKey(key)
       const isUncached = slot === undefined && added.mayBeStored
       added.replacedBytes = isUncached ? this.#largeRowSizes.get(added.hash) : before
       this.#dirty.push(added)
@@ -167,9 +177,9 @@ export class GroupCache implements Table {
       const { key, value } = slot
       // A key that was created and deleted between two flushes, as in a queue, needs no tombstone.
       slot.mayBeStored ||= value !== undefined
-      if (value !== undefined) this.#storedKeys.add(slot.hash)
-      if (value !== undefined && !isCacheable(value))
-        this.#largeRowSizes.set(slot.hash, value.length)
+      const isTracked = value !== undefined && !isBlockKey(key)
+      if (isTracked) this.#storedKeys.add(slot.hash)
+      if (isTracked && !isCacheable(value)) this.#largeRowSizes.set(slot.hash, value.length)
       // Every deleted row is stale data, even if its size is unknown.
       const replacedBytes = slot.replacedBytes ?? (value === undefined ? 0 : undefined)
       if (slot.mayBeStored) batch.push({ key: stateKey(this.#prefix, key), value, replacedBytes })

@@ -6,7 +6,8 @@ import {
   readLatestPage,
   type StateStore
 } from '../../../base/platform/state-store.ts'
-import { prefixRange, rangeAfter, subKeyOf } from '../store-keys.ts'
+import { HISTORY_PREFIX } from '../../state/row-keys.ts'
+import { rangeAfter, stateKey, subKeyOf } from '../store-keys.ts'
 import { hashKey, type Keyed } from './key-table.ts'
 
 /** Scanning this many rows costs about as much as one lookup of an absent key. */
@@ -44,8 +45,9 @@ interface Build {
 }
 
 /**
- * A Bloom filter of the keys that one group has in the store. Creating a key begins with a lookup
- * that finds nothing, which takes 4 µs or more in LevelDB, on every replica.
+ * A Bloom filter of the keys that one group has in the store, apart from its history. Creating a
+ * key begins with a lookup that finds nothing, which takes 4 µs or more in LevelDB, on every
+ * replica.
  *
  * The filter is built by a scan, once the group has wasted more time on such lookups than the scan
  * takes. Deleted keys stay in the filter, so the lookups become frequent again, and it is rebuilt.
@@ -87,7 +89,7 @@ export class KeyFilter {
     const rowsLeft = Math.min(ROWS_PER_MISS * this.#misses, budget.freeBytes / 4)
     this.#misses = 0
     this.#build = { hashes: flushing.map(({ hash }) => hash), rowsLeft }
-    this.#scan(prefixRange(prefix), this.#build)
+    this.#scan({ gte: prefix, lt: stateKey(prefix, HISTORY_PREFIX) }, this.#build)
   }
 
   /** Must be called when the group's state is replaced. */

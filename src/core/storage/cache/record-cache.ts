@@ -1,4 +1,5 @@
 import { stateSlab, transientSlab } from '../../../base/protocol/slab.ts'
+import { isHistoryKey } from '../../state/row-keys.ts'
 import { hashKey, KeyTable } from './key-table.ts'
 
 export interface Slot {
@@ -105,7 +106,8 @@ export class RecordMap {
     let bytes = 0
     for (const slot of slots) {
       if (slot.flush > flush) continue
-      if (slot.value === undefined || !isCacheable(slot.value)) this.#evict(slot)
+      if (slot.value === undefined || !isCacheable(slot.value) || isHistoryKey(slot.key))
+        this.#evict(slot)
       else bytes += slotBytes(slot)
     }
     this.#addBytes(bytes)

@@ -10,8 +10,15 @@ import { startsWith } from '../../../base/protocol/bytes.ts'
 import { VALUE_FILES_SINCE } from '../../../base/protocol/formats.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { StateDamaged } from '../../state/damage.ts'
+import { isBlockKey } from '../../state/row-keys.ts'
 import { keyText } from '../cache/record-cache.ts'
-import { currentGeneration, statePrefix, VERSION_KEY, valueIndexKey } from '../store-keys.ts'
+import {
+  currentGeneration,
+  PREFIX_BYTES,
+  statePrefix,
+  VERSION_KEY,
+  valueIndexKey
+} from '../store-keys.ts'
 import { Collector } from './collector.ts'
 import { LiveBytes } from './live-bytes.ts'
 import {
@@ -69,6 +76,9 @@ const NO_BYTES = new Uint8Array(0)
  * Keeps large values out of the compactions of `rows`, as in WiscKey (Lu et al., FAST 2016). A
  * value is appended to a value file, and once that is durable, one batch stores a reference in its
  * place and lists its key in the file's index. A crash in between leaves only garbage.
+ *
+ * Blocks of the history count as large at any size. They are deleted in the order in which they
+ * were written, so their files become empty without any copying.
  *
  * The store's own records, whose keys begin with a zero byte, always stay in `rows`.
  */
@@ -260,7 +270,7 @@ export class SeparatedStore implements StateStore {
     if (value === undefined || key[0] === 0) return false
     if (isMove) return true
     const isLarge = value.length >= this.#options.limits.largeValueBytes
-    return this.#isEnabled && (isLarge || isReference(value))
+    return this.#isEnabled && (isLarge || isBlockKey(key, PREFIX_BYTES) || isReference(value))
   }
 
   /**
@@ -269,7 +279,7 @@ export class SeparatedStore implements StateStore {
    */
   #mayReplaceLarge({ key, value, replacedBytes }: StateWrite): boolean {
     if (key[0] === 0) return false
-    if (!replacedBytes) return value === undefined
+    if (!replacedBytes || isBlockKey(key, PREFIX_BYTES)) return value === undefined
     return (
       replacedBytes >= this.#options.limits.largeValueBytes || replacedBytes === REFERENCE_BYTES
     )

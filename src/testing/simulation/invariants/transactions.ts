@@ -41,6 +41,7 @@ type Unchecked =
   | 'tick'
   | 'close-session'
   | 'evict-sessions'
+  | 'history'
   | 'register-node'
   | 'change-cluster'
   | 'sweep'

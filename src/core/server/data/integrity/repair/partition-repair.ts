@@ -5,7 +5,7 @@ import { Malformed } from '../../../../../base/protocol/bytes.ts'
 import { decodeRecord, isSealedRow } from '../../../../state/keys.ts'
 import { encodeMeta, type Meta } from '../../../../state/meta.ts'
 import { Quarantine } from '../../../../state/quarantine.ts'
-import { keyText, META_KEY } from '../../../../state/row-keys.ts'
+import { isBlockKey, keyText, META_KEY } from '../../../../state/row-keys.ts'
 import type { FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
 import { chooseCorrections, type Difference } from './corrections.ts'
 import { flushedMeta, type MetaRule, readableMeta } from './meta-rules.ts'
@@ -59,12 +59,14 @@ export class PartitionRepair {
     return survey.isIntact ? 'intact' : this.#quarantineOf(survey)
   }
 
-  #quarantineOf({ invalid }: Survey): Quarantine {
+  #quarantineOf(survey: Survey): Quarantine {
+    const blocks = survey.invalid.map(({ key }) => key).filter((key) => isBlockKey(key))
+    const invalid = survey.invalid.filter(({ key }) => !isBlockKey(key))
     const values = invalid.flatMap(({ key: rowKey }) => {
       const head = this.#rows.head(rowKey)
       return head && hasAllFields(head) ? { rowKey, head } : []
     })
-    return new Quarantine(values.length === invalid.length ? values : 'unknown')
+    return new Quarantine(values.length === invalid.length ? values : 'unknown', blocks)
   }
 
   #ownMeta(rule: MetaRule): Meta | undefined {

@@ -69,7 +69,10 @@ export class Quarantines {
     const { keys, hasUnknownKeys } = quarantine
     const first = keys.slice(0, LOGGED_KEYS_MAX).map((key) => new TextDecoder().decode(key))
     const known = hasUnknownKeys ? {} : { count: keys.length, keys: JSON.stringify(first) }
-    logger.log('error', 'keys quarantined', { partition: groupName(group), ...known })
+    if (quarantine.lastBlock >= 0)
+      logger.log('error', 'history damaged', { partition: groupName(group) })
+    if (hasUnknownKeys || keys.length > 0)
+      logger.log('error', 'keys quarantined', { partition: groupName(group), ...known })
   }
 
   tick(now: number): void {
@@ -83,13 +86,14 @@ export class Quarantines {
     }
   }
 
-  #retryIfDue({ group, log }: ReplicaView, quarantine: Quarantine, now: number): void {
+  #retryIfDue({ group, log, state }: ReplicaView, quarantine: Quarantine, now: number): void {
     const { copyOn, damaged } = this.#deps
     const retry = this.#retries.get(quarantine) as Retry
     const mayHelp = (node: NodeId): boolean =>
       !retry.asked.includes(node) || copyOn(node, log.group) === 'current'
     if (this.connectedPeers(log).some(mayHelp)) retry.at = Math.min(retry.at, now + NEWS_DELAY_MS)
-    if (now >= retry.at && (quarantine.hasUnknownKeys || quarantine.keys.length > 0))
+    const lacksBlock = quarantine.lastBlock >= state.history.firstBlock
+    if (now >= retry.at && (quarantine.hasUnknownKeys || quarantine.keys.length > 0 || lacksBlock))
       damaged.onFault(new StateDamaged(group, 'it has keys in quarantine'))
   }
 

@@ -5,7 +5,7 @@ import { IntegrityCheck } from '../../../../state/integrity-check.ts'
 import { decodeRecord, isSealedRow } from '../../../../state/keys.ts'
 import { MultisetHash } from '../../../../state/multiset-hash.ts'
 import { hasValidHash } from '../../../../state/record-hash.ts'
-import { DATA_PREFIX, isMetaKey, keyText } from '../../../../state/row-keys.ts'
+import { DATA_PREFIX, isBlockKey, isMetaKey, keyText } from '../../../../state/row-keys.ts'
 import type { FlushedRow, FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
 import type { Difference } from './corrections.ts'
 import type { Peer } from './peer.ts'
@@ -15,7 +15,10 @@ import { decodeHash, hashOfRow, type RowVersion } from './row-hashes.ts'
 export interface Survey {
   /** Whether the rows are exactly those that the meta row describes. */
   readonly isIntact: boolean
-  /** Whether they are, if the `invalid` ones are key records with the hashes that they claim. */
+  /**
+   * Whether they are, if the `invalid` ones are blocks, or key records with the hashes that they
+   * claim.
+   */
   readonly isAccountedFor: boolean
   /** The first ROWS_MAX rows that are invalid by themselves, with the hashes that they claim. */
   readonly invalid: readonly RowVersion[]
@@ -43,6 +46,7 @@ export function* surveyRows(rows: FlushedRows): Coroutine<Survey> {
       const isValid = condition === 'whole' && check.addPage([[key, value]]) === undefined
       const isCountable = key[0] === DATA_PREFIX[0] && invalid.length < ROWS_MAX
       if (!isValid && isCountable) check.countKey(value)
+      else if (!isValid && isBlockKey(key) && invalid.length < ROWS_MAX) check.countBlock(key)
       else if (!isValid) hasOtherDamage = true
       if (isMetaKey(key)) continue
       const hash = hashOfRow(key, value)

@@ -1,0 +1,119 @@
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { historyBytesOf, historyMsOf } from '../../../base/protocol/history.ts'
+import type { HistoryOperation } from '../../../base/protocol/history-operation.ts'
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { runUnlessDamaged } from '../../state/damage.ts'
+import { type PartitionHistory, TRIM_ROWS_MAX } from '../../state/history/partition-history.ts'
+import type { StateMachine } from '../../state/state-machine.ts'
+import type { LogView, ReplicaView } from '../replica-view.ts'
+import type { DiskSpace } from '../writes/disk-space.ts'
+import { firstByAge, firstBySize, isOverdue } from './history-limits.ts'
+import type { Plan, Step, SweepJob } from './sweeper.ts'
+
+/** What a log keeps while a disk is low: enough for the readers that follow its latest changes. */
+const LOW_DISK_BYTES_MAX = 1024 * 1024
+/** A step counts as at least this many rows, for the blocks that it reads. */
+const STEP_ROWS_MIN = 32
+const NOTHING: Plan = { next: [], backsOff: true }
+
+/** Makes the partitions follow the settings of the history: starts, stops and trims it. */
+export class HistoryTrimming implements SweepJob {
+  readonly rowsInFlightMax = 16 * TRIM_ROWS_MAX
+  readonly rowsPerTick = 16 * TRIM_ROWS_MAX
+  readonly #map: () => ClusterMap | undefined
+  readonly #diskSpace: DiskSpace
+  /** The results of `firstBySize` in this tick. */
+  readonly #bySize = new Map<LogView, ReadonlyMap<PartitionHistory, number>>()
+
+  constructor(map: () => ClusterMap | undefined, diskSpace: DiskSpace) {
+    this.#map = map
+    this.#diskSpace = diskSpace
+  }
+
+  onTick(): void {
+    this.#bySize.clear()
+  }
+
+  begin(replica: ReplicaView): Step | undefined {
+    const map = this.#map()
+    const { history, transactions } = replica.state
+    const settings = map?.history
+    // With an outdated map, the limits could be lower than those that the operator has set.
+    if (map === undefined || settings === undefined || settings.version < history.settings.version)
+      return deletion(replica)
+    if (replica.group === SYSTEM_GROUP) return undefined
+    if (settings.version > history.settings.version) {
+      if (transactions.oldestStamp === 0) return undefined
+      return stepOf(() => planOf(replica, { type: 'history', step: 'configure', ...settings }, 0))
+    }
+    let step: Step | undefined
+    runUnlessDamaged(() => {
+      step = this.#trimming(replica, map)
+    })
+    return step ?? deletion(replica)
+  }
+
+  #trimming(replica: ReplicaView, map: ClusterMap): Step | undefined {
+    const { state, log, clock } = replica
+    const { history } = state
+    if (!history.isRecording) return undefined
+    if (firstIntact(state) > history.firstBlock) return trim(replica, () => firstIntact(state))
+    const bySize = this.#firstBySize(log, map).get(history)
+    if (bySize !== undefined) return trim(replica, () => bySize)
+    const [ageMs, now] = [historyMsOf(map), clock.peek()]
+    return isOverdue(history, ageMs, now)
+      ? trim(replica, () => firstByAge(history, ageMs, now))
+      : undefined
+  }
+
+  #firstBySize(log: LogView, map: ClusterMap): ReadonlyMap<PartitionHistory, number> {
+    const known = this.#bySize.get(log)
+    if (known !== undefined) return known
+    const { members } = log.raft.configuration
+    const isLow = members.some(({ node, voter }) => voter && this.#diskSpace.levelOf(node) !== 'ok')
+    const histories = log.states.partitions.map(({ history }) => history)
+    const firsts = firstBySize(histories, isLow ? LOW_DISK_BYTES_MAX : historyBytesOf(map))
+    this.#bySize.set(log, firsts)
+    return firsts
+  }
+}
+
+/** A block that no replica can repair is dropped, with all earlier ones. */
+const firstIntact = ({ quarantine }: StateMachine): number => (quarantine?.lastBlock ?? -1) + 1
+
+/** Goes on deleting the rows of dropped blocks. */
+const deletion = (replica: ReplicaView): Step | undefined =>
+  replica.state.history.droppedBlocks > 0 ? trim(replica, () => 0) : undefined
+
+function trim(replica: ReplicaView, findFirst: () => number): Step {
+  const { history } = replica.state
+  return stepOf(() => {
+    // A snapshot may have replaced the state while the step was queued.
+    if (history !== replica.state.history) return NOTHING
+    const block = Math.max(findFirst(), history.firstBlock)
+    const first = history.startOf(Math.min(block, history.openBlock))
+    const operation = { type: 'history', step: 'trim', first, seals: block > first.block } as const
+    return planOf(replica, operation, history.droppedBlocks + first.block - history.firstBlock)
+  })
+}
+
+function planOf(replica: ReplicaView, operation: HistoryOperation, droppedBlocks: number): Plan {
+  const rows = Math.max(STEP_ROWS_MIN, Math.min(droppedBlocks, TRIM_ROWS_MAX))
+  return {
+    deletion: { operation, rows },
+    next: droppedBlocks > rows ? [trim(replica, () => 0)] : []
+  }
+}
+
+function stepOf(makePlan: () => Plan): Step {
+  return {
+    limit: TRIM_ROWS_MAX,
+    plan() {
+      let plan = NOTHING
+      runUnlessDamaged(() => {
+        plan = makePlan()
+      })
+      return plan
+    }
+  }
+}

@@ -1,0 +1,48 @@
+import { type PageChange, splicedParts, withoutKept } from '../../../base/protocol/redis/pages.ts'
+import { HASH_BYTES, sealedRow } from '../record-hash.ts'
+
+/** Both versions of a row of a page set, without the ranges that they share. */
+export interface PageDifference {
+  readonly rowKey: Uint8Array
+  /** Undefined if the row is absent. */
+  readonly before: Uint8Array | undefined
+  readonly after: Uint8Array | undefined
+  readonly kept: PageChange['kept']
+}
+
+type OptionalRow = Uint8Array | undefined
+
+const NO_BYTES = new Uint8Array(0)
+
+/** Reverses a change, given the row that it has left. */
+export const pageBefore = (change: PageDifference, rowAfter: OptionalRow): OptionalRow =>
+  rebuild(change, change.before, rowAfter)
+
+/** Repeats a change, given the row that it has found. */
+export const pageAfter = (change: PageDifference, rowBefore: OptionalRow): OptionalRow =>
+  rebuild(change, change.after, rowBefore)
+
+function rebuild(
+  { rowKey, kept }: PageDifference,
+  own: OptionalRow,
+  other: OptionalRow
+): OptionalRow {
+  if (own === undefined) return undefined
+  const parts = kept ? splicedParts(other?.subarray(HASH_BYTES) ?? NO_BYTES, own, kept) : [own]
+  return sealedRow(rowKey, parts)
+}
+
+/** `kept` comes from the command that has changed the row, which saves comparing the two. */
+export function differenceOf(
+  rowKey: Uint8Array,
+  rowBefore: OptionalRow,
+  rowAfter: OptionalRow,
+  kept: PageChange['kept']
+): PageDifference {
+  const before = rowBefore?.subarray(HASH_BYTES)
+  const after = rowAfter?.subarray(HASH_BYTES)
+  const removed = kept && before && withoutKept(before, kept)
+  const added = kept && after && withoutKept(after, kept)
+  if (removed && added) return { rowKey, before: removed, after: added, kept }
+  return { rowKey, before, after, kept: undefined }
+}

@@ -1,0 +1,273 @@
+import { assert } from '../../../base/platform/assert.ts'
+import { firstIndex } from '../../../base/platform/binary-search.ts'
+import type { ByteWriter } from '../../../base/protocol/bytes.ts'
+import type { HistoryVersion } from '../../../base/protocol/cluster-map.ts'
+import type { Boundary, HistoryOperation } from '../../../base/protocol/history-operation.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { Section } from '../../../base/protocol/redis/databases.ts'
+import { type Stamp, stampAt } from '../../../base/protocol/stamp.ts'
+import { StateDamaged } from '../damage.ts'
+import type { ChangeRecorder, KeyChange } from '../keys.ts'
+import { type ItemHash, MultisetHash } from '../multiset-hash.ts'
+import { recordHash, sealRecord } from '../record-hash.ts'
+import { blockKey, HISTORY_PREFIX } from '../row-keys.ts'
+import type { Table } from '../rows.ts'
+import type { PartitionStamps } from '../stamps.ts'
+import {
+  BLOCK_BYTES,
+  decodeBlock,
+  OpenBlock,
+  startOfBlock,
+  writeFlush,
+  writeKey,
+  writePage
+} from './blocks.ts'
+import type { HistoryBlock } from './changes.ts'
+import type { PageDifference } from './page-difference.ts'
+import {
+  decodeHead,
+  emptyHead,
+  encodeHead,
+  type HistoryHead,
+  hashOfBlock,
+  NO_SETTINGS
+} from './rows.ts'
+
+interface HistoryDeps {
+  readonly group: GroupId
+  readonly table: Table
+  readonly hash: MultisetHash
+  readonly stamps: PartitionStamps
+}
+
+/** The most rows that one `trim` deletes. */
+export const TRIM_ROWS_MAX = 256
+/** Only whole blocks are trimmed, so a recent change must not keep a much older one. */
+const BLOCK_SPAN_MAX = stampAt(60_000)
+const CACHED_STARTS_MAX = 64
+
+/**
+ * The changes of one partition, as a series of numbered blocks (docs/internals.md). Where a block
+ * ends depends only on the log, so all replicas have the same blocks. Methods that read a block
+ * throw StateDamaged.
+ */
+export class PartitionHistory implements ChangeRecorder {
+  readonly #deps: HistoryDeps
+  readonly #head: HistoryHead
+  readonly #starts = new Map<number, Boundary>()
+  /** The hash of the head in the table. A partition that never had a history has no such row. */
+  #storedHash: ItemHash
+  #isFlushed = true
+
+  /** Throws Malformed. */
+  constructor(deps: HistoryDeps) {
+    const row = deps.table.get(HISTORY_PREFIX)
+    this.#deps = deps
+    this.#head = row ? decodeHead(row) : emptyHead()
+    this.#storedHash = row ? recordHash(row) : [0, 0]
+  }
+
+  get settings(): HistoryVersion {
+    return this.#head.settings
+  }
+
+  get isRecording(): boolean {
+    return this.#head.settings.since > 0
+  }
+
+  /** The history has every change with a higher stamp. */
+  get oldestStamp(): Stamp {
+    return this.isRecording ? this.#head.first.stamp : Number.POSITIVE_INFINITY
+  }
+
+  /** The history has every change of a key with a higher position. */
+  get oldestPosition(): number {
+    return this.isRecording ? this.#head.first.position : Number.POSITIVE_INFINITY
+  }
+
+  /** No recorded change has a higher stamp. */
+  get latestStamp(): Stamp {
+    return this.#head.open.stamp
+  }
+
+  /** No number is used twice, even if the history is turned off and on. */
+  get firstBlock(): number {
+    return this.#head.first.block
+  }
+
+  /** The number of the block that takes the next change, unless that seals it first. */
+  get openBlock(): number {
+    return this.#head.open.start.block
+  }
+
+  /** The first block without changes. */
+  get endBlock(): number {
+    return this.#head.open.end.block
+  }
+
+  get bytes(): number {
+    return this.#head.open.end.offset - this.#head.first.offset
+  }
+
+  /** The number of dropped blocks whose rows are yet to be deleted. */
+  get droppedBlocks(): number {
+    return this.firstBlock - this.#head.firstStored
+  }
+
+  /** The first block that may have a change with a higher stamp, or `endBlock`. */
+  blockAfterStamp(stamp: Stamp): number {
+    return this.findBlock((end) => end.stamp > stamp)
+  }
+
+  /** The first block that has a change of a key with a higher position, or `endBlock`. */
+  blockAfterPosition(position: number): number {
+    return this.findBlock((end) => end.position > position)
+  }
+
+  /** The first block whose end satisfies `isPast`, as all later ones must; or `endBlock`. */
+  findBlock(isPast: (end: Boundary) => boolean): number {
+    const { firstBlock, endBlock } = this
+    const endsPast = (block: number): boolean =>
+      block >= firstBlock && isPast(this.startOf(block + 1))
+    // Most readers follow the latest changes, so the search widens from the end.
+    let span = 1
+    while (endsPast(endBlock - span)) span *= 2
+    const low = endBlock - span + 1
+    return low + firstIndex(Math.floor((span - 1) / 2), (index) => endsPast(low + index))
+  }
+
+  /** For a block from `firstBlock` up to and including `endBlock`. */
+  startOf(block: number): Boundary {
+    const { first, open } = this.#head
+    if (block === first.block) return first
+    if (block >= this.openBlock) return block === this.openBlock ? open.start : open.end
+    return this.#starts.get(block) ?? this.#remember(startOfBlock(this.#rowOf(block)))
+  }
+
+  read(block: number): HistoryBlock {
+    return decodeBlock(this.#rowOf(block))
+  }
+
+  recordKey(change: KeyChange, previous: Uint8Array | undefined, wasFlushed: boolean): void {
+    const writer = this.#beginChange()
+    const head = this.#head
+    head.ordinal = change.position === head.open.position ? head.ordinal + 1 : 0
+    head.open.position = change.position
+    writeKey(writer, change, { ordinal: head.ordinal, previous, wasFlushed })
+    this.#endChange()
+  }
+
+  recordPage(difference: PageDifference): void {
+    writePage(this.#beginChange(), difference)
+    this.#endChange()
+  }
+
+  recordFlush(section: Section, before: number | undefined, after: number | undefined): void {
+    writeFlush(this.#beginChange(), section, before, after)
+    this.#endChange()
+  }
+
+  /** `counter` is that of the partition. */
+  run(operation: HistoryOperation, counter: number): void {
+    if (operation.step === 'configure') return this.#configure(operation, counter)
+    this.#trim(operation.first)
+    if (operation.seals) this.seal()
+  }
+
+  /** Ends the open block. Only a command may do so, or the replicas would differ. */
+  seal(): void {
+    const { open, checksum } = this.#head
+    if (open.length === 0) return
+    const rowKey = blockKey(open.start.block)
+    const row = sealRecord(rowKey, open.bytes)
+    checksum.add(recordHash(row))
+    this.#deps.hash.add(hashOfBlock(rowKey))
+    this.#deps.table.set(rowKey, row)
+    this.#remember(open.start)
+    this.#head.open = new OpenBlock(open.end)
+    this.#isFlushed = false
+  }
+
+  /** For a recovery, after which other partitions may lack parts of the recorded transactions. */
+  reset(counter: number): void {
+    if (this.settings.version === 0) return
+    this.#dropAll(counter)
+    this.#head.settings = NO_SETTINGS
+  }
+
+  /** What the next flush will add to the hash of the partition. */
+  unflushedHash(): MultisetHash {
+    const hash = new MultisetHash()
+    if (!this.#isFlushed) this.#replaceHash(hash, encodeHead(this.#head))
+    return hash
+  }
+
+  flush(): void {
+    if (this.#isFlushed) return
+    const row = encodeHead(this.#head)
+    this.#replaceHash(this.#deps.hash, row)
+    this.#deps.table.set(HISTORY_PREFIX, row)
+    this.#storedHash = recordHash(row)
+    this.#isFlushed = true
+  }
+
+  #replaceHash(hash: MultisetHash, headRow: Uint8Array): void {
+    hash.remove(this.#storedHash)
+    hash.add(recordHash(headRow))
+  }
+
+  #configure({ version, since }: HistoryVersion, counter: number): void {
+    // A transaction from before the upgrade would get a different stamp in each partition.
+    if (version <= this.settings.version || this.#deps.stamps.closed === 0) return
+    if (since !== this.settings.since) this.#dropAll(counter)
+    this.#head.settings = { version, since }
+    this.#isFlushed = false
+  }
+
+  #dropAll(position: number): void {
+    this.seal()
+    const stamp = Math.max(this.latestStamp, this.#deps.stamps.applied)
+    this.#head.first = { ...this.#head.open.start, stamp, position }
+    this.#head.open = new OpenBlock(this.#head.first)
+    this.#isFlushed = false
+  }
+
+  #trim(first: Boundary): void {
+    const head = this.#head
+    if (first.block > this.firstBlock && first.block <= this.openBlock) head.first = first
+    for (let left = Math.min(this.droppedBlocks, TRIM_ROWS_MAX); left > 0; left--) {
+      const rowKey = blockKey(head.firstStored++)
+      this.#deps.hash.remove(hashOfBlock(rowKey))
+      this.#deps.table.set(rowKey, undefined)
+      this.#isFlushed = false
+    }
+  }
+
+  #beginChange(): ByteWriter {
+    const head = this.#head
+    const { applied } = this.#deps.stamps
+    if (applied - head.openedAt > BLOCK_SPAN_MAX) this.seal()
+    if (head.open.length === 0) head.openedAt = applied
+    return head.open.append(this.#deps.stamps)
+  }
+
+  #endChange(): void {
+    this.#isFlushed = false
+    if (this.#head.open.length >= BLOCK_BYTES) this.seal()
+  }
+
+  #rowOf(block: number): Uint8Array {
+    assert(block >= this.firstBlock && block < this.endBlock, 'a block is outside the history')
+    if (block === this.openBlock) return this.#head.open.bytes
+    const rowKey = blockKey(block)
+    const row = this.#deps.table.get(rowKey)
+    if (row !== undefined) return row
+    throw new StateDamaged(this.#deps.group, 'a block of the history is missing', { row: rowKey })
+  }
+
+  #remember(start: Boundary): Boundary {
+    if (this.#starts.size === CACHED_STARTS_MAX) this.#starts.clear()
+    this.#starts.set(start.block, start)
+    return start
+  }
+}
