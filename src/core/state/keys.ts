@@ -241,13 +241,19 @@ export class Keys {
     context: CommandPosition
   ): void {
     const rowKey = dataKey(key)
-    const stored = this.#load(key, rowKey, context, 'head')
+    // A moment between the commit and a later flush needs the write. The flush hides it until its
+    // sweep.
+    const precedesFlush =
+      this.#history.isRecording && this.databases.flushed.has(key, prepared.revision)
+    const stored = precedesFlush
+      ? this.#rowToChange(rowKey, 'head')
+      : this.#load(key, rowKey, context, 'head')
     const record = stored && decodeRecord(stored)
     const isExpired = hasExpired(stored, prepared.time)
     this.#replace(
       key,
       { rowKey, stored, record, isExpired, deleteRevision: prepared.revision },
-      this.unlessFlushed(key, next),
+      precedesFlush ? next : this.unlessFlushed(key, next),
       context
     )
   }
@@ -257,8 +263,16 @@ export class Keys {
     return next && this.databases.flushed.has(key, next.revision) ? undefined : next
   }
 
-  sweepSections(step: SweepSections, context: CommandPosition): void {
-    this.databases.sweep(step, (key) => {
+  /** With history, it stops at a key with an intent, whose commit may have an earlier stamp. */
+  sweepSections(
+    step: SweepSections,
+    context: CommandPosition,
+    hasIntent: (key: Uint8Array) => boolean
+  ): void {
+    const { keys } = step
+    const end = this.#history.isRecording ? keys.findIndex(hasIntent) : -1
+    const allowed = end < 0 ? step : { ...step, keys: keys.slice(0, end), next: keys[end] }
+    this.databases.sweep(allowed, (key) => {
       const stored = this.#load(key, dataKey(key), context, 'whole')
       return stored && decodeRecord(stored)
     })

@@ -51,8 +51,10 @@ export function runExpiry(
 ): Result {
   if (operation.type === 'expire') return expireLocks(parts, operation, context)
   if (operation.type === 'sweep') sweepKeys(parts, operation.keys, context)
-  else if (operation.type === 'sweep-sections') parts.keys.sweepSections(operation, context)
-  else if (operation.type === 'checkpoint-locks') {
+  else if (operation.type === 'sweep-sections') {
+    const hasIntent = (key: Uint8Array): boolean => parts.transactions.intentOn(key) !== undefined
+    parts.keys.sweepSections(operation, context, hasIntent)
+  } else if (operation.type === 'checkpoint-locks') {
     for (const entry of operation.entries) parts.locks.checkpoint(entry)
   } else {
     parts.backups.purge(operation)

@@ -1,3 +1,4 @@
+import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { SECTIONS_SINCE } from '../../../base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { SweepSections } from '../../../base/protocol/redis/databases.ts'
@@ -51,8 +52,9 @@ function stepOf(state: StateMachine, pass: number, { floor, cursor }: Pass): Ste
     limit: STEP_KEYS_MAX,
     project: withoutValue,
     plan(page) {
-      // Another flush has begun the pass anew.
-      if (state.databases.passes.get(pass)?.floor !== floor) return { next: [] }
+      // Another flush has begun the pass anew, or the previous step has stopped at an intent.
+      const current = state.databases.passes.get(pass)
+      if (current?.floor !== floor || !equalBytes(current.cursor, cursor)) return { next: [] }
       const { keys, next } = olderKeys(page, floor)
       const operation = { type: 'sweep-sections', pass, floor, cursor, keys, next } as const
       return {

@@ -1,4 +1,3 @@
-import { type PartitionStamps } from '../stamps.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
 import {
   type Boundary,
@@ -9,13 +8,14 @@ import type { Section } from '../../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { KeyChange } from '../keys.ts'
 import { HASH_BYTES } from '../record-hash.ts'
+import type { PartitionStamps } from '../stamps.ts'
 import type { Change, HistoryBlock, RecordedFlush, RecordedKey, RecordedPage } from './changes.ts'
 import type { PageDifference } from './page-difference.ts'
 
 /*
- * Layout of a block: hash 2 × u32 · boundary · closed stamp · changes. A change begins with by how much its
- * entry's stamp exceeds the highest so far · by how much its own is below that · flags u8. Then
- * follow
+ * Layout of a block: hash 2 × u32 · boundary · closed stamp · changes. A change begins with by how
+ * much its entry's stamp exceeds the highest so far · by how much its own is below that · flags u8.
+ * Then follow
  *
  *   for a key:    position, ordinal, revision · row key · [record before] · [record after]
  *   for a page:   row key · [bytes before] · [bytes after] · [lengths of the two kept ranges]

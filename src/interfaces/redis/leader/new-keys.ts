@@ -49,7 +49,7 @@ export class NewKeys {
     }
     const { keys } = written
     const { size } = keys
-    if (change.record === undefined) keys.delete(toByteString(key))
+    if (change.record === undefined || change.revision <= floor) keys.delete(toByteString(key))
     else if (written.bytes < BYTES_MAX) keys.add(toByteString(key))
     written.bytes += (keys.size - size) * (key.length + KEY_OVERHEAD_BYTES)
   }
