@@ -23,7 +23,10 @@ interface ClosingReplica {
   readonly isLeader: boolean
   readonly mayServe: boolean
   readonly leaderNode: NodeId | undefined
-  readonly writes: { commitTime(responder: Responder): void }
+  readonly writes: {
+    readonly needsAdjacentEntries: boolean
+    commitTime(responder: Responder): void
+  }
 }
 
 interface Wait {
@@ -66,7 +69,8 @@ export class StampCloser {
   /** Handles the request of a follower. */
   onRequest(replica: ClosingReplica, stamp: Stamp): void {
     this.#deps.stamps.observe(stamp)
-    if (replica.isLeader) this.#advance(replica, stamp)
+    const isExpired = (): boolean => !replica.isLeader || replica.stamp >= stamp
+    if (!isExpired()) this.wait(replica, stamp, { isExpired, onClosed: () => {} })
   }
 
   /** An entry also closes the partitions of its log that it does not concern. */
@@ -104,7 +108,7 @@ export class StampCloser {
   }
 
   #propose({ log, mayServe, writes }: ClosingReplica): void {
-    if (!mayServe || this.#proposing.has(log)) return
+    if (!mayServe || writes.needsAdjacentEntries || this.#proposing.has(log)) return
     probe('replication: a reader asks for an entry that closes a stamp')
     this.#proposing.add(log)
     writes.commitTime({ respond: () => this.#proposing.delete(log), isExpired: () => false })

@@ -60,6 +60,8 @@ export interface WriteDeps extends SpaceDeps {
 /** Decides when a command of one partition may be proposed. The log does the rest. */
 export class LeaderWrites implements Proposer {
   readonly group: GroupId
+  /** Set while a slow Redis write would fail if another entry came between its own two. */
+  needsAdjacentEntries = false
   readonly #replica: WrittenReplica
   readonly #deps: WriteDeps
   #last: Proposal | undefined

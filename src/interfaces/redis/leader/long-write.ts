@@ -177,9 +177,10 @@ export class LongWrite {
     this.#owner.onEnded({ type: 'abandoned' })
   }
 
-  /** Lets keys expire again. Call when the write's batch has ended. */
+  /** Lets keys expire and stamps close again. Call when the write's batch has ended. */
   close(): void {
     this.#owner.replica.expiryPause.end()
+    this.#owner.replica.writes.needsAdjacentEntries = false
   }
 
   /** Does nothing until there is both a result and a request for it. */
@@ -227,6 +228,7 @@ export class LongWrite {
    */
   #storeUnlisted(result: LongResult, attemptsLeft = UNLISTED_ATTEMPTS_MAX): void {
     this.#owner.postponeOthers()
+    this.#owner.replica.writes.needsAdjacentEntries = true
     this.#awaitsCommit = true
     logBatch(this.#owner.replica, NO_EFFECT, () => {
       this.#deps.timers.soon(() => {
