@@ -282,8 +282,11 @@ function dataSince(operation: DataOperation): number {
 }
 
 /** The version that a request requires. Throws Malformed if its command cannot be decoded. */
-export function requestSince(request: Pick<Request, 'kind' | 'body' | 'allowsFollower'>): number {
+export function requestSince(
+  request: Pick<Request, 'kind' | 'body' | 'allowsFollower' | 'stamp'>
+): number {
   const { kind, body } = request
+  if (request.stamp !== undefined) return HISTORY_SINCE
   if (request.allowsFollower) return FOLLOWER_READS_SINCE
   const since = REQUESTS[kind].since
   if (kind === 'merged-scan' && hasFolders(body)) return FOLDER_SCANS_SINCE

@@ -173,18 +173,25 @@ export const encodeClockQuery = (queriedAt: number): Parts => encodeFrame([FRAME
 
 export const decodeClockQuery = (head: Head): number => asInteger(asTuple(head, 2)[1])
 
-/** Head: [kind, the clock in the query, time, isKnown] */
+/** Head: [kind, the clock in the query, time, isKnown, any stamp] */
 export interface ClockReply extends ReportedTime {
   readonly queriedAt: number
+  /** As in a reply to a request. */
+  readonly stamp?: Stamp | undefined
 }
 
-export function encodeClockReply({ queriedAt, time, isKnown }: ClockReply): Parts {
-  return encodeFrame([FRAME.clockReply, queriedAt, time, isKnown])
+export function encodeClockReply({ queriedAt, time, isKnown, stamp }: ClockReply): Parts {
+  return encodeFrame([FRAME.clockReply, queriedAt, time, isKnown, ...(stamp ? [stamp] : [])])
 }
 
 export function decodeClockReply(head: Head): ClockReply {
-  const [, queriedAt, time, isKnown] = asTuple(head, 4)
-  return { queriedAt: asInteger(queriedAt), time: asInteger(time), isKnown: asBoolean(isKnown) }
+  const [, queriedAt, time, isKnown, stamp] = asArray(head, 5, 4)
+  return {
+    queriedAt: asInteger(queriedAt),
+    time: asInteger(time),
+    isKnown: asBoolean(isKnown),
+    stamp: stamp === undefined ? undefined : asInteger(stamp)
+  }
 }
 
 /** A follower asks its leader for an entry with at least this stamp. Head: [kind, group, stamp] */

@@ -4,6 +4,7 @@ import { encodeFrame, FRAME } from './frame.ts'
 import type { ClusterId, GroupId, NodeId } from './ids.ts'
 import { PRINCIPAL_LENGTH_MAX, TIMEOUT_MS_MAX } from './limits.ts'
 import { asArray, asChoice, asHexId, asInteger, asText, asTuple } from './msgpack.ts'
+import type { Stamp } from './stamp.ts'
 
 export type Consistency = 'strong' | 'session' | 'eventual'
 
@@ -118,6 +119,8 @@ export interface Request {
   readonly principal: string
   /** A trace id that appears in the logs of all nodes; may be empty. */
   readonly trace: string
+  /** The highest stamp that the sender knows. It needs cluster version 4. */
+  readonly stamp?: Stamp | undefined
   readonly body: Uint8Array
 }
 
@@ -149,6 +152,8 @@ export interface Reply {
    * - A strong `get` that a busy leader has served: for how long to use its followers too.
    */
   readonly waitMs: number
+  /** The highest stamp that the node knows; only while history is on, and with a vote. */
+  readonly stamp?: Stamp | undefined
   readonly body: Uint8Array
 }
 
@@ -187,6 +192,7 @@ const MESSAGE_LENGTH_MAX = 4_096
 const TRACE_LENGTH_MAX = 128
 const NODE_ID_LENGTH_MAX = 128
 
+/** A stamp may follow them. */
 const REQUEST_FIELDS = 11
 /**
  * The number of fields in a reply head. Receivers of protocol version 1 reject any other number.
@@ -196,10 +202,11 @@ const REPLY_FIELDS_MAX = 64
 
 /**
  * Head: [1, id, kind, clusterId, group, epoch, timeoutMs, consistency, minApplied, principal,
- * trace]. `clusterId` is empty in a client's first `map` request: it learns the id from the answer.
+ * trace, any stamp]. `clusterId` is empty in a client's first `map` request: it learns the id from
+ * the answer.
  */
-export function encodeRequest(request: Request): readonly Uint8Array[] {
-  return encodeFrame(headOf(request), request.body.length === 0 ? [] : [request.body])
+export function encodeRequest(request: Request, stamp = request.stamp): readonly Uint8Array[] {
+  return encodeFrame(headOf(request, stamp), request.body.length === 0 ? [] : [request.body])
 }
 
 /**
@@ -210,9 +217,10 @@ export function encodeRequest(request: Request): readonly Uint8Array[] {
 export function encodeRelay(
   node: NodeId,
   request: Request,
-  isByNode = false
+  isByNode = false,
+  stamp = request.stamp
 ): readonly Uint8Array[] {
-  const [, ...fields] = headOf(request)
+  const [, ...fields] = headOf(request, stamp)
   const head = [isByNode ? FRAME.nodeRelay : FRAME.relay, node, ...fields]
   return encodeFrame(head, request.body.length === 0 ? [] : [request.body])
 }
@@ -221,15 +229,15 @@ export function decodeRelay(
   head: readonly unknown[],
   body: Uint8Array
 ): { readonly node: NodeId; readonly request: Request } {
-  const [, node, ...fields] = asTuple(head, REQUEST_FIELDS + 1)
+  const [, node, ...fields] = asArray(head, REQUEST_FIELDS + 2, REQUEST_FIELDS + 1)
   return {
     node: asText(node, NODE_ID_LENGTH_MAX),
     request: decodeRequest([FRAME.request, ...fields], body)
   }
 }
 
-function headOf(request: Request): readonly unknown[] {
-  return [
+function headOf(request: Request, stamp: Stamp | undefined): readonly unknown[] {
+  const head = [
     FRAME.request,
     request.id,
     REQUESTS[request.kind].tag,
@@ -242,11 +250,13 @@ function headOf(request: Request): readonly unknown[] {
     request.principal,
     request.trace
   ]
+  if (stamp) head.push(stamp)
+  return head
 }
 
 /** Throws Malformed. The body is not validated here. */
 export function decodeRequest(head: readonly unknown[], body: Uint8Array): Request {
-  const [kind, ...fields] = asTuple(head, REQUEST_FIELDS)
+  const [kind, ...fields] = asArray(head, REQUEST_FIELDS + 1, REQUEST_FIELDS)
   if (kind !== FRAME.request) throw new Malformed('expected a request frame')
   const clusterId = fields[2]
   const allowsFollower = fields[6] === STRONG_AT_FOLLOWER && fields[1] === REQUESTS.get.tag
@@ -262,6 +272,7 @@ export function decodeRequest(head: readonly unknown[], body: Uint8Array): Reque
     minApplied: asInteger(fields[7]),
     principal: asText(fields[8], PRINCIPAL_LENGTH_MAX),
     trace: asText(fields[9], TRACE_LENGTH_MAX),
+    stamp: asOptionalStamp(fields[10]),
     body
   }
 }
@@ -272,10 +283,14 @@ export function codeFor(code: AnyCode, version: number, newer = NEWER_CODES): An
 }
 
 /**
- * Head: [2, id, outcome, code, message, applied, leader, epoch, waitMs]. `version` is the
- * receiver's protocol version. Append new fields only for versions that can read them.
+ * Head: [2, id, outcome, code, message, applied, leader, epoch, waitMs, any stamp]. `version` is
+ * the receiver's protocol version. Append new fields only for versions that can read them.
  */
-export function encodeReply(reply: Reply, version: number): readonly Uint8Array[] {
+export function encodeReply(
+  reply: Reply,
+  version: number,
+  stamp = reply.stamp
+): readonly Uint8Array[] {
   const head = [
     FRAME.reply,
     reply.id,
@@ -287,6 +302,7 @@ export function encodeReply(reply: Reply, version: number): readonly Uint8Array[
     reply.epoch,
     reply.waitMs
   ]
+  if (stamp) head.push(stamp)
   return encodeFrame(head, reply.body.length === 0 ? [] : [reply.body])
 }
 
@@ -307,6 +323,7 @@ export function decodeReply(head: readonly unknown[], body: Uint8Array): Reply {
     leader: asText(fields[5], NODE_ID_LENGTH_MAX),
     epoch: asInteger(fields[6]),
     waitMs: asInteger(fields[7]),
+    stamp: asOptionalStamp(fields[8]),
     body
   }
 }
@@ -324,6 +341,10 @@ export function decodeCancel(head: readonly unknown[], body: Uint8Array): number
   const [kind, id] = asTuple(head, 2)
   if (kind !== FRAME.cancel || body.length > 0) throw new Malformed('invalid cancel frame')
   return asInteger(id)
+}
+
+function asOptionalStamp(value: unknown): Stamp | undefined {
+  return value === undefined ? undefined : asInteger(value)
 }
 
 function asKind(value: unknown): RequestKind {

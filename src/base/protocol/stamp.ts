@@ -4,6 +4,13 @@
  */
 export type Stamp = number
 
+/** Passes stamps on from replies to later requests. */
+export interface StampCarrier {
+  /** The stamp for the next message, or 0 for none. */
+  readonly outgoing: Stamp
+  observe(stamp: Stamp): void
+}
+
 /** A client's stamp counts only up to this far above cluster time. */
 export const STAMP_LEAD_MS_MAX = 5_000
 

@@ -25,6 +25,7 @@ import {
   type Reply,
   type Request
 } from '../../base/protocol/request.ts'
+import type { Stamp, StampCarrier } from '../../base/protocol/stamp.ts'
 import { DIAL_FAILURES } from '../../base/transport/errors.ts'
 import type { Link } from '../../base/transport/transport.ts'
 import { localRejection, type SentRequest } from './call.ts'
@@ -59,10 +60,19 @@ export interface LinkHandlers {
   onRelayed(): void
 }
 
+class ClientStamps implements StampCarrier {
+  outgoing: Stamp = 0
+
+  observe(stamp: Stamp): void {
+    this.outgoing = Math.max(this.outgoing, stamp)
+  }
+}
+
 /** The wire side of the router: checks handshakes, encodes requests and decodes replies. */
 export class NodeLinks {
   readonly #transport: RouterTransport
   readonly #local: LocalNode | undefined
+  readonly #stamps: StampCarrier
   readonly #handlers: LinkHandlers
   readonly #version: number
   readonly #versions = new Map<NodeId, number>()
@@ -86,6 +96,7 @@ export class NodeLinks {
     this.#clock = clock
     this.#timers = timers
     this.#local = local
+    this.#stamps = local?.stamps ?? new ClientStamps()
     this.#handlers = handlers
     this.#batches = new ScanBatches({
       ...handlers,
@@ -159,9 +170,10 @@ export class NodeLinks {
     }
     const isDirect = node === link
     if (!isDirect) this.#handlers.onRelayed()
+    const stamp = this.#stamps.outgoing
     const frame = isDirect
-      ? encodeRequest(request)
-      : encodeRelay(node, request, this.#local !== undefined)
+      ? encodeRequest(request, stamp)
+      : encodeRelay(node, request, this.#local !== undefined, stamp)
     if (!this.#transport.send(link, frame)) return false
     // Do not start the dead-link timer for lock waits and relayed requests, which can stay
     // unanswered on a healthy link.
@@ -284,6 +296,7 @@ export class NodeLinks {
       this.#transport.close(node, `malformed frame: ${error.message}`)
       return
     }
+    if (reply.stamp !== undefined) this.#stamps.observe(reply.stamp)
     this.#batches.onReply(node, reply)
     // The node has joined another cluster since the handshake. Close the link; the next handshake
     // reports the mismatch.

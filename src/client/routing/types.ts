@@ -32,6 +32,7 @@ import type {
   StoredTransactionResult
 } from '../../base/protocol/result.ts'
 import type { ScanPage, ScanRequest } from '../../base/protocol/scan.ts'
+import type { StampCarrier } from '../../base/protocol/stamp.ts'
 import type { decodeStepReplies, Step } from '../../base/protocol/step-batch.ts'
 import type { TransactionRef, WorkCheck } from '../../base/protocol/transaction.ts'
 import type { WatchPage } from '../../base/protocol/watch.ts'
@@ -262,6 +263,7 @@ export interface TokenEvents {
 /** The node in which a router runs. Requests to it are passed as objects, not as frames. */
 export interface LocalNode {
   readonly self: NodeId
+  readonly stamps: StampCarrier
   /** Must not call `onReply` synchronously, or modify the body of the reply afterwards. */
   request(request: Request, onReply: (reply: Reply) => void): void
   cancel(id: number): void

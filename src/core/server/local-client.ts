@@ -42,7 +42,7 @@ const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set([
   'merged-scan'
 ])
 
-type LocalHandler = Pick<LocalNode, 'request' | 'cancel' | 'relayFor' | 'roundTripMs'> & {
+type LocalHandler = Omit<LocalNode, 'self'> & {
   versionOf(node: PeerId): number | undefined
 }
 
@@ -88,6 +88,7 @@ function isSmall(parts: readonly Uint8Array[]): boolean {
  */
 export class LocalTransport implements RouterTransport, LocalNode {
   readonly self: PeerId
+  readonly stamps: LocalNode['stamps']
   readonly #outer: Transport
   readonly #timers: Timers
   readonly #node: LocalHandler
@@ -98,6 +99,7 @@ export class LocalTransport implements RouterTransport, LocalNode {
 
   constructor(outer: Transport, timers: Timers, node: LocalHandler) {
     this.self = outer.self
+    this.stamps = node.stamps
     this.#outer = outer
     this.#timers = timers
     this.#node = node

@@ -295,6 +295,7 @@ export class NodeServer implements NodeComponents {
       request: (request, onReply) =>
         this.#isClosed || this.#messages.requests.onLocalRequest(request, onReply),
       cancel: (id) => this.#isClosed || this.requestHandler.cancel(transport.self, id),
+      stamps: this.host.stamps,
       relayFor: (node) => this.detector.relayFor(node),
       versionOf: (node) => this.versions.of(node),
       roundTripMs: () => this.links.longestRoundTripMs
@@ -302,11 +303,10 @@ export class NodeServer implements NodeComponents {
   }
 
   #createForwarder(): Forwarder {
-    const { transport, clock } = this.deps
     return new Forwarder({
       admittedBytesMax: this.deps.limits.admittedBytesMax,
-      transport,
-      now: () => clock.monotonic(),
+      transport: this.deps.transport,
+      now: () => this.deps.clock.monotonic(),
       versionOf: (node) => this.peerLinks.link(node) && this.versions.of(node),
       newRequestId: () => this.localClient.newRequestId()
     })

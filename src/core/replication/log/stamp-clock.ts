@@ -1,18 +1,27 @@
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { HISTORY_SINCE } from '../../../base/protocol/formats.ts'
-import { type Stamp, stampAfter, stampAt } from '../../../base/protocol/stamp.ts'
+import { historyMsOf } from '../../../base/protocol/history.ts'
+import {
+  STAMP_LEAD_MS_MAX,
+  type Stamp,
+  type StampCarrier,
+  stampAfter,
+  stampAt
+} from '../../../base/protocol/stamp.ts'
 import type { EntryHead } from '../../state/log-entry.ts'
 import type { TrustedClock } from './group-clock.ts'
 
 interface StampClockDeps {
   readonly trusted: TrustedClock
   clusterVersion(): number
+  map(): ClusterMap | undefined
 }
 
 /**
  * A node's hybrid logical clock. It is separate from the clocks of the groups, so that a log whose
  * time is ahead cannot expire the keys of another.
  */
-export class StampClock {
+export class StampClock implements StampCarrier {
   readonly #deps: StampClockDeps
   #highest: Stamp = 0
 
@@ -25,6 +34,16 @@ export class StampClock {
     return this.#highest
   }
 
+  /** Without history nobody reads the order of unrelated writes, so messages omit the stamp. */
+  get outgoing(): Stamp {
+    return this.#hasHistory ? this.#highest : 0
+  }
+
+  get #hasHistory(): boolean {
+    const map = this.#deps.map()
+    return map !== undefined && historyMsOf(map) > 0
+  }
+
   /**
    * The cluster version of a new entry. A stamp proves the upgrade even if the map has not arrived,
    * so a transaction with a stamp in one part always gets one for its commit.
@@ -35,6 +54,12 @@ export class StampClock {
 
   observe(stamp: Stamp): void {
     if (stamp > this.#highest) this.#highest = stamp
+  }
+
+  /** Stamps never go back, so a faulty client must not be able to move them far. */
+  observeClient(stamp: Stamp): void {
+    if (stamp > this.#highest && this.#hasHistory)
+      this.observe(Math.min(stamp, stampAt(this.#time() + STAMP_LEAD_MS_MAX)))
   }
 
   /** The stamp to propose with a new entry. */

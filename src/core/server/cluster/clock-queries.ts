@@ -8,6 +8,7 @@ import {
   encodeClockReply,
   type Status
 } from '../../../base/protocol/node-messages.ts'
+import type { StampCarrier } from '../../../base/protocol/stamp.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { LinkMonitor } from '../health/link-monitor.ts'
 import type { ClusterClock } from './cluster-clock.ts'
@@ -19,7 +20,7 @@ import type { Versions } from './versions.ts'
 const RETRY_MS = 100
 
 interface ClockQueriesDeps {
-  readonly host: { readonly clock: Clock }
+  readonly host: { readonly clock: Clock; readonly stamps: StampCarrier }
   readonly links: Pick<LinkMonitor, 'onReply'>
   readonly membership: Pick<Membership, 'map'>
   readonly relays: Pick<Relays, 'send'>
@@ -27,7 +28,10 @@ interface ClockQueriesDeps {
   readonly versions: Versions
 }
 
-/** Reads the clocks of the peers for ClusterClock, and answers their queries. */
+/**
+ * Reads the clocks of the peers for ClusterClock, and answers their queries. The replies also
+ * spread stamps, so that an idle log can follow one that is ahead of cluster time.
+ */
 export class ClockQueries {
   readonly #node: ClockQueriesDeps
   readonly #retriedAt = new Map<PeerId, number>()
@@ -66,14 +70,15 @@ export class ClockQueries {
   }
 
   onFrame(peer: PeerId, kind: number, head: Frame['head']): void {
-    const { links, relays, time } = this.#node
+    const { host, links, relays, time } = this.#node
     if (kind === FRAME.clockReply) {
       const reply = decodeClockReply(head)
       links.onReply(peer, reply.queriedAt)
       time.onReply(peer, reply)
+      host.stamps.observe(reply.stamp ?? 0)
     } else {
       const reply = { queriedAt: decodeClockQuery(head), time: time.now(), isKnown: time.isKnown }
-      relays.send(peer, encodeClockReply(reply))
+      relays.send(peer, encodeClockReply({ ...reply, stamp: host.stamps.outgoing }))
     }
   }
 

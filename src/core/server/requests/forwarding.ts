@@ -54,7 +54,7 @@ interface ForwarderDeps {
   newRequestId(): number
 }
 
-interface ForwardedRequest {
+export interface ForwardedRequest {
   readonly from: PeerId
   readonly node: NodeId
   /** The next hop, if this node has no link to `node`. */

@@ -5,9 +5,10 @@ import { policySince } from '../../../base/protocol/access/policy.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeClusterMap, decodeNodeRecord } from '../../../base/protocol/cluster-map.ts'
 import { isOperatorChange } from '../../../base/protocol/cluster-operation.ts'
-import { decodeCommand } from '../../../base/protocol/command.ts'
+import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
 import {
   downgradeBody,
+  HISTORY_SINCE,
   isOlderVersion,
   RELAYS_SINCE,
   requestSince
@@ -23,6 +24,7 @@ import {
   type Reply,
   type Request
 } from '../../../base/protocol/request.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { Channel, FrameGate, Link, PeerId } from '../../../base/transport/transport.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import { ok, type ReplyContent, rejected } from '../../replication/replies.ts'
@@ -33,7 +35,7 @@ import type { Versions } from '../cluster/versions.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import type { LocalTransport } from '../local-client.ts'
 import { DuplicateFilter } from './duplicate-filter.ts'
-import { clientsOf, type Forwarder, RedirectTracker } from './forwarding.ts'
+import { clientsOf, type ForwardedRequest, type Forwarder, RedirectTracker } from './forwarding.ts'
 import { type Answer, type Exchange, LinkOutput } from './link-output.ts'
 import { NODES_ONLY, type RequestHandler } from './request-handler.ts'
 
@@ -160,7 +162,7 @@ export class RequestFrames {
       this.#node.requestHandler.handle(peer, attempt, (answer) => {
         if (answer.code === 'not_leader' && this.#isLeaderUnreachable(peer, attempt, answer)) {
           probe('server: an old client cannot reach the leader')
-          this.#node.forwarder.send({ from: peer, node: answer.leader, request: attempt, respond })
+          this.#forward({ from: peer, node: answer.leader, request: attempt, respond })
         } else respond(answer)
       })
     )
@@ -185,8 +187,22 @@ export class RequestFrames {
       probe('server: drops a duplicate request')
       return undefined
     }
-    const { peerLinks, clientLinks } = this.#node
-    return peerLinks.link(peer) === undefined ? clientLinks.admit(peer, request) : request
+    const { peerLinks, clientLinks, host } = this.#node
+    const isFromNode = peerLinks.link(peer) !== undefined
+    const admitted = isFromNode ? request : clientLinks.admit(peer, request)
+    if (admitted?.stamp === undefined) return admitted
+    if (isFromNode) host.stamps.observe(admitted.stamp)
+    else host.stamps.observeClient(admitted.stamp)
+    return admitted
+  }
+
+  /** The next node trusts the stamp, so it gets that of this node and not the client's. */
+  #forward(forwarded: ForwardedRequest): void {
+    const { forwarder, host } = this.#node
+    const { request } = forwarded
+    if (request.stamp === undefined) return forwarder.send(forwarded)
+    const stamp = host.stamps.outgoing || undefined
+    forwarder.send({ ...forwarded, request: { ...request, stamp } })
   }
 
   /** Whether `peer` is a version 1 client that cannot reach the leader. */
@@ -207,7 +223,7 @@ export class RequestFrames {
     if (request === undefined) return
     const isFromNode = this.#node.peerLinks.link(peer) !== undefined
     const from = isFromNode ? clientsOf(peer) : peer
-    const { clientLinks, requestHandler, forwarder, peerLinks, detector } = this.#node
+    const { clientLinks, requestHandler, peerLinks, detector } = this.#node
     this.#serve(peer, request, (attempt, respond) => {
       if (!this.#isAuthorized(from, request)) respond(rejected('forbidden', NODES_ONLY))
       else if (node === clientLinks.self) requestHandler.handle(from, attempt, respond)
@@ -215,7 +231,7 @@ export class RequestFrames {
       else {
         const needsRelay = !isFromNode && peerLinks.link(node) === undefined
         const relay = needsRelay ? detector.relayFor(node) : undefined
-        forwarder.send({ from: peer, node, relay, request: attempt, respond })
+        this.#forward({ from: peer, node, relay, request: attempt, respond })
       }
     })
   }
@@ -225,12 +241,12 @@ export class RequestFrames {
     const { node, request: received } = decodeRelay(head, body)
     const request = this.#admit(peer, received, channel)
     if (request === undefined) return
-    const { clientLinks, requestHandler, forwarder } = this.#node
+    const { clientLinks, requestHandler } = this.#node
     probe('server: relays a request between two nodes')
     this.#serve(peer, request, (attempt, respond) => {
       if (node === clientLinks.self) requestHandler.handle(peer, attempt, respond)
       else if (!this.#isAuthorized(peer, request)) respond(rejected('forbidden', NODES_ONLY))
-      else forwarder.send({ from: peer, node, isByNode: true, request: attempt, respond })
+      else this.#forward({ from: peer, node, isByNode: true, request: attempt, respond })
     })
   }
 
@@ -273,7 +289,17 @@ export class RequestFrames {
     const version = this.#node.versions.of(peer) ?? 1
     const sent = request.kind === 'policy' ? readablePolicy(version, answer) : answer
     this.#node.clientLinks.onFinished(peer, request.id, sent)
-    return encodeReply(this.#toReply(version, request, sent), version)
+    // Only the reply of another node has a stamp already.
+    if (answer.stamp !== undefined) this.#node.host.stamps.observe(answer.stamp)
+    const stamp = version < HISTORY_SINCE ? 0 : this.#stampFor(request)
+    return encodeReply(this.#toReply(version, request, sent), version, stamp)
+  }
+
+  /** A vote always has a stamp, because history may be turned on before its transaction ends. */
+  #stampFor({ kind, body }: Request): Stamp {
+    const { stamps } = this.#node.host
+    const hasVote = kind === 'steps' || (kind === 'mutate' && operationTypeOf(body) === 'prepare')
+    return hasVote ? stamps.highest : stamps.outgoing
   }
 
   /** A reply forwarded from another node keeps that node's map epoch. */

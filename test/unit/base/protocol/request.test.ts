@@ -113,10 +113,14 @@ test('every field is checked', () => {
 })
 
 test('extra fields are ignored only in replies', () => {
-  const [reply, request, cancel] = [encodeReply(REPLY, 1), encodeRequest(REQUEST), encodeCancel(1)]
+  const [reply, request, cancel] = [
+    encodeReply(REPLY, 4, 7),
+    encodeRequest(REQUEST, 7),
+    encodeCancel(1)
+  ]
     .map((parts) => decodeFrame(concatBytes(parts)))
     .map(({ head, body }) => ({ head: [...head, 0], body }))
-  expect(decodeReply(reply?.head ?? [], reply?.body ?? NOTHING)).toEqual(REPLY)
+  expect(decodeReply(reply?.head ?? [], reply?.body ?? NOTHING)).toEqual({ ...REPLY, stamp: 7 })
   expect(() => decodeRequest(request?.head ?? [], request?.body ?? NOTHING)).toThrow(Malformed)
   expect(() => decodeCancel(cancel?.head ?? [], cancel?.body ?? NOTHING)).toThrow(Malformed)
 })

@@ -207,6 +207,7 @@ test('a router inside a node reads locally first, then from another node', () =>
     request,
     cancel: () => {},
     relayFor: () => undefined,
+    stamps: { outgoing: 0, observe: () => {} },
     roundTripMs: () => 0
   }
   const cluster = new ModelCluster('local', { seeds: [], local })

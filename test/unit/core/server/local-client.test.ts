@@ -26,6 +26,7 @@ function createTransport(
     request,
     cancel: () => {},
     relayFor: () => undefined,
+    stamps: { outgoing: 0, observe: () => {} },
     roundTripMs: () => 0,
     versionOf: () => 1
   })

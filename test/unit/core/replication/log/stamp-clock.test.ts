@@ -1,0 +1,24 @@
+import { expect, test } from 'vitest'
+import { StampClock } from '../../../../../src/core/replication/log/stamp-clock.ts'
+
+function clockOf(trusted: { readonly isWaiting: boolean }): StampClock {
+  return new StampClock({
+    trusted: { ...trusted, isKnown: false, now: () => 9 },
+    clusterVersion: () => 3,
+    map: () => undefined
+  })
+}
+
+test('the stamp of a node proves the upgrade, and that of a client does not', () => {
+  const clock = clockOf({ isWaiting: false })
+  clock.observeClient(9_500)
+  expect(clock.headAt(1)).toEqual({ time: 1, stamp: 9_000, clusterVersion: 3 })
+  clock.observe(9_500)
+  expect(clock.headAt(1)).toEqual({ time: 1, stamp: 9_501, clusterVersion: 4 })
+})
+
+test('a node that waits for the cluster time does not stamp by its wall clock', () => {
+  const clock = clockOf({ isWaiting: true })
+  clock.observe(70)
+  expect(clock.next()).toBe(71)
+})
