@@ -139,6 +139,7 @@ export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
   fc
     .tuple(fc.tuple(edgeInteger, fc.nat(2)), rowPage)
     .map(([head, page]) => frame(encodeFrame([FRAME.rowReply, ...head], [page]))),
+  fc.tuple(group, edgeInteger).map((head) => frame(encodeFrame([FRAME.closeRequest, ...head]))),
   group.map((log) => frame(encodeFrame([FRAME.snapshotRequest, log])))
 )
 

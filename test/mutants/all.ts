@@ -24,6 +24,7 @@ import { SCAN_MUTANTS } from './scans.ts'
 import { SERVER_MUTANTS } from './server.ts'
 import { SHARE_MUTANTS } from './shares.ts'
 import { SPACE_MUTANTS } from './space.ts'
+import { STAMP_MUTANTS } from './stamps.ts'
 import { STATE_MUTANTS } from './state.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TABLE_MUTANTS } from './tables.ts'
@@ -39,6 +40,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...VALUE_MUTANTS,
   ...SPACE_MUTANTS,
   ...REPAIR_MUTANTS,
+  ...STAMP_MUTANTS,
   ...STATE_MUTANTS,
   ...SCAN_MUTANTS,
   ...BACKUP_MUTANTS,
