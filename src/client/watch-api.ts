@@ -1,9 +1,16 @@
-import type { Key, Range } from './key-api.ts'
+import type { Entry, Key, Range } from './key-api.ts'
 
 /** The options of `watch` that do not select keys. */
 export interface Watching {
   /** Resumes after the event that had this `cursor`. By default, the watch starts now. */
   from?: string
+  /**
+   * Starts in the past: at a time, or after the `cursor` of a snapshot or of a batch of changes. It
+   * needs history, and cannot be combined with `from` or `initial`.
+   */
+  since?: Date | string
+  /** Gives each event the entry that it replaced. It needs history. */
+  previous?: boolean
   /** Stops the watch; the iterator then rejects with `signal.reason`. */
   signal?: AbortSignal
 }
@@ -19,6 +26,13 @@ export type Change<V> =
       readonly keyBytes: Uint8Array
       readonly value: V
       readonly revision: number
+      /**
+       * When the change was committed, in Unix ms of cluster time. The initial keys have none, nor
+       * has a change or a watch from before cluster version 4.
+       */
+      readonly time?: number
+      /** With the option `previous`: the entry before the change, unless the key did not exist. */
+      readonly previous?: Entry<V>
       readonly cursor: string
     }
   | {
@@ -28,6 +42,8 @@ export type Change<V> =
       readonly revision: number
       /** True if the key was deleted because its TTL ran out or its lease ended. */
       readonly expired: boolean
+      readonly time?: number
+      readonly previous?: Entry<V>
       readonly cursor: string
     }
   /** All changes up to this cursor have been delivered. */

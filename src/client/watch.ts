@@ -4,22 +4,36 @@ import { errorOf, type Failure, invalid } from '../base/protocol/errors.ts'
 import { groupOfPartition } from '../base/protocol/ids.ts'
 import { partitionOf } from '../base/protocol/partitioning.ts'
 import { keyAfter } from '../base/protocol/scan.ts'
+import { timeOfStamp } from '../base/protocol/stamp.ts'
+import type { WatchedRecord } from '../base/protocol/watch.ts'
 import { checkNames, checkSignal, describeArgument, groupsOf } from './arguments.ts'
-import type { Key, Range } from './key-api.ts'
+import type { Entry, Key, Range } from './key-api.ts'
 import type { Namespace } from './namespace.ts'
+import { checkMoment } from './operations/moments/moment-cursor.ts'
 import {
   type OpenWatch,
   type OpenWatchItem,
   type OpenWatchSpec,
   openWatch
 } from './operations/watches/initial-watcher.ts'
-import type { WatchContext, WatchSpec } from './operations/watches/watcher.ts'
+import type { WatchContext } from './operations/watches/watch-context.ts'
+import type { WatchSpec } from './operations/watches/watcher.ts'
 import type { WatchEvent, WatchOptions } from './watch-api.ts'
 
-const WATCH_OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'initial', 'signal'] as const
+const WATCH_OPTIONS = [
+  'key',
+  'prefix',
+  'start',
+  'end',
+  'from',
+  'since',
+  'previous',
+  'initial',
+  'signal'
+] as const
 
 export interface CheckedWatch
-  extends Pick<OpenWatchSpec, 'span' | 'groupsOf' | 'from' | 'initial'> {
+  extends Pick<OpenWatchSpec, 'span' | 'groupsOf' | 'from' | 'since' | 'previous' | 'initial'> {
   readonly signal: AbortSignal | undefined
 }
 
@@ -43,13 +57,18 @@ export function checkWatch<V>(
   options: WatchOptions & { initial?: boolean | 'empty' }
 ): CheckedWatch {
   checkNames(options, WATCH_OPTIONS)
-  const { from, initial, signal, ...target } = options
+  const { from, since, previous, initial, signal, ...target } = options
   if ('from' in options && typeof from !== 'string') {
     throw invalid('the option "from" must be the cursor of a change; omit it to start now')
   }
   if (initial !== undefined && typeof initial !== 'boolean' && initial !== 'empty')
     throw invalid(`initial must be true, false or "empty", not ${describeArgument(initial)}`)
-  return { ...resolveTarget(namespace, target), from, initial, signal: checkSignal(signal) }
+  if (previous !== undefined && typeof previous !== 'boolean')
+    throw invalid(`previous must be true or false, not ${describeArgument(previous)}`)
+  if (since !== undefined && (from !== undefined || initial))
+    throw invalid('since cannot be combined with from or initial')
+  const start = { from, since: checkMoment(since, 'since'), initial }
+  return { ...resolveTarget(namespace, target), ...start, previous, signal: checkSignal(signal) }
 }
 
 export function resolveTarget<V>(
@@ -77,15 +96,21 @@ export function decodeChange<V, T extends V>(
 ): WatchEvent<T> {
   if (item.type !== 'change') return item
   const { change, cursor } = item
-  const { revision, value, attributes, expired } = change
+  const { revision, value, attributes, expired, stamp, previous } = change
   const decoder = namespace.decoderForStored(change.key)
+  const entryOf = (record: WatchedRecord): Entry<T> =>
+    decoder.lazyEntry<T>(record, (error) => error.at(cursor))
+  const common = {
+    ...(stamp !== undefined && { time: timeOfStamp(stamp) }),
+    ...(previous && { previous: entryOf(previous) }),
+    cursor
+  }
   if (value === undefined) {
     const { key, keyBytes } = decoder.keyEntry({ value: NO_VALUE, revision })
-    return { type: 'delete', key, keyBytes, revision, expired, cursor }
+    return { type: 'delete', key, keyBytes, revision, expired, ...common }
   }
   const record = attributes === undefined ? { value, revision } : { value, revision, attributes }
-  const entry = decoder.lazyEntry<T>(record, (error) => error.at(cursor))
-  return Object.assign(entry, { type: 'put', cursor } as const)
+  return Object.assign(entryOf(record), { type: 'put' } as const, common)
 }
 
 /** The iterator returned by `kv.watch`. The watch starts at the first `next`. */

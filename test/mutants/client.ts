@@ -79,8 +79,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M1861', 'a forbidden watch starts', 'test/simulation/access/users.test.ts', {
     file: 'src/client/operations/watches/watcher.ts',
-    from: 'if (this.#spec.checksPermission)',
-    to: 'if (false)'
+    from: 'this.#spec.checksPermission ? 1 : 0',
+    to: '0'
   }),
   mutant('M2800', 'hold ends on an unknown error after the loss of its lock', HOLD, {
     file: 'src/client/hold.ts',

@@ -212,7 +212,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     description: 'a watch repeats its poll with the same timeout',
     edits: [
       {
-        file: 'src/client/operations/watches/watcher.ts',
+        file: 'src/client/operations/watches/watch-poller.ts',
         from: 'pollTimesAfter(timeouts)',
         to: 'POLL_TIMES'
       }

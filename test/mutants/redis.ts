@@ -145,9 +145,9 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     to: 'tryPeek()\n    if (view !== undefined) run'
   }),
   mutant('M1904', 'a watch gets the first chunks alone', CHUNKS, {
-    file: 'src/core/replication/watches/watches.ts',
-    from: 'const upTo = replica.position',
-    to: 'const upTo = state.counter'
+    file: 'src/core/replication/watches/watch-reply.ts',
+    from: 'const end = replica.position',
+    to: 'const end = state.counter'
   }),
   mutant('M1905', 'a waiting watch skips the later chunks', CHUNKS, {
     file: 'src/core/replication/watches/watches.ts',

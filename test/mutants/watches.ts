@@ -51,9 +51,9 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a watch from a compacted position is served from the remaining history',
     edits: [
       {
-        file: 'src/core/replication/watches/watches.ts',
-        from: 'if (after < history.compactedUpTo) {',
-        to: 'if (after < 0) {'
+        file: 'src/core/replication/watches/watch-reply.ts',
+        from: 'start.after >= memory.compactedUpTo',
+        to: 'start.after >= 0'
       }
     ]
   },
@@ -63,9 +63,9 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a watch that resumes within a transaction repeats its first changes',
     edits: [
       {
-        file: 'src/client/operations/watches/watcher.ts',
-        from: 'if (position === feed.after + 1 && ordinal < feed.skip) continue',
-        to: 'if (position === feed.after + 1 && ordinal < 0) continue'
+        file: 'src/client/operations/watches/watch-feeds.ts',
+        from: 'ordinal >= feed.skip',
+        to: 'ordinal >= 0'
       }
     ]
   },
@@ -111,8 +111,8 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/watches/watches.ts',
-        from: 'this.#pages(request, skipTo)',
-        to: 'this.#pages(request, histories.map((one) => one.matchedUpTo))'
+        from: '.read(skipTo)',
+        to: '.read(histories.map((one) => one.matchedUpTo))'
       }
     ]
   },

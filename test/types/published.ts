@@ -67,6 +67,8 @@ export type Change<V> =
       readonly keyBytes: Uint8Array
       readonly value: V
       readonly revision: number
+      readonly time?: number
+      readonly previous?: Entry<V>
       readonly cursor: string
     }
   | {
@@ -75,6 +77,8 @@ export type Change<V> =
       readonly keyBytes: Uint8Array
       readonly revision: number
       readonly expired: boolean
+      readonly time?: number
+      readonly previous?: Entry<V>
       readonly cursor: string
     }
   | { readonly type: 'progress'; readonly cursor: string; readonly staleness: number }

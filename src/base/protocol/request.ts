@@ -190,7 +190,7 @@ const GROUP_MAX = 0xffff_ffff
 const CODE_LENGTH_MAX = 64
 const MESSAGE_LENGTH_MAX = 4_096
 const TRACE_LENGTH_MAX = 128
-const NODE_ID_LENGTH_MAX = 128
+export const NODE_ID_LENGTH_MAX = 128
 
 /** A stamp may follow them. */
 const REQUEST_FIELDS = 11

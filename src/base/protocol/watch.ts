@@ -1,13 +1,26 @@
 import { type Attributes, encodeAttributes, readAttributes } from './attributes.ts'
 import { ByteReader, ByteWriter, compareBytes, Malformed } from './bytes.ts'
-import type { GroupId } from './ids.ts'
+import type { GroupId, NodeId } from './ids.ts'
 import { FRAME_BODY_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX } from './limits.ts'
+import { NODE_ID_LENGTH_MAX } from './request.ts'
 import type { KeySpan } from './scan.ts'
+import type { Stamp } from './stamp.ts'
 
 /** The watcher has received all changes of `group` up to and including position `after`. */
 export interface GroupPosition {
   readonly group: GroupId
   readonly after: number
+  /** With a HistoryQuery: the `nextBlock` of the page that has led to `after`. */
+  readonly block?: number
+}
+
+/** Asks for changes from the stored history of the partitions, never from memory. */
+export interface HistoryQuery {
+  /** Omits the changes up to this stamp. Unless it is 0, the position 0 means "start there". */
+  readonly since: Stamp
+  readonly previous: boolean
+  /** Unless it is 0, the poll ends once all its groups are closed up to this stamp. */
+  readonly closeUpTo: Stamp
 }
 
 export interface WatchQuery {
@@ -17,6 +30,16 @@ export interface WatchQuery {
   /** How long the node may wait for a change before it responds (long polling). */
   readonly holdMs: number
   readonly positions: readonly GroupPosition[]
+  /** Asks for the stamps of the changes. It needs cluster version 4. */
+  readonly stamps?: boolean
+  /** Requires `stamps`. */
+  readonly history?: HistoryQuery | undefined
+}
+
+export interface WatchedRecord {
+  readonly value: Uint8Array
+  readonly revision: number
+  readonly attributes?: Attributes
 }
 
 export interface WatchedChange {
@@ -33,7 +56,13 @@ export interface WatchedChange {
   readonly value: Uint8Array | undefined
   readonly attributes?: Attributes
   readonly expired: boolean
+  /** Absent unless the query asks for it, and for a change from before cluster version 4. */
+  readonly stamp?: Stamp
+  /** Absent unless the query asks for it, and if the key did not exist. */
+  readonly previous?: WatchedRecord
 }
+
+export type ChangeDraft = { -readonly [Field in keyof WatchedChange]: WatchedChange[Field] }
 
 /**
  * - `ok`: the page contains all changes up to `upTo`.
@@ -53,8 +82,21 @@ export interface WatchPage {
   readonly upTo: number
   /** A log index at which all these changes had been applied, or 0 if there are no changes. */
   readonly applied: number
-  /** In apply order. The changes of one position are never split across pages. */
+  /** In apply order. Only a page with a `nextBlock` may end with a part of position `upTo + 1`. */
   readonly changes: readonly WatchedChange[]
+  /** Only in answer to a HistoryQuery. */
+  readonly history?: HistoryProgress
+}
+
+export interface HistoryProgress {
+  /** No change with a stamp up to this one follows the page. It may be below an earlier page's. */
+  readonly closed: Stamp
+  /** At least the stamp of the group's last change, watched or not. */
+  readonly latest: Stamp
+  /** The block with which to continue if the page was cut short, and otherwise 0. */
+  readonly nextBlock: number
+  /** The group's leader if that is another node, and otherwise empty. */
+  readonly leader: NodeId
 }
 
 /**
@@ -74,59 +116,111 @@ const EXPIRED = 1
 const PUT = 2
 /** Sent only to receivers with protocol version 2 or later. */
 const PUT_WITH_ATTRIBUTES = 3
+/** Flags in the kind of a change. Without NEW_STAMP, it has the stamp of the change before it. */
+const NEW_STAMP = 0x10
+const HAS_PREVIOUS = 0x20
+const PREVIOUS_HAS_ATTRIBUTES = 0x40
+const CHANGE_FLAGS = NEW_STAMP | HAS_PREVIOUS | PREVIOUS_HAS_ATTRIBUTES
+/** A flag in the verdict of a page. */
+const HAS_PROGRESS = 0x80
 const VERSION = 1
+/** The versions of a query whose response may have the flags above. */
+const WITH_STAMPS = 2
+const WITH_HISTORY = 3
 
 /**
- * Layout: version u8 · start with its length · has end u8 · end with its length · bytesMax, holdMs,
- * count varints · positions (group, after varints).
+ * Layout: version u8 · in version 3: since varint, previous u8, closeUpTo varint · start with its
+ * length · has end u8 · end with its length · bytesMax, holdMs, count varints · positions (group,
+ * after, and in version 3 block, as varints).
  */
 export function encodeWatchQuery(query: WatchQuery): Uint8Array {
-  const { span, bytesMax, holdMs, positions } = query
-  const writer = new ByteWriter(64 + positions.length * 8).u8(VERSION)
+  const { span, bytesMax, holdMs, positions, stamps, history } = query
+  const writer = new ByteWriter(64 + positions.length * 8)
+  if (history === undefined) writer.u8(stamps ? WITH_STAMPS : VERSION)
+  else {
+    writer.u8(WITH_HISTORY).varint(history.since)
+    writer.u8(history.previous ? 1 : 0).varint(history.closeUpTo)
+  }
   writer.bytes(span.start).u8(span.end === undefined ? 0 : 1)
   if (span.end !== undefined) writer.bytes(span.end)
   writer.varint(bytesMax).varint(holdMs).varint(positions.length)
-  for (const { group, after } of positions) writer.varint(group).varint(after)
+  for (const { group, after, block = 0 } of positions) {
+    writer.varint(group).varint(after)
+    if (history !== undefined) writer.varint(block)
+  }
   return writer.finish()
 }
 
 /** Throws Malformed. The bounds of `span` are views into `bytes`. */
 export function decodeWatchQuery(bytes: Uint8Array): WatchQuery {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== VERSION) throw new Malformed('unknown watch query version')
+  const version = reader.u8()
+  if (version < VERSION || version > WITH_HISTORY)
+    throw new Malformed('unknown watch query version')
+  const history =
+    version === WITH_HISTORY
+      ? { since: reader.varint(), previous: reader.boolean(), closeUpTo: reader.varint() }
+      : undefined
   const start = reader.bytes(BOUND_BYTES_MAX)
   const end = reader.u8() === 0 ? undefined : reader.bytes(BOUND_BYTES_MAX)
   const bytesMax = reader.varint()
   const holdMs = reader.varint()
-  const positions = reader.list(WATCH_GROUPS_MAX, () => ({
-    group: reader.varint(),
-    after: reader.varint()
-  }))
+  const positions = reader.list(WATCH_GROUPS_MAX, (): GroupPosition => {
+    const position = { group: reader.varint(), after: reader.varint() }
+    return history === undefined ? position : { ...position, block: reader.varint() }
+  })
   reader.end()
-  return { span: { start, end }, bytesMax, holdMs, positions }
+  const query = { span: { start, end }, bytesMax, holdMs, positions }
+  return version === VERSION ? query : { ...query, stamps: true, history }
 }
 
 /**
  * Layout: version u8 · count, pages.
- * Page: group · verdict u8 · upTo, applied · count, changes.
- * Change: position, ordinal · kind u8 · key · revision · for a put: optional attributes, value.
+ * Page: group · verdict u8 · upTo, applied · optional closed, latest, nextBlock, leader · count,
+ * changes.
+ * Change: position, ordinal · kind u8 · key · record · optional stamp · optional previous record.
+ * Record: revision · unless deleted: optional attributes, value.
  */
 export function encodeWatchResponse(pages: readonly WatchPage[], bytes = 256): Uint8Array {
   const writer = new ByteWriter(bytes).u8(VERSION).varint(pages.length)
-  for (const { group, verdict, upTo, applied, changes } of pages) {
-    writer.varint(group).u8(WATCH_VERDICTS.indexOf(verdict)).varint(upTo)
-    writer.varint(applied).varint(changes.length)
-    for (const change of changes) writeChange(writer, change)
+  for (const { group, verdict, upTo, applied, changes, history } of pages) {
+    writer.varint(group).u8(WATCH_VERDICTS.indexOf(verdict) | (history ? HAS_PROGRESS : 0))
+    writer.varint(upTo).varint(applied)
+    if (history !== undefined) {
+      const { closed, latest, nextBlock, leader } = history
+      writer.varint(closed).varint(latest).varint(nextBlock).text(leader)
+    }
+    writer.varint(changes.length)
+    let lastStamp: Stamp | undefined
+    for (const change of changes) {
+      writeChange(writer, change, lastStamp)
+      lastStamp = change.stamp
+    }
   }
   return writer.finish()
 }
 
-function writeChange(writer: ByteWriter, change: WatchedChange): void {
-  const { position, ordinal, key, revision, value, attributes, expired } = change
+function writeChange(
+  writer: ByteWriter,
+  change: WatchedChange,
+  lastStamp: Stamp | undefined
+): void {
+  const { position, ordinal, key, value, attributes, expired, stamp, previous } = change
+  const flags =
+    (stamp === lastStamp ? 0 : NEW_STAMP) |
+    (previous === undefined ? 0 : HAS_PREVIOUS) |
+    (previous?.attributes === undefined ? 0 : PREVIOUS_HAS_ATTRIBUTES)
   writer.varint(position).varint(ordinal)
-  if (value === undefined) writer.u8(expired ? EXPIRED : DELETED)
-  else writer.u8(attributes === undefined ? PUT : PUT_WITH_ATTRIBUTES)
-  writer.bytes(key).varint(revision)
+  if (value === undefined) writer.u8(flags | (expired ? EXPIRED : DELETED))
+  else writer.u8(flags | (attributes === undefined ? PUT : PUT_WITH_ATTRIBUTES))
+  writeRecord(writer.bytes(key), change)
+  if (stamp !== lastStamp) writer.varint(stamp ?? 0)
+  if (previous !== undefined) writeRecord(writer, previous)
+}
+
+function writeRecord(writer: ByteWriter, record: WatchedChange | WatchedRecord): void {
+  const { revision, attributes, value } = record
+  writer.varint(revision)
   if (attributes !== undefined) writer.raw(encodeAttributes(attributes))
   if (value !== undefined) writer.bytes(value)
 }
@@ -143,39 +237,68 @@ export function decodeWatchResponse(bytes: Uint8Array): readonly WatchPage[] {
 
 function readPage(reader: ByteReader): WatchPage {
   const group = reader.varint()
-  const verdict = WATCH_VERDICTS[reader.u8()]
+  const tag = reader.u8()
+  const verdict = WATCH_VERDICTS[tag & ~HAS_PROGRESS]
   if (verdict === undefined) throw new Malformed('unknown verdict in a watch page')
   const upTo = reader.varint()
   const applied = reader.varint()
+  const history = tag & HAS_PROGRESS ? readProgress(reader) : undefined
+  const positionMax = history?.nextBlock ? upTo + 1 : upTo
   const count = reader.varint()
   if (count > reader.remaining) throw new Malformed(`the page is too short for ${count} changes`)
   const changes: WatchedChange[] = []
   let last: WatchedChange | undefined
   for (let i = 0; i < count; i++) {
-    const change = readChange(reader)
+    const change = readChange(reader, last?.stamp)
     const { position, ordinal } = change
     const isInOrder =
       last === undefined ||
       position > last.position ||
       (position === last.position && ordinal > last.ordinal)
-    if (!isInOrder || position > upTo)
+    if (!isInOrder || position > positionMax)
       throw new Malformed('a watch page has its changes out of order')
     changes.push(change)
     last = change
   }
-  return { group, verdict, upTo, applied, changes }
+  return { group, verdict, upTo, applied, changes, ...(history && { history }) }
 }
 
-function readChange(reader: ByteReader): WatchedChange {
+function readProgress(reader: ByteReader): HistoryProgress {
+  return {
+    closed: reader.varint(),
+    latest: reader.varint(),
+    nextBlock: reader.varint(),
+    leader: reader.text(NODE_ID_LENGTH_MAX)
+  }
+}
+
+function readChange(reader: ByteReader, lastStamp: Stamp | undefined): WatchedChange {
   const position = reader.varint()
   const ordinal = reader.varint()
-  const kind = reader.u8()
+  const tag = reader.u8()
+  const kind = tag & ~CHANGE_FLAGS
   if (kind > PUT_WITH_ATTRIBUTES) throw new Malformed('unknown kind of change')
   const key = reader.bytes(KEY_BYTES_MAX)
   const revision = reader.varint()
-  const more = kind === PUT_WITH_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}
-  const value = kind >= PUT ? reader.bytes(VALUE_BYTES_MAX) : undefined
-  return { position, ordinal, key, revision, value, ...more, expired: kind === EXPIRED }
+  const expired = kind === EXPIRED
+  const change: ChangeDraft = { position, ordinal, key, revision, value: undefined, expired }
+  if (kind === PUT_WITH_ATTRIBUTES) change.attributes = readAttributes(reader)
+  if (kind >= PUT) change.value = reader.bytes(VALUE_BYTES_MAX)
+  const stamp = tag & NEW_STAMP ? reader.varint() : lastStamp
+  if (stamp) change.stamp = stamp
+  if (tag & HAS_PREVIOUS) {
+    change.previous = {
+      revision: reader.varint(),
+      ...(tag & PREVIOUS_HAS_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}),
+      value: reader.bytes(VALUE_BYTES_MAX)
+    }
+  }
+  return change
+}
+
+/** The size of the key and the values of a change. */
+export function bytesOfChange({ key, value, previous }: WatchedChange): number {
+  return key.length + (value?.length ?? 0) + (previous?.value.length ?? 0)
 }
 
 export function isWithin(key: Uint8Array, { start, end }: KeySpan): boolean {

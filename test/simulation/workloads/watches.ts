@@ -3,13 +3,13 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { keyAfter, spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import type { WatchContext } from '../../../src/client/operations/watches/watch-context.ts'
 import {
   parseCursor,
   type WatchPosition,
   type WatchScope
 } from '../../../src/client/operations/watches/watch-cursor.ts'
 import {
-  type WatchContext,
   Watcher,
   type WatchItem,
   type WatchSpec

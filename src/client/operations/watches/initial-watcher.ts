@@ -1,15 +1,10 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { CODES, type Failure } from '../../../base/protocol/errors.ts'
 import { type BackOffPolicy, backOff } from '../../routing/retry.ts'
+import type { WatchContext } from './watch-context.ts'
 import { type LoadSpec, WatchLoad } from './watch-load.ts'
 import { type PollSender, sendOnce } from './watch-polls.ts'
-import {
-  PROGRESS_MS,
-  type WatchContext,
-  Watcher,
-  type WatchItem,
-  type WatchSpec
-} from './watcher.ts'
+import { PROGRESS_MS, Watcher, type WatchItem, type WatchSpec } from './watcher.ts'
 
 /** All watches lose their positions together, for example in a restore, and must not load so. */
 const RELOAD_BACK_OFF: BackOffPolicy = { firstMs: 1_000, maxMs: 8_000, jitter: 'full' }

@@ -1,7 +1,8 @@
 import type { Random } from '../../../base/platform/random.ts'
 import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
-import type { WatchVerdict } from '../../../base/protocol/watch.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
+import type { WatchedChange, WatchPage, WatchVerdict } from '../../../base/protocol/watch.ts'
 import { formatPosition, type WatchPosition } from './watch-cursor.ts'
 
 const MISS_RETRY_MS = 400
@@ -10,21 +11,28 @@ const MISS_RETRY_MS = 400
  * may still have the changes. The wait is long enough for a healthy replica to find its leader.
  */
 const UNAVAILABLE_MS = 3_000
+/** How long a watch that prefers leaders stays away from one that has failed. It doubles. */
+const AVOID_MS = { first: 5_000, max: 300_000 }
 
 /** Where a watch is in one group, and which replica it polls. */
 export interface GroupFeed {
   readonly group: GroupId
   /** The next poll requests the changes after this position. */
   after: number
-  /**
-   * How many changes at position `after + 1` to skip, because an earlier watch already delivered
-   * them.
-   */
+  /** The changes at position `after + 1` with a lower ordinal were already delivered. */
   skip: number
+  /** The next three fields are from HistoryProgress. `closed` and `latest` never fall. */
+  block: number
+  closed: Stamp
+  latest: Stamp
   cursorPart: string
   buffered: number
   node: NodeId | undefined
+  /** A poll that waits only for changes is in flight. It was sent at `polledAt`. */
   isInFlight: boolean
+  polledAt: number
+  /** A poll that also waits for a closed stamp is in flight. */
+  isClosing: boolean
   /** The polls that have timed out since the last reply. */
   timeouts: number
   /** When a replica that is up to date last answered, on the monotonic clock. */
@@ -61,16 +69,44 @@ export function newFeed(group: GroupId, start: WatchPosition): GroupFeed {
     group,
     after: count === undefined ? position : position - 1,
     skip: count ?? 0,
+    block: 0,
+    closed: 0,
+    latest: 0,
     cursorPart: formatPosition(start),
     buffered: 0,
     node: undefined,
     isInFlight: false,
+    polledAt: 0,
+    isClosing: false,
     timeouts: 0,
     confirmedAt: 0,
     lastPage: 0,
     isConfirmed: false,
     misses: new Map()
   }
+}
+
+/** Moves the feed past an `ok` page, which may overlap earlier ones, and returns what is new. */
+export function advanceFeed(feed: GroupFeed, page: WatchPage): readonly WatchedChange[] {
+  const { upTo, history } = page
+  const changes = page.changes.filter(({ position, ordinal }) =>
+    position === feed.after + 1 ? ordinal >= feed.skip : position > feed.after
+  )
+  feed.misses.clear()
+  feed.isConfirmed = true
+  if (upTo > feed.after) {
+    feed.after = upTo
+    feed.skip = 0
+    feed.block = 0
+  }
+  const last = changes.at(-1)
+  if (last !== undefined && last.position > upTo) feed.skip = last.ordinal + 1
+  if (history !== undefined) {
+    if (upTo === feed.after) feed.block = Math.max(feed.block, history.nextBlock)
+    feed.closed = Math.max(feed.closed, history.closed)
+    feed.latest = Math.max(feed.latest, history.latest)
+  }
+  return changes
 }
 
 export function recordMiss(
@@ -117,10 +153,24 @@ export function isCompacted(
 export class NodePicker {
   readonly #preferredNode: NodeId | undefined
   readonly #offset: number
+  readonly #avoided = new Map<NodeId, { readonly until: number; readonly ms: number }>()
 
   constructor(preferredNode: NodeId | undefined, random: Random) {
     this.#preferredNode = preferredNode
     this.#offset = random.below(0x1_0000)
+  }
+
+  /** Whether the node has failed too recently to leave a replica that answers for it. */
+  avoids(node: NodeId, now: number): boolean {
+    return now < (this.#avoided.get(node)?.until ?? 0)
+  }
+
+  onMiss(node: NodeId, now: number): void {
+    if (this.avoids(node, now)) return
+    const last = this.#avoided.get(node)
+    const isRepeated = last !== undefined && now < last.until + AVOID_MS.max
+    const ms = isRepeated ? Math.min(2 * last.ms, AVOID_MS.max) : AVOID_MS.first
+    this.#avoided.set(node, { until: now + ms, ms })
   }
 
   /**

@@ -9,8 +9,9 @@ import { groupOf } from '../../routing/transaction-plan.ts'
 import type { CallOutcome } from '../../routing/types.ts'
 import { fetchPage } from '../scans/scan.ts'
 import { nameOfKey } from '../transactions/transaction-steps.ts'
+import { sharedOf, type WatchContext } from './watch-context.ts'
 import { type Sender, sendOnce } from './watch-polls.ts'
-import { sharedOf, type WatchContext, type WatchSpec } from './watcher.ts'
+import type { WatchSpec } from './watcher.ts'
 
 /** One round reads a page from each of this many groups, and about ROUND_BYTES in all. */
 const ROUND_GROUPS_MAX = 32

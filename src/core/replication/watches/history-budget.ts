@@ -95,6 +95,11 @@ export class HistoryBudget {
       this.#evictDownTo((1 - FREED_SHARE) * nodeHistoryBytesMax)
   }
 
+  evictUpTo(history: History, position: number): void {
+    history.evictUpTo(position, 0)
+    this.#count(history)
+  }
+
   #evictDownTo(bytesMax: number): void {
     const reserved = (RESERVED_SHARE * this.#limits.nodeHistoryBytesMax) / this.#accounts.size
     const oldestLast: [Mark, History][] = []

@@ -33,16 +33,18 @@ export class WatchEncoder {
   }
 }
 
-/** The position and the ordinal identify a change of a group. */
+/** The position and the ordinal identify a change of a group. Queries may differ in its fields. */
 function isSamePage(a: WatchPage, b: WatchPage): boolean {
   return (
+    a.history === b.history &&
     a.group === b.group &&
     a.verdict === b.verdict &&
     a.upTo === b.upTo &&
     a.applied === b.applied &&
     a.changes.length === b.changes.length &&
-    a.changes.every(({ position, ordinal }, i) => {
-      return position === b.changes[i]?.position && ordinal === b.changes[i].ordinal
+    a.changes.every(({ position, ordinal, stamp }, i) => {
+      const other = b.changes[i]
+      return position === other?.position && ordinal === other.ordinal && stamp === other.stamp
     })
   )
 }

@@ -1,9 +1,14 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { KeyChange } from '../../state/keys.ts'
+
+export interface StampedChange extends KeyChange {
+  readonly stamp: Stamp
+}
 
 /** `ordinal` is the index of the change within its command. */
 export interface HistoryEntry {
-  readonly change: KeyChange
+  readonly change: StampedChange
   readonly ordinal: number
 }
 
@@ -11,7 +16,7 @@ export interface HistoryEntry {
 export interface HistoryCopy {
   readonly after: number
   readonly upTo: number
-  readonly changes: Iterable<KeyChange>
+  readonly changes: Iterable<StampedChange>
 }
 
 /**
@@ -25,8 +30,15 @@ const BLOCK_BYTES_MAX = 32 * 1024
 const COPIED_BYTES_MAX = 4 * 1024
 
 /** The offsets in the header of a change. The key and the record follow it. */
-const AT = { position: 0, revision: 8, keyLength: 16, recordLength: 20, kind: 24 } as const
-const HEADER_BYTES = 25
+const AT = {
+  position: 0,
+  revision: 8,
+  stamp: 16,
+  keyLength: 24,
+  recordLength: 28,
+  kind: 32
+} as const
+const HEADER_BYTES = 33
 const KIND = { copied: 0, large: 1, deleted: 2, expired: 3 } as const
 
 /** Consecutive changes, copied into one buffer. A change is identified by its offset. */
@@ -46,11 +58,12 @@ class Block {
     return this.#bytes.length - this.end
   }
 
-  add(change: KeyChange): void {
+  add(change: KeyChange, stamp: Stamp): void {
     const { position, revision, rowKey, record } = change
     const [view, at, kind] = [this.#view, this.end, kindOf(change)]
     view.setFloat64(at + AT.position, position)
     view.setFloat64(at + AT.revision, revision)
+    view.setFloat64(at + AT.stamp, stamp)
     view.setUint32(at + AT.keyLength, rowKey.length)
     view.setUint32(at + AT.recordLength, record?.length ?? 0)
     view.setUint8(at + AT.kind, kind)
@@ -72,7 +85,7 @@ class Block {
     return this.#keyEnd(at) + (isCopied ? this.#view.getUint32(at + AT.recordLength) : 0)
   }
 
-  read(at: number): KeyChange {
+  read(at: number): StampedChange {
     const kind = this.#view.getUint8(at + AT.kind)
     const keyEnd = this.#keyEnd(at)
     return {
@@ -83,6 +96,7 @@ class Block {
           ? this.#bytes.subarray(keyEnd, this.next(at))
           : this.#largeRecords?.get(at),
       revision: this.#view.getFloat64(at + AT.revision),
+      stamp: this.#view.getFloat64(at + AT.stamp),
       expired: kind === KIND.expired
     }
   }
@@ -133,7 +147,7 @@ export class History {
   }
 
   /** Positions must not decrease. */
-  add(change: KeyChange): void {
+  add(change: KeyChange, stamp: Stamp): void {
     const keyLength = change.rowKey.length
     const recordLength = change.record?.length ?? 0
     const length = HEADER_BYTES + keyLength + (kindOf(change) === KIND.copied ? recordLength : 0)
@@ -144,7 +158,7 @@ export class History {
       block = new Block(Math.max(BLOCK_BYTES_MIN, target, length))
       this.#blocks.push(block)
     }
-    block.add(change)
+    block.add(change, stamp)
     this.#count++
     this.#bytes += ENTRY_BYTES + keyLength + recordLength
   }
@@ -152,7 +166,7 @@ export class History {
   /** The changes remain valid until the history changes. */
   copy(upTo: number): HistoryCopy {
     const entries = this.after(this.#compactedUpTo)
-    function* changes(): Iterable<KeyChange> {
+    function* changes(): Iterable<StampedChange> {
       for (const { change } of entries) yield change
     }
     return { after: this.#compactedUpTo, upTo, changes: changes() }
@@ -168,9 +182,9 @@ export class History {
       // `add` keeps a large record itself, and so would keep the buffer that it is part of.
       const { record } = change
       const isLarge = record !== undefined && kindOf(change) === KIND.large
-      merged.add(isLarge ? { ...change, record: new Uint8Array(record) } : change)
+      merged.add(isLarge ? { ...change, record: new Uint8Array(record) } : change, change.stamp)
     }
-    for (const { change } of this.after(start)) merged.add(change)
+    for (const { change } of this.after(start)) merged.add(change, change.stamp)
     this.#blocks = merged.#blocks
     this.#first = 0
     this.#count = merged.#count

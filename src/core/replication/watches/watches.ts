@@ -3,47 +3,41 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
 import {
+  bytesOfChange,
   decodeWatchQuery,
   type GroupPosition,
-  isWithin,
   LONG_HOLD_MS,
   SHORT_HOLD_MS,
-  type WatchedChange,
   type WatchPage,
   type WatchQuery
 } from '../../../base/protocol/watch.ts'
-import { changedKey, changedRecord, type KeyChange } from '../../state/keys.ts'
+import { changedKey, type KeyChange } from '../../state/keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import { IntervalTree } from '../../storage/cache/interval-tree.ts'
 import type { LinkTimes } from '../link-times.ts'
+import type { CloseWaiter } from '../log/stamp-closer.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
 import { HistoryBudget, type HistoryLimits } from './history-budget.ts'
 import { WatchEncoder } from './watch-encoder.ts'
 import { History, type HistoryCopy, type HistoryEntry } from './watch-history.ts'
+import { POLL_COST, type ReplyDeps, WatchReply } from './watch-reply.ts'
 
 export const POLLS_MAX = 12_000
 /** The maximum number of watched groups, summed over all pending watches. */
 export const WATCHED_GROUPS_MAX = 240_000
-/**
- * The maximum number of polls examined or answered per turn. A large poll counts as several: each
- * amount in POLL_COST counts as one more poll.
- */
+/** The maximum number of polls examined or answered per turn; see also POLL_COST. */
 const POLLS_PER_TURN = 128
-const POLL_COST = { groups: 64, changes: 256, bytes: 16 * 1024 }
 /**
  * Once new changes fill this fraction of the watch history, waiting polls are answered early, so
  * that their clients get recent positions before the old ones are evicted.
  */
 const TURNOVER_MAX = 1 / 4
-/** Caps the page size that a client may request. */
-const PAGE_BYTES_MAX = 256 * 1024
-/** Limits the work per request to a few milliseconds. */
-const SCANNED_CHANGES_MAX = 20_000
 /** A replica that is staler than this may be missing changes and does not serve watches. */
 const STALE_MS = 5_000
-const NONE: readonly WatchedChange[] = []
+const NO_WAITER: CloseWaiter = { isExpired: () => true, onClosed: () => {} }
 const RETRY_MS = 500
 const ALL_KEYS: KeySpan = { start: new Uint8Array(0), end: undefined }
 
@@ -64,6 +58,7 @@ interface PendingWatch {
   readonly responder: Responder
   readonly requestedAt: number
   readonly until: number
+  hasEnded: boolean
 }
 
 interface ReplicaHistory {
@@ -79,11 +74,6 @@ interface ReplicaHistory {
   /** The term and the configuration index of the state at the last call of `onApplied`. */
   term: number
   configurationIndex: number
-}
-
-interface Budget {
-  bytes: number
-  changes: number
 }
 
 /**
@@ -108,6 +98,7 @@ export class Watches {
   readonly #probes = new Set<PendingWatch>()
   readonly #memory: HistoryBudget
   readonly #limiter: TurnLimiter
+  readonly #replyDeps: ReplyDeps
   readonly #encoder = new WatchEncoder()
   #refreshedAt = Number.NEGATIVE_INFINITY
   /**
@@ -121,6 +112,11 @@ export class Watches {
     this.#options = options
     this.#memory = new HistoryBudget(options.limits)
     this.#limiter = new TurnLimiter(options.timers, POLLS_PER_TURN)
+    this.#replyDeps = {
+      limiter: this.#limiter,
+      counts: this.counts,
+      sourceOf: (group) => this.#sourceOf(group)
+    }
   }
 
   get waiting(): number {
@@ -151,9 +147,17 @@ export class Watches {
     return position >= (this.#historyOf(replica)?.history.compactedUpTo ?? Infinity)
   }
 
-  /** Returns undefined if the history does not match the replica's state. */
+  /** Returns undefined if the history does not match the replica's state, or is all in blocks. */
   copyHistory(replica: Replica): HistoryCopy | undefined {
-    return replica.tryRead() && this.#historyOf(replica)?.history.copy(replica.position)
+    const history = replica.tryRead() && this.#historyOf(replica)?.history
+    const isNeeded = history && history.compactedUpTo < replica.state.history.oldestPosition
+    return isNeeded ? history.copy(replica.position) : undefined
+  }
+
+  /** Forgets the group's changes up to `position`, so that they are neither served nor saved. */
+  evictUpTo(group: GroupId, position: number): void {
+    const history = this.#historyOf(this.#options.get(group))?.history
+    if (history !== undefined) this.#memory.evictUpTo(history, position)
   }
 
   /** Adds the history that an earlier process has saved. */
@@ -173,7 +177,7 @@ export class Watches {
     const history = new History(openedAt)
     state.listener = (change, isCreated) => {
       // The rest of a chunked write that began earlier is of no use, or part of a saved history.
-      if (change.position > openedAt) history.add(change)
+      if (change.position > openedAt) history.add(change, state.stamps.ofChange)
       if (replica.isLeader)
         for (const listener of this.listeners) listener(replica, change, isCreated)
     }
@@ -276,12 +280,20 @@ export class Watches {
   }
 
   #examine(request: WatchQuery, responder: Responder): void {
-    const { pages, isPartial } = this.#pages(request)
-    const isReady = isPartial || pages.some(isReportable) || this.#isSatisfiedProbe(request)
+    const reply = new WatchReply(request, this.#replyDeps).read()
+    const closeUpTo = request.history?.closeUpTo ?? 0
+    const unclosed = this.#unclosed(request)
+    // Idle logs must also advance while a busy one keeps every poll from waiting.
+    for (const replica of unclosed) replica.closeUpTo(closeUpTo, NO_WAITER)
+    const isReady =
+      reply.isPartial ||
+      reply.pages.some(isReportable) ||
+      this.#isSatisfiedProbe(request) ||
+      (closeUpTo > 0 && unclosed.length === 0)
     const isFull =
       this.#waiting.size >= POLLS_MAX ||
       this.#watchedGroups + request.positions.length > WATCHED_GROUPS_MAX
-    if (request.holdMs === 0 || isReady) this.#respond(responder, pages)
+    if (request.holdMs === 0 || isReady) this.#respondWhenRead(responder, reply)
     else if (isFull) responder.respond(tooManyWatches())
     else this.#wait(request, responder)
   }
@@ -308,15 +320,42 @@ export class Watches {
     const histories = request.positions.map(({ group }) =>
       this.#historyOf(this.#options.get(group))
     )
-    const waiting = { span: request.span, request, histories, responder, requestedAt, until }
+    const waiting = {
+      span: request.span,
+      request,
+      histories,
+      responder,
+      requestedAt,
+      until,
+      hasEnded: false
+    }
     this.#waiting.add(waiting)
     if (request.bytesMax === 0) this.#probes.add(waiting)
     this.#watchedGroups += request.positions.length
+    if (request.history?.closeUpTo) this.#completeWhenClosed(waiting, request.history.closeUpTo)
+  }
+
+  #unclosed({ history, positions }: WatchQuery): readonly Replica[] {
+    if (!history?.closeUpTo) return []
+    return positions
+      .flatMap(({ group }) => this.#options.get(group) ?? [])
+      .filter(({ closedStamp }) => closedStamp < history.closeUpTo)
+  }
+
+  /** Waits for one replica at a time, because each waiter is examined after each entry. */
+  #completeWhenClosed(waiting: PendingWatch, stamp: Stamp): void {
+    const [replica] = this.#unclosed(waiting.request)
+    if (replica === undefined) return this.#complete(waiting)
+    replica.closeUpTo(stamp, {
+      isExpired: () => waiting.hasEnded,
+      onClosed: () => this.#completeWhenClosed(waiting, stamp)
+    })
   }
 
   /** Returns false if the poll is no longer waiting. */
   #remove(waiting: PendingWatch): boolean {
     if (!this.#waiting.delete(waiting)) return false
+    waiting.hasEnded = true
     this.#probes.delete(waiting)
     this.#watchedGroups -= waiting.request.positions.length
     return true
@@ -395,14 +434,26 @@ export class Watches {
       request.bytesMax === 0 ? after : Math.max(after, histories[i]?.matchedUpTo ?? 0)
     )
     this.#runInTime(responder, () => {
-      const pages = this.#pages(request, skipTo).pages.map((page, i): WatchPage => {
+      const reply = new WatchReply(request, this.#replyDeps).read(skipTo)
+      this.#respondWhenRead(responder, reply, (page, i) => {
         const { group, after } = request.positions[i] as GroupPosition
         if (this.#isAhead(group, after, requestedAt)) return { ...page, verdict: 'ahead' }
         // If a failed page still advances the position, report `ok`, so that the client keeps that
         // progress. Its next poll gets the failure.
         return page.verdict !== 'ok' && page.upTo > after ? { ...page, verdict: 'ok' } : page
       })
-      this.#respond(responder, pages)
+    })
+  }
+
+  #respondWhenRead(
+    responder: Responder,
+    reply: WatchReply,
+    amend: (page: WatchPage, index: number) => WatchPage = (page) => page
+  ): void {
+    if (reply.isFinished) return this.#respond(responder, reply.pages.map(amend))
+    this.#runInTime(responder, () => {
+      reply.readOn()
+      this.#respondWhenRead(responder, reply, amend)
     })
   }
 
@@ -411,56 +462,17 @@ export class Watches {
     for (const { changes } of pages) {
       this.counts.delivered += changes.length
       bytes += 32
-      for (const { key, value } of changes) bytes += key.length + (value?.length ?? 0) + 24
+      for (const change of changes) bytes += bytesOfChange(change) + 32
     }
     this.#limiter.spend(bytes / POLL_COST.bytes)
     responder.respond(ok(0, this.#encoder.encode(pages, bytes)))
   }
 
-  /**
-   * Returns one page per group in request order, stopping early at the limit on bytes or scanned
-   * changes. If `skipTo` is given, the pages start at those positions instead of the request's.
-   * Each group then gets a page, because its history may no longer reach back to the request's.
-   */
-  #pages(
-    { span, bytesMax, positions }: WatchQuery,
-    skipTo?: readonly number[]
-  ): { readonly pages: readonly WatchPage[]; readonly isPartial: boolean } {
-    const budget = { bytes: Math.min(bytesMax, PAGE_BYTES_MAX), changes: SCANNED_CHANGES_MAX }
-    const pages: WatchPage[] = []
-    for (const { group, after } of positions) {
-      if (bytesMax > 0 && isSpent(budget) && skipTo === undefined) break
-      pages.push(this.#page({ group, after: skipTo?.[pages.length] ?? after }, span, budget))
-    }
-    const scanned = SCANNED_CHANGES_MAX - budget.changes
-    this.#limiter.spend(pages.length / POLL_COST.groups + scanned / POLL_COST.changes)
-    return { pages, isPartial: bytesMax > 0 && isSpent(budget) }
-  }
-
-  #page(watched: GroupPosition, span: KeySpan, budget: Budget): WatchPage {
-    const { group, after } = watched
+  #sourceOf(group: GroupId): ReturnType<ReplyDeps['sourceOf']> {
     const replica = this.#options.get(group)
-    const tracked = this.#historyOf(replica)
-    const emptyPage = (verdict: WatchPage['verdict']): WatchPage => {
-      return { group, verdict, upTo: after, applied: 0, changes: NONE }
-    }
-    if (replica === undefined || tracked === undefined) return emptyPage('elsewhere')
-    if (!replica.hasState) return emptyPage('elsewhere')
-    const { history, state } = tracked
-    // `stale` takes priority over `compacted`, because another replica may still have the changes.
-    if (this.#isStale(replica)) return emptyPage('stale')
-    if (after < history.compactedUpTo) {
-      this.counts.compacted++
-      return emptyPage('compacted')
-    }
-    if (state.restores.hasBegunSince(after, span)) return emptyPage('compacted')
-    // Return no changes if the request asked for none (`bytesMax` is 0) or none are newer than
-    // `after`.
-    const upTo = replica.position
-    if (isSpent(budget) || after >= upTo) return emptyPage('ok')
-    const result = changesIn(history.after(after, upTo), { span, upTo, budget })
-    const applied = result.changes.length === 0 ? 0 : state.applied.index
-    return { group, verdict: 'ok', applied, ...result }
+    const memory = this.#historyOf(replica)?.history
+    if (memory === undefined || !replica?.hasState) return 'elsewhere'
+    return this.#isStale(replica) ? 'stale' : { replica, memory }
   }
 
   #isStale({ staleness, state, raft }: Replica): boolean {
@@ -481,39 +493,6 @@ function tooManyWatches(): ReplyContent {
   return rejected('overloaded', message, { waitMs: RETRY_MS })
 }
 
-function isSpent({ bytes, changes }: Budget): boolean {
-  return bytes <= 0 || changes <= 0
-}
-
 function isReportable({ verdict, changes }: WatchPage): boolean {
   return verdict !== 'ok' || changes.length > 0
-}
-
-/** Collects changes until `budget` is spent, but never splits the changes of one command. */
-function changesIn(
-  entries: Iterable<HistoryEntry>,
-  { span, upTo, budget }: { readonly span: KeySpan; readonly upTo: number; readonly budget: Budget }
-): Pick<WatchPage, 'upTo' | 'changes'> {
-  const changes: WatchedChange[] = []
-  let last = 0
-  for (const { change, ordinal } of entries) {
-    if (change.position !== last && isSpent(budget)) {
-      return { upTo: last, changes }
-    }
-    last = change.position
-    budget.changes--
-    const key = changedKey(change)
-    if (!isWithin(key, span)) continue
-    const result = toWatchedChange(change, key, ordinal)
-    budget.bytes -= key.length + (result.value?.length ?? 0) + 16
-    changes.push(result)
-  }
-  return { upTo, changes }
-}
-
-function toWatchedChange(change: KeyChange, key: Uint8Array, ordinal: number): WatchedChange {
-  const { position, revision, expired } = change
-  const record = changedRecord(change)
-  const result = { position, ordinal, key, revision, value: record?.value, expired }
-  return record?.attributes === undefined ? result : { ...result, attributes: record.attributes }
 }

@@ -37,8 +37,8 @@ export class SharedPolls {
   /** `done` is not called after cancellation. */
   readonly send: PollSender = (poll, send, done) => {
     // A poll for no bytes validates a cursor, and only its own answer can do that. An urgent
-    // one must not join a poll that the node holds.
-    if (poll.bytesMax === 0 || poll.isUrgent) return send(poll, done)
+    // one must not join a poll that the node holds. A page of the history fits only its own query.
+    if (poll.bytesMax === 0 || poll.isUrgent || poll.history) return send(poll, done)
     let isCancelled = false
     let cancelOwn: Cancel | undefined
     const receive: Done = (outcome) => {
@@ -95,9 +95,10 @@ export function pagesOf(outcome: CallOutcome<'watch'>): readonly WatchPage[] {
   return outcome.ok ? outcome.pages : []
 }
 
-function rangeNameOf({ node, span, positions }: Poll): string {
+function rangeNameOf({ node, span, positions, stamps }: Poll): string {
   const groups = positions.map(({ group }) => group).sort((a, b) => a - b)
-  return `${node} ${hex(span.start)} ${span.end === undefined ? '-' : hex(span.end)} ${groups}`
+  const end = span.end === undefined ? '-' : hex(span.end)
+  return `${node} ${hex(span.start)} ${end} ${groups} ${stamps}`
 }
 
 /**

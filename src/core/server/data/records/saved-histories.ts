@@ -6,8 +6,7 @@ import type { ClusterMap } from '../../../../base/protocol/cluster-map.ts'
 import type { ClusterId, GroupId } from '../../../../base/protocol/ids.ts'
 import { FRAME_BODY_BYTES_MAX } from '../../../../base/protocol/limits.ts'
 import type { ReplicaHost } from '../../../replication/replica-host.ts'
-import type { HistoryCopy } from '../../../replication/watches/watch-history.ts'
-import type { KeyChange } from '../../../state/keys.ts'
+import type { HistoryCopy, StampedChange } from '../../../replication/watches/watch-history.ts'
 import { checksum } from '../../../storage/log/log-records.ts'
 
 /*
@@ -16,12 +15,14 @@ import { checksum } from '../../../storage/log/log-records.ts'
  *
  * It has one section per group: length u32 · CRC-32 of the rest u32 · version u8 · cluster id text
  * · group, `after`, `upTo` varints · changes.
- * Change: position, revision varints · kind u8 · row key · for a put, the record.
+ * Change: position, revision varints · kind u8 · row key · for a put, the record · optional stamp.
  */
 const FILE = 'watch-history'
 const VERSION = 1
 const HEADER_BYTES = 8
 const KIND = { put: 0, deleted: 1, expired: 2 } as const
+/** A flag in the kind. Stamps begin with cluster version 4. */
+const HAS_STAMP = 0x80
 
 interface SavedHistoriesDeps {
   readonly disk: Disk
@@ -30,7 +31,7 @@ interface SavedHistoriesDeps {
   readonly map: () => ClusterMap | undefined
 }
 
-/** Lets watches continue after an orderly restart. */
+/** Lets watches continue after an orderly restart, in partitions without a stored history. */
 export class SavedHistories {
   readonly #deps: SavedHistoriesDeps
   #isRestored = false
@@ -94,10 +95,12 @@ export class SavedHistories {
 function encodeSection(clusterId: ClusterId, group: GroupId, copy: HistoryCopy): Uint8Array {
   const writer = new ByteWriter(4_096).u32(0).u32(0).u8(VERSION).text(clusterId)
   writer.varint(group).varint(copy.after).varint(copy.upTo)
-  for (const { position, revision, rowKey, record, expired } of copy.changes) {
+  for (const { position, revision, rowKey, record, expired, stamp } of copy.changes) {
     const kind = record === undefined ? (expired ? KIND.expired : KIND.deleted) : KIND.put
-    writer.varint(position).varint(revision).u8(kind).bytes(rowKey)
+    writer.varint(position).varint(revision)
+    writer.u8(stamp > 0 ? kind | HAS_STAMP : kind).bytes(rowKey)
     if (record !== undefined) writer.bytes(record)
+    if (stamp > 0) writer.varint(stamp)
   }
   const section = writer.finish()
   const body = section.subarray(HEADER_BYTES)
@@ -105,11 +108,13 @@ function encodeSection(clusterId: ClusterId, group: GroupId, copy: HistoryCopy):
   return section
 }
 
-function* readChanges(reader: ByteReader): Iterable<KeyChange> {
+function* readChanges(reader: ByteReader): Iterable<StampedChange> {
   while (reader.remaining > 0) {
-    const [position, revision, kind] = [reader.varint(), reader.varint(), reader.u8()]
+    const [position, revision, tag] = [reader.varint(), reader.varint(), reader.u8()]
+    const kind = tag & ~HAS_STAMP
     const rowKey = reader.bytes(FRAME_BODY_BYTES_MAX)
     const record = kind === KIND.put ? reader.bytes(FRAME_BODY_BYTES_MAX) : undefined
-    yield { position, revision, rowKey, record, expired: kind === KIND.expired }
+    const stamp = tag & HAS_STAMP ? reader.varint() : 0
+    yield { position, revision, stamp, rowKey, record, expired: kind === KIND.expired }
   }
 }

@@ -7,10 +7,8 @@ import {
   type WatchPage,
   type WatchQuery
 } from '../../../../../src/base/protocol/watch.ts'
-import type {
-  WatchContext,
-  WatchSpec
-} from '../../../../../src/client/operations/watches/watcher.ts'
+import type { WatchContext } from '../../../../../src/client/operations/watches/watch-context.ts'
+import type { WatchSpec } from '../../../../../src/client/operations/watches/watcher.ts'
 import type { CallOperation, OnOutcome } from '../../../../../src/client/routing/types.ts'
 
 /** All keys of a cluster with two partitions. */

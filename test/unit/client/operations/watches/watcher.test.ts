@@ -2,15 +2,13 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import type { OpenWatchItem } from '../../../../../src/client/operations/watches/initial-watcher.ts'
+import type { WatchContext } from '../../../../../src/client/operations/watches/watch-context.ts'
 import {
   isCompacted,
   newFeed,
   recordMiss
 } from '../../../../../src/client/operations/watches/watch-feeds.ts'
-import type {
-  WatchContext,
-  WatchSpec
-} from '../../../../../src/client/operations/watches/watcher.ts'
+import type { WatchSpec } from '../../../../../src/client/operations/watches/watcher.ts'
 import { WatchIterator } from '../../../../../src/client/watch.ts'
 import { cursorAt, EVERYTHING, pageOf, putAt, watchContext } from './watch-context.ts'
 

@@ -8,7 +8,14 @@ const LIMITS = { historyChangesMax: 1e6, historyBytesMax: 1e6, nodeHistoryBytesM
 
 function changeAt(position: number, bytes: number) {
   const record = new Uint8Array(bytes)
-  return { position, revision: position, rowKey: Uint8Array.of(1), record, expired: false }
+  return {
+    position,
+    revision: position,
+    rowKey: Uint8Array.of(1),
+    record,
+    expired: false,
+    stamp: 0
+  }
 }
 
 function start(count: number, position = 0) {
@@ -18,7 +25,7 @@ function start(count: number, position = 0) {
   let last = position
   const write = (index: number, bytes: number) => {
     const history = histories[index] as History
-    history.add(changeAt(++last, bytes))
+    history.add(changeAt(++last, bytes), 0)
     const written = { history, position: last, bytes: budget.addedBytes(history) }
     budget.release(history, last)
     budget.evict()

@@ -14,7 +14,7 @@ const listAfter = (history: History, position: number): string[] =>
 
 test('a history returns the changes after a position', () => {
   const history = new History(10)
-  for (const position of [12, 12, 15, 16]) history.add(change(position))
+  for (const position of [12, 12, 15, 16]) history.add(change(position), 0)
   expect(listAfter(history, 10)).toEqual(['12.0', '12.1', '15.0', '16.0'])
   expect(listAfter(history, 12)).toEqual(['15.0', '16.0'])
   expect(listAfter(history, 14)).toEqual(['15.0', '16.0'])
@@ -25,7 +25,7 @@ test('a history returns the changes after a position', () => {
 
 test('a history evicts whole commands and advances compactedUpTo', () => {
   const history = new History(0)
-  for (const position of [1, 1, 1, 2, 3]) history.add(change(position))
+  for (const position of [1, 1, 1, 2, 3]) history.add(change(position), 0)
   history.shrink(4, Number.POSITIVE_INFINITY)
   expect(history.compactedUpTo).toBe(1)
   expect(listAfter(history, 1)).toEqual(['2.0', '3.0'])
@@ -36,8 +36,8 @@ test('a history evicts whole commands and advances compactedUpTo', () => {
 
 test('the last command stays, however large', () => {
   const history = new History(0)
-  history.add(change(1))
-  for (let i = 0; i < 5; i++) history.add(change(2))
+  history.add(change(1), 0)
+  for (let i = 0; i < 5; i++) history.add(change(2), 0)
   history.shrink(1, 1)
   expect(listAfter(history, 1)).toHaveLength(5)
   expect(history.compactedUpTo).toBe(1)
@@ -46,7 +46,7 @@ test('the last command stays, however large', () => {
 test('a history at its limit does not grow', () => {
   const history = new History(0)
   for (let position = 1; position <= 10_000; position++) {
-    history.add(change(position))
+    history.add(change(position), 0)
     history.shrink(50, Number.POSITIVE_INFINITY)
   }
   expect(history.count).toBe(50)
@@ -65,13 +65,14 @@ test('a history returns every kind of change as it was added, across its blocks'
       rowKey: utf8(`k${i}`.padEnd(i % 97 === 0 ? 4_097 : 0, '.')),
       record: length === undefined ? undefined : new Uint8Array(length).fill(i),
       revision: 2 ** 50 + i,
+      stamp: 2 ** 51 + i,
       expired: i % 8 === 7
     }
   })
   const summary = ({ rowKey, record, ...rest }: KeyChange) => {
     return { ...rest, key: Buffer.from(rowKey).toString(), record: record && crc32(record) }
   }
-  for (const one of changes) history.add(one)
+  for (const one of changes) history.add(one, one.stamp)
   history.shrink(1_003, Number.POSITIVE_INFINITY)
   for (const first of [1_000, 1_005, 1_995]) {
     const entries = [...history.after(2 ** 40 + first / 5 - 1)]
@@ -83,7 +84,7 @@ test('a history returns every kind of change as it was added, across its blocks'
 test('a history does not keep the buffer of a small change alive', () => {
   const history = new History(0)
   const shared = new Uint8Array(64 * 1024)
-  history.add({ ...change(1), rowKey: shared.subarray(0, 10), record: shared.subarray(10, 300) })
+  history.add({ ...change(1), rowKey: shared.subarray(0, 10), record: shared.subarray(10, 300) }, 0)
   const arrays = [...history.after(0)].flatMap(({ change: one }) => [one.rowKey, one.record])
   expect(arrays.map((array) => array?.buffer.byteLength)).toEqual([512, 512])
 })

@@ -1,0 +1,357 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { HISTORY_SINCE } from '../../../base/protocol/formats.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { KeySpan } from '../../../base/protocol/scan.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
+import {
+  type HistoryQuery,
+  LONG_HOLD_SINCE,
+  type WatchedChange,
+  type WatchPage
+} from '../../../base/protocol/watch.ts'
+import type { CallOutcome } from '../../routing/types.ts'
+import { sharedOf, type WatchContext } from './watch-context.ts'
+import {
+  advanceFeed,
+  type GroupFeed,
+  isCompacted,
+  membersOf,
+  NodePicker,
+  recordMiss
+} from './watch-feeds.ts'
+import {
+  POLL_TIMES,
+  type PollSender,
+  pollTimesAfter,
+  sendOnce,
+  type WatchPolls
+} from './watch-polls.ts'
+
+/** The fraction of its timeout that a starting watch waits for one node before trying another. */
+const START_SHARE = 1 / 4
+/** The router adds the round trip. */
+const START_MS_MIN = 250
+/** Errors that end the watch without failover, because every other node would return them too. */
+const FINAL_CODES: readonly string[] = [
+  'closed',
+  'forbidden',
+  'invalid_argument',
+  'unauthenticated',
+  'wrong_cluster'
+]
+export const COMPACTED = failure('compacted', CODES.compacted.advice)
+const PAGE_BYTES = 256 * 1024
+/** The retry interval while no replica of a group can be polled. */
+const IDLE_RETRY_MS = 100
+/** A poll that has no reply after this time is probably waiting for a change. */
+const HELD_AFTER_MS = 10
+
+export interface PollerSpec {
+  readonly span: KeySpan
+  /** Applies only to starting the watch. */
+  readonly timeoutMs: number
+  readonly preferredNode?: NodeId | undefined
+  /** Whether the first positions come from a cursor. */
+  readonly hasCursor?: boolean
+  /** Reads the history from the leaders if it can, because followers learn of commits later. */
+  readonly prefersLeaders?: boolean
+  /** By default each poll is sent once. */
+  readonly sendPoll?: PollSender
+}
+
+export interface PollListener {
+  /** Whether to poll the group now. Call `poll` when that becomes true. */
+  wants(feed: GroupFeed): boolean
+  /** Every group has confirmed that it can be read from its position. */
+  onStarted(): void
+  /** Called for each page with its new changes, if any, after `feed` has advanced. */
+  onChanges(feed: GroupFeed, changes: readonly WatchedChange[]): void
+  /** Called after the pages of one reply. */
+  onReply(): void
+  /** No other call follows. */
+  onFailure(failure: Failure): void
+}
+
+export type PolledHistory = Omit<HistoryQuery, 'closeUpTo'>
+
+/** Long-polls one replica of each watched group, and fails over to other replicas. */
+export class WatchPoller {
+  readonly #context: WatchContext
+  readonly #spec: PollerSpec
+  readonly #listener: PollListener
+  readonly #picker: NodePicker
+  readonly #calls = new Set<Cancel>()
+  #feeds: readonly GroupFeed[] = []
+  #history: PolledHistory | undefined
+  #closeUpTo: Stamp = 0
+  #pageCount = 0
+  #clusterVersion = 0
+  #startDeadline = Infinity
+  #isStarted = false
+  #isDone = false
+  #retryAt = Infinity
+  #stopRetry: Cancel = () => {}
+
+  constructor(context: WatchContext, spec: PollerSpec, listener: PollListener) {
+    this.#context = context
+    this.#spec = spec
+    this.#listener = listener
+    this.#picker = new NodePicker(spec.preferredNode, context.random)
+  }
+
+  /** The longest time, in ms, for which a group has had no replica that answers. */
+  get staleness(): number {
+    const now = this.#context.clock.monotonic()
+    return Math.round(now - this.#feeds.reduce((min, feed) => Math.min(min, feed.confirmedAt), now))
+  }
+
+  /** No change is fetched until every feed `isConfirmed`. */
+  start(feeds: readonly GroupFeed[], history?: PolledHistory): void {
+    const { clock, view } = this.#context
+    this.#feeds = feeds
+    this.#history = history
+    this.#clusterVersion = view?.map.clusterVersion ?? 0
+    this.#startDeadline = clock.monotonic() + this.#spec.timeoutMs
+    this.#markConfirmed(feeds)
+    this.#continue()
+  }
+
+  /** Has all groups closed up to `stamp`, which costs an idle log an entry. */
+  closeUpTo(stamp: Stamp): void {
+    if (stamp <= this.#closeUpTo) return
+    this.#closeUpTo = stamp
+    this.poll()
+  }
+
+  /** Cancels all polls. The listener is not called afterwards. */
+  close(): void {
+    this.#isDone = true
+    this.#stopRetry()
+    for (const cancel of [...this.#calls]) cancel()
+    this.#calls.clear()
+  }
+
+  poll(): void {
+    if (this.#isDone) return
+    const now = this.#context.clock.monotonic()
+    if (!this.#isStarted && now >= this.#startDeadline) {
+      this.#fail(this.#startFailure(now))
+      return
+    }
+    const byNode = new Map<NodeId, GroupFeed[]>()
+    const serving = new Set<NodeId>()
+    for (const { node } of this.#feeds) if (node !== undefined) serving.add(node)
+    let isIdle = false
+    // Fetch the view at most once: inside a node, `context.view` is rebuilt on every access.
+    let view: ClusterView | undefined
+    for (const feed of this.#feeds) {
+      if (!this.#isDue(feed, now)) continue
+      if (feed.node === undefined) {
+        view ??= this.#context.view
+        feed.node = this.#choose(feed, membersOf(view, feed.group), serving, now)
+      }
+      const { node } = feed
+      if (node === undefined) {
+        isIdle = true
+        continue
+      }
+      serving.add(node)
+      const feeds = byNode.get(node)
+      if (feeds === undefined) byNode.set(node, [feed])
+      else feeds.push(feed)
+    }
+    for (const [node, feeds] of byNode) this.#poll(node, feeds, now)
+    if (isIdle) this.#scheduleRetry(now, IDLE_RETRY_MS)
+  }
+
+  #continue(): void {
+    const isStarting = !this.#isStarted && this.#feeds.every((feed) => feed.isConfirmed)
+    if (isStarting && !this.#isDone) {
+      this.#isStarted = true
+      this.#listener.onStarted()
+    }
+    this.poll()
+  }
+
+  #isDue(feed: GroupFeed, now: number): boolean {
+    // Another poll to confirm the same position would return immediately and cause a busy loop.
+    if (!this.#isStarted) return !feed.isInFlight && !feed.isConfirmed
+    if (feed.isClosing || !this.#listener.wants(feed)) return false
+    if (!feed.isInFlight) return true
+    if (feed.closed >= this.#closeUpTo) return false
+    // A node does not learn that a poll is cancelled, so a second one is sent beside it. On a busy
+    // partition, both would bring the same changes.
+    if (now >= feed.polledAt + HELD_AFTER_MS) return true
+    this.#scheduleRetry(now, HELD_AFTER_MS)
+    return false
+  }
+
+  /**
+   * The poll times used until the watch has started. They are shortened to a fraction of the
+   * timeout, so that there is time to try several nodes.
+   */
+  get #startPollTimes(): typeof POLL_TIMES {
+    const shareMs = (this.#spec.timeoutMs * START_SHARE) / 2
+    const graceMs = Math.ceil(Math.min(Math.max(shareMs, START_MS_MIN), POLL_TIMES.graceMs))
+    // Only the positions of a cursor may be ahead of the cluster, which takes a wait to find out.
+    const holdMs = this.#spec.hasCursor ? Math.min(shareMs, POLL_TIMES.holdMs) : 0
+    return { holdMs: Math.floor(holdMs), graceMs }
+  }
+
+  #startFailure(now: number): Failure {
+    const unavailableMs = this.#spec.timeoutMs * START_SHARE
+    const { view } = this.#context
+    const isAnyCompacted = this.#feeds.some((feed) => {
+      return (
+        !feed.isConfirmed && isCompacted(feed, membersOf(view, feed.group), { now, unavailableMs })
+      )
+    })
+    if (isAnyCompacted) return COMPACTED
+    return failure(
+      'unavailable',
+      'a watched partition has no replica that is reachable and up to date; retry from the ' +
+        'last cursor'
+    )
+  }
+
+  #choose(
+    feed: GroupFeed,
+    members: readonly NodeId[],
+    serving: ReadonlySet<NodeId>,
+    now: number
+  ): NodeId | undefined {
+    if (isCompacted(feed, members, { now })) {
+      probe('operations: all replicas have compacted the position of a watch')
+      this.#fail(COMPACTED)
+      return undefined
+    }
+    return this.#picker.choose(feed, members, serving, now)
+  }
+
+  #scheduleRetry(now: number, delayMs: number): void {
+    if (this.#retryAt <= now + delayMs || this.#isDone) return
+    this.#stopRetry()
+    this.#retryAt = now + delayMs
+    this.#stopRetry = this.#context.timers.after(delayMs, () => {
+      this.#retryAt = Infinity
+      this.poll()
+    })
+  }
+
+  #poll(node: NodeId, planned: readonly GroupFeed[], now: number): void {
+    // Leave out feeds that were polled meanwhile, after an earlier poll completed synchronously.
+    const feeds = planned.filter((feed) => feed.node === node && this.#isDue(feed, now))
+    // Least recently served first, because the reply may fill up before it covers all feeds.
+    feeds.sort((a, b) => a.lastPage - b.lastPage)
+    const [first] = feeds
+    if (first === undefined || this.#isDone) return
+    const isClosing = this.#isStarted && feeds.some(({ closed }) => closed < this.#closeUpTo)
+    const flag = isClosing ? 'isClosing' : 'isInFlight'
+    const timeouts = Math.max(...feeds.map((feed) => feed.timeouts))
+    const times = this.#isStarted ? pollTimesAfter(timeouts) : this.#startPollTimes
+    const lateAt = now + times.holdMs + times.graceMs
+    for (const feed of feeds) {
+      feed[flag] = true
+      if (!isClosing) feed.polledAt = now
+    }
+    const poll = {
+      ...times,
+      node,
+      group: first.group,
+      span: this.#spec.span,
+      bytesMax: this.#isStarted ? PAGE_BYTES : 0,
+      positions: feeds.map(({ group, after, block }) => ({ group, after, block })),
+      stamps: this.#clusterVersion >= HISTORY_SINCE,
+      history: this.#history && { ...this.#history, closeUpTo: isClosing ? this.#closeUpTo : 0 },
+      mayHoldLong: this.#isStarted && !isClosing && this.#clusterVersion >= LONG_HOLD_SINCE,
+      onHeld: () => this.#markConfirmed(feeds)
+    }
+    this.#send(poll, (outcome) => {
+      for (const feed of feeds) {
+        feed[flag] = false
+        if (outcome.ok) feed.timeouts = 0
+        else if (this.#context.clock.monotonic() >= lateAt) feed.timeouts++
+      }
+      if (outcome.ok) this.#onPages(node, feeds, outcome.pages)
+      else this.#onPollFailed(node, feeds, outcome.failure)
+      this.#continue()
+    })
+  }
+
+  #markConfirmed(feeds: readonly GroupFeed[]): void {
+    const now = this.#context.clock.monotonic()
+    for (const feed of feeds) feed.confirmedAt = now
+  }
+
+  #onPollFailed(node: NodeId, feeds: readonly GroupFeed[], failed: Failure): void {
+    const { code } = failed
+    if (FINAL_CODES.includes(code)) {
+      this.#fail(failed)
+      return
+    }
+    probe('operations: a watch fails over to another node')
+    const now = this.#context.clock.monotonic()
+    for (const feed of feeds) recordMiss(feed, node, 'silent', now)
+    this.#picker.onMiss(node, now)
+  }
+
+  #onPages(node: NodeId, feeds: readonly GroupFeed[], pages: readonly WatchPage[]): void {
+    const now = this.#context.clock.monotonic()
+    const byGroup = new Map(feeds.map((feed) => [feed.group, feed]))
+    for (const page of pages) {
+      const feed = byGroup.get(page.group)
+      if (feed === undefined || this.#isDone) continue
+      if (page.verdict === 'ok') this.#onPage(feed, page, now)
+      else if (page.verdict === 'ahead') {
+        const message =
+          'from: the cursor is ahead of the cluster, which may have been restored or replaced. ' +
+          'Start a new watch'
+        this.#fail(failure('invalid_argument', message))
+      } else {
+        recordMiss(feed, node, page.verdict, now)
+        this.#picker.onMiss(node, now)
+      }
+    }
+    if (!this.#isDone) this.#listener.onReply()
+  }
+
+  #onPage(feed: GroupFeed, page: WatchPage, now: number): void {
+    const { leader, nextBlock } = page.history ?? {}
+    feed.confirmedAt = now
+    const hasReadHistory = nextBlock || (page.history && page.upTo > feed.after)
+    if (page.changes.length > 0 || hasReadHistory) feed.lastPage = ++this.#pageCount
+    if (leader && this.#spec.prefersLeaders && !this.#picker.avoids(leader, now)) feed.node = leader
+    this.#listener.onChanges(feed, advanceFeed(feed, page))
+  }
+
+  #send(
+    poll: Parameters<WatchPolls['send']>[0],
+    done: (outcome: CallOutcome<'watch'>) => void
+  ): void {
+    let cancel: Cancel | undefined
+    let isDone = false
+    const { polls } = sharedOf(this.#context)
+    const { sendPoll = sendOnce } = this.#spec
+    const stop = sendPoll(
+      poll,
+      (each, finish) => polls.send(each, finish),
+      (outcome) => {
+        isDone = true
+        if (cancel !== undefined) this.#calls.delete(cancel)
+        if (!this.#isDone) done(outcome)
+      }
+    )
+    if (isDone) return
+    cancel = stop
+    this.#calls.add(stop)
+  }
+
+  #fail(failed: Failure): void {
+    if (this.#isDone) return
+    this.close()
+    this.#listener.onFailure(failed)
+  }
+}

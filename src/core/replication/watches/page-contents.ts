@@ -1,0 +1,56 @@
+import {
+  bytesOfChange,
+  type ChangeDraft,
+  isWithin,
+  type WatchedChange,
+  type WatchedRecord,
+  type WatchQuery
+} from '../../../base/protocol/watch.ts'
+import { changedKey, changedRecord, decodeRecord } from '../../state/keys.ts'
+import type { StampedChange } from './watch-history.ts'
+
+/** What a poll may still return, examine in memory, and read of the stored history. */
+export interface Budget {
+  bytes: number
+  changes: number
+  blockBytes: number
+}
+
+export function isSpent({ bytes, changes, blockBytes }: Budget): boolean {
+  return bytes <= 0 || changes <= 0 || blockBytes <= 0
+}
+
+/** Collects the changes that a query asks for, whether they come from memory or from blocks. */
+export class PageContents {
+  readonly changes: WatchedChange[] = []
+  bytes = 0
+  readonly #query: WatchQuery
+  readonly #budget: Budget
+
+  constructor(query: WatchQuery, budget: Budget) {
+    this.#query = query
+    this.#budget = budget
+  }
+
+  /** `previous` is the encoded record before the change. */
+  offer(change: StampedChange, ordinal: number, previous?: Uint8Array): void {
+    const { span, stamps, history } = this.#query
+    const { position, revision, expired, stamp } = change
+    const key = changedKey(change)
+    if (!isWithin(key, span) || (history !== undefined && stamp <= history.since)) return
+    const record = changedRecord(change)
+    const watched: ChangeDraft = { position, ordinal, key, revision, value: record?.value, expired }
+    if (record?.attributes !== undefined) watched.attributes = record.attributes
+    if (stamps && stamp > 0) watched.stamp = stamp
+    if (history?.previous && previous !== undefined) watched.previous = watchedRecord(previous)
+    const bytes = bytesOfChange(watched) + 16
+    this.bytes += bytes
+    this.#budget.bytes -= bytes
+    this.changes.push(watched)
+  }
+}
+
+function watchedRecord(encoded: Uint8Array): WatchedRecord {
+  const { value, revision, attributes } = decodeRecord(encoded)
+  return attributes === undefined ? { value, revision } : { value, revision, attributes }
+}
