@@ -117,7 +117,7 @@ const browserModules = {
     replace(/\/byte-string\.ts$/, 'byte-string.ts')
     replace(/^msgpackr\/pack$/, 'msgpack-writer.ts')
     replace(/\/tracing\.ts$/, 'tracing.ts')
-    replace(/\/(internal-calls|internal-operations|view-health)\.ts$/, 'omissions.ts')
+    replace(/\/(internal-calls|internal-operations|snapshot|view-health)\.ts$/, 'omissions.ts')
     // Edge runtimes, and pages with a content security policy, may not compile WebAssembly.
     plugin.onLoad({ filter: /xxhash-wasm\.js$/ }, () => ({
       contents: 'export default async () => undefined'

@@ -2,6 +2,7 @@
 
 import type { CallOptions, Codec, Entry, Key, KeyEntry, Range, TxScanOptions } from './key-api.ts'
 import type { RedisEntry, RedisValue } from './redis/value-types.ts'
+import type { Snapshot, SnapshotOptions } from './snapshot-api.ts'
 import type { Change, InitialWatchOptions, WatchEvent, WatchOptions } from './watch-api.ts'
 
 /**
@@ -380,6 +381,14 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   scan(options: ScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   /** Counts the keys of a range, by default all. It takes as long as a scan with `keysOnly`. */
   count(options?: CountOptions): Promise<number>
+  /**
+   * Opens a view of the keys at one moment, now or `at` an earlier one. It takes no locks, and has
+   * no limit on its size. Without history, opening it pauses writes for a few round trips.
+   * @example
+   * await using orders = await kv.snapshot({ prefix: 'order/' })
+   * for await (const { key, value } of orders.scan()) console.log(key, value)
+   */
+  snapshot(options?: SnapshotOptions): Promise<Snapshot<V>>
   /**
    * Deletes the keys of a range one by one, not atomically; keys written meanwhile may remain. It
    * refuses to delete all keys of the cluster. After a failure, call it again.

@@ -53,6 +53,7 @@ export { msgpack } from './msgpack.ts'
 export { partitionOf, placementHash } from './placement.ts'
 export { hasCode } from './promises.ts'
 export type { RedisEntry, RedisFields, RedisText, RedisValue } from './redis/value-types.ts'
+export type { Snapshot, SnapshotOptions, SnapshotScanOptions } from './snapshot-api.ts'
 export type { CallTrace, ConnectionEvent } from './tracing.ts'
 export type {
   Change,

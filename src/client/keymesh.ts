@@ -80,6 +80,8 @@ import type { RequestRouter } from './routing/request-router.ts'
 import type { CallKind, CallOf, CallOutcome, OnOutcome } from './routing/types.ts'
 import { runtimeOf } from './runtime.ts'
 import { checkScan, iterateScan, partitionCount, scanDecoder, scanTarget } from './scan.ts'
+import { openSnapshot } from './snapshot.ts'
+import type { Snapshot, SnapshotOptions } from './snapshot-api.ts'
 import { traceCalls } from './tracing.ts'
 import { countedOf, type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
 import { runCallback } from './transaction-callback.ts'
@@ -332,6 +334,10 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   count(options: CountOptions = {}): Promise<number> {
     return countKeys(this[INTERNALS], options, this.#defaults.consistency)
+  }
+
+  snapshot(options: SnapshotOptions = {}): Promise<Snapshot<V>> {
+    return openSnapshot(this[INTERNALS], options)
   }
 
   clear(options: ClearOptions): Promise<Cleared> {

@@ -1,4 +1,5 @@
 import { compareBytes, concatBytes, equalBytes } from '../base/protocol/bytes.ts'
+import type { ClusterMap } from '../base/protocol/cluster-map.ts'
 import { errorOf, failure, invalid } from '../base/protocol/errors.ts'
 import type { ScanOptions } from './api.ts'
 import {
@@ -89,8 +90,11 @@ export function checkScan(options: ScanOptions): CheckedScan {
   }
 }
 
-export function partitionCount({ view }: CallContext): number {
-  if (view !== undefined) return view.map.settings.partitions
+export const partitionCount = (context: CallContext): number =>
+  clusterMapOf(context).settings.partitions
+
+export function clusterMapOf({ view }: CallContext): ClusterMap {
+  if (view !== undefined) return view.map
   throw errorOf(failure('unavailable', 'the cluster map has not been received yet; retry later'))
 }
 

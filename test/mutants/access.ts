@@ -111,7 +111,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     id: 'M2825',
     detectedBy: 'test/processes/node/rates.test.ts',
     description: 'a rate delays the release of a lock',
-    edits: [{ file: 'src/core/auth/rate-limits.ts', from: "'release', ", to: '' }]
+    edits: [{ file: 'src/core/auth/rate-limits.ts', from: "'release',", to: '' }]
   },
   {
     id: 'M2826',

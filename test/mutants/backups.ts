@@ -60,7 +60,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/backup/backups.ts',
-        from: 'PAGE_PREFIX[0]) return true',
+        from: 'PAGE_PREFIX[0]) return coversPages(backup)',
         to: 'PAGE_PREFIX[0]) return false'
       }
     ]

@@ -40,8 +40,8 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     to: 'holders.length > first.limit'
   }),
   mutant('M1805', 'a backup has leased keys', 'test/simulation/backup/restore.test.ts', {
-    file: 'src/core/replication/backup/reads.ts',
-    from: 'if (record.lease !== undefined) return undefined',
+    file: 'src/core/replication/backup/row-replies.ts',
+    from: 'if (record.lease !== undefined && !backup.isSnapshot) return undefined',
     to: ''
   }),
   mutant('M1806', 'hold queues behind its own grant after an outage', HOLD_TEST, {

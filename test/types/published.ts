@@ -176,6 +176,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   ): Promise<TxnResult<O, E, V>>
   transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R>
   count(options?: Range & ReadOptions): Promise<number>
+  snapshot(options?: SnapshotOptions): Promise<Snapshot<V>>
   clear(options: Range & CallOptions): Promise<{ readonly deleted: number }>
   watch<T extends V = V>(
     options: (Range | { key: Key }) & {
@@ -264,4 +265,27 @@ interface RedisDatabase {
   get<T extends RedisEntry['value']>(key: Key, options?: CallOptions): Promise<T | undefined>
   getEntry(key: Key, options?: CallOptions): Promise<RedisEntry | undefined>
   pages(key: Key, options?: CallOptions): AsyncIterableIterator<RedisEntry>
+}
+
+export interface SnapshotOptions extends CallOptions {
+  prefix?: Key
+  at?: Date | string
+  onProgress?: (fraction: number) => void
+}
+
+type SnapshotScanOptions = Omit<ScanOptions, 'consistency'>
+
+export interface Snapshot<V = unknown> extends AsyncDisposable {
+  readonly time: Date
+  readonly cursor: string | undefined
+  get<T extends V = V>(key: Key, options?: CallOptions): Promise<T | undefined>
+  getEntry<T extends V = V>(key: Key, options?: CallOptions): Promise<Entry<T> | undefined>
+  getMany<T extends V = V>(keys: readonly Key[], options?: CallOptions): Promise<(T | undefined)[]>
+  scan<T extends V = V>(
+    options?: SnapshotScanOptions & { keysOnly?: false }
+  ): AsyncIterableIterator<Entry<T>>
+  scan(options: SnapshotScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
+  count(options?: Range & CallOptions): Promise<number>
+  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Snapshot<W>
+  close(): Promise<void>
 }

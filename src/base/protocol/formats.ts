@@ -1,4 +1,6 @@
 import { policyChangeSince } from './access/policy-change.ts'
+import { isPlainBackup } from './backup/operation.ts'
+import { isPlainQuery } from './backup/query.ts'
 import {
   type ClusterChange,
   decodePlacementStatus,
@@ -243,6 +245,7 @@ export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?
 export function commandSince(operation: Operation): number {
   if (operation.type === 'transact' && operation.allowsLowDisk) return LOW_DISK_TRANSACTIONS_SINCE
   if (operation.type === 'resolve' && operation.stamp) return HISTORY_SINCE
+  if (operation.type === 'backup' && !isPlainBackup(operation)) return HISTORY_SINCE
   if ('why' in operation && typeof operation.why !== 'string') return BOUNDS_SINCE
   if (operation.type === 'acquire' && operation.principal !== undefined)
     return LOCK_PRINCIPALS_SINCE
@@ -290,6 +293,7 @@ export function requestSince(
   if (request.allowsFollower) return FOLLOWER_READS_SINCE
   const since = REQUESTS[kind].since
   if (kind === 'merged-scan' && hasFolders(body)) return FOLDER_SCANS_SINCE
+  if (kind === 'backup' && !isPlainQuery(body)) return HISTORY_SINCE
   if (kind === 'scan' && marksLeases(body)) return LEASES_SINCE
   if (kind !== 'mutate' || operationTypeOf(body) === undefined) return since
   return Math.max(since, commandSince(decodeCommand(body).operation))

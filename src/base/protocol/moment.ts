@@ -7,3 +7,6 @@ export const momentAt = (time: number): Stamp => stampAt(time) - 1
 
 /** The inverse of `momentAt`, rounded down. */
 export const timeOfMoment = (stamp: Stamp): number => timeOfStamp(stamp + 1)
+
+export const MOMENT_DROPPED =
+  'the history was trimmed past the moment while that was being opened; choose a later one'

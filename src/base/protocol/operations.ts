@@ -126,6 +126,7 @@ export const OPERATIONS = {
   // A starting backup pauses writes until its `confirm` step, which must not queue behind them. It
   // needs little space, and only briefly.
   backup: { ...CLIENT, since: 2, admission: 'exempt', space: 'frees' },
+  'rewind-backup': { ...INTERNAL, since: 4, space: 'frees' },
   'purge-backup': { ...INTERNAL, since: 2, space: 'frees' },
   'begin-restore': { ...CLIENT, since: 2 },
   restore: { ...CLIENT, since: 2 },

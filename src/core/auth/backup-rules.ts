@@ -1,5 +1,10 @@
 import { unreachable } from '../../base/platform/assert.ts'
-import type { BackupOperation, PurgeBackup } from '../../base/protocol/backup/operation.ts'
+import type {
+  BackupOperation,
+  BackupRef,
+  PurgeBackup,
+  RewindBackup
+} from '../../base/protocol/backup/operation.ts'
 import type { BackupQuery } from '../../base/protocol/backup/query.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Action, Need } from './permissions.ts'
@@ -15,20 +20,25 @@ export const RECORD_BACKUP: Action = {
 }
 
 /**
- * A backup needs `read` on its prefix; partitions return no keys outside that prefix. A restore
+ * A backup or snapshot needs `read` on its prefix; partitions return no keys outside it. A restore
  * needs `admin`, because it raises the revisions of all keys.
  */
-export function backupAction(request: Exclude<BackupOperation, PurgeBackup> | BackupQuery): Action {
+export function backupAction(
+  request: Exclude<BackupOperation, PurgeBackup | RewindBackup> | BackupQuery
+): Action {
   switch (request.type) {
     case 'backup':
+      return readAction(request.isSnapshot ? 'snapshot' : 'backup', request)
+    case 'close':
+      return readAction('snapshot', request)
+    // Audit only the `cut` queries, which are sent at the start, and not every page of rows.
     case 'cut':
-    case 'rows': {
-      const needs = [{ permission: 'read', span: spanOfPrefix(request.prefix) }] as const
-      // Audit only the `cut` queries, which a backup sends at its start, and not every page of
-      // rows.
-      const category = request.type === 'cut' ? 'read' : 'other'
-      return { call: 'backup', category, needs, excludesVisitors: true }
-    }
+      return { ...readAction('backup', request), category: 'read' }
+    case 'rows':
+      return readAction('backup', request)
+    case 'scan':
+    case 'keys':
+      return readAction('snapshot read', request)
     case 'sources':
       return { call: 'watch', category: 'other', needs: [] }
     case 'begin-restore':
@@ -44,4 +54,9 @@ export function backupAction(request: Exclude<BackupOperation, PurgeBackup> | Ba
     default:
       return unreachable(request)
   }
+}
+
+function readAction(call: string, { prefix }: BackupRef): Action {
+  const needs = [{ permission: 'read', span: spanOfPrefix(prefix) }] as const
+  return { call, category: 'other', needs, excludesVisitors: true }
 }

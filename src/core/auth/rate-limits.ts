@@ -8,7 +8,13 @@ export const BYTES_PER_REQUEST = 16 * 1024
 const BUCKETS_MAX = 50_000
 const COUNTED_USERS_MAX = 1_000
 /** Delaying these would keep others from locks and keys, or make a watch miss changes. */
-const UNLIMITED_CALLS: ReadonlySet<string> = new Set(['release', 'leave', 'backup', 'watch'])
+const UNLIMITED_CALLS: ReadonlySet<string> = new Set([
+  'release',
+  'leave',
+  'backup',
+  'snapshot',
+  'watch'
+])
 
 interface Bucket {
   /** Negative after a large request, whose cost is known only once it has run. */

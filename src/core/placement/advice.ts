@@ -50,6 +50,7 @@ const TABLE_REMEDIES: Readonly<Record<SharedTable, string>> = {
   'pessimistic locks': 'run fewer conflicting transactions at a time',
   'idempotency keys': 'send fewer requests with an Idempotency-Key; each is kept for 12 minutes',
   backups: 'run fewer backups at a time',
+  snapshots: 'close each snapshot that is no longer read, or share one among readers',
   queues: 'use fewer queues, or spread them over more partitions',
   watches: 'watch fewer keys and ranges, or add nodes',
   'waiting requests': 'look for locks and transactions that block many requests',

@@ -7,22 +7,34 @@ import type { LockOperation } from '../../base/protocol/lock.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import type { Backups } from './backup/backups.ts'
 import type { Restores } from './backup/restores.ts'
+import type { PartitionHistory } from './history/partition-history.ts'
 import type { CommandContext, CommandPosition, Keys } from './keys.ts'
 import type { Leases } from './leases.ts'
 import type { Locks } from './locks.ts'
+import type { PartitionStamps } from './stamps.ts'
 import type { Blocked, Transactions } from './transactions.ts'
 
 // The commands for expiry, locks and backups, each of which involves several parts of the state.
 
-/** Proposed by the leader itself. These operations are idempotent and need no session. */
+/** Proposed by the leader itself. These operations are safe to repeat, and need no session. */
 export type ExpiryOperation = Extract<
   Operation,
-  { readonly type: 'expire' | 'checkpoint-locks' | 'sweep' | 'sweep-sections' | 'purge-backup' }
+  {
+    readonly type:
+      | 'expire'
+      | 'checkpoint-locks'
+      | 'sweep'
+      | 'sweep-sections'
+      | 'rewind-backup'
+      | 'purge-backup'
+  }
 >
 
 export interface Parts {
   readonly backups: Backups
   readonly restores: Restores
+  readonly history: PartitionHistory
+  readonly stamps: PartitionStamps
   readonly keys: Keys
   readonly locks: Locks
   readonly leases: Leases
@@ -40,6 +52,7 @@ export function isExpiry(operation: Operation): operation is ExpiryOperation {
     type === 'checkpoint-locks' ||
     type === 'sweep' ||
     type === 'sweep-sections' ||
+    type === 'rewind-backup' ||
     type === 'purge-backup'
   )
 }
@@ -56,6 +69,8 @@ export function runExpiry(
     parts.keys.sweepSections(operation, context, hasIntent)
   } else if (operation.type === 'checkpoint-locks') {
     for (const entry of operation.entries) parts.locks.checkpoint(entry)
+  } else if (operation.type === 'rewind-backup') {
+    parts.backups.rewind(operation, parts.history)
   } else {
     parts.backups.purge(operation)
     parts.restores.dropAbandonedPages(context.time)

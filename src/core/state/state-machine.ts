@@ -406,8 +406,8 @@ export class StateMachine {
   }
 
   get #parts(): Parts {
-    const { backups, restores, locks, leases, transactions } = this
-    return { backups, restores, keys: this.#keys, locks, leases, transactions }
+    const { backups, restores, history, stamps, locks, leases, transactions } = this
+    return { backups, restores, history, stamps, keys: this.#keys, locks, leases, transactions }
   }
 
   #advance(index: Index, term: Term): void {

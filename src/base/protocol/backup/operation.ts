@@ -2,6 +2,7 @@ import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
 import { type ClusterId, readSession, writeSession } from '../ids.ts'
 import { KEY_BYTES_MAX, LOG_NUMBER_MAX } from '../limits.ts'
 import type { Codecs } from '../operation-codec.ts'
+import type { Stamp } from '../stamp.ts'
 import { type BackupRecord, readRecord, recordSize, writeRecord } from './records.ts'
 
 /**
@@ -14,17 +15,35 @@ export interface BackupRef {
   readonly prefix: Uint8Array
 }
 
+/** The variants of a backup that cluster version 4 adds. */
+export interface BackupKind {
+  /** It serves `kv.snapshot`: it has a short lease and its own limit, and includes leased keys. */
+  readonly isSnapshot?: boolean | undefined
+  /**
+   * It shows the moment of this stamp, and needs no `confirm`. The partition must be closed up to
+   * the stamp, and have all later changes in its history.
+   */
+  readonly stamp?: Stamp | undefined
+}
+
 /**
  * One step of a backup in a partition. `begin` takes a snapshot, which stays readable under a
  * lease. `confirm` succeeds only if the partition has not changed since `begin`. `renew` extends
  * the lease, and `release` ends it. The result is `done` on success. Otherwise it is `absent`, or
  * `refused` if there are too many backups.
  */
-export interface BackupStep extends BackupRef {
+export interface BackupStep extends BackupRef, BackupKind {
   readonly type: 'backup'
   readonly step: (typeof STEPS)[number]
   /** With `begin`: the longest time for which the leader defers other commands. */
   readonly pauseMs: number
+}
+
+/** Proposed by the leader to reverse the next blocks of the history in a backup with a stamp. */
+export interface RewindBackup {
+  readonly type: 'rewind-backup'
+  /** The group's revision counter at the backup's `begin`. */
+  readonly position: number
 }
 
 /**
@@ -67,30 +86,51 @@ export interface Restore {
   readonly records: readonly BackupRecord[]
 }
 
-export type BackupOperation = BackupStep | PurgeBackup | BeginRestore | Restore
+export type BackupOperation = BackupStep | RewindBackup | PurgeBackup | BeginRestore | Restore
 
 const STEPS = ['begin', 'confirm', 'renew', 'release'] as const
+const PLAIN_STEP = 56
+const STEP_WITH_KIND = 62
 
 // All replicas and versions must agree on the following limits.
 export const BACKUP_LEASE_MS = 5 * 60_000
+export const SNAPSHOT_LEASE_MS = 30_000
 /** The maximum number of rows or records in one command. */
 export const BACKUP_BATCH_MAX = 1_024
 /** The highest revision that a restore may set. It leaves half of the range for later writes. */
 export const RESTORED_COUNTER_MAX = LOG_NUMBER_MAX / 2
 
+export const leaseMsOf = ({ isSnapshot }: BackupKind): number =>
+  isSnapshot ? SNAPSHOT_LEASE_MS : BACKUP_LEASE_MS
+
+export const isPlainBackup = ({ isSnapshot, stamp }: BackupKind): boolean =>
+  !isSnapshot && stamp === undefined
+
 export const BACKUP_CODECS: Codecs<BackupOperation> = {
   backup: {
-    tags: [56],
+    tags: [PLAIN_STEP, STEP_WITH_KIND],
+    tagOf: (operation) => (isPlainBackup(operation) ? PLAIN_STEP : STEP_WITH_KIND),
     size: () => 64,
     write(writer, operation) {
       writeBackupRef(writer.u8(STEPS.indexOf(operation.step)), operation)
       writer.varint(operation.pauseMs)
+      if (!isPlainBackup(operation)) writeBackupKind(writer, operation)
     },
-    read(reader) {
+    read(reader, tag) {
       const step = STEPS[reader.u8()]
       if (step === undefined) throw new Malformed('unknown step of a backup')
-      return { type: 'backup', step, ...readBackupRef(reader), pauseMs: reader.varint() }
+      const fields = { step, ...readBackupRef(reader), pauseMs: reader.varint() }
+      if (tag === PLAIN_STEP) return { type: 'backup', ...fields }
+      const kind = readBackupKind(reader)
+      if (isPlainBackup(kind)) throw new Malformed('a plain backup has the wrong tag')
+      return { type: 'backup', ...fields, ...kind }
     }
+  },
+  'rewind-backup': {
+    tags: [63],
+    size: () => 8,
+    write: (writer, { position }) => void writer.varint(position),
+    read: (reader) => ({ type: 'rewind-backup', position: reader.varint() })
   },
   'purge-backup': {
     tags: [57],
@@ -142,4 +182,13 @@ export function writeBackupRef(writer: ByteWriter, { id, prefix }: BackupRef): v
 
 export function readBackupRef(reader: ByteReader): BackupRef {
   return { id: readSession(reader), prefix: reader.bytes(KEY_BYTES_MAX) }
+}
+
+export function writeBackupKind(writer: ByteWriter, { isSnapshot, stamp }: BackupKind): void {
+  writer.u8(isSnapshot ? 1 : 0).u8(stamp === undefined ? 0 : 1)
+  if (stamp !== undefined) writer.varint(stamp)
+}
+
+export function readBackupKind(reader: ByteReader): BackupKind {
+  return { isSnapshot: reader.boolean(), stamp: reader.boolean() ? reader.varint() : undefined }
 }

@@ -1,7 +1,9 @@
+import { unreachable } from '../../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import { type ClusterId, readSession, writeSession } from '../ids.ts'
 import { readKey } from '../key-operation.ts'
 import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../limits.ts'
+import type { Stamp } from '../stamp.ts'
 import { type BackupRef, readBackupRef, writeBackupRef } from './operation.ts'
 import { type Content, readContent, writeContent } from './records.ts'
 
@@ -23,10 +25,29 @@ export interface RowsQuery extends BackupRef {
   readonly bytesMax: number
 }
 
-/** The body of a `backup` request. `sources` lists the clusters whose backups were restored. */
+/** Like RowsQuery, with the further options of a scan. */
+export interface ScanRowsQuery extends Omit<RowsQuery, 'type'> {
+  readonly type: 'scan'
+  readonly end: Uint8Array | undefined
+  readonly reverse: boolean
+  readonly keysOnly: boolean
+}
+
+/** The reply has a row for each of the first keys, as many as fit. */
+export interface KeysQuery extends BackupRef {
+  readonly type: 'keys'
+  readonly keys: readonly Uint8Array[]
+}
+
+/** The body of a `backup` request. */
 export type BackupQuery =
+  /** Waits until the partition is closed up to the stamp. */
+  | ({ readonly type: 'close'; readonly stamp: Stamp } & BackupRef)
   | ({ readonly type: 'cut' } & BackupRef)
   | RowsQuery
+  | ScanRowsQuery
+  | KeysQuery
+  /** Lists the clusters whose backups were restored. */
   | { readonly type: 'sources' }
 
 /** The state of one partition at the moment when a backup began. */
@@ -34,8 +55,8 @@ export interface Cut {
   /** The partition's revision counter. */
   readonly position: number
   /**
-   * Every write applied after the backup began has a higher revision than this. It is below
-   * `position` if prepared transactions had already reserved revisions.
+   * Every write that the backup lacks has a higher revision than this. It is below `position` if
+   * prepared transactions had already reserved revisions, or if writes were rewound.
    */
   readonly settledUpTo: number
   readonly time: number
@@ -64,7 +85,7 @@ export interface CutRow extends RowVersions<Version> {
   readonly key: Uint8Array
 }
 
-/** `next` is the `start` of the following query, or undefined at the end. */
+/** `next` is as in ScanPage. */
 export type BackupReply =
   | ({ readonly type: 'cut' } & Cut)
   | {
@@ -73,47 +94,93 @@ export type BackupReply =
       readonly next: Uint8Array | undefined
     }
   | { readonly type: 'sources'; readonly clusters: readonly ClusterId[] }
+  | { readonly type: 'closed' }
+  /** Answers every query for a backup that has yet to reverse this many blocks of the history. */
+  | { readonly type: 'rewinding'; readonly blocks: number }
 
-const TYPES = ['cut', 'rows', 'sources'] as const
+export const QUERY_KEYS_MAX = 128
+
+const QUERIES = ['cut', 'rows', 'sources', 'close', 'scan', 'keys'] as const
+const REPLIES = ['cut', 'rows', 'sources', 'closed', 'rewinding'] as const
 const HAS_STORED = 1
 const HAS_INTENT = 2
 const HAS_NEXT = 4
 
+/** Whether an encoded query needs no more than the first cluster version with backups. */
+export const isPlainQuery = ([type = 0]: Uint8Array): boolean => type <= QUERIES.indexOf('sources')
+
 export function encodeBackupQuery(query: BackupQuery): Uint8Array {
-  const writer = new ByteWriter().u8(TYPES.indexOf(query.type))
+  const writer = new ByteWriter().u8(QUERIES.indexOf(query.type))
   if (query.type !== 'sources') writeBackupRef(writer, query)
-  if (query.type !== 'rows') return writer.finish()
-  const { owner, start, knownUpTo, entriesMax, bytesMax } = query
-  writer.u8(owner === undefined ? 0 : 1)
-  if (owner !== undefined) writeSession(writer.bytes(owner.key), owner.pageSet)
-  return writer.bytes(start).varint(knownUpTo).varint(entriesMax).varint(bytesMax).finish()
+  if (query.type === 'close') writer.varint(query.stamp)
+  if (query.type === 'rows' || query.type === 'scan') writeRowsQuery(writer, query)
+  if (query.type === 'keys') {
+    writer.varint(query.keys.length)
+    for (const key of query.keys) writer.bytes(key)
+  }
+  return writer.finish()
 }
 
 /** Throws Malformed. */
 export function decodeBackupQuery(bytes: Uint8Array): BackupQuery {
-  return decodeTyped(bytes, (type, reader): BackupQuery => {
+  return decodeTyped(bytes, QUERIES, (type, reader): BackupQuery => {
     if (type === 'sources') return { type }
-    if (type === 'cut') return { type, ...readBackupRef(reader) }
-    return {
-      type,
-      ...readBackupRef(reader),
-      owner: reader.boolean() ? { key: readKey(reader), pageSet: readSession(reader) } : undefined,
-      start: reader.bytes(),
-      knownUpTo: reader.varint(),
-      entriesMax: Math.max(1, reader.count(SCAN_ENTRIES_MAX)),
-      bytesMax: reader.count(SCAN_BYTES_MAX)
+    const ref = readBackupRef(reader)
+    switch (type) {
+      case 'cut':
+        return { type, ...ref }
+      case 'close':
+        return { type, ...ref, stamp: reader.varint() }
+      case 'keys':
+        return { type, ...ref, keys: reader.list(QUERY_KEYS_MAX, () => readKey(reader)) }
+      case 'rows':
+        return readRowsQuery(reader, ref)
+      case 'scan':
+        return {
+          ...readRowsQuery(reader, ref),
+          type,
+          reverse: reader.boolean(),
+          keysOnly: reader.boolean(),
+          end: reader.remaining === 0 ? undefined : reader.bytes()
+        }
+      default:
+        return unreachable(type)
     }
   })
 }
 
+function writeRowsQuery(writer: ByteWriter, query: RowsQuery | ScanRowsQuery): void {
+  const { owner, start, knownUpTo, entriesMax, bytesMax } = query
+  writer.u8(owner === undefined ? 0 : 1)
+  if (owner !== undefined) writeSession(writer.bytes(owner.key), owner.pageSet)
+  writer.bytes(start).varint(knownUpTo).varint(entriesMax).varint(bytesMax)
+  if (query.type === 'rows') return
+  writer.u8(query.reverse ? 1 : 0).u8(query.keysOnly ? 1 : 0)
+  if (query.end !== undefined) writer.bytes(query.end)
+}
+
+function readRowsQuery(reader: ByteReader, ref: BackupRef): RowsQuery {
+  return {
+    type: 'rows',
+    ...ref,
+    owner: reader.boolean() ? { key: readKey(reader), pageSet: readSession(reader) } : undefined,
+    start: reader.bytes(),
+    knownUpTo: reader.varint(),
+    entriesMax: Math.max(1, reader.count(SCAN_ENTRIES_MAX)),
+    bytesMax: reader.count(SCAN_BYTES_MAX)
+  }
+}
+
 export function encodeBackupReply(reply: BackupReply, capacity?: number): Uint8Array {
-  const writer = new ByteWriter(capacity).u8(TYPES.indexOf(reply.type))
+  const writer = new ByteWriter(capacity).u8(REPLIES.indexOf(reply.type))
   if (reply.type === 'sources') {
     for (const cluster of reply.clusters) writeSession(writer, cluster)
   } else if (reply.type === 'cut') {
     writer.varint(reply.position).varint(reply.settledUpTo).varint(reply.time).varint(reply.keys)
     for (const transaction of reply.committed) writer.text(transaction)
-  } else {
+  } else if (reply.type === 'rewinding') {
+    writer.varint(reply.blocks)
+  } else if (reply.type === 'rows') {
     writer.u8(reply.next === undefined ? 0 : 1)
     if (reply.next !== undefined) writer.bytes(reply.next)
     for (const row of reply.rows) writeVersions(writer.bytes(row.key), row, writeVersion)
@@ -123,7 +190,9 @@ export function encodeBackupReply(reply: BackupReply, capacity?: number): Uint8A
 
 /** Throws Malformed. Keys and values are views into `bytes`. */
 export function decodeBackupReply(bytes: Uint8Array): BackupReply {
-  return decodeTyped(bytes, (type, reader): BackupReply => {
+  return decodeTyped(bytes, REPLIES, (type, reader): BackupReply => {
+    if (type === 'closed') return { type }
+    if (type === 'rewinding') return { type, blocks: reader.varint() }
     if (type === 'sources') return { type, clusters: readToEnd(reader, readSession) }
     if (type === 'rows') {
       const next = reader.boolean() ? reader.bytes() : undefined
@@ -141,7 +210,7 @@ export function decodeBackupReply(bytes: Uint8Array): BackupReply {
 }
 
 /** Watches need only this query, so the browser build can omit the codecs of the others. */
-export const encodeSourcesQuery = (): Uint8Array => Uint8Array.of(TYPES.indexOf('sources'))
+export const encodeSourcesQuery = (): Uint8Array => Uint8Array.of(QUERIES.indexOf('sources'))
 
 /** Throws Malformed. */
 export const decodeSources = (reply: Uint8Array): readonly ClusterId[] =>
@@ -190,12 +259,13 @@ function readRow(reader: ByteReader): CutRow {
   return { key, stored, intent }
 }
 
-function decodeTyped<T>(
+function decodeTyped<Type, T>(
   bytes: Uint8Array,
-  read: (type: (typeof TYPES)[number], reader: ByteReader) => T
+  types: readonly Type[],
+  read: (type: Type, reader: ByteReader) => T
 ): T {
   const reader = new ByteReader(bytes)
-  const type = TYPES[reader.u8()]
+  const type = types[reader.u8()]
   if (type === undefined) throw new Malformed('unknown type of a backup query')
   const value = read(type, reader)
   reader.end()

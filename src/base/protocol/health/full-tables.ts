@@ -15,7 +15,8 @@ const SHARED_TABLES = [
   'waiting requests',
   'WebSockets',
   'HTTP watches',
-  'client links'
+  'client links',
+  'snapshots'
 ] as const
 
 export type SharedTable = (typeof SHARED_TABLES)[number]

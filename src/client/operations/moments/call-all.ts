@@ -1,7 +1,13 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
 import type { CallKind, CallOf, CallOutcome } from '../../routing/types.ts'
 import type { CallContext } from '../call-context.ts'
+
+interface Failed {
+  readonly ok: false
+  readonly failure: Failure
+}
 
 export const allGroups = (partitions: number): readonly GroupId[] =>
   Array.from({ length: partitions }, (_, partition) => groupOfPartition(partition))
@@ -28,5 +34,25 @@ export function callAll<Kind extends CallKind>(
   return () => {
     isCancelled = true
     for (const cancel of cancels) cancel()
+  }
+}
+
+/**
+ * For an operation of several rounds. The first call of `end` or `cancel` stops the rounds that
+ * were added, and calls `done`.
+ */
+export function cancellable<T>(done: (outcome: T | Failed) => void) {
+  const cancels: Cancel[] = []
+  let isDone = false
+  const end = (outcome: T | Failed): void => {
+    if (isDone) return
+    isDone = true
+    for (const cancel of cancels) cancel()
+    done(outcome)
+  }
+  return {
+    end,
+    add: (cancel: Cancel): void => void cancels.push(cancel),
+    cancel: (): void => end({ ok: false, failure: failure('timeout', 'the call was cancelled') })
   }
 }

@@ -2,30 +2,38 @@ import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import {
   BACKUP_LEASE_MS,
+  type BackupKind,
   type BackupRef,
-  type BackupStep
+  type BackupStep,
+  leaseMsOf,
+  SNAPSHOT_LEASE_MS
 } from '../../../base/protocol/backup/operation.ts'
-import type { Cut } from '../../../base/protocol/backup/query.ts'
+import type { BackupQuery, Cut } from '../../../base/protocol/backup/query.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
-import { groupOfPartition, hex } from '../../../base/protocol/ids.ts'
+import { type GroupId, hex } from '../../../base/protocol/ids.ts'
+import { MOMENT_DROPPED } from '../../../base/protocol/moment.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { backOff } from '../../routing/retry.ts'
-import type { CallOperation, CallOutcome } from '../../routing/types.ts'
+import type { CallKind, CallOf, CallOutcome } from '../../routing/types.ts'
 import type { CallContext } from '../call-context.ts'
+import { allGroups, callAll } from './call-all.ts'
 
 export type BackupContext = Pick<CallContext, 'call' | 'clock' | 'timers' | 'random'>
 
-export interface CutOptions {
+export interface CutOptions extends BackupKind {
   readonly partitions: number
   readonly prefix: Uint8Array
   /** The timeout of each request. */
   readonly timeoutMs: number
+  /** Reports how much of the way back to `stamp` is done, from 0 to 1, while that takes time. */
+  readonly onRewind?: ((fraction: number) => void) | undefined
 }
 
 /**
  * The cluster at one point in time. It consists of one cut, a position in its history, per
  * partition.
  */
-export interface Moment extends BackupRef {
+export interface Moment extends BackupRef, BackupKind {
   /** Indexed by partition. */
   readonly cuts: readonly Cut[]
   /** How long the slowest partition took to return its cut. */
@@ -36,7 +44,7 @@ export type CutOutcome =
   | { readonly ok: true; readonly moment: Moment }
   | { readonly ok: false; readonly failure: Failure }
 
-type OnOutcomes = (outcomes: readonly CallOutcome[]) => void
+type Success<Kind extends CallKind> = Extract<CallOutcome<Kind>, { readonly ok: true }>
 
 const ATTEMPTS_MAX = 10
 /** How long the first attempt may pause writes. The limit doubles with each further attempt. */
@@ -44,7 +52,8 @@ const FIRST_PAUSE_MS = 500
 /** The time that `release` has just taken is added, up to this, because `begin` takes as long. */
 const STEP_MS_MAX = 2_500
 const RETRY = { firstMs: 100, maxMs: 10_000, jitter: 'equal' } as const
-const RENEW_MS = BACKUP_LEASE_MS / 10
+const POLL = { firstMs: 20, maxMs: 500, jitter: 'equal' } as const
+const RENEWALS_PER_LEASE = 10
 /** A release may safely time out: the partition then ends the backup when the lease expires. */
 const RELEASE_TIMEOUT_MS = 3_000
 
@@ -53,14 +62,24 @@ const UNSTABLE = failure(
   `the partitions could not be paused at the same moment in ${ATTEMPTS_MAX} attempts, because ` +
     'nodes are too slow or leaders keep changing. Check "keymesh status", then retry'
 )
-const TOO_MANY = failure(
+const TOO_MANY_SNAPSHOTS = failure(
+  'overloaded',
+  'too many snapshots are open; close each one after use. That of a killed client ends after ' +
+    `${SNAPSHOT_LEASE_MS / 1_000} seconds`
+)
+const TOO_MANY_BACKUPS = failure(
   'overloaded',
   'too many backups are in progress. A killed backup still ' +
     `counts as in progress for ${BACKUP_LEASE_MS / 60_000} minutes`
 )
 
 /**
- * Takes a consistent snapshot of all partitions, and keeps it readable until `release`. Each
+ * Takes a consistent snapshot of all partitions, and keeps it readable until `release`.
+ *
+ * With a stamp, each partition logs `begin` once it is closed up to that stamp, and its leader then
+ * rewinds the later changes. Writes go on meanwhile.
+ *
+ * Without one, each
  * partition pauses writes and fixes its snapshot at `begin`. `confirm` is sent only after all have
  * answered, and succeeds only in a partition that has not changed since. So all snapshots were
  * current at the same time: between the last reply to `begin` and the first `confirm`. No clock is
@@ -69,26 +88,50 @@ const TOO_MANY = failure(
 export class ClusterCut {
   readonly #context: BackupContext
   readonly #options: CutOptions
+  readonly #groups: readonly GroupId[]
   #ref: BackupRef
   #cancel: Cancel = () => {}
+  #stopRenewing: Cancel = () => {}
   #done: ((outcome: CutOutcome) => void) | undefined
 
   constructor(context: BackupContext, options: CutOptions) {
     this.#context = context
     this.#options = options
+    this.#groups = allGroups(options.partitions)
     this.#ref = this.#newRef()
   }
 
   /** `release` must be called afterwards, also after a failure. */
   take(done: (outcome: CutOutcome) => void): Cancel {
     this.#done = done
-    this.#attempt(0)
-    return () => this.#end({ ok: false, failure: failure('timeout', 'the backup was cancelled') })
+    const { stamp } = this.#options
+    if (stamp === undefined) this.#attempt(0)
+    else this.#beginAt(stamp)
+    return () => this.#fail(failure('timeout', 'the backup was cancelled'))
   }
 
   release(done: () => void): void {
+    this.#done = undefined
     this.#cancel()
-    this.#broadcast(this.#stepOf('release'), done, RELEASE_TIMEOUT_MS)
+    this.#stopRenewing()
+    callAll(this.#context, this.#steps('release'), RELEASE_TIMEOUT_MS, () => done())
+  }
+
+  #beginAt(stamp: Stamp): void {
+    this.#run<'backup'>(this.#queries({ type: 'close', stamp, ...this.#ref }), () =>
+      this.#begin(0, () => this.#fetchCuts(0, 0))
+    )
+  }
+
+  #begin(pauseMs: number, proceed: () => void): void {
+    this.#stopRenewing()
+    this.#renewLater()
+    this.#run<'mutate'>(this.#steps('begin', pauseMs), (outcomes) => {
+      if (outcomes.every(isDone)) proceed()
+      else if (outcomes.some(({ result }) => result.type === 'absent'))
+        this.#fail(failure('compacted', MOMENT_DROPPED))
+      else this.#fail(this.#options.isSnapshot ? TOO_MANY_SNAPSHOTS : TOO_MANY_BACKUPS)
+    })
   }
 
   /**
@@ -100,12 +143,9 @@ export class ClusterCut {
     const startedAt = clock.monotonic()
     const begin = (stepMs: number): void => {
       this.#ref = this.#newRef()
-      this.#run(this.#stepOf('begin', FIRST_PAUSE_MS * 2 ** attempt + stepMs), (outcomes) => {
-        if (outcomes.every(isDone)) this.#confirm(attempt)
-        else this.#end({ ok: false, failure: TOO_MANY })
-      })
+      this.#begin(FIRST_PAUSE_MS * 2 ** attempt + stepMs, () => this.#confirm(attempt))
     }
-    this.#run(this.#stepOf('release'), () => {
+    this.#run(this.#steps('release'), () => {
       const stepMs = Math.min(STEP_MS_MAX, Math.round(clock.monotonic() - startedAt))
       if (attempt === 0) begin(stepMs)
       else this.#cancel = timers.after(backOff(attempt - 1, random, RETRY), () => begin(stepMs))
@@ -113,9 +153,9 @@ export class ClusterCut {
   }
 
   #confirm(attempt: number): void {
-    this.#run(this.#stepOf('confirm'), (confirmations) => {
-      if (confirmations.every(isDone)) this.#fetchCuts()
-      else if (attempt + 1 === ATTEMPTS_MAX) this.#end({ ok: false, failure: UNSTABLE })
+    this.#run<'mutate'>(this.#steps('confirm'), (confirmations) => {
+      if (confirmations.every(isDone)) this.#fetchCuts(0, 0)
+      else if (attempt + 1 === ATTEMPTS_MAX) this.#fail(UNSTABLE)
       else {
         probe('backup: a partition changes before the cut is confirmed')
         this.#attempt(attempt + 1)
@@ -123,74 +163,70 @@ export class ClusterCut {
     })
   }
 
-  #fetchCuts(): void {
-    const query = { type: 'cut', ...this.#ref } as const
-    const { clock } = this.#context
+  /** Polls until no partition is rewinding. `blocksMax` is the most work that a poll has found. */
+  #fetchCuts(polls: number, blocksMax: number): void {
+    const { clock, random, timers } = this.#context
+    const { isSnapshot, stamp, onRewind } = this.#options
     const sentAt = clock.monotonic()
-    this.#run(
-      (group) => ({ kind: 'backup', group, query }),
-      (outcomes) => {
-        const cuts = outcomes.flatMap((one) =>
-          one.ok && one.kind === 'backup' && one.reply.type === 'cut' ? [one.reply] : []
-        )
-        this.#renewLater()
-        const roundTripMs = clock.monotonic() - sentAt
-        this.#end({ ok: true, moment: { ...this.#ref, cuts, roundTripMs } })
+    this.#run<'backup'>(this.#queries({ type: 'cut', ...this.#ref }), (outcomes) => {
+      const cuts: Cut[] = []
+      let blocks = 0
+      for (const { reply } of outcomes) {
+        if (reply.type === 'cut') cuts.push(reply)
+        else if (reply.type === 'rewinding') blocks += reply.blocks
       }
-    )
+      const total = Math.max(blocksMax, blocks)
+      const roundTripMs = clock.monotonic() - sentAt
+      const poll = (): void => this.#fetchCuts(polls + 1, total)
+      if (blocks > 0) this.#cancel = timers.after(backOff(polls, random, POLL), poll)
+      if (total > 0) onRewind?.(1 - blocks / total)
+      if (blocks === 0)
+        this.#end({ ok: true, moment: { ...this.#ref, isSnapshot, stamp, cuts, roundTripMs } })
+    })
   }
 
   /** Outcomes are not checked here: if a lease expires, the next read of its partition fails. */
-  #renewLater(): void {
-    this.#cancel = this.#context.timers.after(RENEW_MS, () => {
-      this.#broadcast(this.#stepOf('renew'), () => this.#renewLater(), RENEW_MS)
-    })
+  #renewLater(cancelCalls?: Cancel): void {
+    const context = this.#context
+    const intervalMs = leaseMsOf(this.#options) / RENEWALS_PER_LEASE
+    const stopTimer = context.timers.after(intervalMs, () =>
+      this.#renewLater(callAll(context, this.#steps('renew'), intervalMs, () => {}))
+    )
+    this.#stopRenewing = () => {
+      stopTimer()
+      cancelCalls?.()
+    }
   }
 
-  /**
-   * Like `#broadcast`, but if any call fails, the running `take()` fails too and `proceed` is not
-   * called.
-   */
-  #run(operationOf: (group: number) => CallOperation, proceed: OnOutcomes): void {
-    this.#broadcast(operationOf, (outcomes) => {
-      const failed = outcomes.find((outcome) => !outcome.ok)
-      if (failed === undefined) proceed(outcomes)
-      else this.#end({ ok: false, failure: asBackupFailure(failed.failure) })
-    })
-  }
-
-  /** Calls all partitions in parallel, and passes their outcomes in partition order. */
-  #broadcast(
-    operationOf: (group: number) => CallOperation,
-    done: OnOutcomes,
-    timeoutMs = this.#options.timeoutMs
+  /** If any call fails, the running `take()` fails too and `proceed` is not called. */
+  #run<Kind extends CallKind>(
+    calls: readonly CallOf<Kind>[],
+    proceed: (outcomes: readonly Success<Kind>[]) => void
   ): void {
-    const { partitions } = this.#options
-    const outcomes: CallOutcome[] = []
-    const cancels: Cancel[] = []
-    let remaining = partitions
-    let isCancelled = false
-    this.#cancel = () => {
-      isCancelled = true
-      for (const cancel of cancels) cancel()
-    }
-    for (let partition = 0; partition < partitions; partition++) {
-      const operation = operationOf(groupOfPartition(partition))
-      const cancel = this.#context.call(operation, { timeoutMs, queues: true }, (outcome) => {
-        outcomes[partition] = outcome
-        if (--remaining === 0 && !isCancelled) done(outcomes)
-      })
-      cancels.push(cancel)
-    }
+    this.#cancel = callAll<Kind>(this.#context, calls, this.#options.timeoutMs, (outcomes) => {
+      if (this.#done === undefined) return
+      for (const outcome of outcomes as readonly CallOutcome[])
+        if (!outcome.ok) return this.#fail(asBackupFailure(outcome.failure))
+      proceed(outcomes as readonly Success<Kind>[])
+    })
   }
 
-  #stepOf(step: BackupStep['step'], pauseMs = 0): (group: number) => CallOperation {
-    const operation = { type: 'backup', step, pauseMs, ...this.#ref } as const
-    return (group) => ({ kind: 'mutate', group, operation })
+  #steps(step: BackupStep['step'], pauseMs = 0): readonly CallOf<'mutate'>[] {
+    const { isSnapshot, stamp } = this.#options
+    const operation = { type: 'backup', step, pauseMs, isSnapshot, stamp, ...this.#ref } as const
+    return this.#groups.map((group) => ({ kind: 'mutate', group, operation }))
+  }
+
+  #queries(query: BackupQuery): readonly CallOf<'backup'>[] {
+    return this.#groups.map((group) => ({ kind: 'backup', group, query }))
   }
 
   #newRef(): BackupRef {
     return { id: hex(this.#context.random.bytes(16)), prefix: this.#options.prefix }
+  }
+
+  #fail(failed: Failure): void {
+    this.#end({ ok: false, failure: failed })
   }
 
   #end(outcome: CutOutcome): void {
@@ -210,6 +246,4 @@ function asBackupFailure(failed: Failure): Failure {
   return failure('unavailable', `${failed.problem ?? failed.message}. ${CODES.unavailable.advice}`)
 }
 
-function isDone(outcome: CallOutcome): boolean {
-  return outcome.ok && outcome.kind === 'mutate' && outcome.result.type === 'done'
-}
+const isDone = ({ result }: Success<'mutate'>): boolean => result.type === 'done'

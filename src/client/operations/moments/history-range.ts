@@ -7,7 +7,7 @@ import { momentAt, timeOfMoment } from '../../../base/protocol/moment.ts'
 import { STAMP_LEAD_MS_MAX, type Stamp, timeOfStamp } from '../../../base/protocol/stamp.ts'
 import type { CallOutcome } from '../../routing/types.ts'
 import type { CallContext } from '../call-context.ts'
-import { allGroups, callAll } from './call-all.ts'
+import { allGroups, callAll, cancellable } from './call-all.ts'
 import { type At, parseMomentCursor } from './moment-cursor.ts'
 
 type RangeContext = Pick<CallContext, 'call' | 'timers'>
@@ -41,24 +41,16 @@ export function readHistoryRange(
   done: (outcome: RangeOutcome) => void
 ): Cancel {
   const calls = groups.map((group) => ({ kind: 'history-range', group }) as const)
-  const cancels: Cancel[] = []
-  let isDone = false
-  const end = (outcome: RangeOutcome): void => {
-    if (isDone) return
-    isDone = true
-    for (const cancel of cancels) cancel()
-    done(outcome)
+  const { cancel, end, add } = cancellable(done)
+  let retries = 0
+  const read = (): void => add(callAll<'history-range'>(context, calls, timeoutMs, onOutcomes))
+  const onOutcomes = (outcomes: readonly CallOutcome<'history-range'>[]): void => {
+    const outcome = commonRange(outcomes)
+    if (!outcome.ok || retries++ === RETRIES_MAX || !isEarly(outcome.range, at)) end(outcome)
+    else add(context.timers.after(RETRY_MS, read))
   }
-  const read = (retries: number): void => {
-    const cancel = callAll<'history-range'>(context, calls, timeoutMs, (outcomes) => {
-      const outcome = commonRange(outcomes)
-      if (!outcome.ok || retries === RETRIES_MAX || !isEarly(outcome.range, at)) end(outcome)
-      else cancels.push(context.timers.after(RETRY_MS, () => read(retries + 1)))
-    })
-    cancels.push(cancel)
-  }
-  read(0)
-  return () => end({ ok: false, failure: failure('timeout', 'the call was cancelled') })
+  read()
+  return cancel
 }
 
 /** Finds the stamp of `query.at`, and fails unless the history has that moment. */

@@ -2,9 +2,17 @@ import { assert } from '../../../base/platform/assert.ts'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
-import type { Cut, CutRow, RowsQuery } from '../../../base/protocol/backup/query.ts'
+import {
+  type BackupReply,
+  type Cut,
+  type CutRow,
+  QUERY_KEYS_MAX,
+  type RowsQuery,
+  type ScanRowsQuery
+} from '../../../base/protocol/backup/query.ts'
 import { definedFields } from '../../../base/protocol/backup/records.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition, partitionOfGroup } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import {
@@ -14,14 +22,19 @@ import {
   type ScanPage,
   type ScanRequest
 } from '../../../base/protocol/scan.ts'
-import type { CallOutcome } from '../../routing/types.ts'
-import { type ScanContext, ScanStream } from '../scans/scan.ts'
+import type { CallOf, CallOutcome } from '../../routing/types.ts'
+import { type ScanContext, ScanStream, type StreamQuery } from '../scans/scan.ts'
+import { allGroups, callAll, cancellable } from './call-all.ts'
 import type { BackupContext, Moment } from './cut.ts'
 
 export interface MomentEntry extends ScanEntry {
   /** The earlier backup has this version of the key, so the value is left out. */
   readonly isKnown?: true
 }
+
+export type EntriesOutcome =
+  | { readonly ok: true; readonly entries: readonly (MomentEntry | undefined)[] }
+  | { readonly ok: false; readonly failure: Failure }
 
 interface ReadOptions {
   readonly timeoutMs: number
@@ -44,6 +57,10 @@ const READ_INTERVAL_MS = 15
 const READS_MAX = 16
 /** More reads than READS_MIN must fit into this, or large values would time out on a thin link. */
 const WINDOW_BYTES = 4 * 1024 * 1024
+/** The memory of an entry besides its key and value. */
+const ENTRY_BYTES = 256
+/** Below every revision, including the 0 of a page. */
+const NOTHING_KNOWN = -1
 const EVERYTHING = { start: new Uint8Array(0), end: undefined } as const
 
 /**
@@ -67,8 +84,12 @@ export class MomentReader {
 
   /** The entries of the stream are MomentEntry objects. */
   keys(span: KeySpan = EVERYTHING): ScanStream {
-    const groups = this.#moment.cuts.map((_, partition) => groupOfPartition(partition))
+    const groups = allGroups(this.#moment.cuts.length)
     return this.#stream({ groups, span, limit: undefined }, undefined)
+  }
+
+  scan(query: StreamQuery): ScanStream {
+    return new ScanStream(this.scanContext(), query, this.#options)
   }
 
   /** Streams the entry of one key, if it exists. */
@@ -86,32 +107,80 @@ export class MomentReader {
     return this.#stream(range, { key, pageSet })
   }
 
-  #groupOf(key: Uint8Array): GroupId {
-    return groupOfPartition(partitionOf(key, this.#moment.cuts.length))
+  /**
+   * Reads the entries of `keys`, in their order. It needs cluster version 4. `done` is called once,
+   * also after cancellation.
+   */
+  getMany(
+    keys: readonly Uint8Array[],
+    timeoutMs: number,
+    done: (outcome: EntriesOutcome) => void
+  ): Cancel {
+    const { id, prefix } = this.#moment
+    const entries: (MomentEntry | undefined)[] = keys.map(() => undefined)
+    const unread = Map.groupBy(keys.entries(), ([, key]) => this.#groupOf(key))
+    const { cancel, end, add } = cancellable(done)
+    const readNext = (): void => {
+      const calls = Array.from(unread, ([group, rest]) => {
+        // Take from the end, where removing is cheap.
+        const next = rest.slice(-QUERY_KEYS_MAX).map(([, key]) => key)
+        const query = { type: 'keys', id, prefix, keys: next.reverse() } as const
+        return { kind: 'backup', group, query } as const
+      })
+      if (calls.length === 0) end({ ok: true, entries })
+      else add(callAll<'backup'>(this.#context, calls, timeoutMs, onOutcomes))
+    }
+    const onOutcomes = (outcomes: readonly CallOutcome<'backup'>[]): void => {
+      for (const outcome of outcomes) {
+        if (!outcome.ok) return end(outcome)
+        const { group, reply } = outcome
+        const rest = unread.get(group) ?? []
+        for (const row of rowsOf(reply).rows) {
+          const [index] = rest.pop() as [number, Uint8Array]
+          entries[index] = this.#entryOf(group, row, NOTHING_KNOWN)
+        }
+        if (rest.length === 0) unread.delete(group)
+      }
+      readNext()
+    }
+    readNext()
+    return cancel
   }
 
-  #stream(range: Range, owner: RowsQuery['owner']): ScanStream {
+  /** The context for one ScanStream. A backup is read only forwards, and with its values. */
+  scanContext(owner?: RowsQuery['owner']): ScanContext {
     const { clock, timers } = this.#context
     /**
      * How many rows to request from each group. It follows the size of the last reply, because a
      * node reads that many rows from disk even if fewer fit into the reply.
      */
     const entriesMax = new Map<GroupId, number>()
-    const call: ScanContext['call'] = ({ group, scan }, _, done) => {
+    const call: ScanContext['call'] = ({ group, scan }, { timeoutMs }, done) => {
       const query = this.#queryOf(group, scan, owner, entriesMax.get(group) ?? scan.entriesMax)
-      return this.#read(group, query, (outcome) => {
+      return this.#read({ kind: 'backup', group, query }, timeoutMs, (outcome) => {
         if (!outcome.ok) return done(outcome)
-        assert(outcome.reply.type === 'rows', `expected rows, got ${outcome.reply.type}`)
-        const { rows, next } = outcome.reply
+        const { rows, next } = rowsOf(outcome.reply)
         this.#resizeWindow(rows)
         const isFull = rows.length >= query.entriesMax
         entriesMax.set(group, Math.ceil((rows.length + 1) * (isFull ? 2 : 1.125)))
-        const page = pageBefore(scan.end, this.#entriesOf(group, query, rows), next)
+        const knownUpTo = owner === undefined ? query.knownUpTo : NOTHING_KNOWN
+        const entries = rows
+          .map((row) => this.#entryOf(group, row, knownUpTo))
+          .filter((entry) => entry !== undefined)
+        const page = query.type === 'scan' ? { entries, next } : pageBefore(scan.end, entries, next)
         done({ ok: true, kind: 'scan', page, group, applied: outcome.applied, stalenessMs: 0 })
       })
     }
+    return { call, clock, timers, entryBytes: ENTRY_BYTES }
+  }
+
+  #groupOf(key: Uint8Array): GroupId {
+    return groupOfPartition(partitionOf(key, this.#moment.cuts.length))
+  }
+
+  #stream(range: Range, owner: RowsQuery['owner']): ScanStream {
     const query = { ...range, reverse: false, keysOnly: false, consistency: 'strong' } as const
-    return new ScanStream({ call, clock, timers }, query, this.#options)
+    return new ScanStream(this.scanContext(owner), query, this.#options)
   }
 
   #resizeWindow(rows: readonly CutRow[]): void {
@@ -125,23 +194,30 @@ export class MomentReader {
 
   #queryOf(
     group: GroupId,
-    { start, bytesMax }: ScanRequest,
+    { start, end, reverse, keysOnly, bytesMax }: ScanRequest,
     owner: RowsQuery['owner'],
     entries: number
-  ): RowsQuery {
-    const { id, prefix } = this.#moment
+  ): RowsQuery | ScanRowsQuery {
+    const { id, prefix, isSnapshot } = this.#moment
     const knownUpTo = this.#options.knownUpTo[partitionOfGroup(group)] ?? 0
     const entriesMax = Math.min(ENTRIES_MAX, entries)
-    return { type: 'rows', id, prefix, owner, start, knownUpTo, entriesMax, bytesMax }
+    const query = { id, prefix, owner, start, knownUpTo, entriesMax, bytesMax }
+    if (isSnapshot) return { type: 'scan', ...query, end, reverse, keysOnly }
+    assert(!reverse, 'a backup cannot be read in reverse')
+    return { type: 'rows', ...query }
   }
 
   /** The timeout excludes the time spent waiting for the concurrency limiter. */
-  #read(group: GroupId, query: RowsQuery, done: (outcome: CallOutcome<'backup'>) => void): Cancel {
-    const options = { timeoutMs: this.#options.timeoutMs, queues: true }
+  #read(
+    call: CallOf<'backup'>,
+    timeoutMs: number,
+    done: (outcome: CallOutcome<'backup'>) => void
+  ): Cancel {
+    const options = { timeoutMs, queues: true }
     let cancel: Cancel = () => this.#limiter.release(slot)
     const send = (): void => {
       cancel = () => {}
-      cancel = this.#context.call({ kind: 'backup', group, query }, options, (outcome) => {
+      cancel = this.#context.call<'backup'>(call, options, (outcome) => {
         this.#limiter.release(slot)
         done(outcome)
         this.#limiter.grantQueued()
@@ -152,22 +228,28 @@ export class MomentReader {
     return () => cancel()
   }
 
-  #entriesOf(group: GroupId, query: RowsQuery, rows: readonly CutRow[]): readonly MomentEntry[] {
+  #entryOf(
+    group: GroupId,
+    { key, stored, intent }: CutRow,
+    knownUpTo: number
+  ): MomentEntry | undefined {
     const { time } = this.#moment.cuts[partitionOfGroup(group)] as Cut
-    const entries: MomentEntry[] = []
-    for (const { key, stored, intent } of rows) {
-      const isCommitted = intent !== undefined && this.#committed.has(intent.transaction)
-      if (isCommitted) probe('backup: a committed intent is part of a backup')
-      const version = isCommitted ? intent.next : stored
-      if (version === undefined) continue
-      const { revision, content } = version
-      if (content.expiresAt !== undefined && content.expiresAt <= time) continue
-      if (query.owner === undefined && revision <= query.knownUpTo) {
-        entries.push({ key, revision, value: content.value, isKnown: true })
-      } else entries.push({ key, revision, ...definedFields(content) })
-    }
-    return entries
+    const isCommitted = intent !== undefined && this.#committed.has(intent.transaction)
+    if (isCommitted) probe('backup: a committed intent is part of a backup')
+    const version = isCommitted ? intent.next : stored
+    if (version === undefined) return undefined
+    const { revision, content } = version
+    const { expiresAt } = content
+    if (expiresAt !== undefined && expiresAt <= time) return undefined
+    if (revision <= knownUpTo) return { key, revision, value: content.value, isKnown: true }
+    const entry = { key, revision, ...definedFields(content) }
+    return expiresAt === undefined ? entry : { ...entry, expiresInMs: expiresAt - time }
   }
+}
+
+function rowsOf(reply: BackupReply): Extract<BackupReply, { readonly type: 'rows' }> {
+  assert(reply.type === 'rows', `expected rows, got ${reply.type}`)
+  return reply
 }
 
 /** Cuts a page off at `end`, because a query for rows has no upper bound. */

@@ -126,6 +126,8 @@ interface PageContext<Kind extends ScanKind> extends Pick<CallContext, 'clock' |
 }
 
 export interface ScanContext extends PageContext<'scan'> {
+  /** What each buffered entry counts for besides its key and value. Default: 0. */
+  readonly entryBytes?: number
   /** Lets nodes merge the first pages of short scans. */
   readonly merging?:
     | (PageContext<'merged-scan'> & Pick<RequestRouter, 'mergeableGroups'>)
@@ -277,7 +279,7 @@ export class ScanStream {
       // behind.
       const isNeeded = isEnough
         ? isAt(boundOf(source.rest, reverse), frontier)
-        : bytesOf(source.entries) < this.#pageBytes
+        : bytesOf(source.entries, this.#context.entryBytes) < this.#pageBytes
       if (!isNeeded) continue
       this.#fetchPage(source, source.rest, this.#deadline())
     }
@@ -389,8 +391,8 @@ function isAt(bound: Uint8Array | undefined, frontier: Frontier): boolean {
   return bound !== undefined && equalBytes(bound, frontier.bound)
 }
 
-function bytesOf(entries: readonly ScanEntry[]): number {
-  let bytes = 0
+function bytesOf(entries: readonly ScanEntry[], entryBytes = 0): number {
+  let bytes = entries.length * entryBytes
   for (const { key, value } of entries) bytes += key.length + value.length
   return bytes
 }

@@ -1,42 +1,27 @@
-import { BACKUP_LEASE_MS } from '../../../base/protocol/backup/operation.ts'
+import { BACKUP_LEASE_MS, SNAPSHOT_LEASE_MS } from '../../../base/protocol/backup/operation.ts'
 import {
   type BackupQuery,
-  type CutRow,
+  type BackupReply,
   decodeBackupQuery,
   encodeBackupReply,
   type RowsQuery,
-  type Version
+  type ScanRowsQuery
 } from '../../../base/protocol/backup/query.ts'
-import { compareBytes, concatBytes, startsWith } from '../../../base/protocol/bytes.ts'
+import { startsWith } from '../../../base/protocol/bytes.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
-import { pageSetBytes } from '../../../base/protocol/redis/pages.ts'
+import { MOMENT_DROPPED } from '../../../base/protocol/moment.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
-import {
-  decodeSavedRow,
-  type OpenBackup,
-  originalKey,
-  type SavedRow,
-  savedKey
-} from '../../state/backup/rows.ts'
+import { coversPages } from '../../state/backup/backups.ts'
+import { canRewind } from '../../state/backup/rewind.ts'
+import { type OpenBackup, savedKey } from '../../state/backup/rows.ts'
 import { decodeRecord } from '../../state/keys.ts'
-import { HASH_BYTES } from '../../state/record-hash.ts'
-import type { FlushedKeys } from '../../state/redis/databases.ts'
-import { pageSpan } from '../../state/redis/pages.ts'
-import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX, userKeyOf } from '../../state/row-keys.ts'
+import { dataKey } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import { spanRejection } from '../quarantine-rules.ts'
 import type { ReadView } from '../reads/read-view.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
-
-/** The rows that a query covers. The reply omits the first `headBytes` bytes of each row key. */
-interface RowRange {
-  readonly gte: Uint8Array
-  readonly lt: Uint8Array
-  readonly headBytes: number
-  /** Returns undefined for a row that backups omit. */
-  readonly decode: (rowKey: Uint8Array, row: Uint8Array) => Version | undefined
-}
+import { encodeRange, encodeRowsOfKeys, rangeOf } from './row-replies.ts'
 
 interface BackupRead {
   readonly replica: Replica
@@ -44,46 +29,55 @@ interface BackupRead {
   readonly responder: Responder
 }
 
-/** The maximum number of concurrent reads. Each uses two threads and up to 2 MiB. */
+type DataQuery = Extract<BackupQuery, { readonly type: 'rows' | 'scan' | 'keys' }>
+
+/**
+ * The maximum number of concurrent reads for backups, and again for snapshots. Each uses two
+ * threads and up to 2 MiB.
+ */
 const READS_MAX = 16
-/** The approximate size of a version without its value. */
-const VERSION_BYTES = 16
-const NO_VALUE = new Uint8Array(0)
-const BUSY = rejected('overloaded', 'too many backups are reading from this node', { waitMs: 50 })
-const NOT_THE_OWNER = rejected(
-  'invalid_argument',
-  'the requested pages belong to no key in the backup'
-)
+const BUSY = rejected('overloaded', 'too many backups or snapshots are reading from this node', {
+  waitMs: 50
+})
+const OUTSIDE = rejected('invalid_argument', 'the requested keys or pages are not in the backup')
 
 /** Serves the `backup` requests for the partitions that this node leads. */
 export class BackupReads {
-  #reads = 0
+  readonly #reads = { rows: 0, scan: 0 }
 
   handle(replica: Replica, body: Uint8Array, responder: Responder): void {
     const query = decodeOrReject(body, decodeBackupQuery, responder)
     if (query === undefined) return
     const serve = (view: ReadView): void => this.#serve({ replica, view, responder }, query)
-    // The rows of an open backup never change, so even a deposed leader returns the right ones.
+    // The rows of a rewound backup never change, so even a deposed leader returns the right ones.
     const view = replica.isLeader ? replica.tryRead() : undefined
-    if (view && query.type === 'rows' && replica.state.backups.find(query)) serve(view)
+    if (view && isDataQuery(query) && replica.state.backups.find(query)?.blocksLeft === 0)
+      serve(view)
     else replica.read('strong', responder, serve)
   }
 
   #serve(read: BackupRead, query: BackupQuery): void {
     const { replica, responder } = read
-    const { backups, restores, applied } = replica.state
-    if (query.type === 'sources') {
-      const body = encodeBackupReply({ type: 'sources', clusters: restores.sources })
-      responder.respond(ok(applied.index, body))
-      return
+    const { backups, restores, history, applied } = replica.state
+    const send = (body: Uint8Array | undefined): void => responder.respond(ok(applied.index, body))
+    const reply = (content: BackupReply): void => send(encodeBackupReply(content))
+    if (query.type === 'sources') return reply({ type: 'sources', clusters: restores.sources })
+    if (query.type === 'close') {
+      return replica.closeUpTo(query.stamp, {
+        isExpired: (now) => responder.isExpired(now),
+        onClosed: () => reply({ type: 'closed' })
+      })
     }
     const backup = backups.find(query)
     const lostRow = spanRejection(replica, spanOfPrefix(query.prefix))
-    if (backup === undefined) responder.respond(leaseEnded(replica))
+    if (backup === undefined) responder.respond(leaseEnded(replica, query))
     else if (lostRow !== undefined) responder.respond(lostRow)
-    else if (query.type === 'cut') responder.respond(ok(applied.index, backups.cutOf(backup)))
-    else if (!hasOwner(replica, backup, query)) responder.respond(NOT_THE_OWNER)
-    else if (this.#reads >= READS_MAX) responder.respond(BUSY)
+    else if (canRewind(backup, history)) reply({ type: 'rewinding', blocks: backup.blocksLeft })
+    else if (backup.blocksLeft > 0) responder.respond(rejected('compacted', MOMENT_DROPPED))
+    else if (query.type === 'cut') send(backups.cutOf(backup))
+    else if (!isWithin(replica, backup, query)) responder.respond(OUTSIDE)
+    else if (query.type === 'keys') send(encodeRowsOfKeys(backups, backup, query.keys))
+    else if (this.#reads[query.type] >= READS_MAX) responder.respond(BUSY)
     else this.#readRows(read, backup, query)
   }
 
@@ -91,125 +85,63 @@ export class BackupReads {
    * Reads the current rows and the old versions saved for the backup. Both reads see the same
    * moment, so every changed row has a saved version.
    */
-  #readRows({ replica, view, responder }: BackupRead, backup: OpenBackup, query: RowsQuery): void {
+  #readRows(
+    { replica, view, responder }: BackupRead,
+    backup: OpenBackup,
+    query: RowsQuery | ScanRowsQuery
+  ): void {
     const { applied } = view
-    const rows = rangeOf(query, replica.state.backups.flushedAtCut(backup))
-    const { position } = backup
-    const ranges = [rows, { gte: savedKey(position, rows.gte), lt: savedKey(position, rows.lt) }]
+    const rows = rangeOf(replica.state.backups, backup, query)
+    const { gte, lt, reverse, keysOnly } = rows
+    const { position, isSnapshot } = backup
+    const ranges = [
+      { gte, lt, isHeadEnough: keysOnly ? () => true : undefined },
+      { gte: savedKey(position, gte), lt: savedKey(position, lt) }
+    ]
     const pages: (RangePage | undefined)[] = []
     let awaited = ranges.length
-    this.#reads++
-    for (const [i, range] of ranges.entries()) {
-      // A row's own hash cannot show that another row is missing.
-      const options = { range: { ...range, isRechecked: true }, limit: query.entriesMax }
-      view.range(options, (page) => {
+    this.#reads[query.type]++
+    for (const [i, bounds] of ranges.entries()) {
+      // A row's own hash cannot show that another row is missing, and a backup would keep the gap.
+      const range = { ...bounds, reverse, isRechecked: !isSnapshot }
+      view.range({ range, limit: query.entriesMax }, (page) => {
         pages[i] = page
         if (--awaited > 0) return
-        this.#reads--
+        this.#reads[query.type]--
         const [current, saved] = pages
         if (current === undefined || saved === undefined) responder.respond(replica.notLeader())
-        else responder.respond(ok(applied, encodeRows(current, saved, rows, query.bytesMax)))
+        else responder.respond(ok(applied, encodeRange(current, saved, rows, query.bytesMax)))
       })
     }
   }
 }
 
-function leaseEnded({ group }: Replica): ReplyContent {
-  return rejected(
-    'unavailable',
-    `${groupName(group)} has dropped the backup, because the backup's lease was not renewed ` +
-      `for ${BACKUP_LEASE_MS / 60_000} minutes. Start the backup again`
-  )
+const isDataQuery = (query: BackupQuery): query is DataQuery =>
+  query.type === 'rows' || query.type === 'scan' || query.type === 'keys'
+
+function leaseEnded({ group }: Replica, { type }: BackupQuery): ReplyContent {
+  const [name, lease] =
+    type === 'scan' || type === 'keys'
+      ? ['snapshot', `${SNAPSHOT_LEASE_MS / 1_000} seconds`]
+      : ['backup', `${BACKUP_LEASE_MS / 60_000} minutes`]
+  const problem =
+    type === 'cut'
+      ? 'the moment that was being opened, because its lease was not renewed. Try again'
+      : `the ${name}, because its lease was not renewed for ${lease}. Start the ${name} again`
+  return rejected('unavailable', `${groupName(group)} has dropped ${problem}`)
 }
 
 /**
- * A query for the pages of a large value names their `owner` key. Checks that this key is in the
- * backup and does own those pages. True for other queries.
+ * Whether the keys that the query names are in the backup. One for the pages of a large value names
+ * their `owner` key, which must also own them.
  */
-function hasOwner({ state }: Replica, backup: OpenBackup, { owner }: RowsQuery): boolean {
+function isWithin({ state }: Replica, backup: OpenBackup, query: DataQuery): boolean {
+  if (query.type === 'keys') return query.keys.every((key) => startsWith(key, backup.prefix))
+  const { owner } = query
   if (owner === undefined) return true
-  if (!startsWith(owner.key, backup.prefix)) return false
+  if (!startsWith(owner.key, backup.prefix) || !coversPages(backup)) return false
   const { stored, intent } = state.backups.rowAtCut(backup, dataKey(owner.key))
   return [stored, intent?.next].some(
     (row) => row !== undefined && decodeRecord(row).attributes?.pageSet === owner.pageSet
   )
-}
-
-function rangeOf({ owner, prefix, start, knownUpTo }: RowsQuery, flushed: FlushedKeys): RowRange {
-  const within = (head: Uint8Array, gte: Uint8Array, lt: Uint8Array) => {
-    const from = concatBytes([head, start])
-    return { gte: compareBytes(from, gte) > 0 ? from : gte, lt, headBytes: head.length }
-  }
-  if (owner !== undefined) {
-    const { gte, lt } = pageSpan(owner.pageSet)
-    return {
-      ...within(concatBytes([PAGE_PREFIX, pageSetBytes(owner.pageSet)]), gte, lt),
-      decode: (_, row) => ({ revision: 0, content: { value: row.subarray(HASH_BYTES) } })
-    }
-  }
-  const decode = (rowKey: Uint8Array, row: Uint8Array): Version | undefined => {
-    const record = decodeRecord(row)
-    // A backup has no locks, so nothing would ever delete a restored key that was leased.
-    if (record.lease !== undefined) return undefined
-    const { revision } = record
-    if (flushed.has(userKeyOf(rowKey), revision)) return undefined
-    return { revision, content: revision <= knownUpTo ? { ...record, value: NO_VALUE } : record }
-  }
-  return { ...within(DATA_PREFIX, ...dataSpan(spanOfPrefix(prefix))), decode }
-}
-
-/**
- * Merges the current and saved rows into a reply. Stops at the first key that either read did not
- * reach, or at `bytesMax`.
- */
-function encodeRows(
-  current: RangePage,
-  saved: RangePage,
-  { headBytes, decode }: RowRange,
-  bytesMax: number
-): Uint8Array {
-  const ends = [current.next, saved.next && originalKey(saved.next)]
-  let [next] = ends.filter((end) => end !== undefined).sort(compareBytes)
-  const rows: CutRow[] = []
-  let bytes = 0
-  const versionOf = (rowKey: Uint8Array, row: Uint8Array | undefined): Version | undefined => {
-    const version = row && decode(rowKey, row)
-    bytes += VERSION_BYTES + (version?.content.value.length ?? 0)
-    return version
-  }
-  for (const [rowKey, { stored, intent }] of rowsAtCut(current, saved)) {
-    if (next !== undefined && compareBytes(rowKey, next) >= 0) break
-    if (bytes > bytesMax) {
-      next = rowKey
-      break
-    }
-    bytes += rowKey.length
-    rows.push({
-      key: rowKey.subarray(headBytes),
-      stored: versionOf(rowKey, stored),
-      intent: intent && { ...intent, next: versionOf(rowKey, intent.next) }
-    })
-  }
-  return encodeBackupReply({ type: 'rows', rows, next: next?.subarray(headBytes) }, bytes + 256)
-}
-
-/**
- * Yields the rows as of the backup's start, in key order. A saved old version replaces the current
- * row.
- */
-function* rowsAtCut(
-  { entries }: RangePage,
-  saved: RangePage
-): Iterable<readonly [rowKey: Uint8Array, row: SavedRow]> {
-  let at = 0
-  for (const [key, row] of saved.entries) {
-    const rowKey = originalKey(key)
-    for (let entry = entries[at]; entry !== undefined; entry = entries[++at]) {
-      const order = compareBytes(entry[0], rowKey)
-      if (order > 0) break
-      if (order < 0) yield [entry[0], { stored: entry[1], intent: undefined }]
-    }
-    yield [rowKey, decodeSavedRow(row)]
-  }
-  for (const [rowKey, stored] of entries.slice(at)) yield [rowKey, { stored, intent: undefined }]
 }

@@ -59,12 +59,12 @@ export class StampClock implements StampCarrier {
   /** Stamps never go back, so a faulty client must not be able to move them far. */
   observeClient(stamp: Stamp): void {
     if (stamp > this.#highest && this.#hasHistory)
-      this.observe(Math.min(stamp, stampAt(this.#time() + STAMP_LEAD_MS_MAX)))
+      this.observe(Math.min(stamp, stampAt(this.time + STAMP_LEAD_MS_MAX)))
   }
 
   /** The stamp to propose with a new entry. */
   next(): Stamp {
-    return Math.max(stampAfter(this.#highest), stampAt(this.#time()))
+    return Math.max(stampAfter(this.#highest), stampAt(this.time))
   }
 
   /** `time` is that of the log's own clock. */
@@ -73,7 +73,7 @@ export class StampClock implements StampCarrier {
   }
 
   /** A wall clock that the node still doubts must not move the stamps, which never go back. */
-  #time(): number {
+  get time(): number {
     const { trusted } = this.#deps
     return trusted.isWaiting ? 0 : trusted.now()
   }

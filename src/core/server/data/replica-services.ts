@@ -8,6 +8,7 @@ import {
   encodeStalenessReply
 } from '../../../base/protocol/node-messages.ts'
 import { BackupReads } from '../../replication/backup/reads.ts'
+import { REWINDS } from '../../replication/backup/rewinds.ts'
 import type { LinkTimes } from '../../replication/link-times.ts'
 import { ConsistencyCheck } from '../../replication/log/consistency-check.ts'
 import { Flusher } from '../../replication/log/flusher.ts'
@@ -53,7 +54,7 @@ import { LOG_END_KEY, readRecord } from './records/node-records.ts'
 import { SavedHistories } from './records/saved-histories.ts'
 import { openStates } from './replicas/stored-states.ts'
 
-const SWEEP_JOBS = [EXPIRED_KEYS, UNREFERENCED_PAGES, ENDED_BACKUPS, DATABASE_PASSES]
+const SWEEP_JOBS = [EXPIRED_KEYS, UNREFERENCED_PAGES, REWINDS, ENDED_BACKUPS, DATABASE_PASSES]
 
 export interface ReplicaServices {
   readonly log: NodeLog

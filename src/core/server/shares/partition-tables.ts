@@ -7,6 +7,7 @@ import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../base/protocol/limits.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { WAITING_MAX } from '../../replication/writes/held-requests.ts'
 import { LOCK_SET_BYTES_MAX, LOCK_SETS_MAX } from '../../replication/writes/lock-sets.ts'
+import { type BackupTable, tableOf } from '../../state/backup/backups.ts'
 import { clientSessionsMax } from '../../state/sessions.ts'
 import type { StateLimits } from '../../state/state-limits.ts'
 import { entriesFor, type Usage } from './shares.ts'
@@ -44,6 +45,7 @@ export class PartitionTables {
     sessions: new Holdings(),
     locks: new Holdings(),
     backups: new Holdings(),
+    snapshots: new Holdings(),
     keys: new Holdings(),
     waits: new Holdings()
   } as const
@@ -60,7 +62,12 @@ export class PartitionTables {
 
   /** The tables that can stay full without further requests. */
   get usages(): readonly Usage[] {
-    const usages = [this.#locks(), this.#backups(), this.#idempotencyKeys()]
+    const usages = [
+      this.#locks(),
+      this.#backups('backups'),
+      this.#backups('snapshots'),
+      this.#idempotencyKeys()
+    ]
     // A small table keeps idle sessions until it is full, so its size says little.
     return hasLargeTables(this.#replica) ? [...usages, this.#sessions(), this.#results()] : usages
   }
@@ -85,7 +92,8 @@ export class PartitionTables {
       case 'backup': {
         if (operation.step !== 'begin') return undefined
         const onEnd = (): void => void this.#backupPrincipals.set(operation.id, principal)
-        return { usage: this.#backups(), count: 1, pending: this.#pending.backups, onEnd }
+        const table = tableOf(operation)
+        return { usage: this.#backups(table), count: 1, pending: this.#pending[table], onEnd }
       }
       case 'claim':
       case 'once':
@@ -169,15 +177,14 @@ export class PartitionTables {
     return this.#usage('locks', this.#limits.lockEntriesMax, holders + waiters, [locks.byPrincipal])
   }
 
-  #backups(): Usage {
+  #backups(table: BackupTable): Usage {
     const { state, clock } = this.#replica
-    const open = state.backups.all
-      .filter(({ expiresAt }) => clock.peek() < expiresAt)
-      .map(({ id }) => [id, this.#backupPrincipals.get(id) ?? ''] as const)
-    this.#backupPrincipals = new Map(open)
+    const open = state.backups.all.filter(({ expiresAt }) => clock.peek() < expiresAt)
+    const principalOf = (id: string): string => this.#backupPrincipals.get(id) ?? ''
+    this.#backupPrincipals = new Map(open.map(({ id }) => [id, principalOf(id)]))
     const held = new Holdings()
-    for (const [, principal] of open) held.add(principal, 1)
-    return this.#usage('backups', this.#limits.backupsMax, held.total, [held])
+    for (const backup of open) if (tableOf(backup) === table) held.add(principalOf(backup.id), 1)
+    return this.#usage(table, this.#limits[`${table}Max`], held.total, [held])
   }
 
   #usage(table: SharedTable, capacity: number, used: number, holdings: readonly Holdings[]): Usage {

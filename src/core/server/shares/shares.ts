@@ -47,7 +47,8 @@ const REPLICATED_TABLES: ReadonlySet<SharedTable> = new Set([
   'stored results',
   'locks',
   'idempotency keys',
-  'backups'
+  'backups',
+  'snapshots'
 ] as const)
 
 /** A power of two, so that sums of such parts of an entry are exact. */

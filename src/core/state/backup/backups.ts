@@ -1,16 +1,23 @@
+import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import {
-  BACKUP_LEASE_MS,
+  type BackupKind,
   type BackupRef,
   type BackupStep,
-  type PurgeBackup
+  leaseMsOf,
+  type PurgeBackup,
+  type RewindBackup
 } from '../../../base/protocol/backup/operation.ts'
-import { encodeBackupReply } from '../../../base/protocol/backup/query.ts'
+import { decodeBackupReply, encodeBackupReply } from '../../../base/protocol/backup/query.ts'
 import { equalBytes, startsWith, utf8 } from '../../../base/protocol/bytes.ts'
+import { timeOfMoment } from '../../../base/protocol/moment.ts'
 import { hash64 } from '../../../base/protocol/partitioning.ts'
+import { SECTION_ROOTS } from '../../../base/protocol/redis/databases.ts'
 import type { KeyResult } from '../../../base/protocol/result.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { TransactionId } from '../../../base/protocol/transaction.ts'
+import type { PartitionHistory } from '../history/partition-history.ts'
 import type { Intent } from '../intents.ts'
 import { type CommandPosition, encodeRecord, type Keys } from '../keys.ts'
 import { MultisetHash } from '../multiset-hash.ts'
@@ -26,13 +33,16 @@ import {
   userKeyOf
 } from '../row-keys.ts'
 import type { RecordPart, Table } from '../rows.ts'
+import type { PartitionStamps } from '../stamps.ts'
 import type { Transactions } from '../transactions.ts'
+import { canRewind, RewindStep } from './rewind.ts'
 import {
   type BackupRows,
   CUT_ROW,
   decodeSavedRow,
   encodeSavedRow,
   FLUSHED_ROW,
+  NOTHING_TO_REWIND,
   type OpenBackup,
   type SavedRow,
   savedKey
@@ -42,13 +52,24 @@ import {
 export interface BackupLimits {
   /** The maximum number of open backups. */
   readonly backupsMax: number
+  /** The same for snapshots, which cannot keep a backup from beginning. */
+  readonly snapshotsMax: number
 }
 
-export const BACKUP_LIMITS: BackupLimits = { backupsMax: 16 }
+export const BACKUP_LIMITS: BackupLimits = { backupsMax: 16, snapshotsMax: 16 }
+/** Programs can end snapshots faster than their rows are purged. This limit includes those. */
+const UNPURGED_MAX = 256
+
+export type BackupTable = 'backups' | 'snapshots'
+
+export const tableOf = ({ isSnapshot }: BackupKind): BackupTable =>
+  isSnapshot ? 'snapshots' : 'backups'
 
 interface Parts {
   readonly keys: Keys
   readonly transactions: Transactions
+  readonly history: PartitionHistory
+  readonly stamps: PartitionStamps
 }
 
 const DONE: KeyResult = { type: 'done' }
@@ -56,9 +77,10 @@ const ABSENT: KeyResult = { type: 'absent' }
 const TOO_MANY: KeyResult = { type: 'refused', reason: 'overloaded: too many backups' }
 
 /**
- * The open backups of one partition. Keys and pages are written through this table, which saves
- * each row before its first change after a backup begins (copy-on-write). Saved rows are replicated
- * state, so a backup survives restarts, elections and moves.
+ * The open backups and snapshots of one partition. Keys and pages are written through this table,
+ * which saves each row before its first change after a backup begins (copy-on-write). Saved rows
+ * are replicated state, so a backup survives restarts, elections and moves. One with a stamp also
+ * saves the rows as they were before each change above that stamp, which it finds in the history.
  */
 export class Backups implements Table {
   readonly #table: Table
@@ -130,6 +152,28 @@ export class Backups implements Table {
     return result
   }
 
+  rewind({ position }: RewindBackup, history: PartitionHistory): void {
+    const backup = this.all.find((one) => one.position === position)
+    if (backup === undefined || !this.#isLeased(backup) || !canRewind(backup, history)) return
+    const step = new RewindStep(backup, history, {
+      flushed: this.flushedAtCut(backup),
+      covers: (rowKey) => covers(backup, rowKey),
+      get: (rowKey) => this.rowAtCut(backup, rowKey).stored
+    })
+    const replace = (rowKey: Uint8Array, content: Uint8Array): void =>
+      this.#rows.replace(savedKey(position, rowKey), content)
+    for (const [rowKey, stored] of step.rows.values())
+      replace(rowKey, encodeSavedRow({ stored, intent: undefined }))
+    replace(FLUSHED_ROW, encodeFlushed(new FlushedKeys(step.floors)))
+    const cut = decodeBackupReply(this.cutOf(backup) as Uint8Array)
+    assert(cut.type === 'cut', 'a backup has no cut')
+    const settledUpTo = Math.min(cut.settledUpTo, step.lowestRevision - 1)
+    const keys = backup.prefix.length === 0 ? cut.keys + step.addedKeys : 0
+    replace(CUT_ROW, encodeBackupReply({ ...cut, settledUpTo, keys }))
+    backup.blocksLeft -= step.blocks
+    this.#rows.saveRegistry()
+  }
+
   purge({ position, rows, isLast }: PurgeBackup): void {
     const backup = this.all.find((one) => one.position === position)
     if (backup === undefined || this.#isLeased(backup)) return
@@ -146,26 +190,44 @@ export class Backups implements Table {
       return step === 'begin' ? this.#begin(operation, parts, context) : ABSENT
     }
     const hasChanged = step === 'confirm' && backup.unchangedUpTo !== context.number
-    backup.expiresAt = hasChanged || step === 'release' ? 0 : context.time + BACKUP_LEASE_MS
+    backup.expiresAt = hasChanged || step === 'release' ? 0 : context.time + leaseMsOf(backup)
     return hasChanged ? ABSENT : DONE
   }
 
-  #begin({ id, prefix }: BackupRef, parts: Parts, context: CommandPosition): KeyResult {
-    if (this.all.filter((one) => this.#isLeased(one)).length >= this.#limits.backupsMax)
-      return TOO_MANY
+  #begin(operation: BackupStep, parts: Parts, context: CommandPosition): KeyResult {
+    const { id, prefix, isSnapshot, stamp } = operation
+    if (!this.#hasRoomFor(operation)) return TOO_MANY
+    const blocks = stamp === undefined ? NOTHING_TO_REWIND : blocksAfter(stamp, parts)
+    if (blocks === undefined) return ABSENT
     const { number: position, time } = context
-    const expiresAt = time + BACKUP_LEASE_MS
-    const backup = { id, prefix: prefix.slice(), position, unchangedUpTo: position, expiresAt }
+    const lease = { position, unchangedUpTo: position, expiresAt: time + leaseMsOf(operation) }
+    const backup = { id, prefix: prefix.slice(), isSnapshot, stamp, ...lease, ...blocks }
     this.#rows.registry.backups = [...this.all, backup]
+    // A stamp from a log whose clock is ahead must not expire the keys of this one.
+    this.#saveCut(backup, parts, stamp === undefined ? time : Math.min(time, timeOfMoment(stamp)))
+    return DONE
+  }
+
+  #hasRoomFor(kind: BackupKind): boolean {
+    if (kind.isSnapshot && this.all.length >= UNPURGED_MAX) return false
+    const table = tableOf(kind)
+    const open = this.all.filter((one) => this.#isLeased(one) && tableOf(one) === table)
+    return open.length < this.#limits[`${table}Max`]
+  }
+
+  #saveCut(backup: OpenBackup, parts: Parts, time: number): void {
+    const { prefix, position } = backup
+    // A partition is closed only below its prepared transactions, so they commit above the stamp.
+    const mayIncludeIntents = backup.stamp === undefined
     let settledUpTo = position
     for (const { key, intent } of parts.transactions.heldIn(spanOfPrefix(prefix))) {
       if (intent === undefined) continue
       probe('state: a backup begins while a key has an intent')
-      this.#saveIntent(backup, key, intent)
+      if (mayIncludeIntents) this.#saveIntent(backup, key, intent)
       if (intent.next !== undefined) settledUpTo = Math.min(settledUpTo, intent.next.revision - 1)
     }
     // Sort the list, because the order of the transaction records differs between replicas.
-    const committed = [...parts.transactions.records()]
+    const committed = (mayIncludeIntents ? [...parts.transactions.records()] : [])
       .filter(({ state }) => state === 'committed')
       .map((record) => tagOf(record.id))
       .sort((a, b) => (a < b ? -1 : 1))
@@ -174,7 +236,6 @@ export class Backups implements Table {
     this.#rows.add(savedKey(position, CUT_ROW), cut)
     const { flushed } = parts.keys.databases
     if (!flushed.isEmpty) this.#rows.add(savedKey(position, FLUSHED_ROW), encodeFlushed(flushed))
-    return DONE
   }
 
   /**
@@ -206,13 +267,31 @@ export class Backups implements Table {
   }
 }
 
+/** Fixes the blocks that a backup must reverse. Returns undefined if the moment is incomplete. */
+function blocksAfter(
+  stamp: Stamp,
+  { history, stamps }: Parts
+): Pick<OpenBackup, 'firstBlock' | 'blocksLeft'> | undefined {
+  if (stamp < history.oldestStamp || stamp > stamps.closed) return undefined
+  if (history.latestStamp <= stamp) return NOTHING_TO_REWIND
+  // Later changes are saved as they happen, and the change of a page cannot be reversed twice.
+  history.seal()
+  const firstBlock = history.blockAfterStamp(stamp)
+  return { firstBlock, blocksLeft: history.endBlock - firstBlock }
+}
+
+function covers(backup: OpenBackup, rowKey: Uint8Array): boolean {
+  if (rowKey[0] === PAGE_PREFIX[0]) return coversPages(backup)
+  return rowKey[0] === DATA_PREFIX[0] && startsWith(userKeyOf(rowKey), backup.prefix)
+}
+
 /**
- * Whether the backup includes the row. Page rows are always included, because they do not record
- * which key owned them when the backup was taken.
+ * Pages do not record which key owned them, so a backup includes them all. A snapshot does so only
+ * if it may have Redis keys.
  */
-function covers({ prefix }: OpenBackup, rowKey: Uint8Array): boolean {
-  if (rowKey[0] === PAGE_PREFIX[0]) return true
-  return rowKey[0] === DATA_PREFIX[0] && startsWith(userKeyOf(rowKey), prefix)
+export function coversPages({ prefix, isSnapshot }: OpenBackup): boolean {
+  if (!isSnapshot) return true
+  return SECTION_ROOTS.some((root) => startsWith(root, prefix) || startsWith(prefix, root))
 }
 
 /** Identifies a transaction without revealing the session of its client. */

@@ -1,6 +1,10 @@
 import {
+  type BackupKind,
   type BackupRef,
+  isPlainBackup,
+  readBackupKind,
   readBackupRef,
+  writeBackupKind,
   writeBackupRef
 } from '../../../base/protocol/backup/operation.ts'
 import {
@@ -21,13 +25,17 @@ import { checkPageRow } from '../redis/pages.ts'
 import { BACKUP_PREFIX, DATA_PREFIX } from '../row-keys.ts'
 import type { Table } from '../rows.ts'
 
-export interface OpenBackup extends BackupRef {
+export interface OpenBackup extends BackupRef, BackupKind {
   /** The group's revision counter when the backup began. Also part of the key of each saved row. */
   readonly position: number
   /** Between `position` and this counter value, the group applied only backup commands. */
   unchangedUpTo: number
   /** The end of the lease, in group time. */
   expiresAt: number
+  /** With a stamp: the oldest block of the history that may have later changes. */
+  readonly firstBlock: number
+  /** How many blocks, from `firstBlock` on, are yet to be reversed. Reads must wait for 0. */
+  blocksLeft: number
 }
 
 export interface PastRestore {
@@ -58,7 +66,9 @@ export const CUT_ROW = new Uint8Array(0)
 /** The same for the row with the flushes whose keys were still stored then. */
 export const FLUSHED_ROW = Uint8Array.of(0x64)
 const SAVED_HEAD_BYTES = 9
-const VERSION = 1
+const PLAIN_VERSION = 1
+const VERSION_WITH_KINDS = 2
+export const NOTHING_TO_REWIND = { firstBlock: 0, blocksLeft: 0 } as const
 
 /** The rows under BACKUP_PREFIX. Each begins with its hash, like the record of a key. */
 export class BackupRows {
@@ -88,6 +98,11 @@ export class BackupRows {
     row.set(content, HASH_BYTES)
     this.#hash.add(recordHash(sealRecord(rowKey, row)))
     this.#table.set(rowKey, row)
+  }
+
+  replace(rowKey: Uint8Array, content: Uint8Array): void {
+    this.delete(rowKey)
+    this.add(rowKey, content)
   }
 
   delete(rowKey: Uint8Array): void {
@@ -142,10 +157,13 @@ export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
  * the page sets that are being restored.
  */
 function encodeRegistry({ backups, restores, staged }: Registry): Uint8Array {
-  const writer = new ByteWriter().u8(VERSION).varint(backups.length)
+  const version = backups.every(isPlainBackup) ? PLAIN_VERSION : VERSION_WITH_KINDS
+  const writer = new ByteWriter().u8(version).varint(backups.length)
   for (const backup of backups) {
     writeBackupRef(writer, backup)
     writer.varint(backup.position).varint(backup.unchangedUpTo).varint(backup.expiresAt)
+    if (version === PLAIN_VERSION) continue
+    writeBackupKind(writer.varint(backup.firstBlock).varint(backup.blocksLeft), backup)
   }
   writer.varint(restores.length)
   for (const { source, prefix, position } of restores) {
@@ -162,13 +180,18 @@ function encodeRegistry({ backups, restores, staged }: Registry): Uint8Array {
 
 function decodeRegistry(row: Uint8Array): Registry {
   const reader = new ByteReader(row.slice(HASH_BYTES))
-  if (reader.u8() !== VERSION) throw new Malformed('unknown version of the list of backups')
+  const version = reader.u8()
+  if (version !== PLAIN_VERSION && version !== VERSION_WITH_KINDS)
+    throw new Malformed('unknown version of the list of backups')
   const readList = <T>(read: () => T): T[] => reader.list(reader.remaining, read)
   const backups = readList(() => ({
     ...readBackupRef(reader),
     position: reader.varint(),
     unchangedUpTo: reader.varint(),
-    expiresAt: reader.varint()
+    expiresAt: reader.varint(),
+    ...(version === PLAIN_VERSION
+      ? NOTHING_TO_REWIND
+      : { firstBlock: reader.varint(), blocksLeft: reader.varint(), ...readBackupKind(reader) })
   }))
   const restores = readList(() => {
     return { source: readSession(reader), prefix: reader.bytes(), position: reader.varint() }

@@ -1,0 +1,29 @@
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { historyMsOf } from '../../../base/protocol/history.ts'
+import { encodeHistoryRange } from '../../../base/protocol/history-range.ts'
+import { momentAt } from '../../../base/protocol/moment.ts'
+import type { Replica } from '../replica.ts'
+import type { ReplicaHost } from '../replica-host.ts'
+import { ok, type Responder } from '../replies.ts'
+
+interface RangeDeps {
+  readonly host: ReplicaHost
+  map(): ClusterMap | undefined
+}
+
+/** Answers a `history-range` request. It writes nothing. */
+export function serveHistoryRange(replica: Replica, deps: RangeDeps, responder: Responder): void {
+  replica.read('strong', responder, ({ applied }) => {
+    const { time } = deps.host.stamps
+    const map = deps.map()
+    const body = encodeHistoryRange({
+      oldest: replica.state.history.oldestStamp,
+      // The stamp of an idle log is old, and keys may have expired since.
+      now: Math.max(replica.stamp, momentAt(time)),
+      // The log's time stands in while the node doubts its clock.
+      time: time || replica.clock.peek(),
+      isEnabled: map !== undefined && historyMsOf(map) > 0
+    })
+    responder.respond(ok(applied, body))
+  })
+}
