@@ -49,7 +49,7 @@ export function globalFindings(source: Source): Finding[] {
     const name = identifier(node)
     if (name !== undefined && !bound.has(name) && isReference(node, parent)) {
       const instead = NONDETERMINISTIC.get(name)
-      if (instead !== undefined && !isDateValue(name, node, parent)) {
+      if (instead !== undefined && !isDateValue(source, node, parent)) {
         found.push(finding(source, node, `${name}: ${instead}`))
       }
     }
@@ -219,9 +219,10 @@ function isReference(node: Syntax, parent: Syntax): boolean {
   return parent.label !== node && parent.imported !== node && parent.exported !== node
 }
 
-/** `new Date(ms)` and `instanceof Date` do not read the clock. */
-function isDateValue(name: string, node: Syntax, parent: Syntax): boolean {
-  if (name !== 'Date') return false
+/** `new Date(ms)` and `instanceof Date` do not read the clock, nor do the types of the API. */
+function isDateValue({ path }: Source, node: Syntax, parent: Syntax): boolean {
+  if (identifier(node) !== 'Date') return false
+  if (parent.type === 'TSTypeReference') return path.startsWith('src/client/')
   if (parent.type === 'BinaryExpression') return parent.operator === 'instanceof'
   const isMade = parent.type === 'NewExpression' && parent.callee === node
   return isMade && (parent.arguments as readonly unknown[]).length > 0

@@ -58,6 +58,7 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['locale text', languageFindings, 'src/core/raft/x.ts', 'a?.toLocaleString()', 'a.toString()'],
   ['Date', globalFindings, 'src/core/raft/x.ts', 'const a = Date.now()', 'const a = { Date: 1 }'],
   ['Date type', globalFindings, 'src/core/raft/x.ts', 'let a: Date', 'let a: { Date: number }'],
+  ['Date in the API', globalFindings, 'src/client/x.ts', 'let a: Date = new Date()', 'let a: Date'],
   ['new Date', globalFindings, 'src/core/raft/x.ts', 'new Date()', 'clock.Date'],
   ['date of', globalFindings, 'src/core/raft/x.ts', 'Date(ms)', 'new Date(ms) instanceof Date'],
   ['clock', globalFindings, 'src/core/raft/x.ts', 'performance.now()', 'clock.monotonic()'],
