@@ -200,6 +200,7 @@ test.each([1, 2])('both logs of a split store the stamp of a write to partition 
 
 test('a released log closes no more, and the log that adopts it continues from its stamp', () => {
   const [target, source] = [logAt(10, 1, 2), logAt(70, 3, 4)]
+  target.run(1, 1, put('a', ''))
   source.run(4, 1, put('a', ''))
   source.change({ step: 'release', epoch: 5, target: 1 })
   source.run(4, 2, put('a', ''))
