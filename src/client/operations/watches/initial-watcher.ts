@@ -1,17 +1,18 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { CODES, type Failure } from '../../../base/protocol/errors.ts'
 import { type BackOffPolicy, backOff } from '../../routing/retry.ts'
+import type { LoadSpec } from './range-loader.ts'
 import type { WatchContext } from './watch-context.ts'
-import { type LoadSpec, WatchLoad } from './watch-load.ts'
+import { WatchLoad } from './watch-load.ts'
 import { type PollSender, sendOnce } from './watch-polls.ts'
 import { PROGRESS_MS, Watcher, type WatchItem, type WatchSpec } from './watcher.ts'
 
 /** All watches lose their positions together, for example in a restore, and must not load so. */
-const RELOAD_BACK_OFF: BackOffPolicy = { firstMs: 1_000, maxMs: 8_000, jitter: 'full' }
+export const RELOAD_BACK_OFF: BackOffPolicy = { firstMs: 1_000, maxMs: 8_000, jitter: 'full' }
 /** Makes a node answer an idle poll at its next tick. */
 const URGENT = { holdMs: 1, mayHoldLong: false, isUrgent: true } as const
 /** The cursor between `reset` and `synced`. A watch that resumes from it loads again. */
-const NO_CURSOR = ''
+export const NO_CURSOR = ''
 
 export interface OpenWatchSpec extends WatchSpec, LoadSpec {
   /** With `empty`, nothing is loaded between `reset` and `synced`. */
@@ -25,8 +26,9 @@ export type OpenWatchItem =
   | { readonly type: 'reset'; readonly cursor: string }
   | { readonly type: 'synced'; readonly cursor: string }
 
-export interface OpenWatch extends Pick<Watcher, 'start' | 'failure' | 'close'> {
-  take(): OpenWatchItem | undefined
+export interface OpenWatch<Item = OpenWatchItem>
+  extends Pick<Watcher, 'start' | 'failure' | 'close'> {
+  take(): Item | undefined
 }
 
 export function openWatch(
@@ -223,4 +225,4 @@ export class InitialWatcher implements OpenWatch {
   }
 }
 
-const isTemporary = ({ code }: Failure): boolean => CODES[code].retryable
+export const isTemporary = ({ code }: Failure): boolean => CODES[code].retryable

@@ -1,0 +1,128 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { compareBytes } from '../../../base/protocol/bytes.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
+import type { ScanEntry } from '../../../base/protocol/scan.ts'
+import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import { groupOf } from '../../routing/transaction-plan.ts'
+import type { CallOutcome } from '../../routing/types.ts'
+import { fetchPage } from '../scans/scan.ts'
+import type { WatchContext } from './watch-context.ts'
+import { type Sender, sendOnce } from './watch-polls.ts'
+import type { WatchSpec } from './watcher.ts'
+
+/** One round reads a page from each of this many groups, and about ROUND_BYTES in all. */
+const ROUND_GROUPS_MAX = 32
+export const ROUND_BYTES = 1024 * 1024
+const PAGE_BYTES_MAX = 256 * 1024
+const RETRY_MS = 250
+
+export interface LoadSpec extends Pick<WatchSpec, 'span' | 'groupsOf' | 'timeoutMs'> {
+  /** By default each request for a page is sent once. */
+  readonly sendScan?: Sender
+}
+
+export interface LoadHandlers {
+  onProgress(): void
+  /** A request has failed. Unless the load is closed, it is sent again. */
+  onFailure(failed: Failure): void
+}
+
+/** The first key that has not been read, for each group that has one. */
+export type UnreadKeys = ReadonlyMap<GroupId, Uint8Array>
+type OnEntries = (group: GroupId, entries: readonly WatchedChange[]) => void
+
+/** Reads the first state of a watch or a feed in rounds of pages, and never reads ahead. */
+export class RangeLoader {
+  readonly #context: WatchContext
+  readonly #spec: LoadSpec
+  readonly #handlers: LoadHandlers
+  readonly #partitions: number
+  readonly #unread = new Map<GroupId, Uint8Array>()
+  #pagesInFlight = 0
+  readonly #cancels = new Set<Cancel>()
+  #stopPause: Cancel | undefined
+
+  constructor(context: WatchContext, spec: LoadSpec, handlers: LoadHandlers) {
+    this.#context = context
+    this.#spec = spec
+    this.#handlers = handlers
+    this.#partitions = context.view?.map.settings.partitions ?? 1
+    for (const group of spec.groupsOf(this.#partitions)) this.#unread.set(group, spec.span.start)
+  }
+
+  get unread(): UnreadKeys {
+    return this.#unread
+  }
+
+  get isScanning(): boolean {
+    return this.#pagesInFlight > 0
+  }
+
+  /** True for a while after a failure, during which the load sends no request. */
+  get isPaused(): boolean {
+    return this.#stopPause !== undefined
+  }
+
+  isUnread(key: Uint8Array, unread = this.unread): boolean {
+    const start = unread.get(groupOf(key, this.#partitions))
+    return start !== undefined && compareBytes(key, start) >= 0
+  }
+
+  /** Starts a round. The previous one must have ended. */
+  scan(onEntries: OnEntries): void {
+    const round = [...this.#unread].slice(0, ROUND_GROUPS_MAX)
+    const bytesMax = Math.min(PAGE_BYTES_MAX, Math.floor(ROUND_BYTES / round.length))
+    this.#cancels.clear()
+    this.#pagesInFlight = round.length
+    for (const [group, start] of round) this.#fetch(group, start, bytesMax, onEntries)
+  }
+
+  fail(failed: Failure): void {
+    this.#stopPause?.()
+    this.#stopPause = this.#context.timers.after(RETRY_MS, () => {
+      this.#stopPause = undefined
+      this.#handlers.onProgress()
+    })
+    this.#handlers.onFailure(failed)
+  }
+
+  close(): void {
+    for (const cancel of this.#cancels) cancel()
+    this.#cancels.clear()
+    this.#stopPause?.()
+  }
+
+  #fetch(group: GroupId, start: Uint8Array, bytesMax: number, onEntries: OnEntries): void {
+    const { span, timeoutMs, sendScan = sendOnce } = this.#spec
+    const limits = { entriesMax: SCAN_ENTRIES_MAX, bytesMax }
+    const scan = { start, end: span.end, reverse: false, keysOnly: false, ...limits }
+    const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
+    let next: Uint8Array | undefined
+    const send = (_: unknown, done: (outcome: CallOutcome<'watch'>) => void): Cancel => {
+      const deadline = this.#context.clock.monotonic() + timeoutMs
+      return fetchPage<'scan'>(this.#context, operation, { deadline }, (outcome) => {
+        if (!outcome.ok) return done(outcome)
+        next = outcome.page.next?.slice()
+        const changes = outcome.page.entries.map(asChange)
+        const page = { group, verdict: 'ok', upTo: 0, applied: outcome.applied, changes } as const
+        done({ ok: true, kind: 'watch', pages: [page] })
+      })
+    }
+    const cancel = sendScan(operation, send, (outcome) => {
+      this.#pagesInFlight--
+      if (!outcome.ok) return this.fail(outcome.failure)
+      if (next === undefined) this.#unread.delete(group)
+      else this.#unread.set(group, next)
+      onEntries(group, outcome.pages[0]?.changes ?? [])
+      this.#handlers.onProgress()
+    })
+    this.#cancels.add(cancel)
+  }
+}
+
+function asChange({ key, value, revision, attributes }: ScanEntry): WatchedChange {
+  const change = { position: 0, ordinal: 0, key, revision, value, expired: false }
+  return attributes === undefined ? change : { ...change, attributes }
+}
