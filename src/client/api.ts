@@ -1,5 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import type { ChangeBatch, ChangesOptions } from './changes-api.ts'
 import type { CallOptions, Codec, Entry, Key, KeyEntry, Range, TxScanOptions } from './key-api.ts'
 import type { RedisEntry, RedisValue } from './redis/value-types.ts'
 import type { Snapshot, SnapshotOptions } from './snapshot-api.ts'
@@ -408,6 +409,15 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   ): AsyncIterableIterator<Change<T>>
   /** Iterates over the current keys, and then their changes. A key's revision never decreases. */
   watch<T extends V = V>(options: OneOf<InitialWatchOptions>): AsyncIterableIterator<WatchEvent<T>>
+  /**
+   * Iterates over batches of whole transactions, in commit order across partitions and with the
+   * previous values. It starts at the first `next()`, and needs history.
+   * @example
+   * for await (const { events, cursor } of kv.changes({ prefix: 'order/' })) {
+   *   console.log(events.length, cursor)
+   * }
+   */
+  changes<T extends V = V>(options?: OneOf<ChangesOptions>): AsyncIterableIterator<ChangeBatch<T>>
   /**
    * Acquires the advisory lock named `key`, which is independent of any value under that key.
    * Waiters are served in order. Rejects with `LockedError` when `wait` runs out.

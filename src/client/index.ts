@@ -42,6 +42,7 @@ export type {
   TxnResult,
   Written
 } from './api.ts'
+export type { BatchContents, ChangeBatch, ChangesOptions } from './changes-api.ts'
 export { bytes, json, text } from './codecs.ts'
 export { type ConnectOptions, connect } from './connect.ts'
 export { type HoldOptions, hold } from './hold.ts'
@@ -58,6 +59,7 @@ export type { CallTrace, ConnectionEvent } from './tracing.ts'
 export type {
   Change,
   InitialWatchOptions,
+  KeyEvent,
   WatchEvent,
   Watching,
   WatchOptions

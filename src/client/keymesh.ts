@@ -55,6 +55,8 @@ import {
   checkValue,
   type OptionName
 } from './arguments.ts'
+import { iterateChanges } from './changes.ts'
+import type { ChangeBatch, ChangesOptions } from './changes-api.ts'
 import { closeGracefully } from './close.ts'
 import { jsonOrText } from './codecs.ts'
 import { type ClientInternals, INTERNALS } from './internals.ts'
@@ -72,7 +74,6 @@ import type {
   TransactionOutcome,
   TransactionRequest
 } from './operations/transactions/transaction-steps.ts'
-import type { OpenWatchItem } from './operations/watches/initial-watcher.ts'
 import { toPromise, unexpectedReply } from './promises.ts'
 import { clearRange, countKeys } from './ranges.ts'
 import { RedisReader, type RedisReaderDeps } from './redis.ts'
@@ -85,7 +86,7 @@ import type { Snapshot, SnapshotOptions } from './snapshot-api.ts'
 import { traceCalls } from './tracing.ts'
 import { countedOf, type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
 import { runCallback } from './transaction-callback.ts'
-import { checkWatch, decodeChange, WatchIterator } from './watch.ts'
+import { iterateWatch } from './watch.ts'
 import type { Change, InitialWatchOptions, WatchEvent, WatchOptions } from './watch-api.ts'
 
 export interface Defaults {
@@ -387,16 +388,11 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   ): AsyncIterableIterator<Change<T>>
   watch<T extends V = V>(options: InitialWatchOptions): AsyncIterableIterator<WatchEvent<T>>
   watch<T extends V = V>(options: WatchOptions): AsyncIterableIterator<WatchEvent<T>> {
-    const { watches } = this.#shared
-    this.#checkOptions(undefined, [])
-    const { signal, ...request } = checkWatch(this.#namespace, options)
-    const { timeoutMs } = this.#defaults
-    const decode = (item: OpenWatchItem): WatchEvent<T> => decodeChange<V, T>(this.#namespace, item)
-    const iteratorOptions = { decode, signal, onEnd: () => void watches.delete(watch) }
-    const spec = { ...request, timeoutMs, checksPermission: true }
-    const watch = new WatchIterator(this.#context, spec, iteratorOptions)
-    watches.add(watch)
-    return watch
+    return iterateWatch(this[INTERNALS], options)
+  }
+
+  changes<T extends V = V>(options: ChangesOptions = {}): AsyncIterableIterator<ChangeBatch<T>> {
+    return iterateChanges(this[INTERNALS], options)
   }
 
   close(): Promise<void> {
@@ -492,7 +488,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 shareClasses({ KeyMeshClient })
 
 traceCalls(KeyMeshClient.prototype, {
-  iterators: ['scan', 'watch'],
+  iterators: ['scan', 'watch', 'changes'],
   except: ['namespace', 'redis']
 })
 

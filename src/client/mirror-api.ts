@@ -12,6 +12,8 @@ export type MirrorOptions = (
    * Default: 64 MiB.
    */
   maxBytes?: number
+  /** Shows whole transactions, also across partitions. The cluster must keep a history. */
+  consistent?: boolean
   /** Time limit in milliseconds for the first load, at most 600,000. Default: 30,000. */
   timeout?: number
   /** Cancels the first load, or later ends the mirror with `signal.reason`. */

@@ -8,6 +8,7 @@ import type { KeySpan } from '../base/protocol/scan.ts'
 import { isWithin, type WatchedChange } from '../base/protocol/watch.ts'
 import type { KeyMesh } from './api.ts'
 import {
+  checkFlag,
   checkInteger,
   checkNames,
   checkSignal,
@@ -20,12 +21,13 @@ import type { Entry, Key } from './key-api.ts'
 import type { Mirror, MirrorChanges, MirrorOptions } from './mirror-api.ts'
 import { ChangeIterator, type MirroredKey } from './mirror-changes.ts'
 import type { Namespace } from './namespace.ts'
+import { ChangeFeed, type FeedItem } from './operations/changes/change-feed.ts'
 import { nameOfKey } from './operations/transactions/transaction-steps.ts'
 import { InitialWatcher, type OpenWatchItem } from './operations/watches/initial-watcher.ts'
 import { tracePromise } from './tracing.ts'
 import { resolveTarget } from './watch.ts'
 
-const OPTIONS = ['key', 'prefix', 'start', 'end', 'maxBytes', 'timeout', 'signal']
+const OPTIONS = ['key', 'prefix', 'start', 'end', 'maxBytes', 'consistent', 'timeout', 'signal']
 const MAX_BYTES_DEFAULT = 64 * 1024 * 1024
 const LOAD_TIMEOUT_MS_DEFAULT = 30_000
 /** What a key counts towards `maxBytes` beside its name and value. */
@@ -34,7 +36,8 @@ const CLOSED = failure('closed', 'the mirror or its client is closed')
 
 /**
  * Loads a range into memory, and resolves with a copy that follows every change. No key goes back
- * to an older value, and the changes of a transaction in one partition appear together.
+ * to an older value, and the changes of a transaction in one partition appear together. With
+ * `consistent`, so do those in different partitions.
  * @example
  * await using config = await mirror(kv, { prefix: 'config/' })
  * console.log(config.get('config/mode'))
@@ -87,7 +90,7 @@ class LiveMirror<V> implements Mirror<V> {
   readonly #maxBytes: number
   readonly #timeoutMs: number
   readonly #signal: AbortSignal | undefined
-  readonly #watcher: InitialWatcher
+  readonly #watcher: InitialWatcher | ChangeFeed
   readonly #loaded = Promise.withResolvers<Mirror<V>>()
   readonly #iterators = new Set<ChangeIterator<V>>()
   #current: Contents<V> = { byName: new Map(), bytes: 0 }
@@ -101,7 +104,7 @@ class LiveMirror<V> implements Mirror<V> {
   constructor(client: ClientInternals<V>, options: MirrorOptions) {
     client.checkOpen()
     checkNames(options, OPTIONS)
-    const { maxBytes, timeout, signal, ...keys } = options
+    const { maxBytes, consistent, timeout, signal, ...keys } = options
     const { context, namespace, timeoutMs } = client
     const target = resolveTarget(namespace, keys)
     this.#client = client
@@ -111,7 +114,8 @@ class LiveMirror<V> implements Mirror<V> {
     this.#timeoutMs = checkTimeout(timeout) ?? LOAD_TIMEOUT_MS_DEFAULT
     this.#signal = checkSignal(signal)
     const spec = { ...target, timeoutMs, initial: true, retriesStart: true, checksPermission: true }
-    this.#watcher = new InitialWatcher(context, spec, () => this.#applyAll())
+    const Source = checkFlag(consistent, 'consistent') ? ChangeFeed : InitialWatcher
+    this.#watcher = new Source(context, { ...spec, previous: false }, () => this.#applyAll())
   }
 
   load(): Promise<Mirror<V>> {
@@ -197,13 +201,15 @@ class LiveMirror<V> implements Mirror<V> {
     for (const iterator of this.#iterators) iterator.deliver()
   }
 
-  #apply(item: OpenWatchItem): void {
+  #apply(item: OpenWatchItem | FeedItem): void {
     if (item.type === 'change') this.#change(item.change)
+    else if (item.type === 'changes') for (const change of item.changes) this.#change(change)
     else if (item.type === 'reset') this.#loading = { byName: new Map(), bytes: 0 }
     else if (item.type === 'synced') this.#replace(this.#loading as Contents<V>)
   }
 
   #change(change: WatchedChange): void {
+    if (this.#ended !== undefined) return
     const contents = this.#loading ?? this.#current
     const name = nameOf(change.key.subarray(this.#prefixLength))
     const before = contents.byName.get(name)

@@ -57,6 +57,11 @@ export type Change<V> =
       readonly staleness: number
     }
 
+/** A put or a delete in a batch of `changes`. It has `previous` whenever the key existed. */
+export type KeyEvent<V> =
+  | Omit<Extract<Change<V>, { type: 'put' }>, 'cursor'>
+  | Omit<Extract<Change<V>, { type: 'delete' }>, 'cursor'>
+
 /** Options of a `watch` that begins with the current keys. */
 export type InitialWatchOptions = WatchOptions & {
   /**

@@ -5,8 +5,9 @@ import { groupOfPartition } from '../base/protocol/ids.ts'
 import { partitionOf } from '../base/protocol/partitioning.ts'
 import { keyAfter } from '../base/protocol/scan.ts'
 import { timeOfStamp } from '../base/protocol/stamp.ts'
-import type { WatchedRecord } from '../base/protocol/watch.ts'
+import type { WatchedChange, WatchedRecord } from '../base/protocol/watch.ts'
 import { checkNames, checkSignal, describeArgument, groupsOf } from './arguments.ts'
+import type { ClientInternals } from './internals.ts'
 import type { Entry, Key, Range } from './key-api.ts'
 import type { Namespace } from './namespace.ts'
 import { checkMoment } from './operations/moments/moment-cursor.ts'
@@ -16,9 +17,8 @@ import {
   type OpenWatchSpec,
   openWatch
 } from './operations/watches/initial-watcher.ts'
-import type { WatchContext } from './operations/watches/watch-context.ts'
 import type { WatchSpec } from './operations/watches/watcher.ts'
-import type { WatchEvent, WatchOptions } from './watch-api.ts'
+import type { KeyEvent, WatchEvent, WatchOptions } from './watch-api.ts'
 
 const WATCH_OPTIONS = [
   'key',
@@ -42,15 +42,27 @@ const NO_VALUE = new Uint8Array(0)
 /** Resolves a pending `next`. */
 type Reader<T> = (result: IteratorResult<T, undefined> | Promise<never>) => void
 
-interface WatchIteratorOptions<T> {
+interface WatchIteratorOptions<Item, T> {
   /** An exception from this function ends the watch. */
-  readonly decode: (item: OpenWatchItem) => T
+  readonly decode: (item: Item) => T
   readonly signal: AbortSignal | undefined
-  /** Called once when the watch ends, for any reason. */
-  readonly onEnd: () => void
+  /** The iterator is in this set until it ends. */
+  readonly watches: ClientInternals<unknown>['watches']
 }
 
 const DONE = { done: true, value: undefined } as const
+
+export function iterateWatch<V, T extends V>(
+  { context, namespace, timeoutMs, watches, checkOpen }: ClientInternals<V>,
+  options: WatchOptions
+): AsyncIterableIterator<WatchEvent<T>> {
+  checkOpen()
+  const { signal, ...request } = checkWatch(namespace, options)
+  const spec = { ...request, timeoutMs, checksPermission: true }
+  const decode = (item: OpenWatchItem): WatchEvent<T> => decodeChange<V, T>(namespace, item)
+  const open = (onReadable: () => void): OpenWatch => openWatch(context, spec, onReadable)
+  return new WatchIterator(open, { decode, signal, watches })
+}
 
 export function checkWatch<V>(
   namespace: Namespace<V>,
@@ -96,14 +108,22 @@ export function decodeChange<V, T extends V>(
 ): WatchEvent<T> {
   if (item.type !== 'change') return item
   const { change, cursor } = item
+  return Object.assign(decodeEvent<V, T>(namespace, change, cursor), { cursor })
+}
+
+/** The error of an undecodable value carries `cursor`, which must skip only this change. */
+export function decodeEvent<V, T extends V>(
+  namespace: Namespace<V>,
+  change: WatchedChange,
+  cursor?: string
+): KeyEvent<T> {
   const { revision, value, attributes, expired, stamp, previous } = change
   const decoder = namespace.decoderForStored(change.key)
   const entryOf = (record: WatchedRecord): Entry<T> =>
-    decoder.lazyEntry<T>(record, (error) => error.at(cursor))
+    decoder.lazyEntry<T>(record, (error) => (cursor === undefined ? error : error.at(cursor)))
   const common = {
     ...(stamp !== undefined && { time: timeOfStamp(stamp) }),
-    ...(previous && { previous: entryOf(previous) }),
-    cursor
+    ...(previous && { previous: entryOf(previous) })
   }
   if (value === undefined) {
     const { key, keyBytes } = decoder.keyEntry({ value: NO_VALUE, revision })
@@ -113,19 +133,23 @@ export function decodeChange<V, T extends V>(
   return Object.assign(entryOf(record), { type: 'put' } as const, common)
 }
 
-/** The iterator returned by `kv.watch`. The watch starts at the first `next`. */
-export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, undefined> {
-  readonly #watcher: OpenWatch
-  readonly #options: WatchIteratorOptions<T>
+/** The iterator of `kv.watch` and `kv.changes`. It starts at the first `next`. */
+export class WatchIterator<Item, T> implements AsyncIterableIterator<T, undefined, undefined> {
+  readonly #watcher: OpenWatch<Item>
+  readonly #options: WatchIteratorOptions<Item, T>
   readonly #readers: Reader<T>[] = []
   #state: 'new' | 'open' | 'over' = 'new'
   /** An error that occurred while no `next` was pending. The following `next` rejects with it. */
   #pendingError: { readonly reason: unknown } | undefined
   readonly #onAbort = (): void => this.#abort(this.#options.signal?.reason)
 
-  constructor(context: WatchContext, request: OpenWatchSpec, options: WatchIteratorOptions<T>) {
+  constructor(
+    open: (onReadable: () => void) => OpenWatch<Item>,
+    options: WatchIteratorOptions<Item, T>
+  ) {
     this.#options = options
-    this.#watcher = openWatch(context, request, () => this.#deliver())
+    this.#watcher = open(() => this.#deliver())
+    options.watches.add(this)
   }
 
   [Symbol.asyncIterator](): this {
@@ -194,7 +218,7 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
     this.#state = 'over'
     this.#watcher.close()
     this.#options.signal?.removeEventListener('abort', this.#onAbort)
-    this.#options.onEnd()
+    this.#options.watches.delete(this)
     for (const reader of this.#readers.splice(0)) settle(reader)
   }
 }

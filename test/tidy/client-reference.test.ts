@@ -7,7 +7,7 @@ import { readApi, typeNamesIn } from '../docs/declarations.ts'
 // first two read the sources as text, so that they share no mistake with the generator.
 
 /** The types of JavaScript and TypeScript, and the type parameters that have long names. */
-const BUILT_IN = `AbortSignal AsyncDisposable AsyncIterableIterator Date Error Exclude Field
+const BUILT_IN = `AbortSignal AsyncDisposable AsyncIterableIterator Date Error Exclude Extract Field
   Iterable IterableIterator Omit Other Pick Promise PropertyKey ReadonlyMap Record
   Uint8Array`.split(
   /\s+/

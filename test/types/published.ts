@@ -176,6 +176,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   ): Promise<TxnResult<O, E, V>>
   transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R>
   count(options?: Range & ReadOptions): Promise<number>
+  changes<T extends V = V>(options?: ChangesOptions): AsyncIterableIterator<ChangeBatch<T>>
   snapshot(options?: SnapshotOptions): Promise<Snapshot<V>>
   clear(options: Range & CallOptions): Promise<{ readonly deleted: number }>
   watch<T extends V = V>(
@@ -266,6 +267,24 @@ interface RedisDatabase {
   getEntry(key: Key, options?: CallOptions): Promise<RedisEntry | undefined>
   pages(key: Key, options?: CallOptions): AsyncIterableIterator<RedisEntry>
 }
+
+type ChangesOptions = (Range | { key: Key }) & {
+  from?: Date | string | undefined
+  initial?: boolean
+  signal?: AbortSignal
+}
+
+type KeyEvent<V> = Omit<KeyEntry, 'expiresIn'> & { time?: number; previous?: Entry<V> } & (
+    | { type: 'put'; value: V }
+    | { type: 'delete'; expired: boolean }
+  )
+
+type ChangeBatch<V> = { events: readonly KeyEvent<V>[]; time: number; cursor: string } & (
+  | { type: 'changes' }
+  | { type: 'reset' }
+  | { type: 'synced' }
+  | { type: 'progress'; staleness: number; waitingFor: readonly number[] }
+)
 
 export interface SnapshotOptions extends CallOptions {
   prefix?: Key

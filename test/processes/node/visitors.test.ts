@@ -3,11 +3,13 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { VISITOR_HEADER } from '../../../src/client/auth/visitor-token.ts'
 import { openClient } from '../../../src/client/connect.ts'
+import { mirror } from '../../../src/client/mirror.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
 import { Accounts } from '../../../src/core/auth/accounts.ts'
 import { Visitors } from '../../../src/core/auth/visitors.ts'
 import type { IssueOptions } from '../../../src/layers/tokens/index.ts'
 import { issuerKeysOf } from '../../../src/layers/tokens/issuer-keys.ts'
+import { HOUR_MS, setHistory } from '../../simulation/backup/snapshot-fixture.ts'
 import { IDENTITY_KEY, roleOf, tokenOf, userOf } from '../../unit/core/auth/users.ts'
 import { RawClient } from '../redis/raw-client.ts'
 import { issuerOf, securedNode, TRANSPORTS, userToken, visitorToken } from './secured-node.ts'
@@ -133,4 +135,17 @@ test('issueToken refuses invalid options', async () => {
     await expect(visitorToken(options as Partial<IssueOptions>)).rejects.toMatchObject({
       code: 'invalid_argument'
     })
+})
+
+test('a visitor gets a consistent mirror and a feed only of what it may read', async () => {
+  await using root = await open(userToken('root'))
+  await setHistory(root, HOUR_MS)
+  await using kv = await open(await visitorToken())
+  await kv.put('ada/eve/list/a', 1)
+  await using copy = await mirror(kv, { prefix: 'ada/eve/list/', consistent: true })
+  const changed = copy.changes().next()
+  await kv.batch([{ delete: 'ada/eve/list/a' }, { put: 'ada/eve/list/b', value: 1 }])
+  expect((await changed).value.size).toBe(2)
+  await expect(kv.changes({ prefix: 'ada/' }).next()).rejects.toMatchObject(FORBIDDEN)
+  await expect(mirror(kv, { consistent: true })).rejects.toMatchObject(FORBIDDEN)
 })

@@ -3,7 +3,10 @@ import { UndecodableError } from '../../../src/base/protocol/errors.ts'
 import { json, text } from '../../../src/client/codecs.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import { mirror } from '../../../src/client/mirror.ts'
-import type { OpenWatchItem } from '../../../src/client/operations/watches/initial-watcher.ts'
+import {
+  type OpenWatchItem,
+  openWatch
+} from '../../../src/client/operations/watches/initial-watcher.ts'
 import type { Sender } from '../../../src/client/operations/watches/watch-polls.ts'
 import { checkWatch, decodeChange, WatchIterator } from '../../../src/client/watch.ts'
 import type { WatchEvent } from '../../../src/client/watch-api.ts'
@@ -61,10 +64,10 @@ test.each(['sendScan', 'sendPoll'] as const)(
         send(request, (outcome) => runtime.after(400, () => done(outcome)))
       const spec = { ...checkWatch(namespace, { initial: true }), timeoutMs: 5_000, [sender]: late }
       const decode = (item: OpenWatchItem) => decodeChange(namespace, item)
-      const events = new WatchIterator(context, spec, {
+      const events = new WatchIterator((onReadable) => openWatch(context, spec, onReadable), {
         decode,
         signal: undefined,
-        onEnd: () => {}
+        watches: new Set()
       })
       const write = async (): Promise<void> => {
         for (const value of [1, 2]) await kv.batch(['a', 'z'].map((put) => ({ put, value })))

@@ -1,7 +1,10 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import type { OpenWatchItem } from '../../../../../src/client/operations/watches/initial-watcher.ts'
+import {
+  type OpenWatchItem,
+  openWatch
+} from '../../../../../src/client/operations/watches/initial-watcher.ts'
 import type { WatchContext } from '../../../../../src/client/operations/watches/watch-context.ts'
 import {
   isCompacted,
@@ -15,8 +18,12 @@ import { cursorAt, EVERYTHING, pageOf, putAt, watchContext } from './watch-conte
 const format = (item: OpenWatchItem): string =>
   item.type === 'change' ? (utf8Text(item.change.key) ?? '') : item.type
 
-const read = (context: WatchContext, request: WatchSpec): WatchIterator<string> =>
-  new WatchIterator(context, request, { decode: format, signal: undefined, onEnd: () => {} })
+const read = (context: WatchContext, request: WatchSpec): WatchIterator<OpenWatchItem, string> =>
+  new WatchIterator((onReadable) => openWatch(context, request, onReadable), {
+    decode: format,
+    signal: undefined,
+    watches: new Set()
+  })
 
 test('changes that arrive with a failure are delivered before it', async () => {
   const changes = [putAt(11, 'a'), putAt(12, 'b'), putAt(13, 'c')]

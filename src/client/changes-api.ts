@@ -1,0 +1,46 @@
+import type { Key, Range } from './key-api.ts'
+import type { KeyEvent } from './watch-api.ts'
+
+/** Options of `changes`: either one `key` or a range. With neither, all keys are followed. */
+export type ChangesOptions = (Range | { key: Key }) & {
+  /**
+   * Starts at a time, or after the `cursor` of a batch or a snapshot. Default: now. It may be empty
+   * or undefined only with `initial`.
+   */
+  from?: Date | string | undefined
+  /**
+   * Begins with `reset`, a `put` for each key, and `synced`, and does so again instead of failing
+   * with `compacted`. With `from`, it resumes without `reset` if it can.
+   */
+  initial?: boolean
+  /** Stops the feed; the iterator then rejects with `signal.reason`. */
+  signal?: AbortSignal
+}
+
+/** What all items of the change feed have. */
+export interface BatchContents<V> {
+  /** Whole transactions in commit order. */
+  readonly events: readonly KeyEvent<V>[]
+  /** The moment that the feed has reached, in Unix ms of cluster time. */
+  readonly time: number
+  /** Pass it as `from` to resume after this batch. It is empty from `reset` until `synced`. */
+  readonly cursor: string
+}
+
+/** An item of the change feed. Only those of the type `changes` have events. */
+export type ChangeBatch<V> = BatchContents<V> &
+  (
+    | { readonly type: 'changes' }
+    /** The feed starts over. Discard what you have built from its earlier events. */
+    | { readonly type: 'reset' }
+    /** All keys have been delivered. Changes follow. */
+    | { readonly type: 'synced' }
+    /** The feed has started, or has had nothing to deliver for 5 seconds. */
+    | {
+        readonly type: 'progress'
+        /** For how many ms a partition has been silent, or has held up the feed. */
+        readonly staleness: number
+        /** The numbers of the partitions that have done so for over 3 seconds. */
+        readonly waitingFor: readonly number[]
+      }
+  )

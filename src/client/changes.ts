@@ -1,0 +1,36 @@
+import { invalid } from '../base/protocol/errors.ts'
+import { timeOfStamp } from '../base/protocol/stamp.ts'
+import { checkFlag, checkNames, checkSignal } from './arguments.ts'
+import type { ChangeBatch, ChangesOptions } from './changes-api.ts'
+import type { ClientInternals } from './internals.ts'
+import { ChangeFeed, type FeedItem } from './operations/changes/change-feed.ts'
+import { checkMoment } from './operations/moments/moment-cursor.ts'
+import { NO_CURSOR } from './operations/watches/initial-watcher.ts'
+import { decodeEvent, resolveTarget, WatchIterator } from './watch.ts'
+
+const OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'initial', 'signal']
+
+export function iterateChanges<V, T extends V>(
+  { context, namespace, timeoutMs, watches, checkOpen }: ClientInternals<V>,
+  options: ChangesOptions
+): AsyncIterableIterator<ChangeBatch<T>> {
+  checkOpen()
+  checkNames(options, OPTIONS)
+  const { from, initial, signal, ...target } = options
+  // A cursor that was never stored must not skip changes unnoticed.
+  if ('from' in options && !from && !initial)
+    throw invalid('from is empty; omit it to start now, or add "initial: true" to load the keys')
+  const spec = {
+    ...resolveTarget(namespace, target),
+    from: from === NO_CURSOR ? undefined : checkMoment(from, 'from'),
+    initial: checkFlag(initial, 'initial'),
+    timeoutMs
+  }
+  const decode = ({ stamp, changes, ...item }: FeedItem): ChangeBatch<T> => ({
+    ...item,
+    time: timeOfStamp(stamp),
+    events: changes.map((change) => decodeEvent<V, T>(namespace, change))
+  })
+  const open = (onReadable: () => void): ChangeFeed => new ChangeFeed(context, spec, onReadable)
+  return new WatchIterator(open, { decode, signal: checkSignal(signal), watches })
+}

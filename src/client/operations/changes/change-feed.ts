@@ -1,0 +1,248 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
+import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import { backOff } from '../../routing/retry.ts'
+import { resolveMoment } from '../moments/history-range.ts'
+import { type At, formatMomentCursor } from '../moments/moment-cursor.ts'
+import {
+  isTemporary,
+  NO_CURSOR,
+  type OpenWatch,
+  type OpenWatchSpec,
+  RELOAD_BACK_OFF
+} from '../watches/initial-watcher.ts'
+import type { LoadSpec } from '../watches/range-loader.ts'
+import type { WatchContext } from '../watches/watch-context.ts'
+import { PROGRESS_MS } from '../watches/watcher.ts'
+import { ChangeMerger, type MergeSpec } from './change-merger.ts'
+import { FeedLoad } from './feed-load.ts'
+
+export interface FeedSpec
+  extends LoadSpec,
+    Omit<MergeSpec, 'groups' | 'since'>,
+    Pick<OpenWatchSpec, 'initial' | 'retriesStart'> {
+  /** The moment to resume from. By default the feed starts now. */
+  readonly from?: At | undefined
+}
+
+type ItemKind =
+  | { readonly type: 'changes' | 'reset' | 'synced' }
+  | {
+      readonly type: 'progress'
+      readonly staleness: number
+      readonly waitingFor: readonly number[]
+    }
+
+/** Unless `cursor` is empty, the consumer has exactly the moment `stamp` after this item. */
+export type FeedItem = ItemKind & {
+  readonly stamp: Stamp
+  readonly cursor: string
+  readonly changes: readonly WatchedChange[]
+}
+
+/** One attempt to follow the cluster. A failure ends it. */
+interface Run {
+  readonly merger: ChangeMerger
+  phase: 'starting' | 'loading' | 'following'
+  load?: FeedLoad
+}
+
+/** Delivers whole transactions in the order of their stamps, optionally after the current keys. */
+export class ChangeFeed implements OpenWatch<FeedItem> {
+  readonly #context: WatchContext
+  readonly #spec: FeedSpec
+  readonly #onReadable: () => void
+  #map!: ClusterMap
+  #run: Run | undefined
+  /** The moment that the consumer has, or 0 before it is known. */
+  #stamp = 0
+  #mustLoad: boolean
+  #hasStarted = false
+  #failure: Failure | undefined
+  #lastProblem: Failure | undefined
+  #restarts = 0
+  /** When the consumer was last known to be current, unless the phase is `following`. */
+  #currentAt: number
+  #isProgressDue = false
+  #isClosed = false
+  #stopStart: Cancel = () => {}
+  #stopRestart: Cancel = () => {}
+  #stopProgress: Cancel = () => {}
+  #stopNotice: Cancel | undefined
+
+  /** `onReadable` signals that an item or a failure may be available. */
+  constructor(context: WatchContext, spec: FeedSpec, onReadable: () => void) {
+    this.#context = context
+    this.#spec = spec
+    this.#onReadable = onReadable
+    this.#mustLoad = Boolean(spec.initial) && !spec.from
+    this.#currentAt = context.clock.monotonic()
+  }
+
+  /** Undefined until `take` has returned all items. */
+  get failure(): Failure | undefined {
+    return this.#failure
+  }
+
+  /** The latest failure that did not end the feed. */
+  get lastProblem(): Failure | undefined {
+    return this.#lastProblem
+  }
+
+  /** It keeps growing until a load is complete. */
+  get staleness(): number {
+    if (this.#run?.phase === 'following') return this.#run.merger.staleness
+    return Math.round(this.#context.clock.monotonic() - this.#currentAt)
+  }
+
+  /** Estimates the memory of what has been fetched and not taken. */
+  get bufferedBytes(): number {
+    return (this.#run?.merger.bufferedBytes ?? 0) + (this.#run?.load?.bufferedBytes ?? 0)
+  }
+
+  start(): void {
+    const { map } = this.#context.view ?? {}
+    if (map === undefined) {
+      this.#onLost(failure('unavailable', 'the cluster map is not known yet; retry shortly'))
+      return
+    }
+    this.#map = map
+    const spec = { ...this.#spec, groups: this.#spec.groupsOf(map.settings.partitions) }
+    const from = this.#stamp === 0 ? spec.from : this.#cursor
+    const query = { ...spec, map, at: this.#mustLoad ? undefined : from }
+    this.#stopStart = resolveMoment(this.#context, query, (outcome) => {
+      if (this.#isClosed) return
+      if (!outcome.ok) return this.#onLost(outcome.failure)
+      this.#stamp = outcome.stamp
+      const merger = new ChangeMerger(this.#context, { ...spec, since: this.#stamp }, this.#notify)
+      this.#run = { merger, phase: 'starting' }
+      if (!this.#hasStarted) this.#scheduleProgress()
+      merger.start()
+    })
+  }
+
+  take(): FeedItem | undefined {
+    const run = this.#run
+    const item = run && this.#next(run)
+    if (item !== undefined) return item
+    if (run?.merger.failure !== undefined) this.#onLost(run.merger.failure)
+    return this.#isProgressDue && !this.#isClosed ? this.#progress() : undefined
+  }
+
+  /**
+   * Whether all changes up to `stamp` have been taken. If not, the feed advances to it even if no
+   * change follows; ask again after `onReadable`.
+   */
+  reaches(stamp: Stamp): boolean {
+    const run = this.#run
+    run?.merger.closeUpTo(stamp)
+    return run?.phase === 'following' && run.merger.stamp >= stamp
+  }
+
+  /** `onReadable` is not called afterwards. */
+  close(): void {
+    this.#isClosed = true
+    this.#stopStart()
+    this.#stopRestart()
+    this.#stopProgress()
+    this.#endRun()
+    this.#stopNotice?.()
+  }
+
+  get #cursor(): string {
+    return this.#mustLoad ? NO_CURSOR : formatMomentCursor(this.#map.clusterId, this.#stamp)
+  }
+
+  #next(run: Run): FeedItem | undefined {
+    const { merger, phase, load } = run
+    // Until all groups are closed up to the start, a write could still get a stamp below it.
+    if (phase === 'starting') return merger.stamp < this.#stamp ? undefined : this.#begin(run)
+    const changes = (phase === 'loading' ? load?.take() : merger.take()) ?? []
+    this.#stamp = changes.at(-1)?.stamp ?? merger.stamp
+    if (changes.length > 0) return this.#item({ type: 'changes' }, changes)
+    if (phase === 'following' || load?.isComplete === false) return undefined
+    this.#follow(run)
+    return this.#item({ type: 'synced' })
+  }
+
+  #begin(run: Run): FeedItem {
+    if (!this.#mustLoad) {
+      this.#follow(run)
+      return this.#progress()
+    }
+    run.phase = 'loading'
+    if (this.#spec.initial === true) {
+      run.load = new FeedLoad(this.#context, { ...this.#spec, map: this.#map }, run.merger, {
+        onProgress: this.#notify,
+        onFailure: (failed) => {
+          if (isTemporary(failed)) this.#lastProblem = failed
+          else this.#onLost(failed)
+        }
+      })
+    }
+    return this.#item({ type: 'reset' })
+  }
+
+  #follow(run: Run): void {
+    run.phase = 'following'
+    this.#mustLoad = false
+    this.#restarts = 0
+  }
+
+  #progress(): FeedItem {
+    const merger = this.#run?.merger
+    const waitingFor = merger?.waitingFor ?? []
+    merger?.refresh()
+    return this.#item({ type: 'progress', staleness: this.staleness, waitingFor })
+  }
+
+  #item(kind: ItemKind, changes: readonly WatchedChange[] = []): FeedItem {
+    this.#hasStarted = true
+    this.#scheduleProgress()
+    return { ...kind, stamp: this.#stamp, cursor: this.#cursor, changes }
+  }
+
+  #onLost(failed: Failure): void {
+    if (this.#isClosed) return
+    const { clock, timers, random } = this.#context
+    const mayRetry = this.#hasStarted || this.#spec.retriesStart === true
+    const isCompacted = failed.code === 'compacted'
+    if (isCompacted ? !this.#spec.initial : !(mayRetry && isTemporary(failed))) {
+      this.#failure = failed
+      this.close()
+      this.#stopNotice = timers.after(0, this.#onReadable)
+      return
+    }
+    this.#lastProblem = failed
+    this.#mustLoad ||= isCompacted
+    this.#currentAt = clock.monotonic() - this.staleness
+    this.#endRun()
+    const delayMs = backOff(this.#restarts++, random, RELOAD_BACK_OFF)
+    this.#stopRestart = timers.after(delayMs, () => this.start())
+  }
+
+  #endRun(): void {
+    this.#run?.merger.close()
+    this.#run?.load?.close()
+    this.#run = undefined
+  }
+
+  #scheduleProgress(): void {
+    this.#isProgressDue = false
+    this.#stopProgress()
+    this.#stopProgress = this.#context.timers.after(PROGRESS_MS, () => {
+      this.#isProgressDue = true
+      this.#onReadable()
+    })
+  }
+
+  /** Notifies in a later turn, because a request that `take` sends may complete at once. */
+  readonly #notify = (): void => {
+    this.#stopNotice ??= this.#context.timers.after(0, () => {
+      this.#stopNotice = undefined
+      this.#onReadable()
+    })
+  }
+}

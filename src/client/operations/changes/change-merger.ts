@@ -1,0 +1,197 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
+import { type GroupId, partitionOfGroup } from '../../../base/protocol/ids.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
+import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import type { WatchContext } from '../watches/watch-context.ts'
+import { type GroupFeed, newFeed } from '../watches/watch-feeds.ts'
+import { WatchPoller } from '../watches/watch-poller.ts'
+import { type PollSender, sendOnce } from '../watches/watch-polls.ts'
+import type { WatchSpec } from '../watches/watcher.ts'
+import { ChangeBuffer } from './change-buffer.ts'
+
+const BUFFER_BYTES_DEFAULT = 4 * 1024 * 1024
+/** At this multiple of `bufferBytes`, the newer half of the buffer is dropped. */
+const OVERFLOW_FACTOR = 8
+/** Rounds of polls are this far apart, because each may make the idle logs write an entry. */
+const ROUND_MS = 8
+/** A round also takes work for each group. */
+const ROUND_MS_PER_GROUP = 1 / 64
+/** Longer than a node holds an idle poll. */
+const STALLED_MS = 3_000
+
+export interface MergeSpec
+  extends Pick<WatchSpec, 'span' | 'timeoutMs' | 'preferredNode' | 'sendPoll'> {
+  readonly groups: readonly GroupId[]
+  /** The changes above this stamp are merged. */
+  readonly since: Stamp
+  /** Defaults to true. */
+  readonly previous?: boolean
+  /** How far to read ahead of the consumer. */
+  readonly bufferBytes?: number
+}
+
+/**
+ * Merges the changes of several groups in the order of their stamps. A change is released once all
+ * groups are closed up to it.
+ *
+ * A group is polled while it has less than its share of the buffer, or holds up the next change.
+ * That alone is no bound: a group with a prepared part must be read on until its RESOLVE. So a
+ * buffer that overflows drops its highest stamps, which are read again when their turn has come.
+ */
+export class ChangeMerger {
+  readonly #context: WatchContext
+  readonly #spec: MergeSpec
+  readonly #onReadable: () => void
+  readonly #buffer = new ChangeBuffer()
+  readonly #bufferBytes: number
+  #poller: WatchPoller | undefined
+  #feeds: readonly GroupFeed[] = []
+  #failure: Failure | undefined
+  /** All changes up to this stamp have been taken or are in the buffer. */
+  #closed = 0
+  /** The groups are asked to close up to this stamp. */
+  #target: Stamp
+  /** Changes above this stamp have been dropped. */
+  #keptUpTo = Infinity
+  /** When `#closed` last rose or had reached the target. */
+  #advancedAt: number
+  #nextRoundAt = 0
+  /** Set between rounds. */
+  #stopPause: Cancel | undefined
+
+  /** `onReadable` signals that `stamp`, `failure` or the result of `take` may have changed. */
+  constructor(context: WatchContext, spec: MergeSpec, onReadable: () => void) {
+    this.#context = context
+    this.#spec = spec
+    this.#onReadable = onReadable
+    this.#bufferBytes = spec.bufferBytes ?? BUFFER_BYTES_DEFAULT
+    this.#target = spec.since
+    this.#advancedAt = context.clock.monotonic()
+  }
+
+  get failure(): Failure | undefined {
+    return this.#failure
+  }
+
+  get bufferedBytes(): number {
+    return this.#buffer.bytes
+  }
+
+  /** Exactly the changes up to this stamp have been taken. It begins below `since`. */
+  get stamp(): Stamp {
+    return Math.min(this.#closed, this.#buffer.first - 1)
+  }
+
+  /** For how many ms a group has not answered, or has not closed. */
+  get staleness(): number {
+    return Math.max(this.#poller?.staleness ?? 0, Math.round(this.#waitedMs))
+  }
+
+  /** The partitions that have not answered, or have held up the next change, for some time. */
+  get waitingFor(): number[] {
+    const silentSince = this.#context.clock.monotonic() - STALLED_MS
+    const needed = this.#waitedMs > STALLED_MS ? Math.min(this.#target, this.#buffer.first) : 0
+    const isStalled = (feed: GroupFeed): boolean =>
+      feed.closed < needed || (feed.confirmedAt < silentSince && this.#needs(feed))
+    return this.#feeds.filter(isStalled).map(({ group }) => partitionOfGroup(group))
+  }
+
+  start(): void {
+    this.#readFrom(this.#spec.since)
+  }
+
+  /** Returns the next batch, which is empty if no change has been released. */
+  take(): WatchedChange[] {
+    const changes = this.#buffer.take(this.#closed)
+    if (changes.length > 0) this.#scheduleRound()
+    return changes
+  }
+
+  /** Makes `stamp` reach `target` even if no change follows. */
+  closeUpTo(target: Stamp): void {
+    if (target <= this.#target) return
+    if (this.#closed >= this.#target) this.#advancedAt = this.#context.clock.monotonic()
+    this.#target = target
+    this.#scheduleRound()
+  }
+
+  /** Moves `stamp` past the changes of other keys, before they are trimmed. */
+  refresh(): void {
+    for (const { latest } of this.#feeds) this.closeUpTo(latest)
+  }
+
+  close(): void {
+    this.#stopPause?.()
+    this.#poller?.close()
+  }
+
+  get #waitedMs(): number {
+    return this.#closed < this.#target ? this.#context.clock.monotonic() - this.#advancedAt : 0
+  }
+
+  get #shareBytes(): number {
+    return Math.ceil(this.#bufferBytes / this.#feeds.length)
+  }
+
+  #readFrom(since: Stamp): void {
+    const { groups, previous = true } = this.#spec
+    const spec = { ...this.#spec, sendPoll: this.#sendPoll, prefersLeaders: true }
+    this.#keptUpTo = Infinity
+    this.#feeds = groups.map((group) => newFeed(group, { position: 0 }))
+    this.#poller?.close()
+    this.#poller = new WatchPoller(this.#context, spec, {
+      wants: (feed) => this.#stopPause === undefined && this.#needs(feed),
+      onStarted: () => this.#onReply(),
+      onChanges: ({ group }, changes) => this.#add(group, changes),
+      onReply: () => this.#onReply(),
+      onFailure: (failed) => {
+        this.#failure = failed
+        this.#onReadable()
+      }
+    })
+    this.#poller.start(this.#feeds, { since, previous })
+  }
+
+  readonly #sendPoll: PollSender = (poll, send, done) => {
+    const bytesMax = Math.min(poll.bytesMax, poll.positions.length * this.#shareBytes)
+    return (this.#spec.sendPoll ?? sendOnce)({ ...poll, bytesMax }, send, done)
+  }
+
+  #needs({ group, closed }: GroupFeed): boolean {
+    if (closed >= this.#keptUpTo) return false
+    return closed < this.#buffer.first || this.#buffer.bytesOf(group) < this.#shareBytes
+  }
+
+  #add(group: GroupId, changes: readonly WatchedChange[]): void {
+    for (const change of changes) {
+      const stamp = change.stamp as Stamp
+      if (stamp > this.#keptUpTo) continue
+      this.#buffer.add(group, stamp, change)
+      this.closeUpTo(stamp)
+    }
+  }
+
+  #onReply(): void {
+    const bytesMax = OVERFLOW_FACTOR * this.#bufferBytes
+    if (this.#buffer.bytes > bytesMax)
+      this.#keptUpTo = Math.min(this.#keptUpTo, this.#buffer.truncate(bytesMax / 2))
+    const closed = this.#feeds.reduce((min, feed) => Math.min(min, feed.closed), this.#keptUpTo)
+    if (closed > this.#closed) this.#advancedAt = this.#context.clock.monotonic()
+    this.#closed = Math.min(Math.max(this.#closed, closed), this.#keptUpTo)
+    this.#scheduleRound()
+    this.#onReadable()
+  }
+
+  /** The pause also lets the groups of one node share a poll again. */
+  #scheduleRound(): void {
+    const { clock, timers } = this.#context
+    this.#stopPause ??= timers.after(Math.max(0, this.#nextRoundAt - clock.monotonic()), () => {
+      this.#stopPause = undefined
+      this.#nextRoundAt = clock.monotonic() + ROUND_MS + ROUND_MS_PER_GROUP * this.#feeds.length
+      if (this.stamp === this.#keptUpTo) this.#readFrom(this.#keptUpTo)
+      this.#poller?.closeUpTo(this.#target)
+      this.#poller?.poll()
+    })
+  }
+}

@@ -1,0 +1,78 @@
+import { expect, test } from 'vitest'
+import type { WatchedChange } from '../../../src/base/protocol/watch.ts'
+import type { KeyMesh } from '../../../src/client/api.ts'
+import { internalsOf } from '../../../src/client/internals.ts'
+import { ChangeFeed, type FeedSpec } from '../../../src/client/operations/changes/change-feed.ts'
+import type { PollSender } from '../../../src/client/operations/watches/watch-polls.ts'
+import { resolveTarget } from '../../../src/client/watch.ts'
+import { keyIn } from '../client/program.ts'
+import { nextOf, withHistory } from './fixture.ts'
+
+const BUFFER_BYTES = 32 * 1024
+const VALUE = 'x'.repeat(2_000)
+
+/** Starts a feed that is read only by `read`, and records the size of its buffer. */
+async function openFeed(kv: KeyMesh, options: Partial<FeedSpec> = {}) {
+  const { context, namespace, timeoutMs } = internalsOf(kv, 'the test')
+  const spec = { ...resolveTarget(namespace, {}), timeoutMs, bufferBytes: BUFFER_BYTES, ...options }
+  const sizes: number[] = []
+  const feed: ChangeFeed = new ChangeFeed(context, spec, () => sizes.push(feed.bufferedBytes))
+  feed.start()
+  await kv.runtime.sleep(200)
+  const read = async (count: number): Promise<WatchedChange[]> => {
+    const changes: WatchedChange[] = []
+    for (; changes.length < count; await kv.runtime.sleep(5))
+      changes.push(...(feed.take()?.changes ?? []))
+    expect(changes).toHaveLength(count)
+    expect(new Set(changes.map(({ key }) => key.join())).size).toBe(count)
+    const stamps = changes.map(({ stamp }) => stamp)
+    expect(stamps).toEqual(stamps.toSorted())
+    return changes
+  }
+  return { feed, sizes, read }
+}
+
+test('a feed stops polling for a consumer that does not read', () =>
+  withHistory('slow', async ({ clients: [kv] }) => {
+    const { sizes, read } = await openFeed(kv)
+    for (let i = 0; i < 200; i++) await kv.put(`k${i}`, VALUE)
+    await read(200)
+    expect(Math.max(...sizes)).toBeLessThan(4 * BUFFER_BYTES)
+  }))
+
+test('a busy partition that does not close overflows no buffer, and loses nothing', () =>
+  withHistory('overflow', async ({ clients: [kv], runtime }) => {
+    let isBlocked = false
+    // Partition 0 answers as if it held a prepared part whose anchor is lost.
+    const sendPoll: PollSender = (poll, send, done) =>
+      send(poll, (outcome) => {
+        if (!outcome.ok || !isBlocked) return done(outcome)
+        const pages = outcome.pages.map((page) =>
+          page.group === 1 && page.history
+            ? { ...page, history: { ...page.history, closed: 0 } }
+            : page
+        )
+        done({ ...outcome, pages })
+      })
+    const { feed, sizes, read } = await openFeed(kv, { sendPoll })
+    feed.take()
+    isBlocked = true
+    for (let i = 0; i < 250; i++) await kv.put(keyIn(i % 10 === 0 ? 1 : 0, `k${i}-`), VALUE)
+    await runtime.sleep(5_000)
+    expect(feed.take()).toMatchObject({ type: 'progress', waitingFor: [0] })
+    isBlocked = false
+    await read(250)
+    expect(Math.max(...sizes)).toBeLessThanOrEqual(8 * BUFFER_BYTES)
+  }))
+
+test('a transaction above all limits is one batch, and small ones share a batch', () =>
+  withHistory('sizes', async ({ clients: [kv], runtime }) => {
+    const feed = kv.changes()
+    await feed.next()
+    const { read } = await openFeed(kv)
+    for (const [n, length] of [300, 100, 100, 100].entries())
+      await kv.batch(Array.from({ length }, (_, i) => ({ put: `${n}/${i}`, value: n || VALUE })))
+    await runtime.sleep(200)
+    for (const length of [300, 200, 100]) expect((await nextOf(feed)).events).toHaveLength(length)
+    await read(600)
+  }))
