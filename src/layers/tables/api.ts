@@ -163,7 +163,7 @@ export interface Table<T extends TableTypes> {
   /** Like `find`, but yields the rows one by one instead of collecting them. */
   scan(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row']>
   /** Yields all matching rows, and again whenever they have changed, until the loop is left. */
-  live(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row'][]>
+  live(query?: Query<T['row']>, options?: LiveOptions): AsyncIterableIterator<T['row'][]>
   /** Adds a row. Rejects with `DuplicateError` if its key or a unique value exists. */
   insert(row: T['input'], options?: CallOptions): Promise<T['row']>
   /** Adds all rows or none, in one transaction. */
@@ -226,4 +226,10 @@ export interface OpenOptions extends CallOptions {
   prefix?: string
   /** Whether to create missing tables and indexes. If false, nothing is written. Default: true. */
   migrate?: boolean
+}
+
+/** Options of `live`. */
+export interface LiveOptions extends CallOptions {
+  /** Each result shows one moment, and so whole transactions. The cluster must keep a history. */
+  consistent?: boolean
 }

@@ -238,11 +238,14 @@ export class Executor {
    * `count` rows in memory.
    */
   async #sort(count: number): Promise<Match[]> {
-    let best: Match[] = []
+    // A row that moves within the index may be read twice, and must not displace another.
+    const best = new Map<string, Match>()
+    const sorted = (): Match[] => [...best.values()].sort(this.compare)
     for await (const batch of this.#walk(Number.POSITIVE_INFINITY)) {
-      if (best.push(...batch) > 2 * count) best = best.sort(this.compare).slice(0, count)
+      for (const match of batch) if (!best.has(match.name)) best.set(match.name, match)
+      if (best.size > 2 * count) for (const { name } of sorted().slice(count)) best.delete(name)
     }
-    return best.sort(this.compare).slice(0, count)
+    return sorted().slice(0, count)
   }
 
   /**

@@ -3,6 +3,7 @@ export type {
   Deletion,
   Filter,
   Issue,
+  LiveOptions,
   Lookup,
   OpenOptions,
   Page,

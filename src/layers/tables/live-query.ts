@@ -1,12 +1,13 @@
 import { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { CallOptions } from '../../client/key-api.ts'
+import { ConsistentResult } from './consistent-result.ts'
 import { IndexDroppedError } from './errors.ts'
 import type { Match } from './executor.ts'
 import { LiveResult } from './live-result.ts'
 import type { CheckedQuery } from './query.ts'
 import { readerOf } from './reader.ts'
 import type { Row } from './row.ts'
-import { type RowFeed, Subscription } from './row-feed.ts'
+import type { RowFeed } from './row-feed.ts'
 import type { OpenTable } from './table-transaction.ts'
 
 const RETRY_DELAY_MS = 250
@@ -15,7 +16,7 @@ const RETRY_DELAY_MS = 250
 export class LiveQuery implements AsyncIterableIterator<Row[]> {
   readonly #open: OpenTable
   readonly #feed: RowFeed
-  readonly #result: LiveResult
+  readonly #result: LiveResult | ConsistentResult
   readonly #signal: AbortSignal | undefined
   readonly #results = this.#run()
   #shown: readonly Match[] | undefined
@@ -26,7 +27,10 @@ export class LiveQuery implements AsyncIterableIterator<Row[]> {
     this.#open = open
     this.#feed = feed
     this.#signal = options.signal
-    this.#result = new LiveResult({ ...open, reader: readerOf(open.table.store, options) }, query)
+    const source = { ...open, reader: readerOf(open.table.store, options) }
+    this.#result = feed.isConsistent
+      ? new ConsistentResult(source, query, options)
+      : new LiveResult(source, query)
   }
 
   [Symbol.asyncIterator](): this {
@@ -65,23 +69,19 @@ export class LiveQuery implements AsyncIterableIterator<Row[]> {
   async *#follow(): AsyncGenerator<Row[]> {
     const signal = this.#signal
     signal?.throwIfAborted()
-    const subscription = new Subscription()
-    const unsubscribe = this.#feed.subscribe(subscription)
-    this.#interrupt = () => {
-      subscription.fail(signal?.reason)
-      unsubscribe()
-    }
+    const subscription = this.#feed.subscribe()
+    this.#interrupt = () => subscription.end(signal?.reason)
     signal?.addEventListener('abort', this.#interrupt)
     try {
       for (;;) {
-        const matches = await this.#result.update(await subscription.take())
+        const matches = await this.#result.update(await subscription.take(), subscription)
         if (matches === undefined || this.#isEnded || isSame(matches, this.#shown)) continue
         this.#shown = matches
         yield matches.map(({ row }) => row)
       }
     } finally {
       signal?.removeEventListener('abort', this.#interrupt)
-      unsubscribe()
+      subscription.end(undefined)
     }
   }
 }

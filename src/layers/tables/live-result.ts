@@ -1,7 +1,7 @@
 import { Executor, type Match, READS_MAX, type Source } from './executor.ts'
 import type { CheckedQuery } from './query.ts'
 import { inBatches } from './reader.ts'
-import type { RowEvent } from './row-feed.ts'
+import type { RowChanges } from './subscription.ts'
 
 /** The result of a query, kept up to date by reading only the rows that have changed. */
 export class LiveResult {
@@ -21,9 +21,7 @@ export class LiveResult {
    * Returns the new result, or undefined if `changes` do not affect the result. Without `changes`,
    * runs the whole query.
    */
-  async update(
-    changes: ReadonlyMap<string, RowEvent> | undefined
-  ): Promise<readonly Match[] | undefined> {
+  async update(changes: RowChanges | undefined): Promise<readonly Match[] | undefined> {
     const executor = this.#executor
     if (changes === undefined || executor === undefined) return await this.#load()
     const isInside = (match: Match | undefined): match is Match =>
@@ -31,7 +29,7 @@ export class LiveResult {
     const relevant = [...changes].filter(([name, event]) => {
       const known = this.#matches.get(name)
       if (known !== undefined) return event.revision > known.revision
-      return event.type === 'put' && isInside(executor.match(event))
+      return isInside(executor.match(event.row))
     })
     if (relevant.length === 0) return undefined
     for await (const batch of inBatches(relevant, READS_MAX)) {

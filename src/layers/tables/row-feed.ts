@@ -1,111 +1,104 @@
-import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
-import { withCallers } from '../../client/callers.ts'
+import { CODES, errorOf, type Failure, failure } from '../../base/protocol/errors.ts'
+import type { WatchedChange } from '../../base/protocol/watch.ts'
+import { type ClientInternals, internalsOf } from '../../client/internals.ts'
+import { ChangeFeed } from '../../client/operations/changes/change-feed.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
-import type { Change, WatchEvent } from '../../client/watch-api.ts'
+import { InitialWatcher } from '../../client/operations/watches/initial-watcher.ts'
+import { resolveTarget } from '../../client/watch.ts'
 import type { StoredTable } from './stored-table.ts'
+import { Subscription } from './subscription.ts'
 
-export type RowEvent = Exclude<Change<Uint8Array>, { type: 'progress' }>
-
-/** A subscriber with a larger backlog of changes drops it and runs its whole query again. */
-const BACKLOG_BYTES_MAX = 4 * 1024 * 1024
-const EVENT_OVERHEAD_BYTES = 256
-
-/** Collects changed rows until a live query is ready for them. */
-export class Subscription {
-  /** The latest change of each row. Undefined if it is unknown which rows have changed. */
-  #backlog: Map<string, RowEvent> | undefined = new Map()
-  #bytes = 0
-  #failure: { readonly error: unknown } | undefined
-  #wake = (): void => {}
-
-  /** Waits for changes, and resolves with undefined if the query has to run from the start. */
-  async take(): Promise<ReadonlyMap<string, RowEvent> | undefined> {
-    if (this.#backlog?.size === 0 && this.#failure === undefined) {
-      await new Promise<void>((resolve) => {
-        this.#wake = resolve
-      })
-    }
-    if (this.#failure !== undefined) throw withCallers(this.#failure.error)
-    const backlog = this.#backlog
-    this.#backlog = new Map()
-    this.#bytes = 0
-    return backlog
-  }
-
-  add(name: string, event: RowEvent): void {
-    this.#bytes += EVENT_OVERHEAD_BYTES + (event.type === 'put' ? event.value.length : 0)
-    if (this.#bytes > BACKLOG_BYTES_MAX) this.#backlog = undefined
-    this.#backlog?.set(name, event)
-    this.#wake()
-  }
-
-  invalidate(): void {
-    this.#backlog = undefined
-    this.#wake()
-  }
-
-  fail(error: unknown): void {
-    this.#failure ??= { error }
-    this.#wake()
-  }
-}
-
-interface Watch {
-  readonly changes: AsyncIterableIterator<WatchEvent<Uint8Array>>
-  readonly subscriptions: Set<Subscription>
-  isStarted: boolean
-}
+const CLOSED = failure('closed', CODES.closed.advice)
 
 /**
- * Shares one watch on a table's rows among its live queries, for as long as there are any. It loads
- * no rows, because a query may need only a few of a large table.
+ * Shares the changes of a table's rows among its live queries, for as long as there are any. It
+ * loads no rows, because a query may need only a few of a large table.
  */
 export class RowFeed {
+  /** Whether subscribers get whole transactions in commit order. */
+  readonly isConsistent: boolean
   readonly #table: StoredTable
-  #watch: Watch | undefined
+  readonly #subscriptions = new Set<Subscription>()
+  readonly #registration = { return: () => this.#fail(CLOSED) }
+  #source: InitialWatcher | ChangeFeed | undefined
+  #isStarted = false
 
-  constructor(table: StoredTable) {
+  constructor(table: StoredTable, { isConsistent }: Pick<RowFeed, 'isConsistent'>) {
+    this.isConsistent = isConsistent
     this.#table = table
   }
 
-  /**
-   * Adds the subscription and makes it run its query once the watch has started, so that it misses
-   * no change. Returns a function that unsubscribes.
-   */
-  subscribe(subscription: Subscription): () => void {
-    const watch = this.#watch ?? this.#start()
-    watch.subscriptions.add(subscription)
-    if (watch.isStarted) subscription.invalidate()
-    return () => {
-      watch.subscriptions.delete(subscription)
-      if (watch.subscriptions.size > 0) return
-      if (this.#watch === watch) this.#watch = undefined
-      void watch.changes.return?.()
+  /** The subscriber is told to run its query once the feed has started, so it misses no change. */
+  subscribe(): Subscription {
+    this.#client.checkOpen()
+    const subscription: Subscription = new Subscription({
+      reaches: (stamp) => this.#source instanceof ChangeFeed && this.#source.reaches(stamp),
+      unsubscribe: () => this.#unsubscribe(subscription)
+    })
+    this.#subscriptions.add(subscription)
+    if (this.#source === undefined) this.#start()
+    else if (this.#isStarted) subscription.invalidate()
+    return subscription
+  }
+
+  get #client(): ClientInternals<Uint8Array> {
+    return internalsOf(this.#table.store, 'openTables()')
+  }
+
+  #start(): void {
+    const { context, namespace, timeoutMs, watches } = this.#client
+    const target = resolveTarget(namespace, { prefix: this.#table.layout.allRows })
+    const spec = {
+      ...target,
+      timeoutMs,
+      initial: 'empty',
+      previous: false,
+      checksPermission: true
+    } as const
+    const Source = this.isConsistent ? ChangeFeed : InitialWatcher
+    const source: InitialWatcher | ChangeFeed = new Source(context, spec, () =>
+      this.#distribute(source)
+    )
+    this.#source = source
+    this.#isStarted = false
+    watches.add(this.#registration)
+    source.start()
+  }
+
+  /** Takes all items in one turn, so that no subscriber sees a part of a batch. */
+  #distribute(source: InitialWatcher | ChangeFeed): void {
+    for (let item = source.take(); item !== undefined; item = source.take()) {
+      if (item.type === 'change') this.#add([item.change])
+      else if (item.type === 'changes') this.#add(item.changes)
+      else if (item.type === 'reset') {
+        this.#isStarted = true
+        for (const subscription of this.#subscriptions) subscription.invalidate()
+      }
+    }
+    if (source.failure !== undefined) this.#fail(source.failure)
+    for (const subscription of this.#subscriptions) subscription.wake()
+  }
+
+  #add(changes: readonly WatchedChange[]): void {
+    const prefixLength = this.#client.namespace.range({}).prefix.length
+    for (const { key, value, revision } of changes) {
+      // The copies do not keep the whole reply in memory.
+      const keyBytes = new Uint8Array(key.subarray(prefixLength))
+      const row = value && { keyBytes, revision, value: new Uint8Array(value) }
+      const [name, event] = [nameOfKey(keyBytes), { keyBytes, revision, row }]
+      for (const subscription of this.#subscriptions) subscription.add(name, event)
     }
   }
 
-  #start(): Watch {
-    const { store, layout } = this.#table
-    const changes = store.watch({ prefix: layout.allRows, initial: 'empty' })
-    const watch = { changes, subscriptions: new Set<Subscription>(), isStarted: false }
-    const fail = (error: unknown): void => {
-      if (this.#watch === watch) this.#watch = undefined
-      for (const subscription of watch.subscriptions) subscription.fail(error)
-    }
-    this.#watch = watch
-    distribute(watch).then(() => fail(errorOf(failure('closed', CODES.closed.advice))), fail)
-    return watch
+  #fail(failed: Failure): void {
+    for (const subscription of this.#subscriptions) subscription.end(errorOf(failed))
   }
-}
 
-async function distribute(watch: Watch): Promise<void> {
-  for await (const change of watch.changes) {
-    if (change.type === 'reset') {
-      watch.isStarted = true
-      for (const subscription of watch.subscriptions) subscription.invalidate()
-    }
-    if (change.type !== 'put' && change.type !== 'delete') continue
-    const name = nameOfKey(change.keyBytes)
-    for (const subscription of watch.subscriptions) subscription.add(name, change)
+  #unsubscribe(subscription: Subscription): void {
+    this.#subscriptions.delete(subscription)
+    if (this.#subscriptions.size > 0) return
+    this.#source?.close()
+    this.#source = undefined
+    this.#client.watches.delete(this.#registration)
   }
 }

@@ -1,7 +1,7 @@
 import type { ReadOptions } from '../../client/api.ts'
-import { checkOptions } from '../../client/arguments.ts'
+import { checkFlag, checkNames, checkOptions } from '../../client/arguments.ts'
 import type { CallOptions } from '../../client/key-api.ts'
-import type { Page, Table, TableTypes } from './api.ts'
+import type { LiveOptions, Page, Table, TableTypes } from './api.ts'
 import { isMaintained } from './catalogue.ts'
 import type { Definition } from './definition.ts'
 import { blameRow } from './errors.ts'
@@ -24,11 +24,13 @@ export class TableClient implements Table<TableTypes> {
   readonly #open: OpenTable
   readonly #definition: Definition
   readonly #feed: RowFeed
+  readonly #consistentFeed: RowFeed
 
   constructor(open: OpenTable, definition: Definition) {
     this.#open = open
     this.#definition = definition
-    this.#feed = new RowFeed(open.table)
+    this.#feed = new RowFeed(open.table, { isConsistent: false })
+    this.#consistentFeed = new RowFeed(open.table, { isConsistent: true })
   }
 
   async get(key: unknown, options: ReadOptions = {}): Promise<Row | undefined> {
@@ -50,8 +52,11 @@ export class TableClient implements Table<TableTypes> {
     return scanRows(this.#source(options), checkQuery(query))
   }
 
-  live(query?: unknown, options?: CallOptions): AsyncIterableIterator<Row[]> {
-    return new LiveQuery(this.#open, this.#feed, checkQuery(query), checkCall(options))
+  live(query?: unknown, options: LiveOptions = {}): AsyncIterableIterator<Row[]> {
+    checkNames(options, ['signal', 'timeout', 'consistent'])
+    const { consistent, ...call } = options
+    const feed = checkFlag(consistent, 'consistent') ? this.#consistentFeed : this.#feed
+    return new LiveQuery(this.#open, feed, checkQuery(query), checkCall(call))
   }
 
   insert(input: unknown, options?: CallOptions): Promise<Row> {
