@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { parseTypedTime } from '../../../../src/client/operations/moments/typed-time.ts'
+import { parseTypedTime } from '../../../src/client/typed-time.ts'
 
 test.each([
   [0, ['now', '0s']],

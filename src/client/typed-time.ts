@@ -1,10 +1,18 @@
-import { parseDuration } from '../../../base/platform/units.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { invalid } from '../../../base/protocol/errors.ts'
-import { toPromise } from '../../promises.ts'
-import type { CallContext } from '../call-context.ts'
-import { describeRange, type MomentOutcome, resolveMoment } from './history-range.ts'
-import { type At, formatMomentCursor, parseMomentCursor } from './moment-cursor.ts'
+import { parseDuration } from '../base/platform/units.ts'
+import type { ClusterMap } from '../base/protocol/cluster-map.ts'
+import { invalid } from '../base/protocol/errors.ts'
+import type { CallContext } from './operations/call-context.ts'
+import {
+  describeRange,
+  type MomentOutcome,
+  resolveMoment
+} from './operations/moments/history-range.ts'
+import {
+  type At,
+  formatMomentCursor,
+  parseMomentCursor
+} from './operations/moments/moment-cursor.ts'
+import { toPromise } from './promises.ts'
 
 /** A moment as people type it, on the command line or in a URL. */
 export type TypedTime =
@@ -114,10 +122,10 @@ function parseDate(fields: Readonly<Record<string, string | undefined>>): TypedT
   const pad = (number: unknown): string => String(number).padStart(2, '0')
   const hours = half ? (Number(hour) % 12) + (half === 'p' ? 12 : 0) : hour
   const date = `${year}-${pad(MONTHS.indexOf(month) + 1 || month)}-${pad(day)}`
-  const time = Date.parse(`${date}T${pad(hours)}:${minute}:${second.replace(',', '.')}Z`)
-  // `Date.parse` turns February 30 into a day in March.
-  if (new Date(time).getUTCDate() !== Number(day)) return refuse('is not a valid date and time')
-  return { type: 'exact', at: new Date(time - offsetMs) }
+  const time = new Date(`${date}T${pad(hours)}:${minute}:${second.replace(',', '.')}Z`)
+  // A Date turns February 30 into a day in March.
+  if (time.getUTCDate() !== Number(day)) return refuse('is not a valid date and time')
+  return { type: 'exact', at: new Date(time.getTime() - offsetMs) }
 }
 
 /** Returns the offset in ms. Abbreviations such as CST and IST stand for several zones. */
