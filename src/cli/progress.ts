@@ -75,6 +75,6 @@ export function formatProgress(
 }
 
 /** Returns text such as `1 key` or `12,000 keys`. */
-export function formatCount(count: number, noun: string): string {
-  return `${String(count).replace(/\B(?=(\d{3})+$)/g, ',')} ${noun}${count === 1 ? '' : 's'}`
+export function formatCount(count: number, noun: string, plural = 's'): string {
+  return `${String(count).replace(/\B(?=(\d{3})+$)/g, ',')} ${noun}${count === 1 ? '' : plural}`
 }

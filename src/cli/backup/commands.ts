@@ -8,6 +8,12 @@ const namesFor = (verb: string) => [
   setting('folder', 'PATH', `${verb} only the files in this folder and its subfolders`),
   setting('file', 'PATH', `${verb} only this file`)
 ]
+const momentFor = (verb: string) =>
+  setting(
+    'at',
+    'WHEN',
+    `${verb} this moment of the history: 10m, a time with its zone, or a cursor`
+  )
 const FILES = ['FILE...', 'the backup; - reads standard input'] as const
 
 const backup: CliCommand = {
@@ -21,6 +27,7 @@ given, each request waits up to a minute for its partition.`,
   options: options(CLIENT_SETTINGS, [
     anyText('prefix', 'P', 'save only keys that begin with P'),
     ...namesFor('save'),
+    momentFor('save'),
     setting('since', 'FILE', 'save only the changes since this backup, and keep its options'),
     flag('withUsers', 'also save users and roles'),
     duration('every', 'write a backup now, and again every TIME until Ctrl-C'),
@@ -56,14 +63,22 @@ missing.`,
 const restore: CliCommand = {
   kind: 'client',
   name: 'restore',
-  args: [FILES],
-  summary: 'write a backup into a cluster',
+  args: [['[FILE...]', FILES[1]]],
+  summary: 'write a backup into a cluster, or return to an earlier moment',
   description: `Checks the backup, then writes its keys over those in the cluster. Other keys
 stay. The restore ends all locks and watches on the restored range. For an
 incremental backup, earlier backups in the same directory are found
 automatically. Files and tables stay consistent, and may be in use. An
-interrupted restore can be run again.`,
+interrupted restore can be run again.
+
+With --at, reads the cluster's history instead of a file. It writes only what
+differs, deletes what was created since, and leaves locks and watches alone.
+It prints the command that undoes it.`,
   options: options(CLIENT_SETTINGS, [
+    momentFor('restore'),
+    flag('dryRun', 'with --at, list what would change, and write nothing'),
+    count('limit', 'N', 'with --dry-run, list at most N changes (default 100)'),
+    count('database', 'N', 'with --at, restore only this Redis database'),
     anyText('prefix', 'P', "restore only keys that begin with P (default: the backup's prefix)"),
     anyText('toPrefix', 'Q', 'replace the prefix P of each key with Q'),
     ...namesFor('restore'),
@@ -74,12 +89,16 @@ interrupted restore can be run again.`,
     BASE64URL
   ]),
   examples: [
+    'keymesh restore --at 10m --table orders --dry-run',
     'keymesh restore tuesday.backup',
     'keymesh restore monday.backup --prefix user: --to-prefix old/user:',
     'keymesh restore monday.backup --table users --to users_monday',
     'keymesh restore monday.backup --delete-others  # exactly the keys of the backup'
   ],
-  run: async (invocation) => (await import('./restore.ts')).restore(invocation)
+  run: async (invocation) =>
+    invocation.values.has('at')
+      ? (await import('./restore-moment.ts')).restoreMoment(invocation)
+      : (await import('./restore.ts')).restore(invocation)
 }
 
 export const BACKUP_COMMANDS: readonly CliCommand[] = [backup, verify, restore]

@@ -7,9 +7,10 @@ import { type Code, errorOf, failure, KeyMeshError } from '../../base/protocol/e
 export function incomplete(
   work: 'restore' | 'import',
   cause: unknown,
-  signal: AbortSignal
+  signal: AbortSignal,
+  remedy = 'run it again to finish it'
 ): unknown {
-  const advice = `the ${work} is incomplete; run it again to finish it`
+  const advice = `the ${work} is incomplete; ${remedy}`
   if (signal.aborted) return errorOf(failure('unknown_outcome', advice, 'unknown'), { cause })
   if (!(cause instanceof KeyMeshError)) return cause
   if (cause.code === 'forbidden' || cause.code === 'invalid_argument') {

@@ -1,6 +1,7 @@
 import { startsWith, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { checkPrefix } from '../../client/claim-prefix.ts'
+import { type Choice, hasChoice } from '../../layers/backup/choice.ts'
 import type { BackupHeader } from '../../layers/backup/file-format.ts'
 import type { IndexedBackup } from '../../layers/backup/indexed-backup.ts'
 import {
@@ -10,21 +11,15 @@ import {
   SCOPE_KINDS,
   type Scope
 } from '../../layers/backup/scope.ts'
-import { quoteKey, type Selection, selectionOf } from '../../layers/backup/selection.ts'
+import { quoteKey, selectionOf } from '../../layers/backup/selection.ts'
 import { FILES_LAYER, type Layer, TABLES_LAYER } from '../../layers/backup/stores/layers.ts'
-import type { LocatedStore } from '../../layers/backup/stores/locate.ts'
 import { checkFolder, checkNewPath, checkPath } from '../../layers/files/arguments.ts'
-import { descriptorKey } from '../../layers/tables/catalogue.ts'
 import { checkName } from '../../layers/tables/definition.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import type { SettingValues } from '../settings.ts'
 import { readPrefix } from './target.ts'
 
-/** What a restore takes from a backup, and where it puts that. */
-export interface Choice {
-  readonly selection: Selection
-  readonly named?: { readonly scope: Scope; readonly store: LocatedStore }
-}
+type Contents = Pick<BackupHeader, 'prefix' | 'scope'>
 
 export const NAME_ADVICE =
   'to select a table, folder or file by name, use --table, --folder or --file'
@@ -48,7 +43,7 @@ export function storePrefixOf(prefix: Uint8Array): string {
 }
 
 /** With a name, `--prefix` and `--to-prefix` are the prefixes of stores. */
-export function readChoice(values: SettingValues, header: BackupHeader): Choice {
+export function readChoice(values: SettingValues, header: Contents): Choice {
   const [prefix, toPrefix] = [readPrefix(values, 'prefix'), readPrefix(values, 'toPrefix')]
   const scope = readScope(values) ?? header.scope
   if (scope === undefined) {
@@ -70,20 +65,9 @@ export function readChoice(values: SettingValues, header: BackupHeader): Choice 
 }
 
 /** Rejects with `not_found` unless the backup has the table, folder or file. */
-export async function requireSaved(backup: IndexedBackup, { selection, named }: Choice) {
-  if (named === undefined) return
-  const { scope, store } = named
-  const { from } = selection
-  if (
-    scope.kind === 'table' &&
-    (await backup.get(utf8(store.source + descriptorKey(scope.name))))
-  ) {
-    return
-  }
-  for await (const { key } of backup.puts(from)) {
-    if (!store.isExact || key.length === from.length) return
-    break
-  }
+export async function requireSaved(backup: IndexedBackup, choice: Choice) {
+  if (choice.named === undefined || (await hasChoice(backup, choice))) return
+  const { scope, store } = choice.named
   const others = [...(await backup.markers())].filter(
     ([prefix, marker]) => marker === store.layer.marker && prefix !== store.source
   )
@@ -100,7 +84,7 @@ function scopeOf(kind: Scope['kind'], name: string): Scope {
 }
 
 /** As with `cp`, a file goes into its new name if that ends with a slash. */
-function renamedScope(values: SettingValues, scope: Scope): Scope {
+export function renamedScope(values: SettingValues, scope: Scope): Scope {
   const to = values.get('to') as string | undefined
   if (to === undefined) return scope
   const { kind, name } = scope
@@ -115,7 +99,7 @@ function renamedScope(values: SettingValues, scope: Scope): Scope {
 /**
  * Returns what all saved keys of rows or files begin with. Throws if `wanted` is not among them.
  */
-function savedPrefixOf(header: BackupHeader, scope: Scope, wanted: Uint8Array): Uint8Array {
+function savedPrefixOf(header: Contents, scope: Scope, wanted: Uint8Array): Uint8Array {
   const { prefix, scope: own } = header
   const saved = own ? utf8(storePrefixOf(prefix) + keyPrefixOf(own)) : prefix
   const isInside =

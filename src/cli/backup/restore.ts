@@ -4,6 +4,7 @@ import { equalBytes } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { fetchFullMap, importUsers } from '../../client/auth/administration.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
+import type { Choice } from '../../layers/backup/choice.ts'
 import { IndexedBackup } from '../../layers/backup/indexed-backup.ts'
 import { Restorer, type RestoreTarget } from '../../layers/backup/restore.ts'
 import { noTotals, RestorePlan, type Totals } from '../../layers/backup/restore-plan.ts'
@@ -17,9 +18,10 @@ import { clientOn, withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { kebab } from '../settings.ts'
 import { incomplete } from './incomplete.ts'
 import { type Chain, InputFiles, requireComplete } from './input-files.ts'
-import { type Choice, NAME_ADVICE, readChoice, requireSaved } from './names.ts'
+import { NAME_ADVICE, readChoice, requireSaved } from './names.ts'
 import { STANDARD_STREAM } from './output-file.ts'
 import { checkUsers, pagedValueCheck, readPrefix, type Target, targetOf } from './target.ts'
 
@@ -45,6 +47,9 @@ const DECLINED: CommandResult = {
 /** `keymesh restore FILE...`. The files are read completely before the first write. */
 export async function restore(invocation: Invocation): Promise<CommandResult> {
   const { args, values, connection, signal } = invocation
+  const option = ['dryRun', 'limit', 'database'].find((name) => values.has(name))
+  if (option !== undefined) throw new InvalidOptions(`--${kebab(option)} needs --at`)
+  if (args.length === 0) throw new InvalidOptions('give a backup FILE, or a moment as in --at 10m')
   await using inputs = new InputFiles(signal)
   const chain = newestChain(await inputs.chainsOf(await inputs.openAll(args)))
   const choice = readChoice(values, chain.newest.header)

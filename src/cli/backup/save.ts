@@ -24,6 +24,7 @@ import { printMessage } from '../output.ts'
 import { withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { type Chain, InputFiles, readersOf } from './input-files.ts'
+import { stampOf } from './moment.ts'
 import { readScope, storePrefixOf } from './names.ts'
 import { isStandardOutput, type Write, withOutput } from './output-file.ts'
 import { recordBackup } from './record.ts'
@@ -46,6 +47,8 @@ export async function backup(invocation: Invocation): Promise<CommandResult | St
     throw new InvalidOptions('the file name is empty; give a path, or - for standard output')
   if (values.has('keep')) throw new InvalidOptions('--keep needs --every')
   if (values.has('fullEvery')) throw new InvalidOptions('--full-every needs --every')
+  if (values.has('at') && values.has('since'))
+    throw new InvalidOptions('--at and --since cannot be combined; only a full backup has --at')
   const result = await saveTo(path, invocation, values.get('since') as string | undefined)
   if (!isStandardOutput(path)) return result
   // Standard output carries the backup, so the report goes to standard error.
@@ -75,7 +78,7 @@ export async function saveTo(
   if (chain !== undefined) checkBase(chain, job)
   const report = await withOutput(path, (write) => run(job, invocation, write))
   const isWhole = prefix.length === 0 && scope === undefined
-  if (isWhole && report.clusterVersion >= BACKUP_TIMES_SINCE)
+  if (isWhole && !values.has('at') && report.clusterVersion >= BACKUP_TIMES_SINCE)
     await recordBackup(invocation, report.header.time)
   return { json: () => reportJson(report), plain: () => reportLine(report), exitCode: EXIT.done }
 }
@@ -85,13 +88,15 @@ function run(
   invocation: Invocation,
   write: Write
 ): Promise<FileReport & Pick<Target, 'clusterVersion'>> {
-  const { connection, signal } = invocation
+  const { values, connection, signal } = invocation
+  const at = values.get('at') as string | undefined
   const { prefix, scope, withUsers } = job
   return withRouter(connection, signal, async (router) => {
     const target = targetOf(router, invocation)
     const cluster = { kv: clientOn(router, target.timeoutMs), call: { signal } }
     const base = await baseOf(job, target.cluster)
-    if (scope !== undefined && base === undefined) await requireStored(cluster, prefix, scope)
+    const past = at === undefined ? undefined : { stamp: await stampOf(router, target, at) }
+    if (scope !== undefined && !base && !past) await requireStored(cluster, prefix, scope)
     if (scope === undefined && hasSection(prefix)) await warnAboutPart(cluster, prefix)
     const users = withUsers ? await exportUsers(router, target.timeoutMs) : undefined
     const report = await withProgress({ label: 'saving', ...connection }, async (progress) => {
@@ -99,7 +104,7 @@ function run(
         progress.keys = keys
         progress.fraction = total > 0 ? keys / total : undefined
       }
-      const options = { ...target, prefix, scope, base, users, onProgress }
+      const options = { ...target, ...past, prefix, scope, base, users, onProgress }
       const summary = await createBackup(router, options, (bytes) => {
         progress.bytes += bytes.length
         return write(bytes)
@@ -107,6 +112,11 @@ function run(
       const name = isStandardOutput(job.path) ? 'standard output' : job.path
       return { ...summary, name, size: progress.bytes, hasUsers: withUsers }
     })
+    // The only other key is the marker of the store.
+    if (scope !== undefined && past && report.keys <= 1) {
+      const message = `there was no ${describeScope(scope)} below ${quoteKey(prefix)} at that time`
+      throw errorOf(failure('not_found', message))
+    }
     if (scope === undefined && report.keys === 0) await warnAboutEmptyBackup(cluster, prefix)
     return { ...report, clusterVersion: target.clusterVersion }
   })

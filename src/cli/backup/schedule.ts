@@ -69,6 +69,7 @@ async function prepare({ args, values }: Invocation): Promise<Schedule> {
   const everyMs = values.get('every') as number
   const keep = (values.get('keep') as number | undefined) ?? Number.POSITIVE_INFINITY
   const fullEveryMs = (values.get('fullEvery') as number | undefined) ?? everyMs
+  if (values.has('at')) throw new InvalidOptions('--at and --every cannot be combined')
   if (values.has('since')) {
     throw new InvalidOptions('--every and --since cannot be combined; use --full-every')
   }

@@ -1,4 +1,5 @@
 import { policySince } from '../../base/protocol/access/policy.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import {
   BACKUPS_SINCE,
@@ -20,6 +21,7 @@ import { kebab, type SettingValues } from '../settings.ts'
 const REQUEST_TIMEOUT_MS = 60_000
 
 export interface Target {
+  readonly map: ClusterMap
   readonly cluster: ClusterId
   readonly clusterVersion: number
   readonly partitions: number
@@ -36,7 +38,8 @@ export function targetOf({ view }: RequestRouter, invocation: Invocation): Targe
   }
   const { values, connection, signal } = invocation
   const timeoutMs = values.has('timeout') ? connection.timeoutMs : REQUEST_TIMEOUT_MS
-  return { cluster: clusterId, clusterVersion, partitions: settings.partitions, timeoutMs, signal }
+  const { partitions } = settings
+  return { map: view.map, cluster: clusterId, clusterVersion, partitions, timeoutMs, signal }
 }
 
 /** The check throws KeyMeshError for a Redis value that an older node would misread. */

@@ -5,8 +5,9 @@ import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { MARKER } from '../../client/claim-prefix.ts'
 import { type BackupHeader, writeBackupFile } from '../../layers/backup/file-format.ts'
 import type { ByteSource } from '../../layers/backup/file-reader.ts'
-import { IndexedBackup, type Put, prefixOfMarker } from '../../layers/backup/indexed-backup.ts'
+import { IndexedBackup } from '../../layers/backup/indexed-backup.ts'
 import { batched } from '../../layers/backup/merge.ts'
+import { type Put, prefixOfMarker } from '../../layers/backup/restore-source.ts'
 import { quoteKey } from '../../layers/backup/selection.ts'
 import {
   FILES_LAYER,

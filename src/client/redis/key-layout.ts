@@ -32,6 +32,9 @@ export const homePrefix = (database: number): ByteString => HOME_PREFIXES[databa
 /** The prefix of the stored keys that are placed by their own name or hash tag. */
 export const spreadPrefix = (database: number): ByteString => SPREAD_PREFIXES[database] as string
 
+/** The prefix of the keys that count each partition's published messages. */
+export const MESSAGE_COUNTERS = 'redis:messages:'
+
 /** Permissions treat a channel as this key: subscribing reads it, and publishing writes it. */
 export const channelName = (channel: ByteString): ByteString => `redis:channel:${channel}`
 

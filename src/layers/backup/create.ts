@@ -1,19 +1,14 @@
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
-import { ByteReader } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
-import {
-  type BackupContext,
-  ClusterCut,
-  type CutOptions,
-  type CutOutcome
-} from '../../client/operations/moments/cut.ts'
+import type { BackupContext, CutOptions } from '../../client/operations/moments/cut.ts'
 import { type MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
-import { toPromise } from '../../client/promises.ts'
 import { mapConcurrently } from '../files/window.ts'
 import { type BackupHeader, type RecordCounts, writeBackupFile } from './file-format.ts'
 import { type BackupReader, readChain } from './file-reader.ts'
 import { type Batches, itemsOf, mapBatches, mergeByKey } from './merge.ts'
+import { pagesOf } from './moments/moment-source.ts'
+import { withCuts } from './open-cuts.ts'
 import { batchesOf, deletionsOf } from './scan-batches.ts'
 import type { Scope } from './scope.ts'
 import { entriesOfScope, type UnreadChunk } from './scope-entries.ts'
@@ -57,9 +52,8 @@ export async function createBackup(
   write: (bytes: Uint8Array) => Promise<void>
 ): Promise<BackupSummary & { readonly keys: number }> {
   const { cluster, prefix, scope, base, users, timeoutMs, signal, onProgress } = options
-  const cut = new ClusterCut(context, options)
-  try {
-    const { moment } = await toPromise<CutOutcome>(signal, (done) => cut.take(done))
+  return await withCuts(context, signal, async (open) => {
+    const moment = await open(options)
     const { id, cuts } = moment
     const earlier = base?.chain.at(-1)?.header
     const knownUpTo = earlier?.settledUpTo ?? []
@@ -91,9 +85,7 @@ export async function createBackup(
     const records = withChunks(all, whole, signal)
     const counts = await writeBackupFile({ header, users, records }, write)
     return { header, counts, keys }
-  } finally {
-    await new Promise<void>((resolve) => cut.release(resolve))
-  }
+  })
 }
 
 /**
@@ -120,12 +112,9 @@ async function* currentRecords(
         continue
       }
       const { key, value, expiresAt, attributes, isKnown } = entry
-      const pageSet = attributes?.pageSet
-      if (pageSet) {
+      if (attributes?.pageSet) {
         yield records.splice(0)
-        yield* mapBatches(batchesOf(reader.pages(key, pageSet), signal), (pages) =>
-          pages.map((page) => pageRecord(key, pageSet, page))
-        )
+        yield* pagesOf(reader, entry, signal)
       }
       if (isKnown) records.push({ type: 'known', key })
       else records.push({ type: 'put', key, value, expiresAt, attributes })
@@ -162,10 +151,4 @@ async function* withChunks(
     if (records.every(({ type }) => type !== 'unread')) yield records as BackupRecord[]
     else yield* mapConcurrently(records, CHUNKS_IN_FLIGHT_MAX, read)
   }
-}
-
-function pageRecord(key: Uint8Array, pageSet: string, entry: MomentEntry): BackupRecord {
-  const reader = new ByteReader(entry.key)
-  const page = reader.u32() * 2 ** 32 + reader.u32()
-  return { type: 'page', key, pageSet, page, value: entry.value }
 }

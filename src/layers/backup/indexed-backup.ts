@@ -1,10 +1,9 @@
 import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
-import { compareBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { compareBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
 import { isWithin } from '../../base/protocol/watch.ts'
-import { MARKER } from '../../client/claim-prefix.ts'
 import {
   BackupReader,
   type BlockPosition,
@@ -13,8 +12,7 @@ import {
   readBlockAt
 } from './file-reader.ts'
 import { type Batches, itemsOf, mapBatches } from './merge.ts'
-
-export type Put = Extract<BackupRecord, { readonly type: 'put' }>
+import { type Put, prefixOfMarker, type RestoreSource, readMarkers } from './restore-source.ts'
 
 interface Block {
   readonly source: ByteSource
@@ -24,13 +22,12 @@ interface Block {
 }
 
 const CACHED_BLOCKS_MAX = 32
-const MARKER_BYTES = utf8(MARKER)
 
 /**
  * Reads any key or range of a chain of backups. It keeps the first and last key of each block in
  * memory. Methods reject with InvalidBackup.
  */
-export class IndexedBackup {
+export class IndexedBackup implements RestoreSource {
   /** The users in each file of the chain. */
   readonly users: (Uint8Array | undefined)[] = []
   readonly #files: Block[][] = []
@@ -47,27 +44,19 @@ export class IndexedBackup {
     return backup
   }
 
-  /** Returns the marker of each store, such as a file store, by the store's prefix. */
-  async markers(): Promise<Map<string, string>> {
-    const markers = new Map<string, string>()
-    for (const prefix of this.#markedPrefixes) {
-      const record = await this.get(utf8(prefix + MARKER))
-      if (record !== undefined) markers.set(prefix, utf8Text(record.value) ?? '')
-    }
-    return markers
+  markers(): Promise<Map<string, string>> {
+    return readMarkers(this, this.#markedPrefixes)
   }
 
   scan(span: KeySpan): Batches<BackupRecord> {
     return mergeChain(this.#files.map((blocks) => recordsIn(blocks, span)))
   }
 
-  /** Yields the keys that begin with `prefix`, without the pages of Redis collections. */
   puts(prefix: Uint8Array): AsyncGenerator<Put> {
     const records = this.scan(spanOfPrefix(prefix))
     return itemsOf(mapBatches(records, (batch) => batch.filter((one) => one.type === 'put')))
   }
 
-  /** Does not find a Redis collection. */
   async get(key: Uint8Array): Promise<Put | undefined> {
     for (const blocks of this.#files.toReversed()) {
       const block = blocks[firstFrom(blocks, key, ({ lastKey }) => lastKey)]
@@ -103,13 +92,6 @@ export class IndexedBackup {
   #cached(block: Block): Promise<BackupRecord[]> {
     return this.#cache.getOrCreate(block, () => readBlockAt(block.source, block.position))
   }
-}
-
-/** Returns the prefix of a store if `key` has the form of its marker. */
-export function prefixOfMarker(key: Uint8Array): string | undefined {
-  const at = key.length - MARKER_BYTES.length
-  if (key[at] !== MARKER_BYTES[0] || !equalBytes(key.subarray(at), MARKER_BYTES)) return undefined
-  return utf8Text(key.subarray(0, at))
 }
 
 async function* recordsIn(blocks: readonly Block[], span: KeySpan): Batches<BackupRecord> {

@@ -25,7 +25,7 @@ import type { CallOutcome } from '../../client/routing/types.ts'
 import type { BackupHeader } from './file-format.ts'
 import { type Batches, mapBatches, mergeByKey } from './merge.ts'
 import { isRedisSettings } from './redis-placements.ts'
-import { batchesOf, deletionsOf } from './scan-batches.ts'
+import { batchesOf, deletionsOf, WHOLE_SCAN } from './scan-batches.ts'
 
 export interface RestoreTarget {
   readonly cluster: ClusterId
@@ -94,15 +94,19 @@ export class Restorer {
    */
   withDeletions(records: Batches<BackupRecord>): Batches<BackupRecord> {
     const { prefix, timeoutMs, signal } = this.#target
-    const order = { reverse: false, keysOnly: true, limit: undefined }
     const span = spanOfPrefix(prefix)
-    const query = { groups: this.#groups, span, ...order, consistency: 'strong' } as const
+    const query = { ...WHOLE_SCAN, groups: this.#groups, span, keysOnly: true }
     const keys = batchesOf(new ScanStream(this.#context, query, { timeoutMs }), signal)
     const others = mapBatches(keys, (batch) => batch.filter(({ key }) => !isRedisSettings(key)))
     return mergeByKey(records, deletionsOf(others))
   }
 
-  /** Raises the revision counters of all partitions. Must precede `write`. */
+  /** Writes no key, but rejects unless the caller may restore. */
+  async authorize(): Promise<void> {
+    await this.#mutate(groupOfPartition(0), { type: 'restore', followsPage: false, records: [] })
+  }
+
+  /** Raises the revision counters of all partitions. Must precede the `write` of a backup file. */
   async begin(backup: BackupHeader): Promise<void> {
     const { cluster, prefix } = this.#target
     const counter = restoredCounter(backup, cluster, this.#context.clock.wall())
@@ -126,7 +130,9 @@ export class Restorer {
         buffers[partitionOf(record.key, partitions)]?.records.push(this.#prepare(record))
         bytes += recordSize(record)
       }
-      if (bytes < BUFFER_BYTES) continue
+      // Written pages expire unless their key follows, and further records may take long to come.
+      const endsCollection = this.#afterPage.size > 0 && this.#pageSet === undefined
+      if (bytes < BUFFER_BYTES && !endsCollection) continue
       await flush()
       bytes = 0
     }

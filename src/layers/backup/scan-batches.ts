@@ -5,6 +5,13 @@ import type { ScanBatch, ScanStream } from '../../client/operations/scans/scan.t
 import { toPromise } from '../../client/promises.ts'
 import { type Batches, mapBatches } from './merge.ts'
 
+export const WHOLE_SCAN = {
+  reverse: false,
+  keysOnly: false,
+  limit: undefined,
+  consistency: 'strong'
+} as const
+
 const CANCELLED = { ok: false, failure: failure('timeout', 'the scan was cancelled') } as const
 
 /** Rejects with KeyMeshError or `signal.reason`. */

@@ -41,7 +41,8 @@ export function select(
   )
 }
 
-function rename(key: Uint8Array, { from, to }: Selection): Uint8Array {
+/** Throws KeyMeshError. */
+export function rename(key: Uint8Array, { from, to }: Selection): Uint8Array {
   const renamed = concatBytes([to, key.subarray(from.length)])
   if (renamed.length === 0) throw invalid(`the key ${quoteKey(key)} would become empty`)
   if (renamed.length <= KEY_BYTES_MAX) return renamed

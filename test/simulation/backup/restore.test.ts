@@ -1,4 +1,3 @@
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { BACKUP_LEASE_MS } from '../../../src/base/protocol/backup/operation.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
@@ -20,6 +19,7 @@ import {
   requestChange,
   startCluster
 } from '../harness/cluster.ts'
+import { finish, routerOf } from './cluster-fixture.ts'
 
 const DAY_MS = 86_400_000
 
@@ -130,8 +130,6 @@ function write(cluster: SimulatedCluster, ...operations: DataOperation[]): void 
   }
 }
 
-const routerOf = ({ clients }: SimulatedCluster) => (clients[0] as SimulatedClient).router
-
 function optionsOf(cluster: SimulatedCluster) {
   cluster.runTo(20_000, () => routerOf(cluster).view !== undefined)
   const { clusterId = '', settings } = routerOf(cluster).view?.map ?? {}
@@ -158,16 +156,6 @@ async function backUp(
     })
   )
   return await finish(cluster, file)
-}
-
-/** Runs the simulator until `work` has settled. */
-async function finish<T>(cluster: SimulatedCluster, work: Promise<T>): Promise<T> {
-  const settled = work.then((value) => ({ value }))
-  for (;;) {
-    const result = await Promise.race([settled, nextTurn(undefined)])
-    if (result !== undefined) return result.value
-    cluster.run(5)
-  }
 }
 
 /** Describes the records without their page sets, which a restore replaces. */

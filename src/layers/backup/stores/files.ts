@@ -29,7 +29,13 @@ import { Store, StoreState } from '../../files/store.ts'
 import { uploadCopy } from '../../files/upload.ts'
 import { mapConcurrently } from '../../files/window.ts'
 import { batched, itemsOf, mergeByKey } from '../merge.ts'
-import type { Counts, StoreJob, StoreRestore } from './store-restore.ts'
+import {
+  actionOf,
+  type Change,
+  type Counts,
+  type StoreJob,
+  type StoreRestore
+} from './store-restore.ts'
 
 /** A file of the backup, of the cluster, or of both. */
 interface Item {
@@ -68,20 +74,30 @@ export class FilesRestore implements StoreRestore {
       const rule = `a path must have 1 to ${PATH_BYTES_MAX} bytes`
       throw invalid(`a file would get the path ${JSON.stringify(path.slice(0, 80))}; ${rule}`)
     }
-    for await (const _ of this.#otherUploads()) counts.deleted++
+    for await (const { path } of this.#otherUploads()) {
+      this.#job.onChange?.({ action: 'delete', kind: 'upload', name: path })
+      counts.deleted++
+    }
+    const { onChange } = this.#job
+    if (onChange === undefined) return
+    const compare = (item: Item) => this.#changeOf(item)
+    for await (const change of mapConcurrently(this.#items(), FILES_IN_FLIGHT_MAX, compare))
+      if (change !== undefined) onChange(change)
   }
 
   async run(counts: Counts): Promise<void> {
     const restore = async (item: Item): Promise<void> => {
-      if (item.saved === undefined) {
-        await this.#delete(this.#pathOf(item))
-        counts.deleted++
-      } else if (await this.#restoreFile(this.#pathOf(item), item.saved)) counts.files++
+      const change = await this.#changeOf(item)
+      if (item.saved === undefined) await this.#delete(this.#pathOf(item))
+      else if (change && !(await this.#restoreFile(this.#pathOf(item), item.saved))) return
+      counts[item.saved === undefined ? 'deleted' : 'files']++
+      if (change !== undefined) this.#job.onChange?.(change)
     }
     for await (const _ of mapConcurrently(this.#items(), FILES_IN_FLIGHT_MAX, restore));
     if (this.#job.from !== '') return
-    for await (const upload of this.#otherUploads()) {
-      await upload.abort().catch(ignoreEndedUpload)
+    for await (const { path, id } of this.#otherUploads()) {
+      await new MultipartUpload(this.#store, path, id).abort().catch(ignoreEndedUpload)
+      this.#job.onChange?.({ action: 'delete', kind: 'upload', name: path })
       counts.deleted++
     }
     for await (const { key, value } of this.#job.backup.puts(utf8(this.#job.source + MARKS))) {
@@ -104,14 +120,25 @@ export class FilesRestore implements StoreRestore {
   }
 
   async *#deletable(): AsyncGenerator<Item> {
-    if (!this.#job.deletesOthers || this.#job.isExact) return
+    if (!this.#job.deletesOthers) return
     const { chunks, strong } = this.#store
     const keys = chunks.namespace(this.#to).scan({ keysOnly: true, ...strong })
-    for await (const { keyBytes } of keys) yield { key: keyBytes }
+    for await (const { keyBytes } of keys) {
+      if (this.#job.isExact && keyBytes.length > 0) return
+      yield { key: keyBytes }
+    }
   }
 
   #pathOf({ key }: Item): string {
     return this.#to.slice(FILES.length) + new TextDecoder('utf-8', { ignoreBOM: true }).decode(key)
+  }
+
+  async #changeOf(item: Item): Promise<Change | undefined> {
+    const { chunks, strong } = this.#store
+    const [name, { saved }] = [this.#pathOf(item), item]
+    const stored = saved && (await chunks.get(fileKey(name), strong))
+    if (await this.#isInPlace(parseRecord(saved), parseRecord(stored))) return undefined
+    return { action: actionOf(saved, stored), kind: 'file', name }
   }
 
   async #restoreFile(path: string, value: Uint8Array): Promise<boolean> {
@@ -121,16 +148,15 @@ export class FilesRestore implements StoreRestore {
       this.#job.onSkipped(`${name} was not restored: keymesh/files did not write its record`)
       return false
     }
-    if (await this.#isInPlace(path, record)) return true
     return await this.#copy(name, record, (tx, extents) =>
       this.#replace(tx, path, { ...record, extents })
     )
   }
 
   /** Whether the cluster has this version of the file, readable and not marked for deletion. */
-  async #isInPlace(path: string, saved: FileRecord): Promise<boolean> {
-    const { chunks, records, strong } = this.#store
-    const current = parseRecord(await chunks.get(fileKey(path), strong))
+  async #isInPlace(saved?: FileRecord, current?: FileRecord): Promise<boolean> {
+    const { records, strong } = this.#store
+    if (typeof saved?.etag !== 'string') return false
     if (current === undefined || withoutIds(current) !== withoutIds(saved)) return false
     for (const [id] of current.extents) if (await records.has(markKey(id), strong)) return false
     const { uploadId } = current
@@ -181,12 +207,12 @@ export class FilesRestore implements StoreRestore {
   }
 
   /** Yields the running multipart uploads that `deletesOthers` aborts. */
-  async *#otherUploads(): AsyncGenerator<MultipartUpload> {
+  async *#otherUploads(): AsyncGenerator<{ readonly path: string; readonly id: string }> {
     if (!this.#job.deletesOthers || this.#job.from !== '') return
     for await (const { id, mark, isLeased } of scanMarks(this.#store)) {
       if (!mark.isOpen || !isLeased || mark.multipart === undefined) continue
       const saved = await this.#job.backup.get(this.#savedKey(markKey(id)))
-      if (saved === undefined) yield new MultipartUpload(this.#store, mark.multipart.path, id)
+      if (saved === undefined) yield { path: mark.multipart.path, id }
     }
   }
 

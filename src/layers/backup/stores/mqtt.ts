@@ -1,10 +1,10 @@
-import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
+import { equalBytes, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { KeyMesh, Op } from '../../../client/api.ts'
 import { MARKER } from '../../../client/claim-prefix.ts'
 import { bookmarkOf, MESSAGES, RETAINED, STARTS, SUBSCRIPTIONS, WILLS } from '../../aedes/layout.ts'
-import type { Put } from '../indexed-backup.ts'
 import { batched, itemsOf, mergeByKey } from '../merge.ts'
-import type { Counts, StoreJob, StoreRestore } from './store-restore.ts'
+import type { Put } from '../restore-source.ts'
+import { actionOf, type Counts, type StoreJob, type StoreRestore } from './store-restore.ts'
 
 interface Item {
   /** The key within the store. */
@@ -44,15 +44,21 @@ export class MqttRestore implements StoreRestore {
 
   async check(counts: Counts): Promise<void> {
     this.#isNew = !(await this.#store.has(MARKER, this.#job.call))
-    if (!this.#job.deletesOthers) return
-    for await (const { saved } of this.#items()) if (saved === undefined) counts.deleted++
+    const { deletesOthers, onChange } = this.#job
+    if (!deletesOthers && onChange === undefined) return
+    for await (const items of batched(this.#items(), shareOf)) {
+      if (onChange !== undefined) await Promise.all(items.map((item) => this.#changesOf(item)))
+      counts.deleted += items.filter(({ saved }) => saved === undefined).length
+    }
   }
 
   async run(counts: Counts): Promise<void> {
     for await (const items of batched(this.#items(), shareOf)) {
-      const ops = (await Promise.all(items.map((item) => this.#opsOf(item)))).flat()
+      const changes = await Promise.all(items.map((item) => this.#changesOf(item)))
+      const ops = changes.flat()
       // Brokers read the bookmark to learn that the subscriptions have changed.
-      if (items.some(({ name }) => name.startsWith(SUBSCRIPTIONS))) ops.push(BOOKMARK)
+      if (items.some(({ name }, i) => changes[i]?.length && name.startsWith(SUBSCRIPTIONS)))
+        ops.push(BOOKMARK)
       if (ops.length > 0) await this.#store.batch(ops, this.#job.call)
       counts.deleted += items.filter(({ saved }) => saved === undefined).length
     }
@@ -77,6 +83,18 @@ export class MqttRestore implements StoreRestore {
     for await (const { key, keyBytes } of this.#store.scan({ prefix, keysOnly: true, ...call })) {
       if (isData(key)) yield { key: keyBytes, name: key }
     }
+  }
+
+  /** For a moment, leaves out a write that would change nothing, and reports any other. */
+  async #changesOf(item: Item): Promise<Op<Uint8Array>[]> {
+    const { isMoment, onChange, target, call } = this.#job
+    const [op] = await this.#opsOf(item)
+    if (op === undefined || !isMoment) return op ? [op] : []
+    const saved = 'delete' in op ? undefined : item.saved?.value
+    const stored = await this.#store.get(item.key, call)
+    if (saved && stored ? equalBytes(saved, stored) : saved === stored) return []
+    onChange?.({ action: actionOf(saved, stored), kind: 'key', name: target + item.name })
+    return [op]
   }
 
   async #opsOf({ key, name, saved }: Item): Promise<Op<Uint8Array>[]> {

@@ -1,7 +1,7 @@
 import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
 import type { KeyMesh } from '../../../client/api.ts'
 import type { CallOptions } from '../../../client/key-api.ts'
-import type { IndexedBackup } from '../indexed-backup.ts'
+import type { RestoreSource } from '../restore-source.ts'
 
 // A store is the prefix of a layer: files, tables or MQTT. Its invariants span several keys, so its
 // keys are never copied as they are. Each layer has a StoreRestore, which writes as its clients do.
@@ -20,10 +20,27 @@ export interface StoreSelection {
   readonly isExact: boolean
 }
 
+export interface Change {
+  readonly action: 'create' | 'replace' | 'delete'
+  readonly kind: 'key' | 'table' | 'index' | 'row' | 'file' | 'upload'
+  readonly name: string | Uint8Array
+}
+
+export type OnChange = (change: Change) => void
+
+export function actionOf(saved: object | undefined, stored: object | undefined): Change['action'] {
+  if (saved === undefined) return 'delete'
+  return stored === undefined ? 'create' : 'replace'
+}
+
 export interface StoreContext {
   readonly kv: KeyMesh<Uint8Array>
   readonly call: CallOptions
-  readonly backup: IndexedBackup
+  readonly backup: RestoreSource
+  /** Unlike a file, a moment never has only a part of a store: what it lacks did not exist. */
+  readonly isMoment?: boolean
+  /** `check` reports what differs, and `run` what it changes. */
+  readonly onChange?: OnChange
   readonly deletesOthers: boolean
   /** Reports something that cannot be restored. The restore continues with the rest. */
   readonly onSkipped: (message: string) => void

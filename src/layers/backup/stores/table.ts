@@ -27,7 +27,13 @@ import { avoidDropped, type Tombstone } from '../../tables/tombstones.ts'
 import { batched, itemsOf, mergeByKey } from '../merge.ts'
 import { findDuplicate } from './duplicates.ts'
 import { keysIn, RowWriter, type WantedRow } from './row-writer.ts'
-import { type Counts, refusal, type StoreJob, type StoreRestore } from './store-restore.ts'
+import {
+  actionOf,
+  type Counts,
+  refusal,
+  type StoreJob,
+  type StoreRestore
+} from './store-restore.ts'
 
 export interface TablePlan {
   /** The table's name in the backup. */
@@ -93,6 +99,7 @@ export class TableRestore implements StoreRestore {
     const indexes = this.#descriptor.indexes.filter(isMaintained)
     const problems = new Map<Index, Violation>()
     let rows = 0
+    this.#reportDefinition()
     for await (const pair of this.#pairs()) {
       this.#count(counts, pair)
       const row = this.#finalRow(pair)
@@ -113,6 +120,7 @@ export class TableRestore implements StoreRestore {
   async run(counts: Counts): Promise<void> {
     const hadKeys = await this.#hasKeys()
     const table = await this.#open()
+    this.#reportDefinition()
     const writer = new RowWriter(table, (address) => this.#wanted(address), this.#job.call)
     for await (const page of batched(this.#changes(counts), (row) => writer.shareOf(row))) {
       await writer.write(page)
@@ -212,10 +220,8 @@ export class TableRestore implements StoreRestore {
 
   async *#changes(counts: Counts): AsyncGenerator<WantedRow> {
     for await (const pair of this.#pairs()) {
-      const { address, saved, stored } = pair
       this.#count(counts, pair)
-      const isEqual = saved !== undefined && stored !== undefined && equalBytes(saved, stored)
-      if (saved === undefined ? this.#deletes(address) : !isEqual) yield { address, value: saved }
+      if (this.#differs(pair)) yield { address: pair.address, value: pair.saved }
     }
   }
 
@@ -233,9 +239,28 @@ export class TableRestore implements StoreRestore {
     }
   }
 
-  #count(counts: Counts, { saved, address }: Pair): void {
+  #reportDefinition(): void {
+    const { name, saved, current } = this.#plan
+    const { onChange } = this.#job
+    if (current === undefined) onChange?.({ action: 'create', kind: 'table', name })
+    for (const index of saved?.indexes.filter(isMaintained) ?? []) {
+      if (current !== undefined && indexNamed(current, index.name) === undefined)
+        onChange?.({ action: 'create', kind: 'index', name: `${name} ${index.name}` })
+    }
+  }
+
+  #differs({ address, saved, stored }: Pair): boolean {
+    if (saved === undefined) return this.#deletes(address)
+    return stored === undefined || !equalBytes(saved, stored)
+  }
+
+  #count(counts: Counts, pair: Pair): void {
+    const { address, saved, stored } = pair
     if (saved !== undefined) counts.rows++
     else if (this.#deletes(address)) counts.deleted++
+    if (this.#job.onChange === undefined || !this.#differs(pair)) return
+    const name = nameOfRow(this.#plan.name, this.#descriptor, saved ?? stored)
+    this.#job.onChange({ action: actionOf(saved, stored), kind: 'row', name })
   }
 
   /** The row as it will be after the restore. */
@@ -294,6 +319,11 @@ export class TableRestore implements StoreRestore {
   #addressOf(shard: number, id: Uint8Array): Address {
     return { shard, id, key: concatBytes([this.#layout.rowPrefix(shard), id]) }
   }
+}
+
+export function nameOfRow(table: string, descriptor?: Descriptor, value?: Uint8Array): string {
+  const row = decodeRow(value)
+  return `${table} ${row && descriptor ? describeColumns(row, descriptor.key) : '(unreadable)'}`
 }
 
 /** Whether a row has the same primary key and shard in both tables. */

@@ -11,7 +11,7 @@ import { dropStoredTable } from '../../tables/drop-table.ts'
 import { outlivesDrop, tombstoneIn, tombstoneKey, tombstoneOf } from '../../tables/tombstones.ts'
 import { batched, itemsOf } from '../merge.ts'
 import { type Counts, refusal, type StoreJob, type StoreRestore } from './store-restore.ts'
-import { hasSameShape, TableRestore } from './table.ts'
+import { hasSameShape, nameOfRow, TableRestore } from './table.ts'
 
 /** Returns the first key at or after `start` that begins with `section`. */
 type FirstKey = (section: string, start: Uint8Array) => Promise<Uint8Array | undefined>
@@ -70,15 +70,16 @@ export class TablesRestore implements StoreRestore {
         : 'neither the backup nor the cluster has its catalogue entry'
       return [step(() => job.onSkipped(`the table ${source} was not restored: ${reason}`))]
     }
+    const isWhole = `r/${name}/`.startsWith(job.to)
     if (saved === undefined) {
       if (!job.deletesOthers) return []
       // Leave no fence that was not there, because a program that knows of no drops could not
       // create the table again.
-      if (job.from === '') return [this.#drop(name, { keepsFences: tombstone !== undefined })]
+      if (job.from === '' || (job.isMoment && isWhole))
+        return [this.#drop(name, { keepsFences: tombstone !== undefined })]
       return current ? [restore({ current })] : []
     }
     if (current !== undefined && hasSameShape(saved, current)) return [restore({ saved, current })]
-    const isWhole = `r/${name}/`.startsWith(job.to)
     if (job.deletesOthers && isWhole) {
       const dropped = current ? tombstoneOf(current, tombstone) : tombstone
       const plan = { source, name, saved, current: undefined, tombstone: dropped }
@@ -116,10 +117,16 @@ export class TablesRestore implements StoreRestore {
    * keys that a drop does not know, such as those of a table without a valid descriptor.
    */
   #drop(name: string, { keepsFences }: { readonly keepsFences: boolean }): StoreRestore {
-    const { call } = this.#job
+    const { call, onChange } = this.#job
     const count = async (counts: Counts): Promise<void> => {
       if (!(await this.#store.has(descriptorKey(name), call))) return
-      counts.deleted += 1 + (await this.#store.count({ prefix: `r/${name}/`, ...call }))
+      const rows = { prefix: `r/${name}/`, ...call }
+      counts.deleted += 1 + (await this.#store.count(rows))
+      if (onChange === undefined) return
+      onChange({ action: 'delete', kind: 'table', name })
+      const descriptor = await this.#storedDescriptor(name)
+      for await (const { value } of this.#store.scan(rows))
+        onChange({ action: 'delete', kind: 'row', name: nameOfRow(name, descriptor, value) })
     }
     const run = async (counts: Counts): Promise<void> => {
       await count(counts)

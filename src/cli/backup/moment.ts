@@ -1,0 +1,12 @@
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
+import { resolveTypedTime } from '../../client/typed-time.ts'
+import { findMoment } from '../../layers/backup/open-cuts.ts'
+import type { Target } from './target.ts'
+
+/** Rejects with KeyMeshError unless the history has the moment that `--at` names. */
+export async function stampOf(router: RequestRouter, target: Target, text: string): Promise<Stamp> {
+  const { map, timeoutMs, signal } = target
+  const at = await resolveTypedTime(router, { map, timeoutMs, signal, name: '--at', text })
+  return (await findMoment(router, { map, timeoutMs, at }, signal)).stamp
+}

@@ -1,0 +1,38 @@
+import process from 'node:process'
+import { formatDuration } from '../../base/platform/units.ts'
+import { CLIENT_SETTINGS } from '../client-settings.ts'
+import { kebab, type SettingValues } from '../settings.ts'
+import { readScope, renamedScope } from './names.ts'
+
+const REPEATED = [
+  ...['prefix', 'toPrefix', 'table', 'folder', 'file', 'to', 'database'],
+  ...['deleteOthers', 'base64url', 'yes'],
+  ...CLIENT_SETTINGS.map(({ name }) => name)
+]
+
+/** The command that restores the same selection in the same cluster to the moment `cursor`. */
+export function repeatCommand(values: SettingValues, cursor: string): string {
+  const words = REPEATED.flatMap((name) => {
+    const [flag, value] = [`--${kebab(name)}`, values.get(name) ?? false]
+    if (typeof value === 'boolean') return value ? [flag] : []
+    const items = name === 'timeout' ? [formatDuration(Number(value))] : [value].flat()
+    return items.flatMap((item) => [flag, quoteWord(String(item))])
+  })
+  return ['keymesh restore --at', cursor, ...words].join(' ')
+}
+
+/** The command that returns the target of a restore to the moment `cursor`. */
+export function undoCommand(values: SettingValues, cursor: string): string {
+  const [scope, toPrefix] = [readScope(values), values.get('toPrefix')]
+  const target = new Map(values).set('yes', true)
+  if (scope !== undefined) target.set(scope.kind, renamedScope(values, scope).name || '/')
+  if (toPrefix !== undefined) target.set('prefix', toPrefix)
+  for (const name of ['to', 'toPrefix', 'deleteOthers']) target.delete(name)
+  return repeatCommand(target, cursor)
+}
+
+function quoteWord(word: string): string {
+  if (/^[\w./:-]+$/.test(word)) return word
+  if (process.platform === 'win32') return `"${word.replaceAll('"', '""')}"`
+  return `'${word.replaceAll("'", String.raw`'\''`)}'`
+}

@@ -1,0 +1,143 @@
+import process from 'node:process'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import { timeOfMoment } from '../../base/protocol/moment.ts'
+import { DATABASES } from '../../base/protocol/redis/databases.ts'
+import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
+import { homePrefix, spreadPrefix } from '../../client/redis/key-layout.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
+import type { Choice } from '../../layers/backup/choice.ts'
+import { isCopy, MomentRestore } from '../../layers/backup/moments/moment-restore.ts'
+import { withCuts } from '../../layers/backup/open-cuts.ts'
+import { SCOPE_KINDS } from '../../layers/backup/scope.ts'
+import { selectionOf } from '../../layers/backup/selection.ts'
+import { InvalidOptions } from '../../node/options.ts'
+import { confirm } from '../confirm.ts'
+import { clientOn, withRouter } from '../connection.ts'
+import { NO_PREFIX } from '../input.ts'
+import { printMessage } from '../output.ts'
+import { formatCount, withProgress } from '../progress.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { kebab } from '../settings.ts'
+import { ChangeSummary } from './change-summary.ts'
+import { incomplete } from './incomplete.ts'
+import { stampOf } from './moment.ts'
+import { readChoice } from './names.ts'
+import { repeatCommand, undoCommand } from './restore-commands.ts'
+import { type Target, targetOf } from './target.ts'
+
+interface Job extends Invocation {
+  readonly router: RequestRouter
+  readonly target: Target
+  readonly restore: MomentRestore
+  readonly moment: { readonly time: string; readonly cursor: string }
+  readonly tally: { keysRead: number; skipped: number }
+}
+
+const LISTED_DEFAULT = 100
+
+/** `keymesh restore --at WHEN`. */
+export async function restoreMoment(invocation: Invocation): Promise<CommandResult> {
+  const { values, connection, signal } = invocation
+  const choices = readChoices(invocation)
+  const deletesOthers = values.get('deleteOthers') === true || !choices.some(isCopy)
+  const tally = { keysRead: 0, skipped: 0 }
+  const onRead = (keys: number): void => {
+    tally.keysRead += keys
+  }
+  const onSkipped = (message: string): void => {
+    tally.skipped++
+    printMessage(message)
+  }
+  return await withRouter(connection, signal, async (router) => {
+    const target = targetOf(router, invocation)
+    const stamp = await stampOf(router, target, String(values.get('at')))
+    const time = new Date(timeOfMoment(stamp)).toISOString()
+    const moment = { time, cursor: formatMomentCursor(target.cluster, stamp) }
+    return await withCuts(router, signal, (openCut) => {
+      const restore = new MomentRestore({
+        ...{ ...target, context: router, kv: clientOn(router, target.timeoutMs), openCut },
+        ...{ stamp, choices, deletesOthers, onRead, onSkipped }
+      })
+      return run({ ...invocation, router, target, restore, moment, tally })
+    })
+  })
+}
+
+function readChoices({ args, values }: Invocation): readonly Choice[] {
+  if (args.length > 0) {
+    throw new InvalidOptions(
+      `--at needs no file, but got ${JSON.stringify(args[0])}; put quotes around a time with ` +
+        'spaces, and select keys with --prefix'
+    )
+  }
+  if (values.has('withUsers')) throw new InvalidOptions('--with-users: the history has no users')
+  if (values.has('limit') && !values.has('dryRun'))
+    throw new InvalidOptions('--limit needs --dry-run')
+  const database = values.get('database') as number | undefined
+  if (database === undefined) return [readChoice(values, { prefix: NO_PREFIX })]
+  const other = ['prefix', 'toPrefix', 'to', ...SCOPE_KINDS].find((name) => values.has(name))
+  if (other) throw new InvalidOptions(`--database and --${kebab(other)} cannot be combined`)
+  if (database >= DATABASES)
+    throw new InvalidOptions(`--database must be from 0 to ${DATABASES - 1}, not ${database}`)
+  const prefixes = [homePrefix(database), spreadPrefix(database)]
+  return prefixes.map((prefix) => ({ selection: selectionOf(utf8(prefix)) }))
+}
+
+async function run(job: Job): Promise<CommandResult> {
+  const { restore, values, moment, connection, tally } = job
+  const isDryRun = values.get('dryRun') === true
+  if (!isDryRun) await restore.authorize()
+  await withProgress({ label: 'reading the history', ...connection }, (progress) =>
+    restore.open((fraction) => {
+      progress.fraction = fraction
+    })
+  )
+  const planned = new ChangeSummary((values.get('limit') as number | undefined) ?? LISTED_DEFAULT)
+  tally.keysRead = 0
+  await withProgress({ label: 'comparing', ...connection }, (progress) => {
+    Object.defineProperty(progress, 'keys', { get: () => tally.keysRead })
+    return restore.check(planned.add)
+  })
+  const effect = `restoring ${moment.time} would ${planned.describe('present')}`
+  if (!isDryRun && (!planned.hasDeletions || (await isConfirmed(job, effect))))
+    return await write(job, planned)
+  const command = repeatCommand(values, moment.cursor)
+  const report = [...planned.lines(), effect, `to restore this moment: ${command}`]
+  return {
+    json: () => ({ ...moment, dryRun: true, ...planned.counts, changes: planned.json(), command }),
+    plain: () => (isDryRun ? report.join('\n') : 'nothing was changed'),
+    exitCode: isDryRun ? EXIT.done : EXIT.no
+  }
+}
+
+async function isConfirmed({ values, signal }: Job, effect: string): Promise<boolean> {
+  if (values.get('yes') === true) return true
+  if (process.stdin.isTTY) return await confirm(`${effect}. Continue?`, signal)
+  throw new InvalidOptions(
+    `${effect}. Nothing was changed; add --dry-run to list the changes, or --yes to confirm`
+  )
+}
+
+async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
+  const { router, target, restore, values, moment, connection, signal, tally } = job
+  const undoCursor = formatMomentCursor(target.cluster, await stampOf(router, target, 'now'))
+  const undo = undoCommand(values, undoCursor)
+  const repeat = repeatCommand(values, moment.cursor)
+  const advice = `finish it with "${repeat}", or undo it with "${undo}"`
+  // A process that is killed cannot say this afterwards, and "10m" would then be another moment.
+  if (!connection.isQuiet) printMessage(`if the restore is interrupted, ${advice}`)
+  for (const warning of await restore.placements.apply(router, target.timeoutMs))
+    printMessage(warning)
+  const done = new ChangeSummary()
+  await withProgress({ label: 'restoring', ...connection }, (progress) => {
+    Object.defineProperty(progress, 'fraction', { get: () => done.total / (planned.total || 1) })
+    return restore.run(done.add)
+  }).catch((error: unknown) => Promise.reject(incomplete('restore', error, signal, advice)))
+  const { skipped } = tally
+  const rest = skipped > 0 ? `; ${formatCount(skipped, 'item')} could not be restored` : ''
+  return {
+    json: () => ({ ...moment, dryRun: false, ...done.counts, skipped, undoCursor, undo }),
+    plain: () => `restored ${moment.time}: ${done.describe('past')}${rest}\nto undo this: ${undo}`,
+    exitCode: skipped > 0 ? EXIT.no : EXIT.done
+  }
+}

@@ -1,0 +1,149 @@
+import type { BackupRecord } from '../../../base/protocol/backup/records.ts'
+import { compareBytes, equalBytes, startsWith, utf8 } from '../../../base/protocol/bytes.ts'
+import {
+  type KeySpan,
+  keyAfter,
+  prefixedSpan,
+  type ScanEntry,
+  spanOfPrefix
+} from '../../../base/protocol/scan.ts'
+import { MARKER } from '../../../client/claim-prefix.ts'
+import { MESSAGE_COUNTERS } from '../../../client/redis/key-layout.ts'
+import { type Batches, itemsOf, mapBatches, mergeByKey } from '../merge.ts'
+import { isRedisSettings } from '../redis-placements.ts'
+import { rename, type Selection } from '../selection.ts'
+import type { LocatedStore } from '../stores/locate.ts'
+import type { MomentSource, Page, RevisedPut } from './moment-source.ts'
+
+/** A key as it was, as it is, or both. */
+export interface KeyPair {
+  readonly key: Uint8Array
+  /** Has the key's former name if the restore renames it. */
+  readonly saved?: RevisedPut
+  stored?: ScanEntry | undefined
+}
+
+export interface Comparison {
+  readonly selection: Selection
+  /** Their keys are left out, because their layers compare them. */
+  readonly stores: readonly LocatedStore[]
+  readonly past: MomentSource
+  /** Cluster time in Unix ms. A saved key that has expired by then counts as absent. */
+  readonly time: number
+  /** Must mark leased keys. */
+  scanStored(span: KeySpan): Batches<ScanEntry>
+  /** Returns a recent moment of the target, because only a moment's pages can be read. */
+  present(): Promise<MomentSource>
+}
+
+const MESSAGE_COUNTER_PREFIX = utf8(MESSAGE_COUNTERS)
+
+/** Yields the plain keys that differ from those of the past moment, in order. */
+export async function* differencesOf(comparison: Comparison): Batches<KeyPair> {
+  for (const span of plainSpans(comparison)) {
+    for await (const pairs of pairsIn(comparison, span)) {
+      const differences: KeyPair[] = []
+      for (const pair of pairs.filter(isRestorable)) {
+        if (!hasSameRecord(pair)) differences.push(pair)
+        else if (mayHaveOtherPages(pair) && !(await hasSamePages(comparison, pair)))
+          differences.push(pair)
+      }
+      yield differences
+    }
+  }
+}
+
+/** Yields the records that give the keys their past content. */
+export async function* recordsOf(
+  past: MomentSource,
+  differences: Batches<KeyPair>
+): Batches<BackupRecord> {
+  for await (const pairs of differences) {
+    const records: BackupRecord[] = []
+    for (const { key, saved } of pairs) {
+      if (saved?.attributes?.pageSet) {
+        yield records.splice(0)
+        yield* mapBatches(past.pages(saved), (pages) => pages.map((page) => ({ ...page, key })))
+      }
+      records.push(saved === undefined ? { type: 'delete', key } : { ...saved, key })
+    }
+    yield records
+  }
+}
+
+/** The gaps between the keys of the stores, relative to the prefixes of the selection. */
+function* plainSpans({ selection, stores }: Comparison): Generator<KeySpan> {
+  if (stores.some(({ from }) => from !== '')) return
+  const owned = stores.flatMap(({ target, layer }) => {
+    const keyOf = (name: string): Uint8Array => utf8(target + name).subarray(selection.to.length)
+    const marker = { start: keyOf(MARKER), end: keyAfter(keyOf(MARKER)) }
+    return [marker, ...layer.sections.map((section) => spanOfPrefix(keyOf(section)))]
+  })
+  let start: Uint8Array = new Uint8Array(0)
+  for (const span of owned.sort((a, b) => compareBytes(a.start, b.start))) {
+    if (compareBytes(start, span.start) < 0) yield { start, end: span.start }
+    if (span.end === undefined) return
+    if (compareBytes(start, span.end) < 0) start = span.end
+  }
+  yield { start, end: undefined }
+}
+
+function pairsIn(comparison: Comparison, span: KeySpan): Batches<KeyPair> {
+  const { selection, past, time, scanStored } = comparison
+  const before = mapBatches(past.scan(prefixedSpan(selection.from, span)), (puts) =>
+    puts
+      .filter(({ expiresAt }) => expiresAt === undefined || expiresAt > time)
+      .map((saved): KeyPair => ({ key: rename(saved.key, selection), saved }))
+  )
+  const now = mapBatches(scanStored(prefixedSpan(selection.to, span)), (entries) =>
+    entries.map((stored): KeyPair => ({ key: stored.key, stored }))
+  )
+  return mergeByKey(before, now, (pair, { stored }) => {
+    pair.stored = stored
+  })
+}
+
+/**
+ * A leased key belongs to a running program. Redis databases keep their placement, and subscribers
+ * order messages by counters that must not fall.
+ */
+const isRestorable = ({ key, stored }: KeyPair): boolean =>
+  !stored?.isLeased && !isRedisSettings(key) && !startsWith(key, MESSAGE_COUNTER_PREFIX)
+
+type Both = KeyPair & { readonly saved: RevisedPut; readonly stored: ScanEntry }
+
+/** Ignores the id of a page set, because a restored collection gets a new one. */
+function hasSameRecord(pair: KeyPair): pair is Both {
+  const { saved, stored } = pair
+  if (saved === undefined || stored === undefined) return false
+  const [a, b] = [saved.attributes, stored.attributes]
+  return (
+    equalBytes(saved.value, stored.value) &&
+    saved.expiresAt === stored.expiresAt &&
+    a?.isCounter === b?.isCounter &&
+    a?.contentEncoding === b?.contentEncoding &&
+    a?.pageSet?.length === b?.pageSet?.length
+  )
+}
+
+/** Every write of a page gives its key a new revision. */
+function mayHaveOtherPages({ saved, stored }: Both): boolean {
+  const pageSet = saved.attributes?.pageSet
+  if (!pageSet) return false
+  return pageSet !== stored.attributes?.pageSet || saved.revision !== stored.revision
+}
+
+async function hasSamePages(comparison: Comparison, { saved, stored }: Both): Promise<boolean> {
+  const present = await comparison.present()
+  if ((await present.get(stored.key))?.revision !== stored.revision) return false
+  const others = itemsOf(present.pages(stored))
+  try {
+    for await (const { page, value } of itemsOf(comparison.past.pages(saved))) {
+      const other: Page | undefined = (await others.next()).value
+      if (other?.page !== page || !equalBytes(other.value, value)) return false
+    }
+    return (await others.next()).done === true
+  } finally {
+    await others.return(undefined)
+  }
+}

@@ -1,0 +1,162 @@
+import { equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { errorOf, failure } from '../../../base/protocol/errors.ts'
+import { timeOfMoment } from '../../../base/protocol/moment.ts'
+import type { KeySpan } from '../../../base/protocol/scan.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
+import type { KeyMesh } from '../../../client/api.ts'
+import { groupsOf } from '../../../client/arguments.ts'
+import type { BackupContext } from '../../../client/operations/moments/cut.ts'
+import { ScanStream } from '../../../client/operations/scans/scan.ts'
+import { type Choice, hasChoice } from '../choice.ts'
+import { type Batches, mapBatches } from '../merge.ts'
+import { findMoment, type OpenCut } from '../open-cuts.ts'
+import { RedisPlacements } from '../redis-placements.ts'
+import { Restorer } from '../restore.ts'
+import { batchesOf, WHOLE_SCAN } from '../scan-batches.ts'
+import { describeScope } from '../scope.ts'
+import { quoteKey } from '../selection.ts'
+import { checkTarget, type LocatedStore, locateStores, storeAround } from '../stores/locate.ts'
+import { actionOf, type OnChange } from '../stores/store-restore.ts'
+import { StoreSet } from '../stores/store-set.ts'
+import { differencesOf, type KeyPair, recordsOf } from './key-differences.ts'
+import { MomentSource, type SourceOptions } from './moment-source.ts'
+
+export interface MomentRequest extends SourceOptions {
+  readonly context: BackupContext
+  readonly kv: KeyMesh<Uint8Array>
+  readonly map: ClusterMap
+  readonly openCut: OpenCut
+  readonly stamp: Stamp
+  /** A Redis database takes two, because its keys have two prefixes. */
+  readonly choices: readonly Choice[]
+  /** Whether to delete what the moment lacks. */
+  readonly deletesOthers: boolean
+  /** Reports something that cannot be restored. The restore continues with the rest. */
+  readonly onSkipped: (message: string) => void
+}
+
+interface Part extends Choice {
+  readonly past: MomentSource
+  readonly stores: readonly LocatedStore[]
+  readonly storeSet: StoreSet
+}
+
+/**
+ * Returns keys and stores to a moment of the history, by writing what differs. Unlike the restore
+ * of a file, it raises no counter and ends no lock or watch: the revisions of this cluster stay
+ * valid, so these are ordinary writes. Methods reject with KeyMeshError or the signal's reason.
+ */
+export class MomentRestore {
+  /** Matters only if keys are copied into an unused Redis database. */
+  readonly placements = new RedisPlacements()
+  readonly #request: MomentRequest
+  readonly #restorer: Restorer
+  readonly #parts: Part[] = []
+  #onChange: OnChange = () => {}
+
+  constructor(request: MomentRequest) {
+    const { context, map, timeoutMs, signal } = request
+    this.#request = request
+    this.#restorer = new Restorer(context, {
+      ...{ cluster: map.clusterId, partitions: map.settings.partitions },
+      ...{ prefix: new Uint8Array(0), timeoutMs, ...(signal && { signal }) }
+    })
+  }
+
+  /** Must be called first. Takes time in proportion to the changes since the moment. */
+  async open(onRewind: (fraction: number) => void = () => {}): Promise<void> {
+    const { choices } = this.#request
+    for (const [i, choice] of choices.entries())
+      this.#parts.push(await this.#openPart(choice, (own) => onRewind((i + own) / choices.length)))
+  }
+
+  /** Writes nothing. Reports what `run` would change, or rejects with the reason against it. */
+  async check(onChange: OnChange): Promise<void> {
+    let isFound = false
+    for (const part of this.#parts) {
+      this.#onChange = (change) => {
+        // A copy of something that did not exist would only empty its target.
+        isFound ||= !isCopy(part)
+        onChange(change)
+      }
+      for await (const pairs of this.#differences(part))
+        for (const { key, saved } of pairs) if (saved) this.placements.add({ ...saved, key })
+      await part.storeSet.check()
+      isFound ||= await hasChoice(part.past, part)
+    }
+    if (!isFound) throw notFound(this.#request)
+  }
+
+  /** Rejects unless the caller may restore. */
+  authorize(): Promise<void> {
+    return this.#restorer.authorize()
+  }
+
+  /** Must follow `check`. It compares again, because the keys may have changed meanwhile. */
+  async run(onChange: OnChange): Promise<void> {
+    this.#onChange = onChange
+    for (const part of this.#parts) {
+      await this.#restorer.write(recordsOf(part.past, this.#differences(part)))
+      await part.storeSet.run({ files: 0, rows: 0, deleted: 0 })
+    }
+  }
+
+  async #openPart(choice: Choice, onRewind: (fraction: number) => void): Promise<Part> {
+    const { kv, stamp, timeoutMs, signal, deletesOthers, onSkipped } = this.#request
+    const { selection, named } = choice
+    const cluster = { kv, call: { timeout: timeoutMs, ...(signal && { signal }) } }
+    // Rows need the descriptor of their table, and files their chunks.
+    const store = named?.store.source ?? (await storeAround(cluster, selection.from))?.prefix
+    const prefix = store === undefined ? selection.from : utf8(store)
+    const past = await this.#sourceAt(stamp, prefix, onRewind)
+    const onChange: OnChange = (change) => this.#onChange(change)
+    const job = { ...cluster, backup: past, isMoment: true, deletesOthers, onSkipped, onChange }
+    if (named !== undefined) await checkTarget(cluster, named.store)
+    const stores = named ? [named.store] : await locateStores(job, selection)
+    return { ...choice, past, stores, storeSet: new StoreSet(job, stores) }
+  }
+
+  async #sourceAt(stamp: Stamp, prefix: Uint8Array, onRewind = (_fraction: number) => {}) {
+    const { context, map, timeoutMs, openCut } = this.#request
+    const { partitions } = map.settings
+    const moment = await openCut({ partitions, prefix, timeoutMs, stamp, onRewind })
+    return new MomentSource(context, moment, this.#request)
+  }
+
+  async *#differences(part: Part): Batches<KeyPair> {
+    const { context, map, timeoutMs, signal, deletesOthers } = this.#request
+    const prefix = part.selection.to
+    const findPresent = () => findMoment(context, { map, timeoutMs }, signal)
+    let source: MomentSource | undefined
+    const present = async (): Promise<MomentSource> => {
+      source ??= await this.#sourceAt((await findPresent()).stamp, prefix)
+      return source
+    }
+    const scanStored = (span: KeySpan) => {
+      const groups = groupsOf({ span, prefix }, map.settings.partitions)
+      const query = { ...WHOLE_SCAN, groups, span, marksLeases: true }
+      return batchesOf(new ScanStream(context, query, { timeoutMs }), signal)
+    }
+    const { time } = (await findPresent()).range
+    yield* mapBatches(differencesOf({ ...part, time, scanStored, present }), (all) => {
+      const pairs = all.filter(({ saved }) => deletesOthers || saved !== undefined)
+      for (const { key, saved, stored } of pairs)
+        this.#onChange({ action: actionOf(saved, stored), kind: 'key', name: key })
+      return pairs
+    })
+  }
+}
+
+export const isCopy = ({ selection }: Choice): boolean => !equalBytes(selection.from, selection.to)
+
+function notFound({ choices, stamp }: MomentRequest): Error {
+  const missing = choices.map(({ selection, named }) =>
+    named === undefined
+      ? `no key that begins with ${quoteKey(selection.from)}`
+      : `no ${describeScope(named.scope)} below ${JSON.stringify(named.store.source)}`
+  )
+  const time = new Date(timeOfMoment(stamp)).toISOString()
+  const message = `at ${time} there was ${missing.join(' and ')}; check the name and the time`
+  return errorOf(failure('not_found', message))
+}

@@ -1,0 +1,39 @@
+import {
+  type BackupContext,
+  ClusterCut,
+  type CutOptions,
+  type CutOutcome,
+  type Moment
+} from '../../client/operations/moments/cut.ts'
+import { type MomentOutcome, resolveMoment } from '../../client/operations/moments/history-range.ts'
+import { toPromise } from '../../client/promises.ts'
+
+/** Rejects with KeyMeshError or the reason of the signal. */
+export type OpenCut = (options: CutOptions) => Promise<Moment>
+
+/** `resolveMoment` as a promise. */
+export function findMoment(
+  context: BackupContext,
+  query: Parameters<typeof resolveMoment>[1],
+  signal: AbortSignal | undefined
+): Promise<Extract<MomentOutcome, { readonly ok: true }>> {
+  return toPromise<MomentOutcome>(signal, (done) => resolveMoment(context, query, done))
+}
+
+/** The moments that `work` opens stay readable until it ends. */
+export async function withCuts<T>(
+  context: BackupContext,
+  signal: AbortSignal | undefined,
+  work: (open: OpenCut) => Promise<T>
+): Promise<T> {
+  const cuts: ClusterCut[] = []
+  try {
+    return await work(async (options) => {
+      const cut = new ClusterCut(context, options)
+      cuts.push(cut)
+      return (await toPromise<CutOutcome>(signal, (done) => cut.take(done))).moment
+    })
+  } finally {
+    await Promise.all(cuts.map((cut) => new Promise<void>((resolve) => cut.release(resolve))))
+  }
+}

@@ -1,0 +1,61 @@
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import { readChoice } from '../../../src/cli/backup/names.ts'
+import type { KeyMesh } from '../../../src/client/api.ts'
+import { bytes } from '../../../src/client/codecs.ts'
+import { internalsOf } from '../../../src/client/internals.ts'
+import type { At } from '../../../src/client/operations/moments/moment-cursor.ts'
+import { resolveTypedTime } from '../../../src/client/typed-time.ts'
+import { MomentRestore } from '../../../src/layers/backup/moments/moment-restore.ts'
+import { findMoment, withCuts } from '../../../src/layers/backup/open-cuts.ts'
+import type { Scope } from '../../../src/layers/backup/scope.ts'
+import type { Change } from '../../../src/layers/backup/stores/store-restore.ts'
+
+export interface MomentOptions {
+  readonly at: At
+  readonly prefix?: string
+  readonly toPrefix?: string
+  readonly scope?: Scope
+  readonly timeoutMs?: number
+  readonly signal?: AbortSignal
+  /** Is called for each change while the restore writes. */
+  readonly onChange?: () => void
+}
+
+const TIMEOUT_MS = 60_000
+
+export function momentOf<V>(kv: KeyMesh<V>, text = 'now'): Promise<At> {
+  const { context } = internalsOf(kv, 'momentOf()')
+  const map = context.map as ClusterMap
+  return resolveTypedTime(context, { map, timeoutMs: TIMEOUT_MS, name: '--at', text })
+}
+
+/** Does what `keymesh restore --at --delete-others` does. Returns its changes as sorted lines. */
+export async function restoreToMoment<V>(client: KeyMesh<V>, options: MomentOptions) {
+  const { at, prefix, toPrefix, scope, timeoutMs = TIMEOUT_MS, signal } = options
+  const kv = client.namespace('', { codec: bytes })
+  const { context } = internalsOf(kv, 'restoreToMoment()')
+  const map = context.map as ClusterMap
+  const values = new Map<string, string>(scope && [[scope.kind, scope.name]])
+  if (prefix !== undefined) values.set('prefix', prefix)
+  if (toPrefix !== undefined) values.set('toPrefix', toPrefix)
+  const choices = [readChoice(values, { prefix: utf8('') })]
+  const { stamp } = await findMoment(context, { map, timeoutMs, at }, signal)
+  const [planned, changes, skipped]: [string[], string[], string[]] = [[], [], []]
+  const onSkipped = (message: string): void => void skipped.push(message)
+  const request = { context, kv, map, stamp, choices, timeoutMs, signal, onSkipped }
+  return await withCuts(context, signal, async (openCut) => {
+    const restore = new MomentRestore({ ...request, openCut, deletesOthers: true })
+    await restore.open()
+    await restore.check((change) => planned.push(lineOf(change)))
+    const undoCursor = String(await momentOf(kv))
+    await restore.run((change) => {
+      changes.push(lineOf(change))
+      options.onChange?.()
+    })
+    return { planned: planned.sort(), changes: changes.sort(), skipped, undoCursor }
+  })
+}
+
+const lineOf = ({ action, kind, name }: Change): string =>
+  `${action} ${kind} ${typeof name === 'string' ? name : utf8Text(name)}`
