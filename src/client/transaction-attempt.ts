@@ -169,14 +169,17 @@ export class Attempt {
   ): AsyncIterableIterator<Entry<T> | KeyEntry> {
     checkNames(options, SCAN_OPTIONS)
     const { limit, reverse, keysOnly } = checkScan(options)
+    const target = scanTarget(namespace, options, partitionCount(this.#retryLoop.context))
+    const query = { ...target, limit, reverse, keysOnly, consistency: 'strong' } as const
+    return this.scanStored(query, scanDecoder<V, T>(namespace, keysOnly))
+  }
+
+  scanStored<E>(query: StreamQuery, decode: (entry: StreamEntry) => E): AsyncGenerator<E> {
     const {
       context,
       options: { timeoutMs }
     } = this.#retryLoop
-    const partitions = partitionCount(context)
-    const target = scanTarget(namespace, options, partitions)
-    const query = { ...target, limit, reverse, keysOnly, consistency: 'strong' } as const
-    const scan = new TransactionScan(query, this.writes, partitions)
+    const scan = new TransactionScan(query, this.writes, partitionCount(context))
     this.#scans.push(scan)
     const { signal } = this
     const lock = () =>
@@ -186,7 +189,7 @@ export class Attempt {
       yield* iterateScan(context, stored, { timeoutMs, signal, decode: (entry) => entry })
     }
     const onAdvance = (keys: number): void => this.#countScanned(keys)
-    return scan.entries({ read, onAdvance }, scanDecoder<V, T>(namespace, keysOnly))
+    return scan.entries({ read, onAdvance }, decode)
   }
 
   scanChecks(): readonly WorkCheck[] {

@@ -29,6 +29,7 @@ import { STATE_MUTANTS } from './state.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TABLE_MUTANTS } from './tables.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
+import { UNDO_MUTANTS } from './undo.ts'
 import { VALUE_MUTANTS } from './values.ts'
 import { WATCH_MUTANTS } from './watches.ts'
 
@@ -44,6 +45,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...STATE_MUTANTS,
   ...SCAN_MUTANTS,
   ...BACKUP_MUTANTS,
+  ...UNDO_MUTANTS,
   ...CLIENT_MUTANTS,
   ...FILE_MUTANTS,
   ...ROUTING_MUTANTS,

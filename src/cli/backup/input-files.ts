@@ -1,7 +1,5 @@
-import { randomUUID } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-import { type FileHandle, open, readdir, stat, unlink } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { type FileHandle, open, readdir, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import process from 'node:process'
 import { addAbortSignal, type Readable } from 'node:stream'
@@ -10,6 +8,7 @@ import type { BackupHeader } from '../../layers/backup/file-format.ts'
 import { BackupReader, type ByteSource, InvalidBackup } from '../../layers/backup/file-reader.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { PARTIAL_SUFFIX, STANDARD_STREAM, type Write, withDiskFault } from './output-file.ts'
+import { openTemporary, withTemporaryFault } from './temporary-file.ts'
 
 /** When searching a directory for an earlier backup, skip files that fail with these errors. */
 const UNREADABLE = new Set(['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'ELOOP'])
@@ -141,11 +140,9 @@ export class InputFiles implements AsyncDisposable {
   }
 
   async #writeTemporary(produce: (write: Write) => Promise<unknown>): Promise<FileHandle> {
-    const path = join(tmpdir(), `keymesh-${randomUUID()}`)
-    return await withDiskFault(`copy the input to ${tmpdir()} (see TMPDIR)`, async () => {
-      const handle = await open(path, 'wx+', 0o600)
+    return await withTemporaryFault('the input', async () => {
+      const handle = await openTemporary()
       this.#handles.push(handle)
-      await unlink(path)
       await produce((bytes) => handle.writeFile(bytes))
       return handle
     }).finally(() => this.#signal?.throwIfAborted())

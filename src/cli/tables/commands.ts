@@ -73,8 +73,8 @@ problem remains. Programs may write meanwhile.`,
     args: [['QUERY', "one SELECT statement in SQLite's dialect"]],
     summary: 'query a local copy of tables with SQL',
     description: `Copies the tables that the query names into a temporary SQLite database, and
-runs the query there. The copy is read-only and a moment behind the cluster. It
-is not a snapshot, and it must fit on this machine's disk.`,
+runs the query there. The copy is read-only, shows all tables at one moment,
+and must fit on this machine's disk.`,
     options: options(CLIENT_SETTINGS, [PREFIX]),
     examples: ["keymesh sql 'SELECT status, count(*) FROM orders GROUP BY status'"],
     run: async (invocation) => (await import('./sql.ts')).sql(invocation)

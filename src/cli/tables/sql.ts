@@ -1,34 +1,46 @@
 import { Buffer } from 'node:buffer'
 import process from 'node:process'
 import type { StatementSync } from 'node:sqlite'
+import { internalsOf } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
+import { partitionCount, scanTarget } from '../../client/scan.ts'
 import { rowJson } from '../../interfaces/http/row-json.ts'
-import { readCatalogue, type Store } from '../../layers/tables/catalogue.ts'
-import { readerOf } from '../../layers/tables/reader.ts'
-import { ROW_CODEC } from '../../layers/tables/row.ts'
-import { StoredTable } from '../../layers/tables/stored-table.ts'
+import { readConsistently, type View } from '../../layers/backup/moments/consistent-read.ts'
+import { WHOLE_SCAN } from '../../layers/backup/scan-batches.ts'
+import { type Descriptor, readCatalogue, type Store } from '../../layers/tables/catalogue.ts'
+import { Layout } from '../../layers/tables/layout.ts'
+import { ROW_CODEC, type Row } from '../../layers/tables/row.ts'
+import { tableDropped } from '../../layers/tables/stored-table.ts'
+import { isFence } from '../../layers/tables/tombstones.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { jsonList, printItems } from '../streamed-output.ts'
 import { escapeControls, formatTable } from '../table.ts'
 import {
   COPY_NOTICE,
+  checkQuery,
   distinctName,
   explainSqlError,
-  type SourceTable,
   SqliteCopy
 } from './sqlite-copy.ts'
 import { withStore } from './store.ts'
 
 type Cells = readonly unknown[]
 
+interface Copied {
+  readonly copy: SqliteCopy
+  readonly statement: StatementSync
+}
+
 export async function sql(invocation: Invocation): Promise<StreamedResult> {
   // Node.js would warn that its SQLite module is experimental, which a user cannot act on.
   process.removeAllListeners('warning')
-  using copy = new SqliteCopy(invocation.args[0] ?? '')
-  const statement = await withStore(invocation, async (store, options) => {
-    return await copy.prepare(await listTables(store, options))
-  }).catch((error: unknown) => Promise.reject(explainSqlError(error)))
+  const query = checkQuery(invocation.args[0] ?? '')
+  const copied = await withStore(invocation, (store, options) =>
+    copyTables(store, query, options)
+  ).catch((error: unknown) => Promise.reject(explainSqlError(error)))
+  using copy = copied.copy
+  const { statement } = copied
   // Restore the default signal handling, so that Ctrl-C can end a slow query. Listeners cannot run
   // while SQLite blocks the event loop.
   process.removeAllListeners('SIGINT').removeAllListeners('SIGTERM')
@@ -53,22 +65,43 @@ export async function sql(invocation: Invocation): Promise<StreamedResult> {
   return { type: 'streamed', exitCode: EXIT.done }
 }
 
-async function listTables(store: Store, options: CallOptions): Promise<SourceTable[]> {
-  return Array.from(await readCatalogue(store, options), ([name, descriptor]) => {
-    const { columns, key, indexes } = descriptor
-    return {
+async function copyTables(store: Store, query: string, options: CallOptions): Promise<Copied> {
+  const catalogue = await readCatalogue(store, options)
+  const { context, namespace } = internalsOf(store, 'sql')
+  const layouts = new Map<string, Layout>()
+  async function* rowsOf(view: View, name: string, descriptor: Descriptor): AsyncIterable<Row> {
+    const layout = new Layout(name, descriptor)
+    layouts.set(name, layout)
+    const prefixes = layout.rowPrefixes
+    const target = scanTarget(namespace, { prefixes }, partitionCount(context))
+    for await (const batch of await view.scan({ ...WHOLE_SCAN, ...target }))
+      for (const { value } of batch) yield ROW_CODEC.decode(value)
+  }
+  let copy: SqliteCopy | undefined
+  const load = async (view: View): Promise<Copied> => {
+    copy?.[Symbol.dispose]()
+    copy = new SqliteCopy(query)
+    const tables = Array.from(catalogue, ([name, descriptor]) => ({
       name,
-      columns: [...new Set([...columns, ...key, ...indexes.flatMap(({ on }) => on)])],
-      async *rows() {
-        const table = await StoredTable.open(store, name, options)
-        const prefixes = table.layout.rowPrefixes
-        for await (const { value } of store.scan({ prefixes, ...options }))
-          yield ROW_CODEC.decode(value)
-        await table.confirmExists(readerOf(store, options))
-      }
-    }
-  })
+      columns: columnsOf(descriptor),
+      rows: () => rowsOf(view, name, descriptor)
+    }))
+    return { copy, statement: await copy.prepare(tables) }
+  }
+  const use = async (copied: Copied, view: View): Promise<Copied> => {
+    // A table that exists before and after the moment was not partly dropped in it.
+    for (const [name, layout] of layouts)
+      if (isFence(await store.get(layout.versionKey(0), options))) throw tableDropped(name)
+    if (view.type === 'live') printMessage(`the copy does not show one moment: ${view.reason}`)
+    return copied
+  }
+  const [prefix, { signal }] = [namespace.fullKey('r/'), options]
+  return await readConsistently(store, { prefix, needsPages: false, signal, load, use })
 }
+
+const columnsOf = ({ columns, key, indexes }: Descriptor): readonly string[] => [
+  ...new Set([...columns, ...key, ...indexes.flatMap(({ on }) => on)])
+]
 
 function* run(statement: StatementSync): Generator<Cells> {
   try {

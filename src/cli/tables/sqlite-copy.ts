@@ -20,6 +20,15 @@ const FILLER = /^(?:[\s;]|--[^\n]*|\/\*.*?\*\/)*/s
 const QUERY = /^(select|with|values|explain)\b/i
 const SQLITE_READONLY = 8
 
+/** Removes leading comments. Throws invalid_argument unless the statement is a query. */
+export function checkQuery(text: string): string {
+  const query = text.replace(FILLER, '')
+  if (query === '') throw invalid('the query is empty; pass a SELECT statement')
+  if (QUERY.test(query)) return query
+  const word = JSON.stringify(/^\S{1,20}/.exec(query)?.[0])
+  throw invalid(`the query must begin with SELECT or WITH, not ${word}; ${COPY_NOTICE}`)
+}
+
 /** A temporary SQLite database for one query. It moves to a file when it outgrows its cache. */
 export class SqliteCopy implements Disposable {
   readonly #query: string
@@ -27,14 +36,9 @@ export class SqliteCopy implements Disposable {
   readonly #copied = new Set<SourceTable>()
   rowCount = 0
 
-  /** Throws invalid_argument unless the statement is a query. */
+  /** `query` must come from `checkQuery`. */
   constructor(query: string) {
-    this.#query = query.replace(FILLER, '')
-    if (this.#query === '') throw invalid('the query is empty; pass a SELECT statement')
-    if (!QUERY.test(this.#query)) {
-      const word = JSON.stringify(/^\S{1,20}/.exec(this.#query)?.[0])
-      throw invalid(`the query must begin with SELECT or WITH, not ${word}; ${COPY_NOTICE}`)
-    }
+    this.#query = query
     this.#database = openDatabase()
   }
 

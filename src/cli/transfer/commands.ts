@@ -13,7 +13,7 @@ const exportCommand: CliCommand = {
   args: [['[FILE]', 'the file to write (default: standard output)']],
   summary: 'write keys as JSON lines or CSV',
   description: `Writes keys, values and expiry times in a form that you can read, edit and
-import. Omits leased keys. Unlike a backup, an export is not a snapshot.`,
+import. It shows all keys at one moment, and omits leased keys.`,
   options: options(CLIENT_SETTINGS, [
     anyText('prefix', 'P', 'export only keys that begin with P'),
     format('output format (default jsonl, unless FILE ends in .csv)')

@@ -1,21 +1,24 @@
-import { assert } from '../../base/platform/assert.ts'
 import { LEASES_SINCE } from '../../base/protocol/formats.ts'
 import { hasExpiryHeader } from '../../base/protocol/redis/databases.ts'
 import type { ScanEntry } from '../../base/protocol/scan.ts'
-import { groupsOf, keyPart, resolveRange } from '../../client/arguments.ts'
-import { backendOf } from '../../client/keymesh.ts'
-import type { CallContext } from '../../client/operations/call-context.ts'
+import type { KeyMesh } from '../../client/api.ts'
+import { internalsOf } from '../../client/internals.ts'
 import { ScanStream } from '../../client/operations/scans/scan.ts'
 import { toByteString, toBytes } from '../../client/redis/byte-string.ts'
 import { redisKeyOf } from '../../client/redis/key-layout.ts'
-import { RedisReader } from '../../client/redis.ts'
-import type { RequestRouter } from '../../client/routing/request-router.ts'
+import { partitionCount, scanTarget } from '../../client/scan.ts'
 import { redisJson } from '../../interfaces/http/json-bytes.ts'
-import { batchesOf } from '../../layers/backup/scan-batches.ts'
+import type { Batches } from '../../layers/backup/merge.ts'
+import {
+  type Entries,
+  readConsistently,
+  type View
+} from '../../layers/backup/moments/consistent-read.ts'
+import { batchesOf, WHOLE_SCAN } from '../../layers/backup/scan-batches.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { STANDARD_STREAM, withOutput } from '../backup/output-file.ts'
-import { withRouter } from '../connection.ts'
-import { NO_PREFIX, parseKeyPart } from '../input.ts'
+import { withClient } from '../connection.ts'
+import { parseKeyPart } from '../input.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
@@ -23,32 +26,32 @@ import { formatBytes } from '../table.ts'
 import { CSV } from './csv.ts'
 import { JSON_LINES } from './json.ts'
 import { type Fields, fieldsOf } from './record.ts'
+import { redisParts } from './redis-parts.ts'
+
+interface Job extends Invocation {
+  readonly kv: KeyMesh<Uint8Array>
+  readonly view: View
+  readonly progress: Progress
+}
+
+interface Outcome {
+  readonly keys: number
+  readonly leased: number
+  readonly view: View
+}
 
 const COLLECTIONS_IN_FLIGHT_MAX = 16
 
 export async function exportKeys(invocation: Invocation): Promise<CommandResult | StreamedResult> {
-  const {
-    args: [file = STANDARD_STREAM],
-    connection,
-    signal
-  } = invocation
-  const isStream = file === STANDARD_STREAM
+  const { args, connection, signal } = invocation
+  const isStream = (args[0] ?? STANDARD_STREAM) === STANDARD_STREAM
   const isQuiet = connection.isQuiet || (isStream && process.stdout.isTTY === true)
-  const omitted = { leased: 0 }
-  const keys = await withRouter(connection, signal, (router) =>
-    withProgress({ label: 'exporting', isQuiet }, async (progress) => {
-      const chunks = exportChunks(router, invocation, progress, omitted)
-      if (isStream) {
-        for await (const chunk of chunks) if (!(await writeStdout(chunk))) break
-      } else {
-        await withOutput(file, async (write) => {
-          for await (const chunk of chunks) await write(chunk)
-        })
-      }
-      return progress.keys
-    })
+  const { keys, leased, view } = await withClient(connection, signal, (kv) =>
+    withProgress({ label: 'exporting', isQuiet }, (progress) =>
+      run({ ...invocation, kv, progress })
+    )
   )
-  const { leased } = omitted
+  if (view.type === 'live') printMessage(`the export does not show one moment: ${view.reason}`)
   const notes = leased > 0 ? [`omitted ${formatCount(leased, 'leased key')}`] : []
   if (isStream) {
     if (!connection.isQuiet) for (const note of notes) printMessage(note)
@@ -63,32 +66,56 @@ export async function exportKeys(invocation: Invocation): Promise<CommandResult 
 }
 
 /** Omits leased keys, because nothing would ever delete their imported copies. */
-async function* exportChunks(
-  router: RequestRouter,
-  { args: [file = ''], values, connection, signal }: Invocation,
-  progress: Progress,
-  omitted: { leased: number }
-): AsyncIterable<Uint8Array> {
-  const byExtension = /\.csv$/i.test(file) ? 'csv' : 'jsonl'
-  const format = (values.get('format') ?? byExtension) === 'csv' ? CSV : JSON_LINES
+function run(job: Omit<Job, 'view'>): Promise<Outcome> {
+  const { kv, values, signal, progress } = job
+  const { context, namespace, timeoutMs } = internalsOf(kv, 'export')
   const prefix = parseKeyPart('--prefix', String(values.get('prefix') ?? ''), false)
-  const range = resolveRange(NO_PREFIX, { prefix })
-  assert(router.view !== undefined, 'the connected client has no cluster view')
-  const { settings, clusterVersion } = router.view.map
-  const groups = groupsOf(range, settings.partitions)
-  const all = { reverse: false, keysOnly: false, limit: undefined, consistency: 'strong' } as const
-  const { context } = backendOf(router)
-  const stream = new ScanStream(
-    context,
-    { ...all, span: range.span, groups, marksLeases: clusterVersion >= LEASES_SINCE },
-    { timeoutMs: connection.timeoutMs }
-  )
+  const marksLeases = (context.map?.clusterVersion ?? 0) >= LEASES_SINCE
+  const target = scanTarget(namespace, { prefix }, partitionCount(context))
+  const query = { ...WHOLE_SCAN, ...target, marksLeases }
+  let leased = 0
+  async function* withoutLeased(batches: Entries): Batches<ScanEntry> {
+    for await (const batch of batches) {
+      const entries = batch.filter(({ isLeased }) => !isLeased)
+      leased += batch.length - entries.length
+      yield entries
+    }
+  }
+  const use = async (entries: Entries, view: View): Promise<Outcome> => {
+    const isComplete = await write(job, chunksOf({ ...job, view }, withoutLeased(entries)))
+    if (isComplete && marksLeases && view.type === 'cut') {
+      // A cut has no leased keys, so count those of the present.
+      const keys = new ScanStream(context, { ...query, keysOnly: true }, { timeoutMs })
+      for await (const _ of withoutLeased(batchesOf(keys, signal)));
+    }
+    return { keys: progress.keys, leased, view }
+  }
+  const load = (view: View) => view.scan(query)
+  return readConsistently(kv, { prefix, needsPages: true, signal, load, use })
+}
+
+/** Resolves with false if the program that reads standard output has exited. */
+async function write(
+  { args: [file = STANDARD_STREAM] }: Invocation,
+  chunks: AsyncIterable<Uint8Array>
+): Promise<boolean> {
+  if (file === STANDARD_STREAM) {
+    for await (const chunk of chunks) if (!(await writeStdout(chunk))) return false
+  } else {
+    await withOutput(file, async (append) => {
+      for await (const chunk of chunks) await append(chunk)
+    })
+  }
+  return true
+}
+
+async function* chunksOf(job: Job, batches: Batches<ScanEntry>): AsyncIterable<Uint8Array> {
+  const { args, values, progress } = job
+  const byExtension = /\.csv$/i.test(args[0] ?? '') ? 'csv' : 'jsonl'
+  const format = (values.get('format') ?? byExtension) === 'csv' ? CSV : JSON_LINES
   yield Buffer.from(format.header)
-  const readRedis = (entry: ScanEntry) => redisRows(entry, context, { connection, signal })
-  for await (const batch of batchesOf(stream, signal)) {
-    const entries = batch.filter(({ isLeased }) => !isLeased)
-    omitted.leased += batch.length - entries.length
-    for await (const rows of rowsOf(entries, readRedis)) {
+  for await (const entries of batches) {
+    for await (const rows of rowsOf(entries, (entry) => redisRows(job, entry))) {
       const chunk = Buffer.from(rows.map(format.write).join(''))
       progress.keys += rows.filter(({ append }) => append === undefined).length
       progress.bytes += chunk.length
@@ -127,11 +154,7 @@ async function* rowsOf(
 const isPaged = ({ attributes }: ScanEntry): boolean => attributes?.pageSet !== undefined
 
 /** Yields a row for each part of a Redis collection or long string, and none if the key is gone. */
-async function* redisRows(
-  entry: ScanEntry,
-  context: CallContext,
-  { connection: { timeoutMs }, signal }: Pick<Invocation, 'connection' | 'signal'>
-): AsyncGenerator<Fields> {
+async function* redisRows(job: Job, entry: ScanEntry): AsyncGenerator<Fields> {
   const found = redisKeyOf(toByteString(entry.key))
   if (found === undefined) {
     throw new InvalidOptions(
@@ -145,15 +168,15 @@ async function* redisRows(
         '"keymesh backup" keeps them'
     )
   }
-  const deps = {
-    context,
-    timeoutMs,
-    pagingCall: '',
-    fullKey: keyPart,
-    checkOptions: () => ({ signal: AbortSignal.any([signal]) })
-  }
+  const { kv, view } = job
+  // Node.js warns if one signal has many listeners.
+  const signal = AbortSignal.any([job.signal])
+  const parts =
+    view.type === 'live'
+      ? kv.redis(found.database).pages(toBytes(found.key), { signal })
+      : redisParts(view, entry, found, signal)
   let append: string | undefined
-  for await (const part of new RedisReader(deps, found.database).pages(toBytes(found.key))) {
+  for await (const part of parts) {
     const value = Buffer.from(part.type === 'string' ? part.value : redisJson(part.value))
     yield { ...fieldsOf({ ...entry, value }), type: part.type, append }
     append = 'true'

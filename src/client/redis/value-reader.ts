@@ -100,7 +100,7 @@ const READERS: Readonly<Record<RedisEntry['type'], TypeReader>> = {
 }
 
 export function readValue(
-  remote: RemoteRedis,
+  remote: Pick<RemoteRedis, 'call'>,
   request: ValueRequest,
   options: RequestOptions,
   done: (outcome: ValueOutcome) => void

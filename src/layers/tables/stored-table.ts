@@ -154,7 +154,7 @@ const versionIn = (entry: Entry<Uint8Array> | undefined): number =>
 export const noSuchTable = (name: string): KeyMeshError =>
   errorOf(failure('not_found', `the table ${name} does not exist; see "keymesh table list"`))
 
-const tableDropped = (name: string): KeyMeshError =>
+export const tableDropped = (name: string): KeyMeshError =>
   errorOf(failure('not_found', `the table ${name} was dropped after it had been opened`))
 
 export const hasSameTags = (a: Descriptor, b: Descriptor): boolean =>

@@ -1,0 +1,51 @@
+import type { ScanEntry } from '../../base/protocol/scan.ts'
+import { toPromise } from '../../client/promises.ts'
+import { replyBytes } from '../../client/redis/codec.ts'
+import type { RedisKey } from '../../client/redis/key-layout.ts'
+import { type RemoteRedis, TOO_LARGE } from '../../client/redis/remote-call.ts'
+import { FIRST_CURSOR, readValue, type ValueOutcome } from '../../client/redis/value-reader.ts'
+import type { RedisEntry } from '../../client/redis/value-types.ts'
+import { type DetachedValue, readDetached } from '../../interfaces/redis/engine/detached-value.ts'
+import type { View } from '../../layers/backup/moments/consistent-read.ts'
+import { pagesOf } from '../../layers/backup/moments/moment-source.ts'
+import { PageSpool } from './page-spool.ts'
+
+/** A part is one line of an export, which an import must be able to hold. */
+const PART_BYTES_MAX = 8 * 1024 * 1024
+
+/** Like `RedisDatabase.pages`, but decodes the value here, from its rows at the view's moment. */
+export async function* redisParts(
+  view: View,
+  entry: ScanEntry,
+  key: RedisKey,
+  signal: AbortSignal
+): AsyncGenerator<RedisEntry> {
+  await using spool = new PageSpool()
+  if (view.type === 'cut')
+    for await (const pages of pagesOf(view.reader, entry, signal)) await spool.add(pages)
+  const engine = engineOf({
+    head: { bytes: entry.value, expiresAtMs: entry.expiresAt, isEncoded: true },
+    nowMs: view.type === 'cut' ? view.time : Date.now(),
+    page: (number) => spool.get(number)
+  })
+  for (let cursor: string | undefined = FIRST_CURSOR; cursor !== undefined; ) {
+    const request: RedisKey & { cursor: string } = { ...key, cursor }
+    const { value: part } = await toPromise<ValueOutcome>(signal, (done) => {
+      readValue(engine, request, { timeoutMs: 0 }, done)
+      return () => {}
+    })
+    if (part !== undefined) yield part.entry
+    cursor = part?.cursor
+  }
+}
+
+/** Refuses a large reply as a node does, so that `readValue` asks for fewer elements. */
+function engineOf(value: DetachedValue): Pick<RemoteRedis, 'call'> {
+  return {
+    call({ commands }, _, done) {
+      const replies = readDetached(value, commands)
+      const fits = replyBytes(replies) <= PART_BYTES_MAX
+      done(fits ? { ok: true, value: replies } : { ok: false, failure: TOO_LARGE })
+    }
+  }
+}

@@ -1,0 +1,137 @@
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
+import { BACKUPS_SINCE, HISTORY_SINCE } from '../../../base/protocol/formats.ts'
+import { historyMsOf } from '../../../base/protocol/history.ts'
+import type { KeyMesh } from '../../../client/api.ts'
+import { internalsOf } from '../../../client/internals.ts'
+import type { CallContext } from '../../../client/operations/call-context.ts'
+import { MomentReader } from '../../../client/operations/moments/moment-reader.ts'
+import {
+  ScanStream,
+  type StreamEntry,
+  type StreamQuery
+} from '../../../client/operations/scans/scan.ts'
+import { hasCode, isTemporary } from '../../../client/promises.ts'
+import { type Attempt, attemptOf } from '../../../client/transaction-attempt.ts'
+import type { Batches } from '../merge.ts'
+import { findMoment, type OpenCut, withCuts } from '../open-cuts.ts'
+import { batchesOf } from '../scan-batches.ts'
+
+export type Entries = Batches<StreamEntry> | Iterable<readonly StreamEntry[]>
+
+export type View = { scan(query: StreamQuery): Promise<Entries> } & (
+  | { readonly type: 'transaction' }
+  /** Has no leased keys if it has pages. */
+  | { readonly type: 'cut'; readonly reader: MomentReader; readonly time: number }
+  /** Plain scans, because the cluster cannot offer one moment. */
+  | { readonly type: 'live'; readonly reason: string }
+)
+
+export interface ConsistentRead<L, R> {
+  /** All keys that are read begin with it. */
+  readonly prefix: Uint8Array
+  readonly needsPages: boolean
+  readonly signal?: AbortSignal | undefined
+  /** Starts all scans. It may run several times, as the callback of a transaction does. */
+  load(view: View): Promise<L>
+  /** Runs once, with the last result of `load`, while the moment is still readable. */
+  use(loaded: L, view: View): Promise<R>
+}
+
+interface Job<L> extends ConsistentRead<L, unknown> {
+  readonly kv: KeyMesh<Uint8Array>
+  readonly context: CallContext
+  readonly map: ClusterMap
+  readonly timeoutMs: number
+  readonly openCut: OpenCut
+}
+
+type Loaded<L> = readonly [L, View]
+
+/** A larger transaction may delay the writers of its keys for longer than a pause would. */
+export const TRANSACTION_KEYS_MAX = 2_000
+const TRANSACTION_BYTES_MAX = 8 * 1024 * 1024
+const TOO_LARGE = failure('too_large', 'the keys do not fit into a transaction')
+
+/**
+ * Reads keys as of one moment, in the way that disturbs writers least: from the history, else in a
+ * transaction, else after the pause of a backup. Each way writes to the log. If none is possible,
+ * as on a full disk, the data must still be readable, so the view is `live`.
+ */
+export function readConsistently<L, R>(
+  kv: KeyMesh<Uint8Array>,
+  read: ConsistentRead<L, R>
+): Promise<R> {
+  const { context, timeoutMs } = internalsOf(kv, 'readConsistently()')
+  return withCuts(context, read.signal, async (openCut) => {
+    const job = { ...read, kv, context, map: context.map as ClusterMap, timeoutMs, openCut }
+    return await read.use(...(await loadSomehow(job)))
+  })
+}
+
+async function loadSomehow<L>(job: Job<L>): Promise<Loaded<L>> {
+  const { context, map, timeoutMs, signal } = job
+  const ways = [...(historyMsOf(map) > 0 ? [loadFromHistory] : []), loadInTransaction, loadFromCut]
+  let reason = `the cluster has version ${map.clusterVersion}`
+  for (const load of map.clusterVersion < BACKUPS_SINCE ? [] : ways) {
+    try {
+      return await load(job)
+    } catch (error) {
+      if (signal?.aborted || !isRefusal(error)) throw error
+      reason = error.message
+      // A cut needs the partition that the transaction could not write to.
+      if (load === loadInTransaction && error.code === 'unavailable') break
+    }
+  }
+  const scan = (query: StreamQuery) =>
+    Promise.resolve(batchesOf(new ScanStream(context, query, { timeoutMs }), signal))
+  const view: View = { type: 'live', reason, scan }
+  return [await job.load(view), view]
+}
+
+const isRefusal = (error: unknown): error is KeyMeshError =>
+  isTemporary(error) || hasCode(error, 'too_large', 'contention', 'compacted', 'forbidden')
+
+async function loadFromHistory<L>(job: Job<L>): Promise<Loaded<L>> {
+  const { context, map, timeoutMs, signal } = job
+  const { stamp } = await findMoment(context, { map, timeoutMs }, signal)
+  return await loadFromCut({ ...job, openCut: (options) => job.openCut({ ...options, stamp }) })
+}
+
+async function loadFromCut<L>(job: Job<L>): Promise<Loaded<L>> {
+  const { context, map, prefix, timeoutMs, signal } = job
+  const { partitions } = map.settings
+  const isSnapshot = !job.needsPages && map.clusterVersion >= HISTORY_SINCE
+  const moment = await job.openCut({ partitions, prefix, timeoutMs, isSnapshot })
+  const reader = new MomentReader(context, moment, { timeoutMs, knownUpTo: [] })
+  const time = Math.max(...moment.cuts.map((cut) => cut.time))
+  const scan = (query: StreamQuery) => Promise.resolve(batchesOf(reader.scan(query), signal))
+  const view: View = { type: 'cut', reader, time, scan }
+  return [await job.load(view), view]
+}
+
+function loadInTransaction<L>({ kv, load, timeoutMs, signal }: Job<L>): Promise<Loaded<L>> {
+  return kv.transaction(
+    async (tx) => {
+      const view = viewOf(attemptOf(tx))
+      return [await load(view), view] as const
+    },
+    { timeout: timeoutMs, ...(signal && { signal }) }
+  )
+}
+
+function viewOf(attempt: Attempt): View {
+  let [keys, bytes] = [0, 0]
+  const scan = async (query: StreamQuery): Promise<Entries> => {
+    const entries: StreamEntry[] = []
+    for await (const entry of attempt.scanStored(query, (stored) => stored)) {
+      bytes += entry.value.length
+      const fits = ++keys <= TRANSACTION_KEYS_MAX && bytes <= TRANSACTION_BYTES_MAX
+      // A transaction cannot read the pages of a Redis value.
+      if (!fits || entry.attributes?.pageSet) throw errorOf(TOO_LARGE)
+      entries.push(entry)
+    }
+    return [entries]
+  }
+  return { type: 'transaction', scan }
+}

@@ -1,0 +1,109 @@
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { BIN, runCommand } from '../command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { RawClient } from '../redis/raw-client.ts'
+
+const sandbox = new NodeSandbox()
+const environment = { KEYMESH_SEED: '', KEYMESH_TIMEOUT: '60s' }
+let url: URL
+
+/** Returns standard output, or standard error if the command is to fail. */
+async function keymesh(args: string[], code = 0, stdin?: string): Promise<string> {
+  const run = await runCommand(args, { environment, ...(stdin && { stdin }) })
+  expect(run.code, run.stderr).toBe(code)
+  return code === 0 ? String(run.stdout) : run.stderr
+}
+
+async function redis(commands: string, replies: string): Promise<void> {
+  using client = new RawClient(url)
+  await client.send(commands).expect(replies)
+}
+
+/** Runs the command that ends `output` in a shell. */
+async function paste(output: string): Promise<string> {
+  const command = output.slice(output.lastIndexOf('keymesh restore') + 'keymesh'.length)
+  expect(command).toContain(`--seed ${environment.KEYMESH_SEED}`)
+  return (await promisify(execFile)('sh', ['-c', `"$0" "$1"${command}`, process.execPath, BIN]))
+    .stdout
+}
+
+const cursor = async (): Promise<string> =>
+  JSON.parse(await keymesh(['restore', '--at', 'now', '--dry-run', '--json'])).cursor
+
+beforeAll(async () => {
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '4', '--redis', '0'])
+  await node.ready(READY_MS_MAX)
+  environment.KEYMESH_SEED = await node.listening()
+  url = new URL(await node.listening('redis'))
+  expect(await keymesh(['restore', '--at', '10m'], 2)).toContain('keymesh cluster set history')
+  await keymesh(['cluster', 'set', 'history', '1h'])
+})
+afterAll(() => sandbox[Symbol.asyncDispose]())
+
+test('a flushed Redis database comes back, and the printed commands work', async () => {
+  const numbers = Array.from({ length: 2_500 }, (_, i) => i).join(' ')
+  const writes = `rpush list ${numbers}; sadd {t}set a; setrange long 6000000 end; hset hash a 1`
+  await redis(writes, ':2500 :1 :6000003 :1')
+  const at = await cursor()
+  await redis('flushdb; set new 1; select 1; set other 1', '+OK +OK +OK +OK')
+  const restore = ['restore', '--at', at, '--database', '0']
+  expect(await keymesh(restore, 2)).toContain('would create 4 keys, delete 1 key. Nothing was')
+  const plan = await keymesh([...restore, '--dry-run', '--limit', '1'])
+  expect(plan).toMatch(/^create key \{redis:0\}hash\nand 4 more changes/)
+  await redis('dbsize', ':1')
+  const report = await paste(`${plan.trim()} --yes`)
+  expect(report).toContain('created 4 keys, deleted 1 key')
+  const reads = 'dbsize; lindex list -1; scard {t}set; getrange long -3 -1; select 1; dbsize'
+  await redis(reads, ':4 $4 2499 :1 $3 end +OK :1')
+  await paste(report)
+  await redis('dbsize; get new', ':1 $1 1')
+})
+
+test('a copy keeps the other keys of its target, and its undo removes it', async () => {
+  const target = "it's $new/"
+  for (const key of ['a/1', `${target}own`]) await keymesh(['put', key, 'x'])
+  const report = await keymesh(['restore', '--at', 'now', '--prefix', 'a/', '--to-prefix', target])
+  expect(report).toContain(': created 1 key\n')
+  await paste(report)
+  expect(await keymesh(['scan', '--prefix', target])).toBe(`${target}own\tx\n`)
+})
+
+test('a backup of the past has a deleted file, and can be the base of an increment', async () => {
+  const [past, later] = [join(sandbox.directory, 'past'), join(sandbox.directory, 'later')]
+  await keymesh(['files', 'put', '-', 'cat.txt'], 0, 'meow')
+  const at = await cursor()
+  await keymesh(['files', 'delete', 'cat.txt'])
+  expect(await keymesh(['backup', '--at', at, '--file', 'dog.txt', past], 1)).toContain('no file')
+  expect(existsSync(past)).toBe(false)
+  await keymesh(['backup', '--at', at, '--file', 'cat.txt', past])
+  expect(await keymesh(['backup', '--since', past, later])).toContain('and 1 deletion')
+  expect(await keymesh(['restore', past])).toContain('restored 1 file')
+})
+
+test('an export decodes a Redis value that does not fit into memory', async () => {
+  const items = Array.from({ length: 100 }, (_, i) => String(i).padEnd(100_000, 'x'))
+  const lines = items.map((item, i) =>
+    JSON.stringify({ key: '{redis:2}big', type: 'list', value: [item], append: i > 0 })
+  )
+  await keymesh(['import'], 0, lines.join('\n'))
+  const parts = (await keymesh(['export', '--prefix', '{redis:2}'])).trim().split('\n')
+  expect(parts.length).toBeGreaterThan(1)
+  expect(parts.flatMap((line) => JSON.parse(line).value).join() === items.join()).toBe(true)
+})
+
+test.each([
+  ['restore --at -10m', 1, 'too old; the history reaches from'],
+  ['restore --at 2027-01-04T12:00', 2, 'ambiguous'],
+  ['restore --at 10 min ago', 2, 'put quotes around'],
+  ['restore --at now --table typo', 1, 'no table "typo"'],
+  ['restore --at now --database 0 --prefix a', 2, 'cannot be combined'],
+  ['restore --dry-run file', 2, '--dry-run needs --at'],
+  ['restore', 2, 'give a backup FILE'],
+  ['backup --at now --since old new', 2, 'cannot be combined']
+])('%s is refused', async (command, code, message) => {
+  expect(await keymesh(command.split(' '), code)).toContain(message)
+})
