@@ -2,7 +2,7 @@ import type { Cancel } from '../../../base/platform/clock.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { HistoryRange } from '../../../base/protocol/history-range.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
+import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { momentAt, timeOfMoment } from '../../../base/protocol/moment.ts'
 import { STAMP_LEAD_MS_MAX, type Stamp, timeOfStamp } from '../../../base/protocol/stamp.ts'
 import type { CallOutcome } from '../../routing/types.ts'
@@ -59,11 +59,20 @@ export function resolveMoment(
   query: RangeQuery,
   done: (outcome: MomentOutcome) => void
 ): Cancel {
-  return readHistoryRange(context, query, (outcome) => {
-    if (!outcome.ok) return done(outcome)
+  const { cancel, end, add } = cancellable(done)
+  const resolve = (outcome: RangeOutcome): void => {
+    if (!outcome.ok) return end(outcome)
     const stamp = stampIn(outcome.range, query)
-    done(typeof stamp === 'number' ? { ...outcome, stamp } : { ok: false, failure: stamp })
-  })
+    end(typeof stamp === 'number' ? { ...outcome, stamp } : { ok: false, failure: stamp })
+  }
+  const onRange = (outcome: RangeOutcome): void => {
+    if (!outcome.ok || outcome.range.isEnabled) return resolve(outcome)
+    // Only the system group is sure to know of a history that was just turned on.
+    const groups = [SYSTEM_GROUP, ...(query.groups ?? allGroups(query.map.settings.partitions))]
+    add(readHistoryRange(context, { ...query, groups }, resolve))
+  }
+  add(readHistoryRange(context, query, onRange))
+  return cancel
 }
 
 function commonRange(outcomes: readonly CallOutcome<'history-range'>[]): RangeOutcome {

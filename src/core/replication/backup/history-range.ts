@@ -1,6 +1,7 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { historyMsOf } from '../../../base/protocol/history.ts'
 import { encodeHistoryRange } from '../../../base/protocol/history-range.ts'
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { momentAt } from '../../../base/protocol/moment.ts'
 import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
@@ -15,9 +16,9 @@ interface RangeDeps {
 export function serveHistoryRange(replica: Replica, deps: RangeDeps, responder: Responder): void {
   replica.read('strong', responder, ({ applied }) => {
     const { time } = deps.host.stamps
-    const map = deps.map()
+    const map = replica.state.clusterMap() ?? deps.map()
     const body = encodeHistoryRange({
-      oldest: replica.state.history.oldestStamp,
+      oldest: replica.group === SYSTEM_GROUP ? 0 : replica.state.history.oldestStamp,
       // The stamp of an idle log is old, and keys may have expired since.
       now: Math.max(replica.stamp, momentAt(time)),
       // The log's time stands in while the node doubts its clock.
