@@ -46,6 +46,15 @@ export type CutOutcome =
 
 type Success<Kind extends CallKind> = Extract<CallOutcome<Kind>, { readonly ok: true }>
 
+/** What the polls of a rewind have found so far. */
+interface RewindProgress {
+  readonly polls: number
+  readonly blocksAtFirst: number
+  readonly blocksLeft: number
+  /** When `blocksLeft` last fell, on the monotonic clock. */
+  readonly advancedAt: number
+}
+
 const ATTEMPTS_MAX = 10
 /** How long the first attempt may pause writes. The limit doubles with each further attempt. */
 const FIRST_PAUSE_MS = 500
@@ -53,6 +62,8 @@ const FIRST_PAUSE_MS = 500
 const STEP_MS_MAX = 2_500
 const RETRY = { firstMs: 100, maxMs: 10_000, jitter: 'equal' } as const
 const POLL = { firstMs: 20, maxMs: 500, jitter: 'equal' } as const
+/** A rewind fails if it stands still for this long, or for the timeout if that is longer. */
+const STALL_MS_MAX = 30_000
 const RENEWALS_PER_LEASE = 10
 /** A release may safely time out: the partition then ends the backup when the lease expires. */
 const RELEASE_TIMEOUT_MS = 3_000
@@ -62,10 +73,14 @@ const UNSTABLE = failure(
   `the partitions could not be paused at the same moment in ${ATTEMPTS_MAX} attempts, because ` +
     'nodes are too slow or leaders keep changing. Check "keymesh status", then retry'
 )
+const STALLED = failure(
+  'unavailable',
+  'a partition has stopped rewinding to the moment. Check "keymesh status", then retry'
+)
 const TOO_MANY_SNAPSHOTS = failure(
   'overloaded',
-  'too many snapshots are open; close each one after use. That of a killed client ends after ' +
-    `${SNAPSHOT_LEASE_MS / 1_000} seconds`
+  'too many snapshots are open or have just ended; close each one after use, and retry. That of ' +
+    `a killed client ends after ${SNAPSHOT_LEASE_MS / 1_000} seconds`
 )
 const TOO_MANY_BACKUPS = failure(
   'overloaded',
@@ -119,7 +134,7 @@ export class ClusterCut {
 
   #beginAt(stamp: Stamp): void {
     this.#run<'backup'>(this.#queries({ type: 'close', stamp, ...this.#ref }), () =>
-      this.#begin(0, () => this.#fetchCuts(0, 0))
+      this.#begin(0, () => this.#fetchCuts())
     )
   }
 
@@ -154,7 +169,7 @@ export class ClusterCut {
 
   #confirm(attempt: number): void {
     this.#run<'mutate'>(this.#steps('confirm'), (confirmations) => {
-      if (confirmations.every(isDone)) this.#fetchCuts(0, 0)
+      if (confirmations.every(isDone)) this.#fetchCuts()
       else if (attempt + 1 === ATTEMPTS_MAX) this.#fail(UNSTABLE)
       else {
         probe('backup: a partition changes before the cut is confirmed')
@@ -163,26 +178,35 @@ export class ClusterCut {
     })
   }
 
-  /** Polls until no partition is rewinding. `blocksMax` is the most work that a poll has found. */
-  #fetchCuts(polls: number, blocksMax: number): void {
-    const { clock, random, timers } = this.#context
+  /** Polls until no partition is rewinding. */
+  #fetchCuts(progress?: RewindProgress): void {
+    const { clock } = this.#context
     const { isSnapshot, stamp, onRewind } = this.#options
     const sentAt = clock.monotonic()
     this.#run<'backup'>(this.#queries({ type: 'cut', ...this.#ref }), (outcomes) => {
       const cuts: Cut[] = []
-      let blocks = 0
+      let blocksLeft = 0
       for (const { reply } of outcomes) {
         if (reply.type === 'cut') cuts.push(reply)
-        else if (reply.type === 'rewinding') blocks += reply.blocks
+        else if (reply.type === 'rewinding') blocksLeft += reply.blocks
       }
-      const total = Math.max(blocksMax, blocks)
+      if (blocksLeft > 0) return this.#awaitRewind(blocksLeft, progress)
       const roundTripMs = clock.monotonic() - sentAt
-      const poll = (): void => this.#fetchCuts(polls + 1, total)
-      if (blocks > 0) this.#cancel = timers.after(backOff(polls, random, POLL), poll)
-      if (total > 0) onRewind?.(1 - blocks / total)
-      if (blocks === 0)
-        this.#end({ ok: true, moment: { ...this.#ref, isSnapshot, stamp, cuts, roundTripMs } })
+      if (progress !== undefined) onRewind?.(1)
+      this.#end({ ok: true, moment: { ...this.#ref, isSnapshot, stamp, cuts, roundTripMs } })
     })
+  }
+
+  #awaitRewind(blocksLeft: number, last: RewindProgress | undefined): void {
+    const { clock, random, timers } = this.#context
+    const { timeoutMs, onRewind } = this.#options
+    const { polls = 0, blocksAtFirst = blocksLeft } = last ?? {}
+    const now = clock.monotonic()
+    const advancedAt = last?.blocksLeft === blocksLeft ? last.advancedAt : now
+    if (now - advancedAt > Math.max(STALL_MS_MAX, timeoutMs)) return this.#fail(STALLED)
+    const progress = { polls: polls + 1, blocksAtFirst, blocksLeft, advancedAt }
+    this.#cancel = timers.after(backOff(polls, random, POLL), () => this.#fetchCuts(progress))
+    onRewind?.(1 - blocksLeft / blocksAtFirst)
   }
 
   /** Outcomes are not checked here: if a lease expires, the next read of its partition fails. */

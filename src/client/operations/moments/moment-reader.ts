@@ -58,7 +58,7 @@ const READS_MAX = 16
 /** More reads than READS_MIN must fit into this, or large values would time out on a thin link. */
 const WINDOW_BYTES = 4 * 1024 * 1024
 /** The memory of an entry besides its key and value. */
-const ENTRY_BYTES = 256
+const ENTRY_BYTES = 384
 /** Below every revision, including the 0 of a page. */
 const NOTHING_KNOWN = -1
 const EVERYTHING = { start: new Uint8Array(0), end: undefined } as const
@@ -171,7 +171,7 @@ export class MomentReader {
         done({ ok: true, kind: 'scan', page, group, applied: outcome.applied, stalenessMs: 0 })
       })
     }
-    return { call, clock, timers, entryBytes: ENTRY_BYTES }
+    return { call, clock, timers, entryBytes: this.#moment.isSnapshot ? ENTRY_BYTES : 0 }
   }
 
   #groupOf(key: Uint8Array): GroupId {
@@ -200,7 +200,12 @@ export class MomentReader {
   ): RowsQuery | ScanRowsQuery {
     const { id, prefix, isSnapshot } = this.#moment
     const knownUpTo = this.#options.knownUpTo[partitionOfGroup(group)] ?? 0
-    const entriesMax = Math.min(ENTRIES_MAX, entries)
+    // A snapshot shares its process with a program, so it trades some speed for memory.
+    const entriesMax = Math.min(
+      ENTRIES_MAX,
+      entries,
+      isSnapshot ? Math.ceil(bytesMax / ENTRY_BYTES) : entries
+    )
     const query = { id, prefix, owner, start, knownUpTo, entriesMax, bytesMax }
     if (isSnapshot) return { type: 'scan', ...query, end, reverse, keysOnly }
     assert(!reverse, 'a backup cannot be read in reverse')

@@ -63,6 +63,7 @@ export class BackupReads {
     const reply = (content: BackupReply): void => send(encodeBackupReply(content))
     if (query.type === 'sources') return reply({ type: 'sources', clusters: restores.sources })
     if (query.type === 'close') {
+      if (replica.closedStamp < query.stamp) responder.park?.()
       return replica.closeUpTo(query.stamp, {
         isExpired: (now) => responder.isExpired(now),
         onClosed: () => reply({ type: 'closed' })
