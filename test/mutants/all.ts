@@ -23,6 +23,7 @@ import { ROUTING_MUTANTS } from './routing.ts'
 import { SCAN_MUTANTS } from './scans.ts'
 import { SERVER_MUTANTS } from './server.ts'
 import { SHARE_MUTANTS } from './shares.ts'
+import { SNAPSHOT_MUTANTS } from './snapshots.ts'
 import { SPACE_MUTANTS } from './space.ts'
 import { STAMP_MUTANTS } from './stamps.ts'
 import { STATE_MUTANTS } from './state.ts'
@@ -46,6 +47,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SCAN_MUTANTS,
   ...BACKUP_MUTANTS,
   ...UNDO_MUTANTS,
+  ...SNAPSHOT_MUTANTS,
   ...CLIENT_MUTANTS,
   ...FILE_MUTANTS,
   ...ROUTING_MUTANTS,

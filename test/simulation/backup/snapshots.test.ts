@@ -2,7 +2,9 @@ import { expect, test } from 'vitest'
 import { SNAPSHOT_LEASE_MS } from '../../../src/base/protocol/backup/operation.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { text } from '../../../src/client/codecs.ts'
+import { internalsOf } from '../../../src/client/internals.ts'
 import type { TxScanOptions } from '../../../src/client/key-api.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { toArray } from '../files/workload.ts'
@@ -151,4 +153,50 @@ test('opening reports its progress, can be aborted, and fails if the history goe
     const openings = Array.from({ length: 8 }, () => kv.snapshot({ at, onProgress }))
     await expect(Promise.all(openings)).rejects.toMatchObject(refusal('compacted', /was trimmed/))
     await turningOff
+  }))
+
+/** Lets `alter` see and replace the outcome of each call of the client. */
+function intercept(
+  kv: KeyMesh,
+  alter: (call: CallOperation, outcome: CallOutcome) => unknown
+): void {
+  const { context } = internalsOf(kv, 'intercept')
+  const { call } = context
+  const altered: typeof call = (operation, options, done) =>
+    call(operation, options, (outcome) => done((alter(operation, outcome) ?? outcome) as never))
+  Object.assign(context, { call: altered })
+}
+
+test('with history no step pauses writes, and a read transfers only its keys', () =>
+  run(HOUR_MS, async (kv) => {
+    await putAll(kv, KEYS, 1)
+    const seen = { pauseMs: 0, rows: 0 }
+    intercept(kv, (call, outcome) => {
+      if (call.kind === 'mutate' && call.operation.type === 'backup')
+        seen.pauseMs += call.operation.pauseMs
+      if (outcome.ok && outcome.kind === 'backup' && outcome.reply.type === 'rows')
+        seen.rows += outcome.reply.rows.length
+    })
+    const snapshot = await kv.snapshot()
+    await snapshot.getMany(['k/a/0', 'k/a/1'])
+    await snapshot.count({ prefix: 'k/a/100' })
+    expect(seen).toEqual({ pauseMs: 0, rows: 3 })
+  }))
+
+test('a rewind that stands still fails', () =>
+  run(HOUR_MS, async (kv) => {
+    const reply = { type: 'rewinding', blocks: 1 }
+    intercept(kv, ({ kind }, outcome) => (kind === 'backup' ? { ...outcome, reply } : outcome))
+    await expect(kv.snapshot()).rejects.toMatchObject(refusal('unavailable', /stopped rewinding/))
+  }))
+
+test('the present is read with a pause if the history is trimmed meanwhile', () =>
+  run(HOUR_MS, async (kv) => {
+    await kv.put('a', 1)
+    const range = { isEnabled: true, oldest: 1, now: 1, time: 0 }
+    intercept(kv, ({ kind }, outcome) =>
+      kind === 'history-range' ? { ...outcome, range } : outcome
+    )
+    const snapshot = await kv.snapshot()
+    expect([snapshot.cursor, await snapshot.get('a')]).toEqual([undefined, 1])
   }))

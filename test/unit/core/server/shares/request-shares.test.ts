@@ -17,13 +17,14 @@ function claim(tables: Tables, i: number): Content {
   return tables.command({ type: 'claim', idempotency })
 }
 
-function backup(tables: Tables, i: number): Content {
+function backup(tables: Tables, i: number, isSnapshot = false): Content {
   return tables.command({
     type: 'backup',
     step: 'begin',
     id: idOf(i),
     prefix: utf8('a'),
-    pauseMs: 0
+    pauseMs: 0,
+    isSnapshot
   })
 }
 
@@ -44,6 +45,7 @@ test.each([
   ['idempotency keys', { idempotencyKeysMax: 100 }, 60, claim],
   ['queues', {}, 261, (_: Tables, i: number) => awaitJobs(i)],
   ['backups', {}, 20, backup],
+  ['snapshots', {}, 10, (tables: Tables, i: number) => backup(tables, i, true)],
   ['pessimistic locks', {}, 171, (_: Tables, i: number) => largeLockSet(i)]
 ])('one user gets only a share of the %s', (table, stateLimits, share, contentOf) => {
   const tables = new Tables({ stateLimits })
