@@ -58,7 +58,7 @@ const dev: NodeCommand = {
   args: [],
   summary: 'run a local cluster for development',
   description: `Runs a cluster on the loopback interface until Ctrl-C, and prints commands to
-try. The data is kept between runs.`,
+try. The data is kept between runs. A new cluster keeps 24 hours of history.`,
   options: {
     settings: [
       DATA,

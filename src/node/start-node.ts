@@ -14,6 +14,7 @@ import { type Libp2pTransport, openLibp2p } from '../base/transport/libp2p.ts'
 import { isDialable } from '../base/transport/libp2p-host.ts'
 import { InvalidCertificate } from '../base/transport/tls/certificate-files.ts'
 import { Certificates } from '../base/transport/tls/certificates.ts'
+import type { FormationOptions } from '../core/server/cluster/membership.ts'
 import { limitsForDisk, limitsForMemory, type NodeLimits } from '../core/server/limits.ts'
 import { NODE_METRICS } from '../core/server/metrics.ts'
 import { NodeServer } from '../core/server/node.ts'
@@ -81,7 +82,7 @@ export interface RunningNode {
 
 /** Options that only the `keymesh` command sets. */
 interface InternalOptions extends Pick<Backend, 'machineMetrics'> {
-  readonly listenMs?: number
+  readonly formation?: Pick<FormationOptions, 'listenMs' | 'moves'>
   readonly machine?: string | undefined
 }
 
@@ -115,7 +116,7 @@ export async function startNode(
 }
 
 async function openNode(options: NodeOptions, checked: CheckedOptions, internal: InternalOptions) {
-  const { listenMs, machine, machineMetrics } = internal
+  const { formation, machine, machineMetrics } = internal
   const { logger = silentLogger, onFatal = () => {} } = options
   const limits = limitsOf(checked)
   const resources = await openResources(checked, limits, logger)
@@ -136,7 +137,7 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
       random: systemRandom(),
       limits,
       seeds: checked.seeds,
-      formation: listenMs === undefined ? checked.formation : { ...checked.formation, listenMs },
+      formation: { ...checked.formation, ...formation },
       http: announcedUrl(listeners.get('http')?.url, transport.addresses()),
       zone: checked.zone,
       machine,

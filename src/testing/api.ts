@@ -22,6 +22,8 @@ export interface SimulateOptions {
   partitions?: number
   /** The number of Raft logs. With more than one, transactions use two-phase commit. Default: 1. */
   logs?: number
+  /** How long changes are kept, in ms, as with `keymesh cluster set history`. Default: 0 (off). */
+  history?: number
   /** The number of connected clients that the program receives. Default: 2. */
   clients?: number
   /** The faults to inject at random until `cluster.heal` is called. Default: none. */

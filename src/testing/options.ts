@@ -1,5 +1,5 @@
 import { invalid } from '../base/protocol/errors.ts'
-import { REPLICAS_MAX, TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
+import { REPLICAS_MAX, SETTING_BOUNDS, TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import { LOGS_DEFAULT } from '../base/protocol/log-settings.ts'
 import { checkInteger, checkNames, checkTimeout, describeArgument } from '../client/arguments.ts'
 import { checkPartitions } from '../client/placement.ts'
@@ -12,6 +12,7 @@ const OPTIONS: readonly (keyof SimulateOptions)[] = [
   'replicas',
   'partitions',
   'logs',
+  'history',
   'clients',
   'faults',
   'faultDuration',
@@ -52,6 +53,7 @@ export function checkSettings(options: SimulateOptions, defaultSeed: string): Se
       Math.min(3, nodes),
     partitions,
     logs: checkInteger(options.logs, 'logs', 1, partitions) ?? LOGS_DEFAULT,
+    history: checkInteger(options.history, 'history', ...SETTING_BOUNDS.historyMs) ?? 0,
     clients: checkInteger(options.clients, 'clients', 1, CLIENTS_MAX) ?? 2,
     faults: checkFaults(faults),
     namesCrash: faults !== 'all' && faults.includes('crash'),

@@ -80,11 +80,12 @@ class Run {
   async #start(): Promise<Simulation & { readonly cluster: ClusterControl }> {
     const sim = this.#sim
     const scheduler = this.#scheduler
-    const { seed, nodes, replicas, partitions, logs, timeout, timeLimit } = this.#settings
+    const { seed, nodes, replicas, partitions, logs, history, timeout, timeLimit } = this.#settings
     const shape = { nodes, replicas, partitions, clients: 0, limits: {}, checksInvariants: false }
     const simulated = new SimulatedCluster(sim, {
       ...shape,
       logs,
+      history: history > 0 ? { historyMs: history } : undefined,
       knobs: { retransmits: true }
     })
     const main = sim.spawn('program')

@@ -1,5 +1,6 @@
 import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
+import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { HEALTH_MUTANTS } from './health.ts'
@@ -64,6 +65,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...INSPECTION_MUTANTS,
   ...LOCK_MUTANTS,
   ...QUEUE_MUTANTS,
+  ...BLOCK_MUTANTS,
   ...LEASE_MUTANTS,
   ...LOG_MUTANTS,
   ...LINK_MUTANTS,

@@ -108,6 +108,11 @@ export interface HistoryVersion {
   readonly since: number
 }
 
+interface HistoryVersions extends HistoryVersion {
+  /** The version that last turned the history off, or 0. Each node then erases deleted values. */
+  readonly lastOff: number
+}
+
 /** The state of the system group. Every node and client caches a copy. */
 export interface ClusterMap {
   readonly clusterId: ClusterId
@@ -127,7 +132,7 @@ export interface ClusterMap {
   /** The cluster time of the last backup of all keys. */
   readonly lastBackupAt?: number | undefined
   /** Present, like both settings of the history, once either of them has been set. */
-  readonly history?: HistoryVersion | undefined
+  readonly history?: HistoryVersions | undefined
   /** Replicas up to this id were created at bootstrap; all others joined later. */
   readonly firstReplicas: ReplicaId
   readonly nextReplica: ReplicaId
@@ -369,15 +374,15 @@ const setFlagsOf = ({ settings, wantsRegrouping, lastBackupAt, history }: Cluste
   (wantsRegrouping ? SET_FLAGS.wantsRegrouping : 0)
 
 /**
- * Layout: flags u8 · destinations · (splitBytes) · (historyMs, historyBytes, version, since) ·
- * (lastBackupAt).
+ * Layout: flags u8 · destinations · (splitBytes) · (historyMs, historyBytes, version, since,
+ * lastOff) · (lastBackupAt).
  */
 function writeSets(writer: ByteWriter, map: ClusterMap): void {
   writeDestinations(writer.u8(setFlagsOf(map)), map.destinations ?? [])
   if (map.settings.splitBytes) writer.varint(map.settings.splitBytes)
   if (map.history) {
     writer.varint(map.settings.historyMs ?? 0).varint(map.settings.historyBytes ?? 0)
-    writer.varint(map.history.version).varint(map.history.since)
+    writer.varint(map.history.version).varint(map.history.since).varint(map.history.lastOff)
   }
   if (map.lastBackupAt) writer.varint(map.lastBackupAt)
 }
@@ -395,7 +400,9 @@ function readSets(reader: ByteReader, map: ClusterMap): ClusterMap {
       ...(has('splitBytes') && { splitBytes: reader.varint() }),
       ...(has('history') && { historyMs: reader.varint(), historyBytes: reader.varint() })
     },
-    ...(has('history') && { history: { version: reader.varint(), since: reader.varint() } }),
+    ...(has('history') && {
+      history: { version: reader.varint(), since: reader.varint(), lastOff: reader.varint() }
+    }),
     ...(has('lastBackupAt') && { lastBackupAt: reader.varint() }),
     ...(destinations.length > 0 && { destinations }),
     ...(has('wantsRegrouping') && { wantsRegrouping: true })

@@ -57,6 +57,8 @@ export const REQUESTS = {
   position: { ...REPLICA, tag: 9, since: 1 },
   /** Nothing → HistoryRange, as a strong read. */
   'history-range': { ...REPLICA, tag: 35, since: 4 },
+  /** Nothing → HistoryStatus, as a strong read. */
+  'history-status': { ...REPLICA, tag: 40, since: 4 },
   /** Nothing → PlacementStatus, as a strong read of the system group. */
   prospect: { ...REPLICA, tag: 10, since: 1 },
   /** A Redis query that writes nothing → its answer (client/redis/messages.ts). */

@@ -1,13 +1,16 @@
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { historyMsOf } from '../../base/protocol/history.ts'
 import type { ClusterStatus } from '../../base/protocol/inspection/api.ts'
 import { changingLogs } from '../../base/protocol/log-placement.ts'
 import { withoutPeerId } from '../../base/transport/transport.ts'
 import { delaysOf } from '../../core/placement/advice.ts'
 import { clusterStatus } from '../../core/placement/cluster-status.ts'
 import { hasLogChanges } from '../../core/placement/log-planner.ts'
+import { withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
 import { formatAdvice } from './advice.ts'
+import { formatHistory, type HistorySummary, summarizeHistory } from './history.ts'
 import { formatLoad, type LoadSummary, summarizeLoad } from './load.ts'
 import { pollNow, pollUntil } from './poll.ts'
 import { fetchUsage, formatUsage, usageJson } from './usage.ts'
@@ -59,6 +62,8 @@ export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays'> {
   /** The nodes with a replica that is not current; absent if there are none. */
   readonly lagging?: readonly string[]
   readonly load?: LoadSummary
+  /** Absent while history is off. */
+  readonly history?: HistorySummary
 }
 
 export const LOGS_CHANGING = 'logs are being split or merged'
@@ -69,7 +74,11 @@ const LISTED_LINKS_MAX = 5
 export async function status(invocation: Invocation): Promise<CommandResult> {
   const view = await pollUntil(invocation, obstacleToWait)
   const waits = invocation.values.get('wait') === true
-  const summary = summarizeView(view)
+  const { connection, signal } = invocation
+  const history =
+    historyMsOf(view.map) > 0 &&
+    (await withRouter(connection, signal, (router) => summarizeHistory(router, view)))
+  const summary = { ...summarizeView(view), ...(history && { history }) }
   const usage = invocation.values.get('usage') === true && (await fetchUsage(invocation, view.map))
   const result = {
     ...statusResult(summary, waits),
@@ -151,6 +160,7 @@ function formatSummary(summary: Summary): readonly string[] {
       : `logs        ${partitions.logs}; the partitions of a log have the same leader`,
     ...(summary.logsChanging ? [`pending     ${LOGS_CHANGING}`] : []),
     `replicas    ${replicas} per partition${tooFewNodes}`,
+    ...(summary.history ? [`history     ${formatHistory(summary.history)}`] : []),
     ...(upgradeTo === undefined
       ? []
       : [`version     ${clusterVersion}; to enable ${upgradeTo}, run keymesh cluster upgrade`]),

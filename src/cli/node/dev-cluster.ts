@@ -1,5 +1,7 @@
 import process from 'node:process'
 import type { LogLevel } from '../../base/platform/logger.ts'
+import { historyMsOf } from '../../base/protocol/history.ts'
+import { awaitHistorySettings } from '../../client/operations/cluster/history-status.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import { type RunningNode, startNode } from '../../node/start-node.ts'
@@ -15,6 +17,9 @@ const SLOW_START_MS = 5_000
 /** The smallest cluster that keeps a majority after losing a node. */
 const FAILOVER_NODES_MIN = 3
 const REPLICATED_POLL_MS = 200
+/** The settings of a new cluster. The size suits a developer's disk. */
+const HISTORY = { historyMs: 24 * 3_600_000, historyBytes: 1024 ** 3 }
+const HISTORY_START_MS_MAX = 10_000
 
 interface DevOptions {
   readonly nodes: readonly DevNode[]
@@ -92,16 +97,26 @@ class DevCluster {
     const ready = Promise.all([first.ready, ...others]).finally(() => clearTimeout(slowStartTimer))
     return {
       ...first,
-      ready: ready.then(() => {}),
+      ready: ready.then(() => this.#awaitHistory(first)),
       stop: async () => {
         await Promise.all([first.stop(), ...this.#others.map((other) => other.stop())])
       }
     }
   }
 
+  async #awaitHistory({ server }: RunningNode): Promise<void> {
+    const { map } = server.membership
+    if (map === undefined || historyMsOf(map) === 0) return
+    const isRecording = await new Promise<boolean>((done) =>
+      awaitHistorySettings(server.localClient, map, HISTORY_START_MS_MAX, done)
+    )
+    if (!isRecording && !this.#stopping?.aborted)
+      printMessage('not all partitions record their history yet; see "keymesh status"')
+  }
+
   async #openFirst(options: NodeOptions): Promise<RunningNode> {
     try {
-      return await startNode(options, { listenMs: 0 })
+      return await startNode(options, { formation: { listenMs: 0, moves: HISTORY } })
     } catch (cause) {
       if (!(cause instanceof StoreLocked)) throw cause
       const advice = 'stop it, or use another --data directory'

@@ -1,5 +1,6 @@
 import { decodeBackupReply, encodeBackupQuery } from '../../base/protocol/backup/query.ts'
 import { decodePlacementStatus } from '../../base/protocol/cluster-operation.ts'
+import { decodeHistoryStatus } from '../../base/protocol/history-status.ts'
 import { decodePartitionBytes } from '../../base/protocol/partition-sizes.ts'
 import { decodeStepReplies, encodeSteps } from '../../base/protocol/step-batch.ts'
 import { writeTransactionId } from '../../base/protocol/transaction.ts'
@@ -53,6 +54,11 @@ export const INTERNAL_CALLS = {
   sizes: {
     ...read('sizes', NEVER),
     decode: decoded('sizes', (body) => ({ sizes: decodePartitionBytes(body) }))
+  },
+  'history-status': {
+    ...read('history-status'),
+    target: ownGroup,
+    decode: decoded('history-status', (body) => ({ status: decodeHistoryStatus(body) }))
   },
   view: { ...read('map', NEVER), decode: raw('view') },
   inspect: { ...read('inspect', NEVER), encode: ownBody, decode: raw('inspect') }

@@ -5,6 +5,7 @@ import type { PlacementStatus } from '../../base/protocol/cluster-operation.ts'
 import type { Operation } from '../../base/protocol/command.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
 import type { HistoryRange } from '../../base/protocol/history-range.ts'
+import type { HistoryStatus } from '../../base/protocol/history-status.ts'
 import type { IdempotentTransaction } from '../../base/protocol/idempotency.ts'
 import type { ClusterId, GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
@@ -131,6 +132,7 @@ export type CallOperation =
   | { readonly kind: 'evaluate' | 'await-keys'; readonly group: GroupId; readonly body: Uint8Array }
   /** Queries the placement status. `prospect` is the name of this request in the protocol. */
   | { readonly kind: 'prospect' }
+  | { readonly kind: 'history-status'; readonly group: GroupId }
   | { readonly kind: 'policy' }
   /** Sent only to `node`. */
   | { readonly kind: 'clients' | 'view' | 'sizes' | 'usage'; readonly node: NodeId }
@@ -215,6 +217,7 @@ export interface CallResults {
   policy: Undecoded<'policy'>
   clients: Undecoded<'clients'>
   usage: Undecoded<'usage'>
+  'history-status': Served<'history-status'> & { readonly status: HistoryStatus }
   sizes: Served<'sizes'> & { readonly sizes: PartitionBytes }
   view: Undecoded<'view'>
   inspect: Undecoded<'inspect'>

@@ -135,6 +135,7 @@ const KEYLESS_ACTIONS = {
   outcome: { call: 'outcome', category: 'other', needs: [] },
   prospect: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   sizes: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
+  'history-status': { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   usage: READ_USAGE,
   policy: { call: 'read users', category: 'read', needs: ADMIN },
   clients: { call: 'auth status', category: 'other', needs: ADMIN }

@@ -8,6 +8,8 @@ import {
   timing
 } from '../../base/platform/metrics.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
+import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { timeOfStamp } from '../../base/protocol/stamp.ts'
 import type { PeerTraffic } from '../../base/transport/traffic.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
@@ -93,6 +95,21 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'keymesh_keys_expired_total',
     'Keys that replicas on this node deleted because their TTL expired.',
     ({ server }) => server.host.counts.keysExpired
+  ),
+  replicaSum(
+    'keymesh_history_bytes',
+    'Size of the history in the replicas on this node.',
+    ({ state }) => state.history.bytes
+  ),
+  gauge(
+    'keymesh_history_seconds',
+    'How far back the history of all partitions on this node reaches; 0 while it is off.',
+    ({ server }) => historyReachMs(server.host) / 1_000
+  ),
+  gauge(
+    'keymesh_history_erasing',
+    '1 from turning history off until this node has erased the deleted values from its files.',
+    ({ server }) => Number(server.services.erasure.isPending)
   ),
   replicaSum(
     'keymesh_sessions',
@@ -267,6 +284,14 @@ export function replicaSum(name: string, help: string, read: ReadReplica): Metri
 
 export function replicaMax(name: string, help: string, read: ReadReplica): Metric<MetricsSource> {
   return gauge(name, help, ({ server }) => Math.max(0, ...Array.from(server.host.replicas(), read)))
+}
+
+function historyReachMs(host: ReplicaHost): number {
+  const stamps = [...host.replicas()]
+    .filter(({ group, hasState }) => group !== SYSTEM_GROUP && hasState)
+    .map(({ state }) => state.history.oldestStamp)
+  if (stamps.length === 0) return 0
+  return Math.max(0, host.trusted.now() - timeOfStamp(Math.max(...stamps)))
 }
 
 function followerLags(host: ReplicaHost): Map<NodeId, number> {

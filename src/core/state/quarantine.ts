@@ -41,8 +41,12 @@ export class Quarantine {
     return Math.max(-1, ...this.#blocks)
   }
 
+  get hasOnlyBlocks(): boolean {
+    return !this.hasUnknownKeys && this.#stored.size === 0
+  }
+
   get isEmpty(): boolean {
-    return !this.hasUnknownKeys && this.#stored.size + this.#blocks.size === 0
+    return this.hasOnlyBlocks && this.#blocks.size === 0
   }
 
   /** Whether the stored version of the row may be unreadable or missing. */

@@ -1,7 +1,9 @@
 import { DiskFault } from '../../base/platform/disk.ts'
 import type { Logger } from '../../base/platform/logger.ts'
+import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
+import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ReplicaObserver } from '../../core/replication/ports.ts'
 import type { Replica } from '../../core/replication/replica.ts'
 import type { FormationOptions } from '../../core/server/cluster/membership.ts'
@@ -52,6 +54,8 @@ export interface ClusterOptions {
   readonly changesPlacement?: boolean
   /** Whether faults change `logs`. */
   readonly changesLogs?: boolean
+  /** From cluster version 4 on. Default: off. */
+  readonly history?: Pick<ClusterSettings, 'historyMs' | 'historyBytes'> | undefined
   readonly clients: number
   readonly limits: Partial<NodeLimits>
   readonly stateLimits?: Partial<StateLimits>
@@ -108,7 +112,7 @@ export class SimulatedCluster {
           expect,
           partitions,
           replicas,
-          moves: { ...moves, logs, ...PLACEMENTS[placement] },
+          moves: { ...moves, ...options.history, logs, ...PLACEMENTS[placement] },
           listenMs: 0
         },
         limits: options.limits,
@@ -194,6 +198,9 @@ export class SimulatedCluster {
       if (server === undefined || process?.paused || problemOf(server) !== undefined) return false
       for (const replica of server.host.replicas()) {
         if (replica.leaderNode === undefined) return false
+        const wanted = replica.group === SYSTEM_GROUP ? 0 : server.membership.map?.history?.version
+        if (wanted && replica.isLeader && replica.state.history.settings.version < wanted)
+          return false
       }
       return true
     })

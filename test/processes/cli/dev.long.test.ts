@@ -1,6 +1,14 @@
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync
+} from 'node:fs'
 import { createServer } from 'node:net'
 import { join, resolve } from 'node:path'
 import process from 'node:process'
@@ -231,4 +239,50 @@ test('Ctrl-C during the start, which also reaches other nodes, exits silently', 
   await expect.poll(() => existsSync(path), { interval: 2, timeout: 60_000 }).toBe(true)
   process.kill(-Number(dev.child.pid), 'SIGINT')
   expect([await dev.exited(), dev.stderr]).toEqual([0, ''])
+})
+
+test('a new cluster keeps deleted values, until its history is turned off', async () => {
+  const flags = '--json --data data --http 127.0.0.1:0 --redis off --listen /ip4/127.0.0.1/tcp/0'
+  let node = { http: '', seeds: [''] }
+  const start = async (): Promise<DevProcess> => {
+    const dev = new DevProcess(...flags.split(' '))
+    node = JSON.parse(await dev.ready())
+    return dev
+  }
+  const keymesh = (words: string) =>
+    run(`'${process.execPath}' '${BIN}' ${words} --seed ${node.seeds[0]}`)
+  const metrics = async () => await (await fetch(`${node.http}/metrics`)).text()
+  const secret = randomBytes(12).toString('hex')
+  const filesWithSecret = () =>
+    readdirSync(join(folder, 'data'), { recursive: true, withFileTypes: true })
+      .filter(
+        (one) => one.isFile() && readFileSync(join(one.parentPath, one.name)).includes(secret)
+      )
+      .map(({ name }) => name)
+  const values = { small: secret, large: secret.padEnd(50_000), kept: 'x'.repeat(900_000) }
+
+  const first = await start()
+  for (const [key, body] of Object.entries(values))
+    await fetch(`${node.http}/v1/kv/${key}`, { method: 'PUT', body })
+  expect(keymesh('status')).toMatch(
+    /^history {5}9\d\d KiB since \S+Z; at most 1d, and 1GiB per log$/m
+  )
+  expect(await metrics()).toMatch(/^keymesh_history_bytes 95\d{4}$/m)
+  await first.stop()
+  expect(filesWithSecret()).not.toEqual([])
+
+  const second = await start()
+  for (const key of ['small', 'large'])
+    await fetch(`${node.http}/v1/kv/${key}`, { method: 'DELETE' })
+  keymesh('cluster set history 0')
+  await expect
+    .poll(metrics, { timeout: 60_000, interval: 500 })
+    .toMatch(/^keymesh_history_erasing 0$/m)
+  await second.stop()
+  expect(filesWithSecret()).toEqual([])
+
+  const third = await start()
+  expect(keymesh('status')).not.toContain('history')
+  expect(keymesh('get kept').trim()).toBe(values.kept)
+  await third.stop()
 })

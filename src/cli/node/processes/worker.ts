@@ -3,7 +3,7 @@ import { existsSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import process from 'node:process'
 import { type Logger, silentLogger } from '../../../base/platform/logger.ts'
-import { realClock } from '../../../base/platform/system.ts'
+import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { removeTemporary } from '../../../base/platform/temporary-files.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { changeCluster } from '../../../client/operations/cluster/cluster-admin.ts'
@@ -130,7 +130,7 @@ class NodeWorker {
     else if (!existsSync(marker)) return
     const type = isSurplus ? 'remove' : 'undrain'
     const change = { type, node: server.membership.identity.nodeId } as const
-    const context = { call: server.call, clock: realClock }
+    const context = { call: server.call, clock: realClock, timers: realTimers }
     changeCluster(context, change, { timeoutMs: TIMEOUT_MS_DEFAULT, trace: '' }, (outcome) => {
       if (!outcome.ok) {
         const reason = outcome.failure.message

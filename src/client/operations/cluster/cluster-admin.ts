@@ -1,14 +1,22 @@
-import type { Cancel, Clock } from '../../../base/platform/clock.ts'
+import type { Cancel } from '../../../base/platform/clock.ts'
 import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
 import { type Code, type Failure, failure } from '../../../base/protocol/errors.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import type { RequestRouter } from '../../routing/request-router.ts'
 import type { RequestOptions } from '../../routing/types.ts'
+import { type AdminContext, awaitHistorySettings } from './history-status.ts'
 
 const STATUS_UNKNOWN = markRepeatable(
   failure(
     'unknown_outcome',
     'the change was applied, but the cluster status could not be read afterwards',
+    'unknown'
+  )
+)
+
+const HISTORY_PENDING = markRepeatable(
+  failure(
+    'unknown_outcome',
+    'the setting was changed, but not all partitions follow it yet; see "keymesh status"',
     'unknown'
   )
 )
@@ -30,15 +38,11 @@ export type PlacementStatusOutcome =
   | { readonly ok: true; readonly placement: PlacementStatus }
   | { readonly ok: false; readonly failure: Failure }
 
-interface AdminContext {
-  readonly call: RequestRouter['call']
-  readonly clock: Clock
-}
-
 /**
  * Applies an operator's change, which is idempotent, and returns the new placement status. An
  * `upgrade` first finds the leader with a status request, which every version supports, so that the
- * error can name the leader if it is too old for the upgrade.
+ * error can name the leader if it is too old for the upgrade. A change of `historyMs` ends once all
+ * partitions follow it.
  */
 export function changeCluster(
   context: AdminContext,
@@ -55,7 +59,12 @@ export function changeCluster(
   let cancel: Cancel = () => {}
   const fetchStatus = (): void => {
     cancel = fetchPlacementStatus(context, remainingOptions(), (outcome) => {
-      done(outcome.ok ? outcome : { ok: false, failure: STATUS_UNKNOWN })
+      if (!outcome.ok) return done({ ok: false, failure: STATUS_UNKNOWN })
+      if (change.type !== 'set' || change.settings.historyMs === undefined) return done(outcome)
+      const { map } = outcome.placement.view
+      cancel = awaitHistorySettings(context, map, remainingOptions().timeoutMs, (areInEffect) =>
+        done(areInEffect ? outcome : { ok: false, failure: HISTORY_PENDING })
+      )
     })
   }
   const sendChange = (): void => {

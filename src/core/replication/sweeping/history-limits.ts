@@ -32,13 +32,15 @@ export function firstBySize(
   const firsts = new Map<PartitionHistory, number>()
   let excess = histories.reduce((sum, { bytes }) => sum + bytes, -bytesMax)
   if (excess <= 0) return firsts
-  const steps = histories.flatMap((history) => stepFrom(history, history.firstBlock, bytesMax))
+  // The steps grow with the excess, so that trimming keeps up with any rate of writes.
+  const size = { bytesMax, ratio: Math.max(STEP_RATIO, excess / (excess + bytesMax)) }
+  const steps = histories.flatMap((history) => stepFrom(history, history.firstBlock, size))
   for (let left = STEPS_MAX; left > 0 && excess > 0; left--) {
     const oldest = steps.reduce((a, b) => (b.end.stamp < a.end.stamp ? b : a))
     const { history, end, bytes } = oldest
     firsts.set(history, end.block)
     excess -= bytes
-    steps.splice(steps.indexOf(oldest), 1, ...stepFrom(history, end.block, bytesMax))
+    steps.splice(steps.indexOf(oldest), 1, ...stepFrom(history, end.block, size))
   }
   return firsts
 }
@@ -50,17 +52,17 @@ interface Step {
 }
 
 /** The next blocks to drop, if any. Their number is a power of two, so that it rarely changes. */
-function stepFrom(history: PartitionHistory, block: number, bytesMax: number): readonly Step[] {
+function stepFrom(
+  history: PartitionHistory,
+  block: number,
+  { bytesMax, ratio }: { readonly bytesMax: number; readonly ratio: number }
+): readonly Step[] {
   const remaining = history.endBlock - block
   if (remaining === 0) return []
   const { offset } = history.startOf(block)
   const remainingBytes = history.startOf(history.endBlock).offset - offset
   const stepBytesMax = Math.max(bytesMax, remainingBytes) * STEP_RATIO
-  for (
-    let blocks = 2 ** Math.floor(Math.log2(Math.max(1, remaining * STEP_RATIO)));
-    ;
-    blocks /= 2
-  ) {
+  for (let blocks = 2 ** Math.floor(Math.log2(Math.max(1, remaining * ratio))); ; blocks /= 2) {
     const end = history.startOf(block + blocks)
     const bytes = end.offset - offset
     if (blocks === 1 || bytes <= stepBytesMax) return [{ history, end, bytes }]

@@ -14,18 +14,24 @@ import type { Plan, Step, SweepJob } from './sweeper.ts'
 const LOW_DISK_BYTES_MAX = 1024 * 1024
 /** A step counts as at least this many rows, for the blocks that it reads. */
 const STEP_ROWS_MIN = 32
+/** Below this multiple of the free space of a `low` disk, the history stops growing. */
+const HEADROOM_FACTOR = 2
 const NOTHING: Plan = { next: [], backsOff: true }
+
+type Space = Pick<DiskSpace, 'levelOf' | 'lowBytes'> & { readonly usableBytes: number }
 
 /** Makes the partitions follow the settings of the history: starts, stops and trims it. */
 export class HistoryTrimming implements SweepJob {
   readonly rowsInFlightMax = 16 * TRIM_ROWS_MAX
   readonly rowsPerTick = 16 * TRIM_ROWS_MAX
   readonly #map: () => ClusterMap | undefined
-  readonly #diskSpace: DiskSpace
+  readonly #diskSpace: Space
+  /** The size of each log's history when the headroom ran out. */
+  readonly #frozenBytes = new WeakMap<LogView, number>()
   /** The results of `firstBySize` in this tick. */
   readonly #bySize = new Map<LogView, ReadonlyMap<PartitionHistory, number>>()
 
-  constructor(map: () => ClusterMap | undefined, diskSpace: DiskSpace) {
+  constructor(map: () => ClusterMap | undefined, diskSpace: Space) {
     this.#map = map
     this.#diskSpace = diskSpace
   }
@@ -69,12 +75,24 @@ export class HistoryTrimming implements SweepJob {
   #firstBySize(log: LogView, map: ClusterMap): ReadonlyMap<PartitionHistory, number> {
     const known = this.#bySize.get(log)
     if (known !== undefined) return known
-    const { members } = log.raft.configuration
-    const isLow = members.some(({ node, voter }) => voter && this.#diskSpace.levelOf(node) !== 'ok')
     const histories = log.states.partitions.map(({ history }) => history)
-    const firsts = firstBySize(histories, isLow ? LOW_DISK_BYTES_MAX : historyBytesOf(map))
+    const firsts = firstBySize(histories, Math.min(historyBytesOf(map), this.#spaceFor(log)))
     this.#bySize.set(log, firsts)
     return firsts
+  }
+
+  /** The history must not be what makes a disk refuse writes. */
+  #spaceFor(log: LogView): number {
+    const space = this.#diskSpace
+    const { members } = log.raft.configuration
+    if (members.some(({ node, voter }) => voter && space.levelOf(node) !== 'ok')) {
+      this.#frozenBytes.set(log, LOW_DISK_BYTES_MAX)
+    } else if (space.usableBytes >= HEADROOM_FACTOR * space.lowBytes) this.#frozenBytes.delete(log)
+    else if (!this.#frozenBytes.has(log)) {
+      const bytes = log.states.partitions.reduce((sum, { history }) => sum + history.bytes, 0)
+      this.#frozenBytes.set(log, Math.max(bytes, LOW_DISK_BYTES_MAX))
+    }
+    return this.#frozenBytes.get(log) ?? Number.POSITIVE_INFINITY
   }
 }
 

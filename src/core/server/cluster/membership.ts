@@ -61,7 +61,7 @@ export interface FormationOptions {
   readonly listenMs?: number | undefined
   readonly partitions: number
   readonly replicas: number
-  /** Overrides MOVE_DEFAULTS. */
+  /** Further settings of a new cluster. They override MOVE_DEFAULTS. */
   readonly moves?: Partial<Omit<ClusterSettings, 'partitions' | 'replicas' | 'hash'>> | undefined
 }
 

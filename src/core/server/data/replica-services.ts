@@ -42,6 +42,7 @@ import type { Versions } from '../cluster/versions.ts'
 import { MOVE_DEFAULTS } from '../limits.ts'
 import { MessageBatcher } from '../message-batching.ts'
 import type { NodeDeps } from '../ports.ts'
+import { Erasure } from './erasure.ts'
 import { type Identity, UnusableData } from './identity/identity.ts'
 import { type DamageDeps, DamagedReplicas } from './integrity/damaged-replicas.ts'
 import { Repairs } from './integrity/repair/repairs.ts'
@@ -70,6 +71,7 @@ export interface ReplicaServices {
   readonly scrubber: Scrubber
   readonly damaged: DamagedReplicas
   readonly repairs: Repairs
+  readonly erasure: Erasure
   readonly consistencyCheck: ConsistencyCheck
   readonly staleness: StalenessRounds
   readonly histories: SavedHistories
@@ -80,7 +82,7 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly bootNonce: number
   readonly time: ClusterClock
   readonly clockRecord: ClockRecord
-  readonly diskMonitor: DiskSpace & { unflushedBytes: number }
+  readonly diskMonitor: DiskSpace & { unflushedBytes: number; readonly usableBytes: number }
   readonly transactions: TransactionDeps
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
@@ -147,6 +149,7 @@ export function openReplicaServices(
     checks.repairs.tick(now)
     checks.scrubber.tick(now)
     checks.shrinkVerifier.tick()
+    checks.erasure.tick()
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
   }
   const scans = new Scans(host, cache)
@@ -163,7 +166,7 @@ function createChecks(
   deps: ReplicaServicesDeps
 ): Pick<
   ReplicaServices,
-  'verifier' | 'shrinkVerifier' | 'consistencyCheck' | 'scrubber' | 'repairs'
+  'verifier' | 'shrinkVerifier' | 'consistencyCheck' | 'scrubber' | 'repairs' | 'erasure'
 > {
   const { host, cache, flusher, damaged, incoming } = parts
   const { self } = options.transport
@@ -178,15 +181,17 @@ function createChecks(
   const { truncator } = flusher
   const files = () => deps.files().concat(options.keyFile ?? [])
   const scrubber = new Scrubber({ ...options, host, verifier, truncator, files })
+  const isBusy = (): boolean => deps.localReplicas().isBusy
+  const erasure = new Erasure({ ...options, ...parts, map: deps.map, isBusy })
   const repairs = new Repairs({
     ...options,
     ...deps,
     ...parts,
     verifier,
     arriving: () => incoming.groups,
-    isBusy: () => deps.localReplicas().isBusy
+    isBusy
   })
-  return { verifier, shrinkVerifier, consistencyCheck, scrubber, repairs }
+  return { verifier, shrinkVerifier, consistencyCheck, scrubber, repairs, erasure }
 }
 
 function createFlusher(

@@ -4,7 +4,9 @@ import { historySettingsOf } from '../../../base/protocol/history.ts'
 /** Call after a change of the history's settings in `map`, so that the partitions follow it. */
 export function withNextHistoryVersion(map: ClusterMap): ClusterMap {
   const settings = { ...map.settings, ...historySettingsOf(map) }
-  const version = (map.history?.version ?? 0) + 1
-  const since = settings.historyMs === 0 ? 0 : map.history?.since || version
-  return { ...map, settings, history: { version, since } }
+  const before = map.history ?? { version: 0, since: 0, lastOff: 0 }
+  const version = before.version + 1
+  const since = settings.historyMs === 0 ? 0 : before.since || version
+  const lastOff = since === 0 && before.since > 0 ? version : before.lastOff
+  return { ...map, settings, history: { version, since, lastOff } }
 }

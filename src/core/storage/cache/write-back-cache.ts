@@ -131,6 +131,8 @@ export class WriteBackCache {
   readonly #groups = new Map<GroupId, GroupCache>()
   readonly #dirty = new Set<GroupId>()
   #flushing = false
+  #isClosing = false
+  #isPreparingPurge = false
   #version: number
   #versionWritten: number
 
@@ -419,12 +421,38 @@ export class WriteBackCache {
     this.#store.tick(now, level)
   }
 
+  /** Starts to rewrite the files that have deleted or replaced rows, however few. */
+  purge(): void {
+    this.#store.purge()
+    this.#isPreparingPurge = true
+    // LevelDB keeps old versions when it writes its memtable to a table, and compacts a table of
+    // the deepest level only if a later write overlaps it.
+    this.#rows.compact(VERSION_KEY, VERSION_KEY, (fault) => {
+      if (fault !== undefined) return this.#onFault(fault)
+      this.writeNodeRecord({ key: VERSION_KEY, value: Uint8Array.of(this.#version) }, () => {
+        this.#isPreparingPurge = false
+        this.compactions.purge()
+      })
+    })
+  }
+
+  get isPurging(): boolean {
+    return this.#isPreparingPurge || this.compactions.isPurging || this.#store.isPurging
+  }
+
+  /** Writes a record without waiting for a flush. */
+  writeNodeRecord(record: StateWrite, done?: () => void): void {
+    if (!this.#isClosing)
+      this.#write([record], (fault) => (fault ? this.#onFault(fault) : done?.()))
+  }
+
   /** Ends all writing after a fault. The owner of the store may then close it. */
   abort(): void {
     this.#store.stop()
   }
 
   close(done: () => void): void {
+    this.#isClosing = true
     this.#cleaner.stop()
     this.#queue.drain(() => this.#store.close(done))
   }

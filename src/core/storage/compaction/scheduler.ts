@@ -55,6 +55,8 @@ export class CompactionScheduler {
    * compression can hide the stale data of earlier processes from `onMeasured`.
    */
   readonly #unvisited: KeyRange[] = [ALL_STATES]
+  /** What `purge` has yet to compact. */
+  readonly #unpurged: KeyRange[] = []
   #policy: Policy = POLICIES.quiet
   #isWorking = false
   #now = 0
@@ -79,6 +81,15 @@ export class CompactionScheduler {
     this.#measured.set(group, liveBytes)
   }
 
+  /** Compacts the whole store, between the passes. */
+  purge(): void {
+    this.#unpurged.push({ gte: Uint8Array.of(0), lt: ALL_STATES.lt })
+  }
+
+  get isPurging(): boolean {
+    return this.#unpurged.length > 0 || this.#isWorking
+  }
+
   /** Call a few times a second. A `full` disk has no space to rewrite files. */
   tick(now: number, level: DiskLevel): void {
     this.#now = now
@@ -91,8 +102,9 @@ export class CompactionScheduler {
       this.#work((done) => this.#check(done))
       return
     }
-    const ranges = this.#pass.length === 0 && level === 'low' ? this.#unvisited : this.#pass
-    if (ranges.length > 0 && now >= this.#resumeAt) {
+    const queues = [this.#pass, this.#unpurged, level === 'low' ? this.#unvisited : []]
+    const ranges = queues.find(({ length }) => length > 0)
+    if (ranges !== undefined && now >= this.#resumeAt) {
       this.#work((done) => this.#compactSlice(ranges, done))
     }
   }

@@ -41,6 +41,12 @@ interface Pass {
   isBlocked: boolean
 }
 
+const passOver = (file: FileNumber): Pass => ({
+  file,
+  rest: valueIndexRange(file),
+  isBlocked: false
+})
+
 const MIB = 1024 * 1024
 /** The most bytes that a step moves. Flushes wait for the step. */
 const STEP_BYTES = 4 * MIB
@@ -73,6 +79,8 @@ export class Collector {
   readonly #emptied = new Map<FileNumber, readonly ValueView[]>()
   /** Files that could not be emptied. Each is retried once it has changed or been measured. */
   readonly #blocked = new Map<FileNumber, number | undefined>()
+  /** The files that `purge` has neither deleted nor found to be without garbage. */
+  readonly #unpurged = new Set<FileNumber>()
   #pass: Pass | undefined
   #level: DiskLevel = 'ok'
   #isWorking = false
@@ -92,6 +100,14 @@ export class Collector {
     let bytes = 0
     for (const [file, size] of files.sizes) bytes += size - (live.ofFile(file) ?? size)
     return bytes
+  }
+
+  purge(): void {
+    for (const file of this.#deps.files.sizes.keys()) this.#unpurged.add(file)
+  }
+
+  get isPurging(): boolean {
+    return this.#unpurged.size > 0
   }
 
   /** Call a few times a second. */
@@ -133,10 +149,12 @@ export class Collector {
     if (!hasRoom) this.#pass = undefined
     const file = this.#pass?.file ?? this.#fileToCollect(hasRoom)
     if (file === undefined) {
+      const unpurged = hasRoom ? this.#fileToPurge() : undefined
+      if (unpurged !== undefined) return this.#beginPurge(unpurged, done)
       this.#budgetBytes = 0
       return done(undefined)
     }
-    this.#pass ??= { file, rest: valueIndexRange(file), isBlocked: false }
+    this.#pass ??= passOver(file)
     this.#collect(this.#pass, hasRoom, done)
   }
 
@@ -150,6 +168,7 @@ export class Collector {
       files.remove(file)
       live.forget(file)
       this.#emptied.delete(file)
+      this.#unpurged.delete(file)
     }
   }
 
@@ -162,6 +181,20 @@ export class Collector {
     const file = all.find((later) => later > this.#lastMeasured.file) ?? all[0]
     this.#lastMeasured = { at: this.#now, file: file ?? 0 }
     return file
+  }
+
+  #fileToPurge(): FileNumber | undefined {
+    return [...this.#unpurged].find((file) => !this.#emptied.has(file) && !this.#blocked.has(file))
+  }
+
+  /** Measures the file first, because a write does not always tell what it has replaced. */
+  #beginPurge(file: FileNumber, done: Done): void {
+    const { files, live } = this.#deps
+    this.#measure(file, (fault) => {
+      if (live.ofFile(file) === files.sizes.get(file)) this.#unpurged.delete(file)
+      else this.#pass = passOver(file)
+      done(fault)
+    })
   }
 
   #fileToCollect(hasRoom: boolean): FileNumber | undefined {

@@ -137,6 +137,15 @@ export class SeparatedStore implements StateStore {
     if (!this.#isClosed) this.#collector.tick(now, level)
   }
 
+  /** Collects all garbage that the value files have now. */
+  purge(): void {
+    this.#collector.purge()
+  }
+
+  get isPurging(): boolean {
+    return this.#collector.isPurging
+  }
+
   get(key: Uint8Array): Uint8Array | undefined {
     const row = this.#rows.get(key)
     if (row === undefined || !isReference(row)) return row

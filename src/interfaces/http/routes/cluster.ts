@@ -1,5 +1,5 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import { realClock } from '../../../base/platform/system.ts'
+import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
 import type { OperatorChange } from '../../../base/protocol/cluster-operation.ts'
 import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
@@ -146,7 +146,7 @@ export class ClusterRoutes {
     bodyOf: (view: ClusterView) => object
   ): void {
     const backend = this.#backend(reply.request)
-    const context = { call: backend.call.bind(backend), clock: realClock }
+    const context = { call: backend.call.bind(backend), clock: realClock, timers: realTimers }
     const options = { timeoutMs, trace: traceOf(reply.request) }
     const run: Change['run'] = (finish) =>
       changeCluster(context, change, options, (outcome) => {

@@ -12,6 +12,7 @@ import type { Flusher } from '../../../replication/log/flusher.ts'
 import type { LogReplica } from '../../../replication/log/log-replica.ts'
 import type { ReplicaHost } from '../../../replication/replica-host.ts'
 import { StateDamaged } from '../../../state/damage.ts'
+import { isBlockKey } from '../../../state/row-keys.ts'
 import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
 import type { NodeDeps } from '../../ports.ts'
 import { type DamageMarks, UnusableData } from '../identity/identity.ts'
@@ -44,6 +45,8 @@ interface Mark {
   readonly foundIn: readonly GroupId[]
   /** Whether the replica is right again once its rows match their checksums. */
   readonly isRepairable: boolean
+  /** Whether the damage is in a block of the history, without which the replica can go on. */
+  readonly isInHistory?: boolean
 }
 
 /**
@@ -105,7 +108,8 @@ export class DamagedReplicas {
       this.#needingLostRows.add(replica)
     }
     this.findings.add(fault)
-    this.#mark(log ?? group, { reason, foundIn: [group], isRepairable: true })
+    const isInHistory = place.row !== undefined && isBlockKey(place.row)
+    this.#mark(log ?? group, { reason, foundIn: [group], isRepairable: true, isInHistory })
   }
 
   /** Marks the log of the partition as one that only a snapshot can repair. */
@@ -126,7 +130,7 @@ export class DamagedReplicas {
   }
 
   /** Marks the whole log of the partition, even in the middle of a read or entry. */
-  #mark(group: GroupId, { reason, foundIn, isRepairable }: Mark): void {
+  #mark(group: GroupId, { reason, foundIn, isRepairable, isInHistory }: Mark): void {
     const { host, cache, logger } = this.#deps
     const replica = host.logOf(group)
     if (replica === undefined || host.isStopped) return
@@ -140,7 +144,7 @@ export class DamagedReplicas {
     const groups = Array.from(replica.replicas(), (one) => one.group)
     for (const one of groups) cache.abandon(one)
     // The only voter saves no mark. For damage found at its start, a restart is the second check.
-    const isFoundAtStart = replica.states.applied.index === 0 && foundIn.length > 0
+    const isFoundAtStart = replica.states.applied.index === 0 && foundIn.length > 0 && !isInHistory
     if (!isOnlyVoter(replica)) this.#save(replica, foundIn)
     else if (isFoundAtStart || !this.isRepairable(replica)) return this.stopIfOnlyVoter(replica)
     probe('server: takes a damaged replica out of service')
@@ -248,7 +252,7 @@ export class DamagedReplicas {
   }
 }
 
-function isOnlyVoter({ id, raft }: LogReplica): boolean {
+export function isOnlyVoter({ id, raft }: LogReplica): boolean {
   const voters = raft.configuration.members.filter(({ voter }) => voter)
   return voters.length === 1 && voters[0]?.replica === id
 }

@@ -15,6 +15,7 @@ import { checksum } from '../../../storage/log/log-records.ts'
  *
  * - `00 'd'`: the durable sequence number of the log at the time of the flush
  * - `00 'c'`: cluster time, wall clock, boot id and uptime
+ * - `00 'e'`: the version of the history's settings up to which deleted values are erased
  * - `00 'n' storeId`: the last boot count, boot nonce and durable sequence seen from a peer. Only
  *   older versions write this record; see RollbackDetector.
  *
@@ -22,6 +23,7 @@ import { checksum } from '../../../storage/log/log-records.ts'
  */
 export const LOG_END_KEY: Uint8Array = Uint8Array.of(0x00, 0x64)
 export const CLOCK_KEY: Uint8Array = Uint8Array.of(0x00, 0x63)
+export const ERASED_KEY: Uint8Array = Uint8Array.of(0x00, 0x65)
 const CRC_BYTES = 4
 
 export const incarnationKey = (storeId: StoreId): Uint8Array =>

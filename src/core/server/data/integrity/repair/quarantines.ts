@@ -71,7 +71,7 @@ export class Quarantines {
     const known = hasUnknownKeys ? {} : { count: keys.length, keys: JSON.stringify(first) }
     if (quarantine.lastBlock >= 0)
       logger.log('error', 'history damaged', { partition: groupName(group) })
-    if (hasUnknownKeys || keys.length > 0)
+    if (!quarantine.hasOnlyBlocks)
       logger.log('error', 'keys quarantined', { partition: groupName(group), ...known })
   }
 

@@ -11,6 +11,7 @@ import type { LogReplica } from '../../../../replication/log/log-replica.ts'
 import type { Snapshots } from '../../../../replication/snapshots/snapshots.ts'
 import { unlessDamaged } from '../../../../state/damage.ts'
 import type { NodeDeps } from '../../../ports.ts'
+import { isOnlyVoter } from '../damaged-replicas.ts'
 import type { StateVerifier } from '../state-verifier.ts'
 import { LogRepair, type LogRepairDeps } from './log-repair.ts'
 import { Quarantines, type QuarantinesDeps } from './quarantines.ts'
@@ -158,9 +159,14 @@ export class Repairs {
     const mayServe = yield* unlessDamaged(job.repair.attempt())
     // Without a result, the store has reported another block, which the next attempt includes.
     if (mayServe === undefined) job.phase = 'waiting'
-    else if (mayServe && (mayQuarantine || job.repair.quarantines.size === 0))
-      job.phase = 'repaired'
+    else if (mayServe && (mayQuarantine || this.#needsNoPeer(replica, job))) job.phase = 'repaired'
     else this.#onFailed(replica, job, hadLeader)
+  }
+
+  /** The only voter gives up a damaged part of its history, but stops rather than lose keys. */
+  #needsNoPeer(replica: LogReplica, { repair }: Job): boolean {
+    const mayLoseBlocks = isOnlyVoter(replica) && !this.#deps.damaged.needsLostRow(replica)
+    return [...repair.quarantines.values()].every((lost) => mayLoseBlocks && lost.hasOnlyBlocks)
   }
 
   #mayQuarantine(replica: LogReplica, job: Job): boolean {
