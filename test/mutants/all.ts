@@ -2,6 +2,7 @@ import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
+import { FEED_MUTANTS } from './feed.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { HEALTH_MUTANTS } from './health.ts'
 import { INSPECTION_MUTANTS } from './inspection.ts'
@@ -50,6 +51,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...UNDO_MUTANTS,
   ...SNAPSHOT_MUTANTS,
   ...CLIENT_MUTANTS,
+  ...FEED_MUTANTS,
   ...FILE_MUTANTS,
   ...ROUTING_MUTANTS,
   ...SERVER_MUTANTS,

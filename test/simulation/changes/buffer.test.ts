@@ -40,6 +40,27 @@ test('a feed stops polling for a consumer that does not read', () =>
     expect(Math.max(...sizes)).toBeLessThan(4 * BUFFER_BYTES)
   }))
 
+test('a feed that is behind does not pause between its polls', () =>
+  withHistory('behind', async ({ clients: [kv] }) => {
+    const { cursor: from } = await nextOf(kv.changes({ key: 'none' }))
+    for (let i = 0; i < 60; i++) await kv.put(`k${i}`, VALUE.repeat(10))
+    const { context, namespace, timeoutMs } = internalsOf(kv, 'the test')
+    let pauses = 0
+    let count = 0
+    const after: typeof context.timers.after = (ms, callback) => {
+      if (ms > 0 && ms < 10) pauses++
+      return context.timers.after(ms, callback)
+    }
+    const counting = { ...context, timers: { ...context.timers, after } }
+    const spec = { ...resolveTarget(namespace, {}), timeoutMs, from, bufferBytes: BUFFER_BYTES }
+    const feed: ChangeFeed = new ChangeFeed(counting, spec, () => {
+      for (let item = feed.take(); item; item = feed.take()) count += item.changes.length
+    })
+    feed.start()
+    while (count < 60) await kv.runtime.sleep(10)
+    expect(pauses).toBeLessThan(15)
+  }))
+
 test('a busy partition that does not close overflows no buffer, and loses nothing', () =>
   withHistory('overflow', async ({ clients: [kv], runtime }) => {
     let isBlocked = false
@@ -52,7 +73,7 @@ test('a busy partition that does not close overflows no buffer, and loses nothin
             ? { ...page, history: { ...page.history, closed: 0 } }
             : page
         )
-        done({ ...outcome, pages })
+        runtime.after(50, () => done({ ...outcome, pages }))
       })
     const { feed, sizes, read } = await openFeed(kv, { sendPoll })
     feed.take()

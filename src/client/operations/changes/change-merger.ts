@@ -10,7 +10,9 @@ import { type PollSender, sendOnce } from '../watches/watch-polls.ts'
 import type { WatchSpec } from '../watches/watcher.ts'
 import { ChangeBuffer } from './change-buffer.ts'
 
-const BUFFER_BYTES_DEFAULT = 4 * 1024 * 1024
+const BUFFER_BYTES_MIN = 4 * 1024 * 1024
+/** A page has at least one block, and the merge needs a page of each group. */
+const BUFFER_BYTES_PER_GROUP = 16 * 1024
 /** At this multiple of `bufferBytes`, the newer half of the buffer is dropped. */
 const OVERFLOW_FACTOR = 8
 /** Rounds of polls are this far apart, because each may make the idle logs write an entry. */
@@ -56,6 +58,8 @@ export class ChangeMerger {
   #keptUpTo = Infinity
   /** When `#closed` last rose or had reached the target. */
   #advancedAt: number
+  /** The target when the latest round began. */
+  #roundTarget = 0
   #nextRoundAt = 0
   /** Set between rounds. */
   #stopPause: Cancel | undefined
@@ -65,7 +69,8 @@ export class ChangeMerger {
     this.#context = context
     this.#spec = spec
     this.#onReadable = onReadable
-    this.#bufferBytes = spec.bufferBytes ?? BUFFER_BYTES_DEFAULT
+    this.#bufferBytes =
+      spec.bufferBytes ?? Math.max(BUFFER_BYTES_MIN, BUFFER_BYTES_PER_GROUP * spec.groups.length)
     this.#target = spec.since
     this.#advancedAt = context.clock.monotonic()
   }
@@ -104,7 +109,9 @@ export class ChangeMerger {
   /** Returns the next batch, which is empty if no change has been released. */
   take(): WatchedChange[] {
     const changes = this.#buffer.take(this.#closed)
-    if (changes.length > 0) this.#scheduleRound()
+    if (changes.length === 0) return changes
+    this.#scheduleRound()
+    if (this.#buffer.first > this.#closed) this.#poller?.poll()
     return changes
   }
 
@@ -141,7 +148,7 @@ export class ChangeMerger {
     this.#feeds = groups.map((group) => newFeed(group, { position: 0 }))
     this.#poller?.close()
     this.#poller = new WatchPoller(this.#context, spec, {
-      wants: (feed) => this.#stopPause === undefined && this.#needs(feed),
+      wants: (feed) => this.#isDue(feed) && this.#needs(feed),
       onStarted: () => this.#onReply(),
       onChanges: ({ group }, changes) => this.#add(group, changes),
       onReply: () => this.#onReply(),
@@ -156,6 +163,13 @@ export class ChangeMerger {
   readonly #sendPoll: PollSender = (poll, send, done) => {
     const bytesMax = Math.min(poll.bytesMax, poll.positions.length * this.#shareBytes)
     return (this.#spec.sendPoll ?? sendOnce)({ ...poll, bytesMax }, send, done)
+  }
+
+  /**
+   * Only a group that is up to date waits for the next round, so rounds do not limit throughput.
+   */
+  #isDue({ closed, block }: GroupFeed): boolean {
+    return this.#stopPause === undefined || closed < this.#roundTarget || block > 0
   }
 
   #needs({ group, closed }: GroupFeed): boolean {
@@ -189,6 +203,7 @@ export class ChangeMerger {
     this.#stopPause ??= timers.after(Math.max(0, this.#nextRoundAt - clock.monotonic()), () => {
       this.#stopPause = undefined
       this.#nextRoundAt = clock.monotonic() + ROUND_MS + ROUND_MS_PER_GROUP * this.#feeds.length
+      this.#roundTarget = this.#target
       if (this.stamp === this.#keptUpTo) this.#readFrom(this.#keptUpTo)
       this.#poller?.closeUpTo(this.#target)
       this.#poller?.poll()

@@ -1,0 +1,98 @@
+import type { Edit, Mutant } from './mutant.ts'
+
+const MERGER = 'src/client/operations/changes/change-merger.ts'
+const BUFFER = 'src/client/operations/changes/change-buffer.ts'
+const LOAD = 'src/client/operations/changes/feed-load.ts'
+const FEED = 'src/client/operations/changes/change-feed.ts'
+const RESULT = 'src/layers/tables/consistent-result.ts'
+
+const mutant = (id: string, description: string, test: string, edit: Edit): Mutant => ({
+  id,
+  description,
+  detectedBy: `test/simulation/changes/${test}.test.ts`,
+  edits: [edit]
+})
+
+/** The change feed, and the live queries that follow it. */
+export const FEED_MUTANTS: readonly Mutant[] = [
+  mutant('M3250', 'a feed releases what only one partition has closed', 'logs', {
+    file: MERGER,
+    from: 'this.#buffer.take(this.#closed)',
+    to: 'this.#buffer.take(Infinity)'
+  }),
+  mutant('M3251', 'a batch splits a stamp', 'buffer', {
+    file: BUFFER,
+    from: 'if (changes[i + 1]?.stamp !== stamp) length',
+    to: 'length'
+  }),
+  mutant('M3252', 'a feed reads ahead without a limit', 'buffer', {
+    file: MERGER,
+    from: 'this.#buffer.bytesOf(group) < this.#shareBytes',
+    to: 'true'
+  }),
+  mutant('M3253', 'a feed does not poll a full partition that holds it up', 'buffer', {
+    file: MERGER,
+    from: 'closed < this.#buffer.first || ',
+    to: ''
+  }),
+  mutant('M3254', 'a feed skips the first stamp that it has dropped', 'buffer', {
+    file: BUFFER,
+    from: '?? Infinity) - 1',
+    to: '?? Infinity)'
+  }),
+  mutant('M3255', 'a feed keeps changes that it will read again', 'buffer', {
+    file: MERGER,
+    from: 'if (stamp > this.#keptUpTo) continue',
+    to: ''
+  }),
+  mutant('M3256', 'a feed pauses while it is behind', 'buffer', {
+    file: MERGER,
+    from: ' || closed < this.#roundTarget || block > 0',
+    to: ''
+  }),
+  mutant('M3257', 'the cursor of a quiet feed stands still', 'feed', {
+    file: FEED,
+    from: 'merger?.refresh()',
+    to: ''
+  }),
+  mutant('M3258', 'a quiet feed makes idle logs write', 'feed', {
+    file: MERGER,
+    from: 'const { latest } of',
+    to: 'const { closed: latest } of'
+  }),
+  mutant('M3259', 'a feed starts before its partitions are closed', 'feed', {
+    file: FEED,
+    from: 'merger.stamp < this.#stamp ? undefined : ',
+    to: ''
+  }),
+  mutant('M3260', 'a feed has a cursor during its load', 'feed', {
+    file: FEED,
+    from: 'this.#mustLoad ? NO_CURSOR : ',
+    to: ''
+  }),
+  mutant('M3261', 'a load delivers a chunk before the feed has passed it', 'feed', {
+    file: LOAD,
+    from: 'this.#merger.stamp >= end',
+    to: 'true'
+  }),
+  mutant('M3262', 'a load delivers keys that it has yet to scan', 'feed', {
+    file: LOAD,
+    from: 'if (this.#loader.isUnread(change.key)) return true',
+    to: ''
+  }),
+  mutant('M3263', 'a load drops the changes of its chunk', 'views', {
+    file: LOAD,
+    from: 'else entries.set(nameOfKey(entry.key), entry)',
+    to: ''
+  }),
+  mutant('M3264', 'a live query does not wait for the feed', 'views', {
+    file: RESULT,
+    from: 'return await this.#now()',
+    to: 'return 0'
+  }),
+  mutant('M3265', 'a live query forgets that it has dropped rows', 'views', {
+    file: RESULT,
+    from: 'if (sorted.length > capacity) window.boundary = sorted[capacity - 1]',
+    to: ''
+  })
+]
