@@ -60,7 +60,7 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     from: 'const { latest } of',
     to: 'const { closed: latest } of'
   }),
-  mutant('M3259', 'a feed starts before its partitions are closed', 'feed', {
+  mutant('M3259', 'a feed starts before its partitions are closed', 'buffer', {
     file: FEED,
     from: 'merger.stamp < this.#stamp ? undefined : ',
     to: ''
@@ -94,5 +94,10 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     file: RESULT,
     from: 'if (sorted.length > capacity) window.boundary = sorted[capacity - 1]',
     to: ''
+  }),
+  mutant('M3266', 'a row that is read twice displaces another', 'views', {
+    file: 'src/layers/tables/executor.ts',
+    from: 'if (!best.has(match.name)) best.set(match.name, match)',
+    to: 'best.set(match.name + match.revision, match)'
   })
 ]

@@ -32,6 +32,34 @@ async function openFeed(kv: KeyMesh, options: Partial<FeedSpec> = {}) {
   return { feed, sizes, read }
 }
 
+/** Makes partition 0 answer as if it held a prepared part whose anchor is lost. */
+function blockedWhile({ runtime }: KeyMesh, isBlocked: () => boolean): PollSender {
+  return (poll, send, done) =>
+    send(poll, (outcome) => {
+      if (!outcome.ok || !isBlocked()) return done(outcome)
+      const pages = outcome.pages.map((page) =>
+        page.group === 1 && page.history
+          ? { ...page, history: { ...page.history, closed: 0 } }
+          : page
+      )
+      runtime.after(50, () => done({ ...outcome, pages }))
+    })
+}
+
+test('a load begins only when no change can commit below its start', () =>
+  withHistory('start', async ({ clients: [kv], runtime }) => {
+    let isBlocked = true
+    const { feed } = await openFeed(kv, {
+      initial: true,
+      sendPoll: blockedWhile(kv, () => isBlocked)
+    })
+    await runtime.sleep(5_000)
+    expect(feed.take()).toMatchObject({ type: 'progress', cursor: '', waitingFor: [0] })
+    isBlocked = false
+    await runtime.sleep(200)
+    expect(feed.take()).toMatchObject({ type: 'reset' })
+  }))
+
 test('a feed stops polling for a consumer that does not read', () =>
   withHistory('slow', async ({ clients: [kv] }) => {
     const { sizes, read } = await openFeed(kv)
@@ -64,25 +92,15 @@ test('a feed that is behind does not pause between its polls', () =>
 test('a busy partition that does not close overflows no buffer, and loses nothing', () =>
   withHistory('overflow', async ({ clients: [kv], runtime }) => {
     let isBlocked = false
-    // Partition 0 answers as if it held a prepared part whose anchor is lost.
-    const sendPoll: PollSender = (poll, send, done) =>
-      send(poll, (outcome) => {
-        if (!outcome.ok || !isBlocked) return done(outcome)
-        const pages = outcome.pages.map((page) =>
-          page.group === 1 && page.history
-            ? { ...page, history: { ...page.history, closed: 0 } }
-            : page
-        )
-        runtime.after(50, () => done({ ...outcome, pages }))
-      })
+    const sendPoll = blockedWhile(kv, () => isBlocked)
     const { feed, sizes, read } = await openFeed(kv, { sendPoll })
     feed.take()
     isBlocked = true
-    for (let i = 0; i < 250; i++) await kv.put(keyIn(i % 10 === 0 ? 1 : 0, `k${i}-`), VALUE)
+    for (let i = 0; i < 280; i++) await kv.put(keyIn(i % 10 === 0 ? 1 : 0, `k${i}-`), VALUE)
     await runtime.sleep(5_000)
     expect(feed.take()).toMatchObject({ type: 'progress', waitingFor: [0] })
     isBlocked = false
-    await read(250)
+    await read(280)
     expect(Math.max(...sizes)).toBeLessThanOrEqual(8 * BUFFER_BYTES)
   }))
 

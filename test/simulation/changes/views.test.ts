@@ -93,6 +93,23 @@ test('a consistent live query refills its limit, reloads, and ends with its tabl
     await expect(ids()).rejects.toMatchObject({ code: 'not_found' })
   }))
 
+test('a sorted query fills its limit although it meets moving rows twice', () =>
+  withHistory('moving', async ({ clients: [kv, writer] }) => {
+    const [db, other] = [await open(kv), await open(writer)]
+    await db.accounts.insertMany(rowsOf(8))
+    const stops = [0, 1, 2, 3].map((id) =>
+      repeat(() =>
+        other.accounts.update({ id }, ({ balance }) => ({ id, balance: (balance + 3) % 8 }))
+      )
+    )
+    const where = { balance: { in: rowsOf(8).map(({ id }) => id) } }
+    for (let i = 0; i < 10; i++)
+      expect(
+        (await db.accounts.find({ where, orderBy: 'id', limit: 4, allowScan: true })).rows
+      ).toHaveLength(4)
+    await Promise.all(stops.map((stop) => stop()))
+  }))
+
 test('consistent views need history', () =>
   withHistory('off', async (program) => {
     const [kv] = program.clients
