@@ -5,6 +5,7 @@ import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { failure } from '../../base/protocol/errors.ts'
 import type { ClusterId, NodeId } from '../../base/protocol/ids.ts'
+import type { ChangeFeed, FeedItem, FeedSpec } from '../../client/operations/changes/change-feed.ts'
 import type { LockOutcome, LockSpec } from '../../client/operations/locks/lock-renewal.ts'
 import type {
   FencedChange,
@@ -26,6 +27,13 @@ import type { ClusterDeps } from '../inspection/ports.ts'
 
 /** The timeout covers the whole operation, including its retries. */
 export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'mayHold' | 'principal'>
+
+/** A watch or a feed. Its `onUpdate` signals that an item or a failure may be available. */
+export interface Source<Item> extends Omit<OpenWatch, 'take'> {
+  take(): Item | undefined
+}
+
+export type OpenFeed = Source<FeedItem> & Pick<ChangeFeed, 'bufferedBytes'>
 
 export interface Backend {
   /** Undefined while the node is starting. */
@@ -62,6 +70,12 @@ export interface Backend {
     onUpdate: () => void,
     trace?: string
   ): OpenWatch | undefined
+  /** Like `watch`, for a change feed. */
+  changes(
+    request: Omit<FeedSpec, 'preferredNode'>,
+    onUpdate: () => void,
+    trace?: string
+  ): OpenFeed | undefined
   /** Fails pending lock waits, so that they do not delay the shutdown. */
   onStopping(): void
   /** Whether this node is throttling its requests to at least one overloaded node. */
@@ -121,6 +135,7 @@ export const STARTING_BACKEND: Backend = {
   },
   mergeableGroups: () => [],
   watch: () => undefined,
+  changes: () => undefined,
   onStopping: () => {},
   isShedding: () => false,
   shedMs: () => 0,

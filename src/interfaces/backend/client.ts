@@ -2,14 +2,20 @@ import { realClock, realTimers, systemRandom } from '../../base/platform/system.
 import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
 import type { KeyMesh } from '../../client/api.ts'
 import { openKeyMesh } from '../../client/keymesh.ts'
-import { createCallContext } from '../../client/operations/call-context.ts'
+import { type CallContext, createCallContext } from '../../client/operations/call-context.ts'
 import type { Backend } from './backend.ts'
 
 const random = systemRandom()
 
 /** A client whose every call goes through `backend`, which checks permissions and audits. */
 export function clientOf(backend: Backend, trace = ''): KeyMesh {
-  const context = createCallContext({
+  const context = contextOf(backend, trace)
+  const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
+  return openKeyMesh({ context, close: (done) => done() }, defaults)
+}
+
+export function contextOf(backend: Backend, trace = ''): CallContext {
+  return createCallContext({
     call: (operation, options, done) => backend.call(operation, { ...options, trace }, done),
     mergeableGroups: (query) => backend.mergeableGroups(query),
     clock: realClock,
@@ -22,6 +28,4 @@ export function clientOf(backend: Backend, trace = ''): KeyMesh {
       return backend.map()
     }
   })
-  const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
-  return openKeyMesh({ context, close: (done) => done() }, defaults)
 }

@@ -5,7 +5,6 @@ import type { TransactionRef } from '../../base/protocol/transaction.ts'
 import type { LockOutcome } from '../../client/operations/locks/lock-renewal.ts'
 import type { FencedOutcome } from '../../client/operations/transactions/fenced-write.ts'
 import type { TransactionOutcome } from '../../client/operations/transactions/transaction-steps.ts'
-import type { OpenWatch } from '../../client/operations/watches/initial-watcher.ts'
 import type { CallOperation, CallOutcome } from '../../client/routing/types.ts'
 import { outcomeOfResult } from '../../core/auth/audit-log.ts'
 import type { Caller } from '../../core/auth/caller.ts'
@@ -18,7 +17,7 @@ import {
   rangeAction,
   transactionAction
 } from '../../core/auth/rules.ts'
-import type { Backend, OperationOptions } from './backend.ts'
+import type { Backend, OperationOptions, Source } from './backend.ts'
 
 type Outcome = CallOutcome | TransactionOutcome | LockOutcome | FencedOutcome
 
@@ -72,12 +71,23 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
         (finish) => backend.writeFenced(change, { ...options, principal }, finish),
         done
       ),
+    ...watchMethodsOf(backend, caller),
+    ...uncheckedMethodsOf(backend)
+  }
+}
+
+function watchMethodsOf(backend: Backend, caller: Caller): Pick<Backend, 'watch' | 'changes'> {
+  return {
     watch: (spec, onUpdate, trace = '') => {
       const watch = backend.watch(spec, onUpdate)
       const action = rangeAction('watch', spec.span)
       return watch && guardWatch(watch, caller, { action, trace }, onUpdate)
     },
-    ...uncheckedMethodsOf(backend)
+    changes: (spec, onUpdate, trace = '') => {
+      const feed = backend.changes(spec, onUpdate)
+      const action = rangeAction('watch', spec.span)
+      return feed && guardWatch(feed, caller, { action, trace }, onUpdate)
+    }
   }
 }
 
@@ -160,12 +170,12 @@ function auditOutcomeOf(outcome: Outcome): string {
   return 'result' in outcome ? outcomeOfResult(outcome.result) : 'ok'
 }
 
-function guardWatch(
-  watch: OpenWatch,
+function guardWatch<Item>(
+  watch: Source<Item> & { readonly bufferedBytes?: number },
   caller: Caller,
   { action, trace }: { readonly action: Action; readonly trace: string },
   onUpdate: () => void
-): OpenWatch {
+): Required<typeof watch> {
   let refusal: Failure | undefined
   let stopChecking: Cancel = () => {}
   const onRevoked = (revoked: Failure): void => {
@@ -184,6 +194,9 @@ function guardWatch(
     take: () => (refusal === undefined ? watch.take() : undefined),
     get failure() {
       return refusal ?? watch.failure
+    },
+    get bufferedBytes() {
+      return watch.bufferedBytes ?? 0
     },
     close: () => {
       stopChecking()

@@ -1,4 +1,5 @@
 import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { ChangeFeed } from '../../client/operations/changes/change-feed.ts'
 import { writeFenced } from '../../client/operations/transactions/fenced-write.ts'
 import { runTransaction } from '../../client/operations/transactions/transaction.ts'
 import { openWatch } from '../../client/operations/watches/initial-watcher.ts'
@@ -39,6 +40,8 @@ export function createBackend(server: NodeServer): NodeBackend {
         onChanges
       )
     },
+    changes: (request, onChanges) =>
+      new ChangeFeed(context, { ...request, preferredNode: server.localTransport.self }, onChanges),
     writeFenced: (change, call, done) => writeFenced(context, change, call, done),
     onStopping: () => locks.end(STOPPING, () => {}),
     isShedding: () => server.localClient.isShedding,

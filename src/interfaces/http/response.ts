@@ -2,7 +2,14 @@ import type { FastifyReply } from 'fastify'
 import type { Cancel } from '../../base/platform/clock.ts'
 import { isError } from '../../base/platform/errors.ts'
 import type { Logger } from '../../base/platform/logger.ts'
-import { CODES, type Failure, failure, isRetryable } from '../../base/protocol/errors.ts'
+import {
+  CODES,
+  type Code,
+  type Failure,
+  failure,
+  isRetryable,
+  type KeyMeshError
+} from '../../base/protocol/errors.ts'
 import { formatTransactionId, type TransactionRef } from '../../base/protocol/transaction.ts'
 import type { Backend } from '../backend/backend.ts'
 import { BadRequest } from './bad-request.ts'
@@ -67,6 +74,10 @@ export function send(reply: FastifyReply, { status, code, headers, body }: Respo
 export function failureResponse(failed: Failure, transaction?: TransactionRef): ResponseParts {
   const { status, headers, body } = errorResponseOf(failed, transaction)
   return { status, code: failed.code, headers, body }
+}
+
+export function failureOfError({ code, message, outcome }: KeyMeshError): Failure {
+  return failure(code as Code, message, outcome)
 }
 
 /** Logs an exception of a route, and returns a failure that refers the client to the log. */

@@ -36,6 +36,7 @@ import { checkFraming, parserFailure } from './request-checks.ts'
 import { clusterOf, internalFailure, sendBadRequest, sendError } from './response.ts'
 import { ClusterRoutes } from './routes/cluster.ts'
 import type { FileRoutes } from './routes/files.ts'
+import { getKeyHistory } from './routes/key-history.ts'
 import { KeyRoutes } from './routes/keys.ts'
 import { LockRoutes } from './routes/locks.ts'
 import type { QueueRoutes } from './routes/queues.ts'
@@ -341,6 +342,8 @@ function createHandlers(
   const live: Handler = (_request, reply) => void reply.send({ live: true })
   return {
     watch: (request, reply) => watches.watch(request, reply),
+    changes: (request, reply) => watches.changes(request, reply),
+    keyHistory: (request, reply) => getKeyHistory(backend(request), request, reply),
     txn: (request, reply) => transactions.run(request, reply),
     txnState: (request, reply) => transactions.state(request, reply),
     lock: (request, reply) => locks.lock(request, reply),

@@ -14,7 +14,7 @@ import type {
   TRANSACTIONS,
   USAGE
 } from './bodies.ts'
-import type { KEY_OWNER, REDIS_KEYS, ROWS, TABLES } from './browsing.ts'
+import type { KEY_HISTORY, KEY_OWNER, REDIS_KEYS, ROWS, TABLES } from './browsing.ts'
 import type { ValueOf } from './schema.ts'
 import type { STATUS } from './status.ts'
 
@@ -53,6 +53,8 @@ export type KeyLocation = ValueOf<typeof LOCATION>
 export type TableList = ValueOf<typeof TABLES>
 export type RowPage = ValueOf<typeof ROWS>
 export type RedisKeyList = ValueOf<typeof REDIS_KEYS>
+export type KeyHistory = ValueOf<typeof KEY_HISTORY>
+export type KeyVersion = KeyHistory['versions'][number]
 export type KeyOwner = ValueOf<typeof KEY_OWNER>
 export type Layer = NonNullable<KeyOwner['layer']>
 

@@ -1,7 +1,7 @@
 import { KEY } from './bodies.ts'
 import { choice, count, described, flag, list, object, type Schema, text } from './schema.ts'
 
-// The schemas of the responses that browse tables, Redis databases and other layers.
+// The schemas of the responses that browse layers and the history of a key.
 
 const names = list(text)
 
@@ -68,4 +68,27 @@ export const KEY_OWNER = object(
       'Absent if the key belongs to no layer.'
     )
   }
+)
+
+export const KEY_HISTORY = object(
+  {
+    versions: list(
+      object(
+        { type: choice(['put', 'delete']), revision: count },
+        {
+          time: described(
+            count,
+            'In Unix ms. Absent for the value that the oldest change of the page replaced, which ' +
+              'a later page may repeat with its time.'
+          ),
+          value: KEY,
+          valueType: described(choice(['counter', 'redis']), 'As the header `keymesh-value-type`.'),
+          contentEncoding: text,
+          expired: flag
+        }
+      )
+    ),
+    oldest: described(count, 'When the history of the partition begins, in Unix ms.')
+  },
+  { next: described(count, 'Present if earlier changes may exist. Pass it as `before`.') }
 )

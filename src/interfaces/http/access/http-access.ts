@@ -42,6 +42,8 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   count: 'user',
   deleteRange: 'user',
   watch: 'user',
+  changes: 'user',
+  keyHistory: 'user',
   txn: 'user',
   txnState: 'user',
   lock: 'user',
@@ -79,6 +81,7 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
 
 const LONG_RUNNING: readonly (EndpointName | undefined)[] = [
   'watch',
+  'changes',
   'live',
   'lock',
   'getFile',
@@ -97,6 +100,7 @@ const UNLIMITED: readonly EndpointName[] = [
   'keepLock',
   'unlock',
   'watch',
+  'changes',
   'txnState',
   'seeds',
   'livez',

@@ -15,7 +15,7 @@ export const TABLE_PARAMETER = {
 const text = (title: string, description: string) =>
   ({ type: 'string', title, description }) as const
 
-const limit = {
+export const limit = {
   type: 'integer',
   minimum: 1,
   maximum: 1_000,

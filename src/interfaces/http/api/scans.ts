@@ -107,35 +107,3 @@ export const DELETE_RANGE_RESPONSE = {
   content: json(strictObject(['deleted'], { deleted: { type: 'integer', minimum: 0 } })),
   headers: ['keymesh-session']
 } as const satisfies ResponseShape
-
-export const WATCH_QUERY = {
-  key: { type: 'string', title: 'a key', description: 'Watch this key only.' },
-  prefix: { ...RANGE.prefix, description: 'Watch all keys with this prefix, which may be empty.' },
-  from: {
-    type: 'string',
-    pattern: '^[0-9a-z._~-]*$',
-    title: 'the id of a watch event',
-    description: 'Resume after the event with this id. By default the watch starts now.'
-  },
-  initial: {
-    type: 'boolean',
-    default: false,
-    description:
-      'Begin with the events `reset`, a `put` for each key, and `synced`, and repeat them in ' +
-      'place of `compacted`. Their `id` is empty until `synced`.'
-  }
-} as const
-
-/** Browsers send this header when they reconnect. It takes precedence over `from`. */
-export const lastEventId = WATCH_QUERY.from
-
-export const WATCH_RESPONSE: ResponseShape = {
-  description:
-    'Server-sent events of the types `put`, `delete` and `progress`, until the client ' +
-    'disconnects. The first event is `progress`; it is delayed while partitions are ' +
-    'unreachable. `id` is the cursor for resuming after the event. `data` is JSON with `key` ' +
-    'and `revision`, plus `value` for a put or `"expired":true` for an expiry. A `progress` has ' +
-    '`staleness`, the ms since the watch last heard from all its partitions. If the watch ' +
-    'fails, the last event is `error`, with a Problem as its `data`.',
-  content: ['text/event-stream', { type: 'string' }]
-}

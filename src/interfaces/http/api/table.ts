@@ -30,14 +30,11 @@ import {
   DELETE_RANGE_RESPONSE,
   delimiter,
   keysOnly,
-  lastEventId,
   limit,
   partialAfter,
   RANGE,
   reverse,
-  SCAN_RESPONSE,
-  WATCH_QUERY,
-  WATCH_RESPONSE
+  SCAN_RESPONSE
 } from './scans.ts'
 import {
   COUNTER_FIELDS,
@@ -67,6 +64,7 @@ import {
   TRANSACTION_STATE_RESPONSE
 } from './transactions.ts'
 import type { Endpoint } from './types.ts'
+import { WATCH_ENDPOINTS } from './watches.ts'
 
 /**
  * Shared by the health probes. They ignore the query string, because monitoring tools add
@@ -242,19 +240,7 @@ export const API = {
     responses: { 200: DELETE_RANGE_RESPONSE },
     errors: ['idempotency_reused', 'unavailable', 'unknown_outcome']
   },
-  watch: {
-    method: 'GET',
-    head: true,
-    path: '/v1/watch',
-    summary: 'Watch a key or a prefix for changes',
-    description:
-      'Each change is delivered once, in order per key, starting now or at a cursor. A ' +
-      'client that reconnects with `Last-Event-ID` misses no change.',
-    query: { ...KEY_QUERY, ...WATCH_QUERY },
-    headers: { ...SESSION_HEADERS, 'last-event-id': lastEventId },
-    responses: { 200: WATCH_RESPONSE },
-    errors: ['compacted']
-  },
+  ...WATCH_ENDPOINTS,
   txn: {
     method: 'POST',
     path: '/v1/txn',

@@ -1,11 +1,5 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import {
-  type Code,
-  errorOf,
-  type Failure,
-  failure,
-  KeyMeshError
-} from '../../../base/protocol/errors.ts'
+import { errorOf, type Failure, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import { clientOf } from '../../backend/client.ts'
 import { BROWSING_API, type BrowsingEndpoint } from '../api/browsing.ts'
@@ -13,7 +7,7 @@ import { withListingBudget } from '../files/transfers.ts'
 import { targetOf } from '../output/response-output.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
 import { DISCONNECTED } from '../request-input.ts'
-import { sendError } from '../response.ts'
+import { failureOfError, sendError } from '../response.ts'
 import { traceOf } from '../tracing.ts'
 import { decodeUrlKey } from '../url-keys.ts'
 import { findLayer } from './layers.ts'
@@ -76,7 +70,7 @@ export async function browse(
     reply.type('application/json; charset=utf-8').send(body)
   } catch (error) {
     if (!(error instanceof KeyMeshError)) throw error
-    sendError(reply, failure(error.code as Code, error.message, error.outcome))
+    sendError(reply, failureOfError(error))
   } finally {
     clearTimeout(timer)
   }

@@ -1,13 +1,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Logger } from '../../../base/platform/logger.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
-import {
-  type Code,
-  errorOf,
-  type Failure,
-  failure,
-  KeyMeshError
-} from '../../../base/protocol/errors.ts'
+import { errorOf, type Failure, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
 import { groupOfPartition } from '../../../base/protocol/ids.ts'
 import type { KeyListing, KeyLocation, MovePlan } from '../../../base/protocol/inspection/api.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
@@ -25,10 +19,10 @@ import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
+import { startEventStream } from '../output/event-stream.ts'
 import { encodeCursor, rangeOf, remainingSpan } from '../ranges.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
-import { echoSessionToken, internalFailure, sendError } from '../response.ts'
-import { startEventStream } from '../routes/watch.ts'
+import { echoSessionToken, failureOfError, internalFailure, sendError } from '../response.ts'
 import { traceOf } from '../tracing.ts'
 import { LiveStreams } from './live.ts'
 import { roundOf, TOPICS, type Topic, type TopicName } from './topics.ts'
@@ -103,8 +97,7 @@ export class InspectionRoutes {
 
   #failureOf(error: unknown, request?: FastifyRequest): Failure {
     if (error instanceof BadRequest) return failure(error.code, error.message)
-    if (error instanceof KeyMeshError)
-      return failure(error.code as Code, error.message, error.outcome)
+    if (error instanceof KeyMeshError) return failureOfError(error)
     return internalFailure(
       this.#deps.logger,
       request?.method ?? 'GET',

@@ -7,7 +7,7 @@ import { type OutputTarget, ResponseOutput } from './response-output.ts'
 /** Smaller results are not counted: they take less memory than their requests. */
 const UNCOUNTED_BYTES_MAX = 2 * 1024
 
-const NO_BUDGET = failure(
+export const NO_BUDGET = failure(
   'overloaded',
   'the node holds too many unsent responses, and could not take another large one in time; retry ' +
     'later or with a longer timeout'

@@ -1,9 +1,14 @@
 import { Buffer } from 'node:buffer'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realTimers } from '../../../base/platform/system.ts'
+import { timeOfStamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
-import type { OpenWatchItem } from '../../../client/operations/watches/initial-watcher.ts'
-import { jsonBytes } from '../json-bytes.ts'
+import type {
+  OpenWatch,
+  OpenWatchItem
+} from '../../../client/operations/watches/initial-watcher.ts'
+import type { Source } from '../../backend/backend.ts'
+import { changeJson, typeOfChange } from '../change-json.ts'
 import type { Encoding } from '../url-keys.ts'
 
 /** The data of a longer event is not copied for each watch. */
@@ -39,8 +44,31 @@ export class LargeData {
   }
 }
 
-/** Returns a server-sent event in two parts. The second is the same for all watches. */
-export function formatEvent(item: OpenWatchItem, encoding: Encoding): [string, string | LargeData] {
+/** An event or a part of it. Its `data` follows its `head`. */
+export type EventPart = readonly [head: string, data: string | LargeData]
+
+/** `onTaken` gets each change that is taken from `watch`, and undefined if none is left. */
+export function watchEvents(
+  watch: OpenWatch,
+  encoding: Encoding,
+  onTaken: (change: WatchedChange | undefined) => void
+): Source<EventPart> {
+  return {
+    start: () => watch.start(),
+    take: () => {
+      const item = watch.take()
+      if (item === undefined || item.type === 'change') onTaken(item?.change)
+      return item && formatEvent(item, encoding)
+    },
+    get failure() {
+      return watch.failure
+    },
+    close: () => watch.close()
+  }
+}
+
+/** The `data` of the result is the same for all watches. */
+function formatEvent(item: OpenWatchItem, encoding: Encoding): EventPart {
   const { cursor } = item
   if (item.type === 'progress')
     return [`event: progress\nid: ${cursor}\n`, `data: {"staleness":${item.staleness}}\n\n`]
@@ -50,20 +78,20 @@ export function formatEvent(item: OpenWatchItem, encoding: Encoding): [string, s
   const encoded = encodedChanges[encoding ?? 'text']
   let data = encoded.get(change)
   if (data === undefined) {
-    const text = encodeChange(change, encoding)
-    const isLarge = text.length > COPIED_CHARACTERS_MAX
-    data = isLarge ? new LargeData(text, () => encoded.delete(change)) : text
+    const text = `data: ${JSON.stringify(fieldsOf(change, encoding))}\n\n`
+    data = dataOf(text, () => encoded.delete(change))
     encoded.set(change, data)
   }
-  return [`event: ${change.value === undefined ? 'delete' : 'put'}\nid: ${cursor}\n`, data]
+  return [`event: ${typeOfChange(change)}\nid: ${cursor}\n`, data]
 }
 
-function encodeChange(change: WatchedChange, encoding: Encoding): string {
-  const { key, value, revision, expired } = change
-  const name = encoding === undefined ? jsonBytes(key) : Buffer.from(key).toString('base64url')
-  const data =
-    value === undefined
-      ? { key: name, revision, ...(expired ? { expired } : {}) }
-      : { key: name, value: jsonBytes(value), revision }
-  return `data: ${JSON.stringify(data)}\n\n`
+/** `forget` is called when nobody writes the large data any more. */
+export function dataOf(text: string, forget = (): void => {}): string | LargeData {
+  return text.length > COPIED_CHARACTERS_MAX ? new LargeData(text, forget) : text
+}
+
+export function fieldsOf(change: WatchedChange, encoding: Encoding): object {
+  const { key, value, revision, expired, stamp, previous } = change
+  const time = stamp ? timeOfStamp(stamp) : undefined
+  return changeJson({ key, value, revision, expired, time, previous }, encoding !== undefined)
 }

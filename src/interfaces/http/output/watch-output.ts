@@ -111,15 +111,24 @@ export class WatchOutput {
     outcome: CallOutcome<'watch'>,
     reserve: (bytes: number, shared: object) => Cancel | undefined
   ): number {
-    const last = pagesOf(outcome)
-      .findLast(({ changes }) => changes.length > 0)
-      ?.changes.at(-1)
+    const last = lastChangeOf(outcome)
     if (last === undefined) return 0
-    // All keys and values of a reply are views of one buffer.
     const { buffer } = last.key
     const release = reserve(buffer.byteLength, buffer)
     if (release === undefined) return buffer.byteLength
     this.#replies.set(last, release)
     return 0
   }
+}
+
+/** All keys and values of the reply are views of the same buffer as the key of this change. */
+function lastChangeOf(outcome: CallOutcome<'watch'>): WatchedChange | undefined {
+  return pagesOf(outcome)
+    .findLast(({ changes }) => changes.length > 0)
+    ?.changes.at(-1)
+}
+
+/** The memory that the changes of a reply take. */
+export function bytesOfReply(outcome: CallOutcome<'watch'>): number {
+  return lastChangeOf(outcome)?.key.buffer.byteLength ?? 0
 }

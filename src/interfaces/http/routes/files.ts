@@ -1,7 +1,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { errorMessage } from '../../../base/platform/errors.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
-import { type Code, errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
+import { errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
 import {
   checkAttributes,
   checkFolder,
@@ -25,7 +25,7 @@ import { discardBody, pickHeaders, Transfers, withListingBudget } from '../files
 import { targetOf } from '../output/response-output.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
 import { RequestInput } from '../request-input.ts'
-import { echoSessionToken, failureResponse, send } from '../response.ts'
+import { echoSessionToken, failureOfError, failureResponse, send } from '../response.ts'
 import { traceOf } from '../tracing.ts'
 
 const readGet = requestReader(API.getFile)
@@ -138,7 +138,7 @@ export class FileRoutes {
     }
     discardBody(raw)
     if (!(error instanceof KeyMeshError)) throw error
-    const response = failureResponse(failure(error.code as Code, error.message, error.outcome))
+    const response = failureResponse(failureOfError(error))
     send(reply, error instanceof UnsatisfiableRangeError ? { ...response, status: 416 } : response)
   }
 }

@@ -1,4 +1,5 @@
 import { unreachable } from '../../../base/platform/assert.ts'
+import type { Attributes } from '../../../base/protocol/attributes.ts'
 import { failure } from '../../../base/protocol/errors.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { outOfBounds, refusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
@@ -26,8 +27,8 @@ export function recordResponse(
   }
   const contentEncoding = attributes?.contentEncoding
   if (contentEncoding !== undefined) headers['content-encoding'] = contentEncoding
-  if (attributes?.isCounter) headers['keymesh-value-type'] = 'counter'
-  else if (attributes?.pageSet !== undefined) headers['keymesh-value-type'] = 'redis'
+  const valueType = valueTypeOf(attributes)
+  if (valueType !== undefined) headers['keymesh-value-type'] = valueType
   headers['content-type'] = 'application/octet-stream'
   return ok(headers, Buffer.from(value.buffer, value.byteOffset, value.length))
 }
@@ -110,4 +111,9 @@ export function matchesRevision(header: string, revision: number): boolean {
     .split(',')
     .map((tag) => tag.trim().replace(/^W\//, ''))
     .some((tag) => tag === '*' || tag === `"${revision}"`)
+}
+
+export function valueTypeOf(attributes: Attributes | undefined): 'counter' | 'redis' | undefined {
+  if (attributes?.isCounter) return 'counter'
+  return attributes?.pageSet === undefined ? undefined : 'redis'
 }

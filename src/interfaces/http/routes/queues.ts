@@ -3,7 +3,7 @@ import type { FastifyReply } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { concatBytes, utf8 } from '../../../base/protocol/bytes.ts'
-import { type Code, errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
+import { errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { JOB_KEYS } from '../../../base/protocol/queue.ts'
 import { bytes } from '../../../client/codecs.ts'
@@ -28,7 +28,7 @@ import {
 } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
-import { runCancellable, sendError } from '../response.ts'
+import { failureOfError, runCancellable, sendError } from '../response.ts'
 import { type Change, type ChangeOutcome, runChange, serveChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 import { ScanSlots } from './scan-slots.ts'
@@ -177,7 +177,7 @@ export class QueueRoutes {
       (body) => finish({ ok: true, body, groups: [] }),
       (error: unknown) => {
         if (!(error instanceof KeyMeshError)) throw error
-        finish({ ok: false, failure: failure(error.code as Code, error.message, error.outcome) })
+        finish({ ok: false, failure: failureOfError(error) })
       }
     )
     return stop

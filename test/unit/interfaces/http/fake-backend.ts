@@ -243,6 +243,8 @@ export class FakeBackend implements Backend {
 
   watch(): undefined {}
 
+  changes(): undefined {}
+
   onStopping(): void {}
 
   metrics(): string {

@@ -1,0 +1,104 @@
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { timeOfStamp } from '../../../base/protocol/stamp.ts'
+import { bytesOfChange, type WatchedChange } from '../../../base/protocol/watch.ts'
+import {
+  type KeyHistory,
+  type KeyHistoryOutcome,
+  readKeyHistory
+} from '../../../client/operations/watches/key-history.ts'
+import type { PollSender } from '../../../client/operations/watches/watch-polls.ts'
+import type { MayHold } from '../../../client/routing/types.ts'
+import { type Backend, NO_MAP } from '../../backend/backend.ts'
+import { contextOf } from '../../backend/client.ts'
+import { API } from '../api/table.ts'
+import { typeOfChange } from '../change-json.ts'
+import { BudgetedRead, NO_BUDGET } from '../output/budgeted-read.ts'
+import { jsonStream } from '../output/json-stream.ts'
+import { targetOf } from '../output/response-output.ts'
+import { bytesOfReply } from '../output/watch-output.ts'
+import { keyRequestReader } from '../request.ts'
+import { sendError } from '../response.ts'
+import { traceOf } from '../tracing.ts'
+import { valueTypeOf } from './key-responses.ts'
+
+/** A search holds its result and one reply, however many changes it passes. */
+const HELD_BYTES_MAX = 10 * 1024 * 1024
+
+type Done = (outcome: KeyHistoryOutcome) => void
+
+const read = keyRequestReader(API.keyHistory)
+
+export function getKeyHistory(
+  backend: Backend,
+  request: FastifyRequest,
+  reply: FastifyReply
+): void {
+  const { key, query, timeoutMs } = read(request)
+  const { limit = API.keyHistory.query.limit.default, before } = query
+  const map = backend.map()
+  const done: Done = (outcome) => {
+    const changes = outcome.ok ? outcome.changes : []
+    // The polls of a search do not count towards a rate, because they are those of a watch.
+    backend.caller?.charge(
+      1,
+      changes.reduce((sum, change) => sum + bytesOfChange(change), 0)
+    )
+    if (outcome.ok) reply.type('application/json; charset=utf-8').send(jsonStream(bodyOf(outcome)))
+    else sendError(reply, outcome.failure)
+  }
+  const start = (remainingMs: number, mayHold: MayHold, finish: Done): Cancel => {
+    if (map === undefined) {
+      finish({ ok: false, failure: NO_MAP })
+      return () => {}
+    }
+    const sendPoll = countingSender(mayHold, () => {
+      cancel()
+      finish({ ok: false, failure: NO_BUDGET })
+    })
+    const search = { map, key, limit, before, sendPoll, timeoutMs: remainingMs }
+    const cancel = readKeyHistory(contextOf(backend, traceOf(request)), search, finish)
+    return cancel
+  }
+  const search = new BudgetedRead(targetOf(backend.output, reply.raw), {
+    timeoutMs,
+    start,
+    done,
+    fail: (failed) => sendError(reply, failed)
+  })
+  reply.raw.once('close', search.start())
+}
+
+/** Withholds the replies from the first that does not fit, and calls `onRefused` once, later. */
+function countingSender(mayHold: MayHold, onRefused: () => void): PollSender {
+  let bytes = 0
+  let isRefused = false
+  return (poll, send, done) =>
+    send(poll, (outcome) => {
+      if (isRefused) return
+      bytes += bytesOfReply(outcome)
+      isRefused = !mayHold(Math.min(bytes, HELD_BYTES_MAX), HELD_BYTES_MAX)
+      if (isRefused) queueMicrotask(onRefused)
+      else done(outcome)
+    })
+}
+
+function bodyOf({ changes, oldest, isComplete, next }: KeyHistory): object {
+  const replaced = changes.at(-1)?.previous
+  const versions = (replaced ? [...changes, replaced] : changes).map(versionOf)
+  return { versions, oldest: timeOfStamp(oldest), ...(!isComplete && { next }) }
+}
+
+function versionOf(change: Partial<WatchedChange> & Pick<WatchedChange, 'value'>): object {
+  const { revision, stamp, value, attributes, expired } = change
+  const fields = {
+    type: typeOfChange(change),
+    revision,
+    time: stamp && timeOfStamp(stamp),
+    value,
+    valueType: valueTypeOf(attributes),
+    contentEncoding: attributes?.contentEncoding,
+    expired: expired || undefined
+  }
+  return Object.fromEntries(Object.entries(fields).filter(([, field]) => field !== undefined))
+}
