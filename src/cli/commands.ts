@@ -10,6 +10,7 @@ import {
   options
 } from './command-spec.ts'
 import { FILE_COMMANDS, FILE_GROUPS } from './files/commands.ts'
+import { ANY_PREFIX, BASE64URL_OUTPUT, WATCH_COMMANDS } from './keys/watch-commands.ts'
 import {
   DATA,
   LISTENER_SETTINGS,
@@ -31,7 +32,6 @@ const IF_REVISION = count(
   'change the key only if it is at revision R (0 means that the key must not exist)'
 )
 const PREFIX = setting('prefix', 'P', 'delete all keys that begin with P (not atomic)')
-const ANY_PREFIX = anyText('prefix', 'P', 'select keys that begin with P, which may be empty')
 const KEY = ['KEY', 'the key, 1 to 4096 bytes'] as const
 
 // Each command imports its implementation when it runs, so that `get` does not load the server.
@@ -197,7 +197,7 @@ prints both exactly. A scan is not a snapshot.`,
       flag('keysOnly', 'omit the values'),
       flag('count', 'print only the number of keys'),
       flag('reverse', 'list in descending order'),
-      flag('base64url', 'read and print keys as unpadded base64url')
+      BASE64URL_OUTPUT
     ]
   ),
   examples: [
@@ -206,32 +206,6 @@ prints both exactly. A scan is not a snapshot.`,
     'keymesh scan --reverse --limit 1 --json  # the last key'
   ],
   run: async (invocation) => (await import('./keys/scan.ts')).scan(invocation)
-}
-
-const watch: ClientCommand = {
-  kind: 'client',
-  name: 'watch',
-  args: [['[KEY]', 'the key to watch, unless --prefix is given']],
-  summary: 'print changes of a key or prefix as they happen',
-  description: `Prints one line per change until Ctrl-C: put, delete or expired, then the key
-and any new value, separated by tabs. Exits with 1 if the cursor of --from is
-too old.`,
-  options: options(CLIENT_SETTINGS, [
-    ANY_PREFIX,
-    setting(
-      'from',
-      'CURSOR',
-      'resume after the event with this cursor (--json prints the cursors)'
-    ),
-    flag('initial', 'first print reset, the current keys and synced; again if changes were missed'),
-    flag('base64url', 'read and print keys as unpadded base64url')
-  ]),
-  examples: [
-    'keymesh watch user:1',
-    "keymesh watch --prefix ''            # all keys",
-    'keymesh watch --prefix user: --json  # with revisions and cursors'
-  ],
-  run: async (invocation) => (await import('./keys/watch.ts')).watch(invocation)
 }
 
 const txn: ClientCommand = {
@@ -552,7 +526,7 @@ export const COMMANDS: readonly CliCommand[] = [
   put,
   remove,
   scan,
-  watch,
+  ...WATCH_COMMANDS,
   txn,
   lock,
   nodes,

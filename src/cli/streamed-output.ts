@@ -12,7 +12,7 @@ export interface ListFormat<T> {
  * Output is written in chunks of this size. No further items are read while a chunk is being
  * written.
  */
-const CHUNK_CHARACTERS = 64 * 1024
+export const CHUNK_CHARACTERS = 64 * 1024
 
 /** One JSON object, whose field `name` is the array of items. */
 export function jsonList<T>(name: string, format: (item: T) => string): ListFormat<T> {

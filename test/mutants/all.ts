@@ -5,6 +5,7 @@ import { CLIENT_MUTANTS } from './client.ts'
 import { FEED_MUTANTS } from './feed.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { HEALTH_MUTANTS } from './health.ts'
+import { HTTP_HISTORY_MUTANTS } from './http-history.ts'
 import { INSPECTION_MUTANTS } from './inspection.ts'
 import { LEASE_MUTANTS } from './leases.ts'
 import { LINK_MUTANTS } from './links.ts'
@@ -64,6 +65,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...REDIS_OUTCOME_MUTANTS,
   ...MQTT_MUTANTS,
   ...HEALTH_MUTANTS,
+  ...HTTP_HISTORY_MUTANTS,
   ...INSPECTION_MUTANTS,
   ...LOCK_MUTANTS,
   ...QUEUE_MUTANTS,

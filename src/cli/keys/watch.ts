@@ -1,34 +1,69 @@
-import { Buffer } from 'node:buffer'
-import type { WatchEvent, WatchOptions } from '../../client/watch-api.ts'
-import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
+import type { KeyMesh } from '../../client/api.ts'
+import { internalsOf } from '../../client/internals.ts'
+import type { At } from '../../client/operations/moments/moment-cursor.ts'
+import { resolveTypedTime } from '../../client/typed-time.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
 import { parseKey, parseKeyPart } from '../input.ts'
-import { writeStdout } from '../output.ts'
+import { printMessage, writeStdout } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
-import { formatBytes } from '../table.ts'
+import { formatBatch, formatEvent } from './watch-output.ts'
 
-/** Runs until a signal arrives or standard output is closed. */
+// Both commands run until a signal arrives or standard output is closed.
+
+const DONE: StreamedResult = { type: 'streamed', exitCode: EXIT.done }
+
 export async function watch(invocation: Invocation): Promise<StreamedResult> {
   const { values, connection, signal } = invocation
-  const isBase64url = values.get('base64url') === true
-  const target = parseTarget(invocation, isBase64url)
-  const from = values.get('from') as string | undefined
-  const formatChange = values.get('json') === true ? jsonLine : plainLine
+  const options = parseOptions(invocation)
+  const previous = values.get('previous') === true || values.has('since')
+  const format = formatOf(invocation, previous)
   return await withClient(connection, signal, async (kv) => {
-    const start = {
-      ...(from === undefined ? {} : { from }),
-      initial: values.get('initial') === true
+    const since = await resolveSince(kv, invocation)
+    for await (const event of kv.watch({ ...options, ...(since && { since }), previous })) {
+      if (!(await writeStdout(formatEvent(event, format)))) break
     }
-    const changes = kv.watch({ ...target, ...start, signal })
-    for await (const change of changes) {
-      if (!(await writeStdout(formatChange(change, isBase64url)))) break
-    }
-    return { type: 'streamed', exitCode: EXIT.done }
+    return DONE
   })
 }
 
-function parseTarget({ args, values }: Invocation, isBase64url: boolean): WatchOptions {
+export async function changes(invocation: Invocation): Promise<StreamedResult> {
+  const { connection, signal } = invocation
+  const options = parseOptions(invocation)
+  const format = formatOf(invocation, true)
+  return await withClient(connection, signal, async (kv) => {
+    const since = await resolveSince(kv, invocation)
+    let reported = ''
+    for await (const batch of kv.changes({ ...options, ...(since && { from: since }) })) {
+      const waitingFor = batch.type === 'progress' ? batch.waitingFor.join(', ') : ''
+      if (waitingFor !== '' && waitingFor !== reported && !format.isJson)
+        printMessage(`the feed waits for these partitions: ${waitingFor}; see "keymesh status"`)
+      reported = waitingFor
+      for (const text of formatBatch(batch, format)) if (!(await writeStdout(text))) return DONE
+    }
+    return DONE
+  })
+}
+
+function formatOf({ values }: Invocation, hasTimes: boolean) {
+  const isBase64url = values.get('base64url') === true
+  return { isJson: values.get('json') === true, isBase64url, hasTimes }
+}
+
+function parseOptions(invocation: Invocation) {
+  const { values, signal } = invocation
+  const from = values.get('from') as string | undefined
+  const initial = values.get('initial') === true
+  if (values.has('since') && (from !== undefined || initial))
+    throw new InvalidOptions('--since cannot be combined with --from or --initial')
+  const target = parseTarget(invocation, values.get('base64url') === true)
+  return { ...target, ...(from === undefined ? {} : { from }), initial, signal }
+}
+
+function parseTarget(
+  { args, values }: Invocation,
+  isBase64url: boolean
+): { key: Uint8Array } | { prefix: Uint8Array } {
   const [name] = args
   const prefix = values.get('prefix') as string | undefined
   if ((name === undefined) === (prefix === undefined)) {
@@ -38,27 +73,14 @@ function parseTarget({ args, values }: Invocation, isBase64url: boolean): WatchO
   return { prefix: parseKeyPart('--prefix', prefix ?? '', isBase64url) }
 }
 
-function jsonLine(change: WatchEvent<Uint8Array>, isBase64url: boolean): string {
-  const { type, cursor } = change
-  if (type === 'progress')
-    return `${JSON.stringify({ type, cursor, staleness: change.staleness })}\n`
-  if (type === 'reset' || type === 'synced') return `${JSON.stringify({ type, cursor })}\n`
-  const { keyBytes, revision } = change
-  const key = isBase64url ? Buffer.from(keyBytes).toString('base64url') : jsonBytes(keyBytes)
-  const details =
-    change.type === 'put'
-      ? { value: jsonBytes(change.value) }
-      : change.expired
-        ? { expired: true }
-        : {}
-  return `${JSON.stringify({ type, key, ...details, revision, cursor })}\n`
-}
-
-function plainLine(change: WatchEvent<Uint8Array>, isBase64url: boolean): string {
-  if (change.type === 'progress') return ''
-  if (change.type === 'reset' || change.type === 'synced') return `${change.type}\n`
-  const { keyBytes } = change
-  const key = isBase64url ? Buffer.from(keyBytes).toString('base64url') : formatBytes(keyBytes)
-  if (change.type === 'put') return `put\t${key}\t${formatBytes(change.value)}\n`
-  return `${change.expired ? 'expired' : 'delete'}\t${key}\n`
+async function resolveSince(
+  kv: KeyMesh<Uint8Array>,
+  { values, signal }: Invocation
+): Promise<At | undefined> {
+  const text = values.get('since') as string | undefined
+  if (text === undefined) return undefined
+  const { context, timeoutMs } = internalsOf(kv, '--since')
+  const { map } = context
+  if (map === undefined) throw new TypeError('the connected client has no cluster map')
+  return await resolveTypedTime(context, { map, timeoutMs, signal, name: '--since', text })
 }

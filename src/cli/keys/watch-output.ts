@@ -1,0 +1,65 @@
+import { Buffer } from 'node:buffer'
+import type { ChangeBatch } from '../../client/changes-api.ts'
+import type { KeyEvent, WatchEvent } from '../../client/watch-api.ts'
+import { changeJson, type PrintedChange } from '../../interfaces/http/change-json.ts'
+import { CHUNK_CHARACTERS } from '../streamed-output.ts'
+import { formatBytes } from '../table.ts'
+
+interface Format {
+  readonly isJson: boolean
+  readonly isBase64url: boolean
+  /** Whether plain lines begin with the time. */
+  readonly hasTimes: boolean
+}
+
+type Batch = ChangeBatch<Uint8Array>
+type Change = KeyEvent<Uint8Array>
+
+export function formatEvent(event: WatchEvent<Uint8Array>, format: Format): string {
+  const { type, cursor } = event
+  if (type !== 'put' && type !== 'delete') return formatMarker(event, format)
+  if (!format.isJson) return plainLine(event, format)
+  return `${JSON.stringify({ ...jsonOf(event, format), cursor })}\n`
+}
+
+/** Yields the text in chunks, because that of one transaction can exceed the longest string. */
+export function* formatBatch(batch: Batch, format: Format): Generator<string> {
+  const { events, ...marker } = batch
+  const { type, time, cursor } = marker
+  if (type !== 'changes') return yield formatMarker(marker, format)
+  let text = format.isJson ? `{"type":"changes","time":${time},"events":[` : ''
+  for (const [i, event] of events.entries()) {
+    if (format.isJson) text += (i === 0 ? '' : ',') + JSON.stringify(jsonOf(event, format))
+    else text += plainLine(event, format)
+    if (text.length < CHUNK_CHARACTERS) continue
+    yield text
+    text = ''
+  }
+  if (format.isJson) yield `${text}],"cursor":"${cursor}"}\n`
+  else yield cursor === '' ? text : `${text}cursor\t${cursor}\n`
+}
+
+function formatMarker(marker: { readonly type: string }, { isJson }: Format): string {
+  if (isJson) return `${JSON.stringify(marker)}\n`
+  return marker.type === 'progress' ? '' : `${marker.type}\n`
+}
+
+function jsonOf(event: Change, { isBase64url }: Format): object {
+  return { type: event.type, ...changeJson(changeOf(event), isBase64url) }
+}
+
+function plainLine(event: Change, { isBase64url, hasTimes }: Format): string {
+  const { key, value, expired, time, previous } = changeOf(event)
+  const name = isBase64url ? Buffer.from(key).toString('base64url') : formatBytes(key)
+  const fields = [expired ? 'expired' : event.type, name]
+  if (hasTimes) fields.unshift(time === undefined ? '-' : new Date(time).toISOString())
+  if (value !== undefined) fields.push(formatBytes(value))
+  if (previous !== undefined) fields.push(`was ${formatBytes(previous.value)}`)
+  return `${fields.join('\t')}\n`
+}
+
+function changeOf(event: Change): PrintedChange {
+  const { keyBytes: key, revision, time, previous } = event
+  const value = event.type === 'put' ? event.value : undefined
+  return { key, value, revision, expired: event.type === 'delete' && event.expired, time, previous }
+}
