@@ -1,13 +1,14 @@
 import { useState } from 'preact/hooks'
 import { Button, CopyButton } from '../components/controls.tsx'
 import { Dialog } from '../components/dialog.tsx'
-import { saveAs } from '../components/download.ts'
 import { Detail, Facts, Notice, Problem } from '../components/layout.tsx'
 import { Key } from '../components/user-text.tsx'
 import { isAllowed, useLoad, useSession } from '../connection/session.ts'
-import { type ByteString, escapeBytes, fromBase64url, toArray } from '../text/bytes.ts'
+import { type ByteString, escapeBytes, fromBase64url } from '../text/bytes.ts'
 import { count, duration, size } from '../text/format.ts'
+import { DownloadButton } from './download-button.tsx'
 import { Editor } from './editor.tsx'
+import { History } from './history.tsx'
 import { LayerNotice } from './layers.tsx'
 import {
   deleteKey,
@@ -38,30 +39,33 @@ export function KeyDetail({ name, version, onChange }: KeyProps & { version: num
     onChange()
   }
   return (
-    <Detail label="Key">
-      <header>
-        <h2>
-          <Key bytes={name} />
-        </h2>
-        <CopyButton text={escapeBytes(name)} name="key" />
-      </header>
-      <Problem message={error ?? layerError} />
-      {layer && <LayerNotice layer={layer} name={name} />}
-      {stored === null && <Notice tone="unknown">This key does not exist.</Notice>}
-      {stored && <KeyFacts name={name} stored={stored} />}
-      {isEditing && layer === null && (
-        <Editor id={name} initial={() => draftOf(name, stored ?? undefined)} onDone={onDone} />
-      )}
-      {stored && isShown && !(isEditing && layer === null) && (
-        <Content
-          name={name}
-          stored={stored}
-          isPlain={layer === null}
-          onChange={onChange}
-          onEdit={() => setEditing(true)}
-        />
-      )}
-    </Detail>
+    <>
+      <Detail label="Key">
+        <header>
+          <h2>
+            <Key bytes={name} />
+          </h2>
+          <CopyButton text={escapeBytes(name)} name="key" />
+        </header>
+        <Problem message={error ?? layerError} />
+        {layer && <LayerNotice layer={layer} name={name} />}
+        {stored === null && <Notice tone="unknown">This key does not exist.</Notice>}
+        {stored && <KeyFacts name={name} stored={stored} />}
+        {isEditing && layer === null && (
+          <Editor id={name} initial={() => draftOf(name, stored ?? undefined)} onDone={onDone} />
+        )}
+        {stored && isShown && !(isEditing && layer === null) && (
+          <Content
+            name={name}
+            stored={stored}
+            isPlain={layer === null}
+            onChange={onChange}
+            onEdit={() => setEditing(true)}
+          />
+        )}
+      </Detail>
+      <History name={name} stored={stored} layer={layer} version={version} onChange={onChange} />
+    </>
   )
 }
 
@@ -139,19 +143,11 @@ export function DeleteButton({
           onClose={onClose}
         >
           <p>
-            This cannot be undone. The key is deleted only if it is still at revision{' '}
-            {count(revision)}.
+            Without history, this cannot be undone. The key is deleted only if it is still at
+            revision {count(revision)}.
           </p>
         </Dialog>
       )}
     </>
-  )
-}
-
-export function DownloadButton({ name, bytes }: { name: ByteString; bytes: ByteString }) {
-  return (
-    <button type="button" onClick={() => saveAs(escapeBytes(name), new Blob([toArray(bytes)]))}>
-      Download
-    </button>
   )
 }

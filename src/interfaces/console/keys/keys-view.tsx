@@ -63,11 +63,27 @@ export function KeysView({ parameters }: { parameters: Parameters }) {
           {!create && key && (
             <KeyDetail key={key} name={unescapeBytes(key)} version={version} onChange={refresh} />
           )}
-          {!create && !key && <p class="nothing is-extra">Select a key to see its value.</p>}
+          {!create && !key && <NoSelection parameters={parameters} />}
           {mayList && <Changes parameters={parameters} />}
         </div>
       </div>
     </>
+  )
+}
+
+/** The list has no deleted keys, so this links to the key that the search names. */
+function NoSelection({ parameters }: { parameters: Parameters }) {
+  const { prefix } = parameters
+  return (
+    <div class={prefix ? 'nothing' : 'nothing is-extra'}>
+      <p>Select a key to see its value.</p>
+      {prefix && (
+        <p>
+          For a deleted key, type its full name and{' '}
+          <a href={linkTo('keys', { ...parameters, key: prefix })}>look for earlier values</a>.
+        </p>
+      )}
+    </div>
   )
 }
 

@@ -3,6 +3,7 @@ import type {
   JsonKey,
   KeyLocation,
   KeyOwner,
+  KeyVersion,
   Layer
 } from '../../../base/protocol/inspection/api.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
@@ -119,8 +120,21 @@ export async function saveDraft(api: Api, draft: Draft): Promise<void> {
   const key = checkSize('key', unescapeBytes(draft.key), KEY_BYTES_MAX)
   if (key === '') throw new Error('the key is empty')
   if (draft.isCounter) return await saveCounter(api, key, draft)
-  const body = toArray(checkSize('value', bytesOf(draft), VALUE_BYTES_MAX))
-  const headers = { 'if-match': `"${draft.revision}"` }
+  await saveBytes(api, key, draft, { bytes: bytesOf(draft), contentEncoding: undefined })
+}
+
+/** Takes only the revision and the TTL from `draft`. */
+async function saveBytes(
+  api: Api,
+  key: ByteString,
+  draft: Draft,
+  { bytes, contentEncoding }: Pick<StoredValue, 'bytes' | 'contentEncoding'>
+): Promise<void> {
+  const body = toArray(checkSize('value', bytes, VALUE_BYTES_MAX))
+  const headers = {
+    'if-match': `"${draft.revision}"`,
+    ...(contentEncoding && { 'content-encoding': contentEncoding })
+  }
   await api.call(pathOf(key), {
     method: 'PUT',
     query: { ...BASE64URL, ttl: ttlOf(draft) },
@@ -150,6 +164,19 @@ async function saveCounter(api: Api, name: ByteString, draft: Draft): Promise<vo
   })
   const { committed } = await api.json<{ committed: boolean }>('/v1/txn', { method: 'POST', body })
   if (!committed) throw new ApiError('conflict', 'the counter has changed')
+}
+
+/** Writes an earlier value over `current` as an edit does, or rejects with `conflict`. */
+export function putBack(
+  api: Api,
+  key: ByteString,
+  { value = '', valueType, contentEncoding }: KeyVersion,
+  current: StoredValue | null
+): Promise<void> {
+  const draft = draftOf(key, current ? { ...current, bytes: '' } : undefined)
+  const bytes = fromJson(value)
+  if (valueType === 'counter') return saveCounter(api, key, { ...draft, text: bytes })
+  return saveBytes(api, key, draft, { bytes, contentEncoding })
 }
 
 export async function deleteKey(api: Api, key: ByteString, revision: number): Promise<void> {

@@ -45,7 +45,7 @@ export function Value({ label, bytes, children }: Parent & { label: string; byte
 }
 
 /** Extends the part to the end of a UTF-8 character. */
-const firstBytes = (bytes: ByteString, limit: number): ByteString =>
+export const firstBytes = (bytes: ByteString, limit: number): ByteString =>
   bytes.slice(0, limit) + bytes.slice(limit, limit + 3).replace(/[^\x80-\xbf].*/s, '')
 
 /** The first format is the default. `unpacked` is a MessagePack value as JSON. */

@@ -51,7 +51,7 @@ export interface HttpRequest {
 }
 
 const GROUPS = [
-  ['Keys', /^\/v1\/(kv|watch|redis|layer)/],
+  ['Keys', /^\/v1\/(kv|watch|changes|history|redis|layer)/],
   ['Transactions', /^\/v1\/(txn|transactions)/],
   ['Locks', /^\/v1\/locks/],
   ['Files', /^\/v1\/files/],
@@ -118,7 +118,7 @@ export function requestOf(operation: Operation, inputs: Inputs): HttpRequest {
     encodeURIComponent(inputs[name]?.toWellFormed() || name.toUpperCase()).replaceAll('%3A', ':')
   )
   const query = given('query')
-  if (operationId === 'watch' && query.key === undefined) query.prefix ??= ''
+  if (['watch', 'changes'].includes(operationId) && query.key === undefined) query.prefix ??= ''
   const headers = given('header')
   for (const name of ['if-match', 'if-none-match']) {
     if (/^\d+$/.test(headers[name] ?? '')) headers[name] = `"${headers[name]}"`

@@ -45,6 +45,7 @@ const CLIENT_CALLS: Readonly<Record<string, ClientCall>> = {
   touch: (key, options, body) => withField(body, 'ttl', (ttl) => log('touch', key, ttl, options)),
   scan: (_, options) => `for await (const entry of kv.scan(${options})) console.log(entry)`,
   watch: (_, options) => `for await (const event of kv.watch(${options})) console.log(event)`,
+  changes: (_, options) => `for await (const batch of kv.changes(${options})) console.log(batch)`,
   txn: (_, options, body) =>
     isJson(body) && !body.includes('"base64"') ? log('txn', body, options) : undefined,
   lock: (key, options, body) =>

@@ -6,8 +6,10 @@ import { Pager } from '../components/pager.tsx'
 import { Key } from '../components/user-text.tsx'
 import type { Api } from '../connection/api.ts'
 import { isAllowed, useLoad, useSession } from '../connection/session.ts'
+import { DownloadButton } from '../keys/download-button.tsx'
 import { Editor } from '../keys/editor.tsx'
-import { DeleteButton, DownloadButton } from '../keys/key-detail.tsx'
+import { History } from '../keys/history.tsx'
+import { DeleteButton } from '../keys/key-detail.tsx'
 import { draftOf, drafts, readValue, type StoredValue } from '../keys/records.ts'
 import { Value } from '../keys/value.tsx'
 import { type ByteString, escapeBytes, fromBase64url } from '../text/bytes.ts'
@@ -42,18 +44,29 @@ async function find(
 export function RedisDetail({ version, ...named }: Named & { version: number }) {
   const { value: found, error } = useLoad((api, signal) => find(api, named, signal), [version])
   return (
-    <Detail label="Key">
-      <header>
-        <h2>
-          <Key bytes={named.name} />
-        </h2>
-        <CopyButton text={escapeBytes(named.name)} name="key" />
-      </header>
-      <Problem message={error} />
-      {found === null && <Notice tone="unknown">This key does not exist.</Notice>}
-      {found && <Facts facts={factsOf(found)} />}
-      {found && <Content {...named} {...found} />}
-    </Detail>
+    <>
+      <Detail label="Key">
+        <header>
+          <h2>
+            <Key bytes={named.name} />
+          </h2>
+          <CopyButton text={escapeBytes(named.name)} name="key" />
+        </header>
+        <Problem message={error} />
+        {found === null && <Notice tone="unknown">This key does not exist.</Notice>}
+        {found && <Facts facts={factsOf(found)} />}
+        {found && <Content {...named} {...found} />}
+      </Detail>
+      {found && found.stored.type !== 'redis' && (
+        <History
+          name={found.storedKey}
+          stored={found.stored}
+          layer={null}
+          version={version}
+          onChange={named.onChange}
+        />
+      )}
+    </>
   )
 }
 
