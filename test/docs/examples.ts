@@ -34,6 +34,7 @@ export const SCENARIOS = [
   'export',
   'backup',
   'names',
+  'history',
   'tutorial'
 ] as const
 

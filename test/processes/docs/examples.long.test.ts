@@ -95,6 +95,20 @@ test('a store is backed up and restored', async () => {
   await openTerminal({}, environment).runExample(scenario('names'))
 })
 
+test('a mistake is found in the history, undone and erased', async () => {
+  await using sandbox = new NodeSandbox()
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
+  const url = await node.ready(READY_MS_MAX)
+  const environment = { KEYMESH_SEED: await node.listening(), KEYMESH_TIMEOUT: '30s' }
+  const terminal = openTerminal({ 'http://127.0.0.1:8101': url }, environment)
+  await terminal.run('keymesh cluster set history 24h')
+  for (const example of examples) {
+    if (example.location.startsWith('docs/history.md') && example.kind === 'scenario')
+      await terminal.runExample(example)
+  }
+  await terminal.run(`curl ${url}/v1/history/config/mode`, /^\{"versions":\[\]/)
+})
+
 test('the same command on three machines forms one cluster', async () => {
   const ports = await freePorts(3)
   const machines = ports.map((_, i) => openMachine(ports, i))

@@ -9,7 +9,7 @@ import { type Example, outputPattern, parseCommands } from '../../docs/examples.
 import { WAITING_NOTICE } from '../command.ts'
 
 /** Commands that run until they are stopped. */
-const ENDLESS = /^(keymesh (start|dev|watch)|curl -N|sh node\.sh)\b/
+const ENDLESS = /^(keymesh (start|dev|watch|changes)|curl -N|sh node\.sh)\b/
 /** These would rebuild or test the checkout. test/tidy/docs.test.ts checks their scripts. */
 const NPM = /^(\w+=\S+ )*npm /
 
@@ -69,7 +69,7 @@ export class Terminal implements AsyncDisposable {
   async run(line: string, output = /^/): Promise<void> {
     const command = substitute(line, this.#replacements)
     if (ENDLESS.test(command)) {
-      const job = this.#spawn(`exec ${command}`)
+      const job = this.#spawn(`. ./.variables\nexec ${command}`)
       await expect.poll(() => job.output, { message: line }).toMatch(output)
       return
     }
