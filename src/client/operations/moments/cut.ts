@@ -94,11 +94,10 @@ const TOO_MANY_BACKUPS = failure(
  * With a stamp, each partition logs `begin` once it is closed up to that stamp, and its leader then
  * rewinds the later changes. Writes go on meanwhile.
  *
- * Without one, each
- * partition pauses writes and fixes its snapshot at `begin`. `confirm` is sent only after all have
- * answered, and succeeds only in a partition that has not changed since. So all snapshots were
- * current at the same time: between the last reply to `begin` and the first `confirm`. No clock is
- * involved.
+ * Without one, each partition pauses writes and fixes its snapshot at `begin`. `confirm` is sent
+ * only after all have answered, and succeeds only in a partition that has not changed since. So all
+ * snapshots were current at the same time: between the last reply to `begin` and the first
+ * `confirm`. No clock is involved.
  */
 export class ClusterCut {
   readonly #context: BackupContext
