@@ -1,10 +1,11 @@
-import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
+import { parseChoices, parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
-import { PLACEMENT_NAMES, type PlacementName } from '../../src/testing/simulation/cluster.ts'
+import { PLACEMENT_NAMES } from '../../src/testing/simulation/cluster.ts'
+import { HISTORY_MODES } from '../../src/testing/simulation/faults/history.ts'
 import { reportFacts } from '../report/facts.ts'
 import { spreadLines, spreadOf } from '../report/spread.ts'
 import { ProbeCoverage } from './harness/probe-coverage.ts'
-import { runSeed, type SeedReport } from './harness/seed.ts'
+import { runSeed, type SeedChoices, type SeedReport } from './harness/seed.ts'
 import { SeedPool, type SeedRun } from './harness/seed-pool.ts'
 
 await loadHash()
@@ -14,6 +15,7 @@ const HELP = `npm run simulate -- [options]
   --from 1        the first of them
   --workers 2     the number of processes
   --placement P   use only this one: ${PLACEMENT_NAMES.join(', ')}
+  --history A,B   use only some of: ${HISTORY_MODES.join(', ')}
   --all-probes    fail if no seed has reached some code probe
   --seed NAME     replay only this seed, and print its report`
 const FLAGS = {
@@ -21,6 +23,7 @@ const FLAGS = {
   from: { type: 'string', default: '1' },
   seed: { type: 'string' },
   placement: { type: 'string' },
+  history: { type: 'string' },
   workers: { type: 'string', default: '2' },
   'all-probes': { type: 'boolean', default: false },
   help: { type: 'boolean', default: false }
@@ -38,14 +41,18 @@ function parseOptions(args: readonly string[]) {
     throw new UserError(
       `--placement must be one of ${PLACEMENT_NAMES.join(', ')}; got ${values.placement}`
     )
-  return values.help ? undefined : { ...values, placement }
+  const history =
+    values.history === undefined
+      ? undefined
+      : parseChoices('history', values.history, HISTORY_MODES)
+  return values.help ? undefined : { ...values, choices: { placement, history } }
 }
 
 async function main(values: NonNullable<ReturnType<typeof parseOptions>>): Promise<number> {
-  const { placement } = values
-  if (values.seed !== undefined) return replay(values.seed, placement)
-  const campaign = new Campaign(values['all-probes'], placement)
-  const seeds = { from: Number(values.from), count: Number(values.seeds), placement }
+  const { choices } = values
+  if (values.seed !== undefined) return replay(values.seed, choices)
+  const campaign = new Campaign(values['all-probes'], choices)
+  const seeds = { from: Number(values.from), count: Number(values.seeds), choices }
   const workers = Number(values.workers)
   const pool = new SeedPool({ ...seeds, workers, replayEvery: REPLAY_EVERY }, (run) =>
     campaign.take(run)
@@ -54,8 +61,8 @@ async function main(values: NonNullable<ReturnType<typeof parseOptions>>): Promi
   return campaign.end(seeds.count)
 }
 
-function replay(seed: string, placement: PlacementName | undefined): number {
-  const report = runSeed(seed, undefined, placement)
+function replay(seed: string, choices: SeedChoices): number {
+  const report = runSeed(seed, undefined, choices)
   console.log(JSON.stringify(report, undefined, 2))
   return report.failure === undefined ? 0 : 1
 }
@@ -70,8 +77,10 @@ class Campaign {
   #replayed = 0
   #mismatches = 0
 
-  constructor(allProbes: boolean, placement: PlacementName | undefined) {
-    this.#replayFlags = placement === undefined ? '' : ` --placement ${placement}`
+  constructor(allProbes: boolean, choices: SeedChoices) {
+    this.#replayFlags = Object.entries(choices)
+      .map(([flag, value]) => (value === undefined ? '' : ` --${flag} ${value}`))
+      .join('')
     this.#allProbes = allProbes
   }
 
@@ -102,6 +111,7 @@ class Campaign {
     const faults = sum((one) => one.faults)
     const operations = sum((one) => one.operations)
     const clusters = spreadOf(reports.map(({ cluster }) => cluster))
+    const kinds = new Set(reports.flatMap(({ compared }) => Object.keys(compared)))
     const { unreached } = this.#coverage
     const missed = this.#allProbes ? unreached.length : 0
     const bad = failure + this.#mismatches + missed
@@ -113,6 +123,7 @@ class Campaign {
         `${faults} faults, ${sum((one) => one.events)} events`,
         `${operations} operations checked`,
         `${sum((one) => one.ok)} answered, ${sum((one) => one.unknown)} unknown`,
+        ...[...kinds].map((kind) => `  compared ${sum((one) => one.compared[kind] ?? 0)} ${kind}`),
         ...spreadLines(clusters).map((line) => `  ${line}`),
         ...this.#coverage.report(),
         `${((performance.now() - this.#began) / 1_000).toFixed(1)} s`

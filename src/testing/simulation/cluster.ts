@@ -16,6 +16,7 @@ import type { StateLimits } from '../../core/state/state-limits.ts'
 import { SimulatedClient } from './client.ts'
 import { storeProblem } from './disk-state.ts'
 import { Invariants } from './invariants/all.ts'
+import { ChangeInvariants } from './invariants/changes.ts'
 import { SimulatedNetwork } from './network.ts'
 import type { NetworkKnobs } from './network-knobs.ts'
 import { addressOf, SimulatedNode } from './node.ts'
@@ -84,6 +85,7 @@ export class SimulatedCluster {
   /** The placements that faults may ask for. */
   readonly placements: readonly PlacementName[]
   readonly #initialNodes: number
+  #changes: ChangeInvariants | undefined
 
   constructor(sim: Simulator, options: ClusterOptions) {
     this.sim = sim
@@ -133,6 +135,15 @@ export class SimulatedCluster {
       { length: options.clients },
       (_, i) => new SimulatedClient(sim, this.network, `client${i + 1}`, { seeds, version })
     )
+  }
+
+  /** Returns the list of all committed changes. The first call must precede `boot`. */
+  recordChanges(): ChangeInvariants {
+    if (this.#changes === undefined) {
+      this.#changes = new ChangeInvariants(this.stateLimits)
+      this.invariants.addShadows(this.#changes)
+    }
+    return this.#changes
   }
 
   boot(): void {

@@ -1,6 +1,6 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
-import type { PlacementName } from '../../../src/testing/simulation/cluster.ts'
+import type { SeedChoices } from './seed.ts'
 import type { SeedAnswer } from './seed-worker.ts'
 
 export interface Seeds {
@@ -10,8 +10,7 @@ export interface Seeds {
   readonly workers: number
   /** Seeds divisible by this are replayed in another process. */
   readonly replayEvery: number
-  /** Default: each seed draws one. */
-  readonly placement?: PlacementName | undefined
+  readonly choices: SeedChoices
 }
 
 export interface SeedRun extends SeedAnswer {
@@ -41,7 +40,7 @@ export class SeedPool {
     this.#onRun = onRun
     this.#next = seeds.from
     this.#workers = Array.from({ length: Math.max(2, seeds.workers) }, (_, i) => ({
-      child: fork(SCRIPT, [seeds.placement ?? ''], { stdio: 'inherit' }),
+      child: fork(SCRIPT, [JSON.stringify(seeds.choices)], { stdio: 'inherit' }),
       takesNew: i < seeds.workers,
       running: undefined
     }))

@@ -1,7 +1,6 @@
 import { recordProbes } from '../../../src/base/platform/code-probe.ts'
 import { loadHash } from '../../../src/base/protocol/partitioning.ts'
-import { PLACEMENT_NAMES } from '../../../src/testing/simulation/cluster.ts'
-import { runSeed, type SeedReport } from './seed.ts'
+import { runSeed, type SeedChoices, type SeedReport } from './seed.ts'
 
 export interface SeedAnswer {
   readonly report: SeedReport
@@ -10,12 +9,12 @@ export interface SeedAnswer {
 }
 
 await loadHash()
-const placement = PLACEMENT_NAMES.find((name) => name === process.argv[2])
+const choices = JSON.parse(process.argv[2] ?? '{}') as SeedChoices
 
 // A worker of SeedPool: runs each seed that it receives and replies with the report.
 process.on('message', (seed: string) => {
   const probes = recordProbes()
-  const report = runSeed(seed, undefined, placement)
+  const report = runSeed(seed, undefined, choices)
   const answer: SeedAnswer = { report, probes: [...probes] }
   process.send?.(answer)
 })

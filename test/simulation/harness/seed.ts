@@ -5,6 +5,7 @@ import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { type PlacementName, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
+import { drawHistory, type HistoryMode } from '../../../src/testing/simulation/faults/history.ts'
 import { breakLinks } from '../../../src/testing/simulation/faults/network.ts'
 import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -27,6 +28,7 @@ import { checkProgressOnLowDisks } from '../storage/progress.ts'
 import { checkRepairOfAllReplicas } from '../storage/row-damage.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
 import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
+import { HistoryWorkload } from '../workloads/history/workload.ts'
 import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
 import { IdempotentTransferWorkload } from '../workloads/idempotent-transfers.ts'
 import { LockWorkload } from '../workloads/locks.ts'
@@ -56,10 +58,18 @@ export interface SeedReport {
   readonly ok: number
   readonly unknown: number
   readonly entries: number
+  /** What the checks of the history have compared, by kind. */
+  readonly compared: Readonly<Record<string, number>>
   /** The drawn properties of the cluster. */
   readonly cluster: Readonly<Record<string, string>>
   /** Undefined if the seed passed. */
   readonly failure: string | undefined
+}
+
+/** Limits what a seed may draw. */
+export interface SeedChoices {
+  readonly placement?: PlacementName | undefined
+  readonly history?: readonly HistoryMode[] | undefined
 }
 
 const CHAOS_MS = 20_000
@@ -78,9 +88,9 @@ const FOLLOWER_READS_OF_TEN = 6
  * Runs a random cluster with random faults, a register workload and a random set of other
  * workloads. Then ends the faults and checks liveness, convergence and linearizability.
  */
-export function runSeed(seed: string, chaosMs = CHAOS_MS, placement?: PlacementName): SeedReport {
+export function runSeed(seed: string, chaosMs = CHAOS_MS, choices: SeedChoices = {}): SeedReport {
   const sim = new Simulator(seed)
-  const run = new SeedScenario(sim, placement)
+  const run = new SeedScenario(sim, choices)
   let failure: string | undefined
   try {
     run.runWithFaults(chaosMs)
@@ -130,22 +140,26 @@ class SeedScenario {
   readonly #scans: ScanWorkload | undefined
   readonly #followerReads: FollowerReadWorkload | undefined
   readonly #locks: LockWorkload | undefined
+  readonly #historyMode: HistoryMode
+  readonly #moments: HistoryWorkload | undefined
   #working = true
   #inFlight = 0
   #values = 0
   /** The number of writes with an unknown outcome, per key. */
   readonly #unknown = new Map<string, number>()
 
-  constructor(sim: Simulator, placement: PlacementName | undefined) {
+  constructor(sim: Simulator, choices: SeedChoices) {
     this.#sim = sim
     this.#random = sim.random.fork('register')
     this.#process = sim.spawn('callers')
     const draw = <T>(...from: readonly T[]): T => from[this.#random.below(from.length)] as T
-    this.#shape = drawShape(sim.random.fork('shape'), placement)
+    this.#shape = drawShape(sim.random.fork('shape'), choices.placement)
     this.#keepsAllNodes = sim.random.fork('ending').below(2) === 0
-    this.#cluster = new SimulatedCluster(sim, this.#shape)
+    const { mode, history } = drawHistory(sim, choices.history)
+    this.#historyMode = mode
+    this.#cluster = new SimulatedCluster(sim, { ...this.#shape, history })
     this.#firewalls = new Firewalls(this.#cluster)
-    this.#swarm = new Swarm(this.#cluster)
+    this.#swarm = new Swarm(this.#cluster, mode)
     this.#impatientEvery = draw(0, 0, 2, 10)
     this.#increments = this.#drawWorkload(IdempotentIncrementWorkload, 'repeats', 'repeaters')
     this.#transfers = hasDefaultLimits(this.#shape)
@@ -160,6 +174,8 @@ class SeedScenario {
     this.#scans = this.#drawWorkload(ScanWorkload, 'ranges', 'scanners')
     this.#followerReads = this.#drawWorkload(FollowerReadWorkload, 'glances', 'glancers')
     this.#locks = this.#drawWorkload(LockWorkload, 'locksmiths')
+    this.#moments =
+      mode === 'off' ? undefined : new HistoryWorkload(this.#cluster, this.#shape.partitions)
     this.#keys = Array.from({ length: 1 + this.#random.below(6) }, (_, i) => `key${i}`)
   }
 
@@ -185,13 +201,14 @@ class SeedScenario {
       this.#backups,
       this.#transactions,
       this.#followerReads,
-      this.#staleReads
+      this.#staleReads,
+      this.#moments
     ].filter((workload) => workload !== undefined)
   }
 
   get counts(): Pick<
     SeedReport,
-    'faults' | 'operations' | 'ok' | 'unknown' | 'entries' | 'cluster'
+    'faults' | 'operations' | 'ok' | 'unknown' | 'entries' | 'compared' | 'cluster'
   > {
     const of = (type: string): number =>
       this.#history.filter(({ outcome }) => outcome.type === type).length
@@ -208,9 +225,11 @@ class SeedScenario {
       ok: of('ok'),
       unknown: of('unknown'),
       entries: this.#cluster.invariants.entries,
+      compared: this.#moments?.compared ?? {},
       cluster: {
         ...factsOf(this.#shape, { gone: gone.length, lost: lost.length }),
-        versions: this.#swarm.upgrades.isMixed ? 'two' : 'one'
+        versions: this.#swarm.upgrades.isMixed ? 'two' : 'one',
+        history: this.#historyMode
       }
     }
   }
@@ -233,6 +252,7 @@ class SeedScenario {
     this.#scans?.start()
     this.#backups?.start()
     this.#staleReads?.start()
+    this.#moments?.start()
     // Some runs inject faults during bootstrap.
     if (this.#random.below(3) === 0) this.#swarm.startNow()
     else {
@@ -281,6 +301,7 @@ class SeedScenario {
     }
     for (const key of this.#keys) this.#call(caller, key, { type: 'get' })
     settle(cluster, TIMEOUT_MS * 4, () => this.#unanswered)
+    this.#moments?.finish()
     this.#watchers?.catchUp()
     settle(cluster, WATCHED_MS_MAX, () => this.#watchers?.behind)
     this.#watchers?.stop()

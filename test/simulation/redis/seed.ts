@@ -1,10 +1,12 @@
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { drawHistory } from '../../../src/testing/simulation/faults/history.ts'
 import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { awaitQuiescence, awaitRecovery, settle } from '../harness/liveness.ts'
 import { drawShape } from '../harness/shape.ts'
+import { HistoryWorkload } from '../workloads/history/workload.ts'
 import { checkFrozenNode, checkKeyCounts } from './final-checks.ts'
 import { RedisWorkload } from './workload.ts'
 
@@ -27,8 +29,10 @@ export function runRedisSeed(seed: number): number {
     seed % 2 === 0
       ? { ...shape.limits, redisInlineUnitsMax: 0, redisChunkRowsMax: 1 }
       : shape.limits
-  const cluster = new SimulatedCluster(sim, { ...shape, partitions, limits })
-  const swarm = new Swarm(cluster)
+  const { mode, history } = drawHistory(sim)
+  const cluster = new SimulatedCluster(sim, { ...shape, history, partitions, limits })
+  const swarm = new Swarm(cluster, mode)
+  const moments = mode === 'off' ? undefined : new HistoryWorkload(cluster, partitions)
   const workload = new RedisWorkload(cluster, {
     random: sim.random.fork('redis'),
     process: sim.spawn('redis')
@@ -38,6 +42,7 @@ export function runRedisSeed(seed: number): number {
   cluster.boot()
   cluster.runTo(HEALTHY_MS_MAX, () => cluster.isHealthy)
   workload.start()
+  moments?.start()
   cluster.run(CALM_MS)
   swarm.start()
   cluster.run(CHAOS_MS)
@@ -45,7 +50,9 @@ export function runRedisSeed(seed: number): number {
   cluster.network.resetLatency()
   awaitRecovery(cluster, shape.limits)
   workload.stop()
+  moments?.stop()
   settle(cluster, SETTLED_MS_MAX, unanswered)
+  moments?.finish()
   // A cluster that was never upgraded refuses all Redis commands.
   const hasRedis = cluster.intactNodes.some(({ server }) => server?.versions.cluster !== 1)
   if (hasRedis) workload.readAll()

@@ -3,7 +3,6 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { keyAfter, spanOfPrefix } from '../../../src/base/protocol/scan.ts'
-import type { WatchContext } from '../../../src/client/operations/watches/watch-context.ts'
 import {
   parseCursor,
   type WatchPosition,
@@ -15,24 +14,19 @@ import {
   type WatchSpec
 } from '../../../src/client/operations/watches/watcher.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { ChangeInvariants } from '../../../src/testing/simulation/invariants/changes.ts'
+import type { ChangeInvariants } from '../../../src/testing/simulation/invariants/changes.ts'
+import { keyNameOf } from '../../../src/testing/simulation/invariants/transaction-parts.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { checkWatch, type SeenChange, type WatchRun } from '../checkers/watch.ts'
 import type { Shape } from '../harness/shape.ts'
 import { STATUS_PREFIX, UnwatchedWrites } from './unwatched-writes.ts'
+import { drawHost, type Host } from './watch-hosts.ts'
 
 const TIMEOUT_MS = 4_000
 const WATCHES_MAX = 3
 /** Maximum number of intermediate cursors checked per stream. */
 const BOOKMARKS_MAX = 30
-
-/** The remote or local client that runs a watch. */
-interface Host {
-  readonly context: WatchContext
-  readonly preferredNode?: string
-  isAlive(): boolean
-}
 
 /** The changes that a watch delivered since it last started without a cursor. */
 interface Stream {
@@ -44,10 +38,11 @@ interface Stream {
 }
 
 /**
- * Goal: a watch delivers each group's changes exactly once and in order, or fails as compacted,
- * despite node and client failures. Method: watches on keys and prefixes read at different speeds
- * and resume on other clients from their last cursor. If the nodes' histories are small, unwatched
- * writes keep them full beside a narrow watch.
+ * Goal: a watch delivers each group's changes exactly once and in order,
+ * despite node and client failures. It may fail as compacted only if no history has its position.
+ * Method: watches on keys and prefixes read at different speeds and resume on other clients from
+ * their last cursor. If the nodes' histories are small, unwatched writes keep them full beside a
+ * narrow watch.
  */
 export class WatchWorkload {
   readonly #watches: CheckedWatch[]
@@ -61,8 +56,7 @@ export class WatchWorkload {
       shape
     }: Pick<WatchDeps, 'random' | 'process'> & { readonly shape: Pick<Shape, 'limits'> }
   ) {
-    const changes = new ChangeInvariants(cluster.stateLimits)
-    cluster.invariants.addShadows(changes)
+    const changes = cluster.recordChanges()
     const count = 1 + random.below(WATCHES_MAX)
     this.#watches = Array.from({ length: count }, (_, i) => {
       const own = random.fork(`watch-${i}`)
@@ -123,6 +117,7 @@ class CheckedWatch {
   #watcher: Watcher | undefined
   #host: Host | undefined
   #watched: WatchScope | undefined
+  #isCovered = (): boolean => false
   #isCatchingUp = false
   #isStopped = false
 
@@ -230,6 +225,8 @@ class CheckedWatch {
     this.#deps.cluster.sim.trace(`${this.#name} ${failed.code}`)
     this.#watcher?.close()
     this.#watcher = undefined
+    if (failed.code === 'compacted' && this.#isCovered())
+      throw new Violation(`${this.#name} is compacted within the history: ${failed.message}`)
     if (failed.code === 'compacted') this.#isFresh = true
     else if (failed.code === 'invalid_argument') {
       throw new Violation(`${this.#name}: its own cursor is refused: ${failed.message}`)
@@ -243,7 +240,7 @@ class CheckedWatch {
   #move(): void {
     this.#watcher?.close()
     this.#watcher = undefined
-    const host = this.#draw()
+    const host = drawHost(this.#deps.cluster, this.#deps.random)
     const { view } = host?.context ?? {}
     if (host === undefined || view === undefined) return
     this.#host = host
@@ -258,8 +255,19 @@ class CheckedWatch {
     const { map } = view
     const groups = request.groupsOf(map.settings.partitions)
     this.#watched = { clusterId: map.clusterId, partitions: map.settings.partitions, groups }
+    this.#isCovered = this.#deps.changes.trackCoverage(
+      ({ oldestPosition }, group) => oldestPosition <= this.#completedPosition(group)
+    )
     this.#watcher = new Watcher(host.context, request, () => {})
     this.#watcher.start()
+  }
+
+  /** The watch needs no change of the group up to this position. */
+  #completedPosition(group: GroupId): number {
+    const stream = this.#isFresh ? undefined : this.#streams.at(-1)
+    if (stream === undefined) return -1
+    const { position = Infinity, count } = this.#positionsAt(stream.cursor).get(group) ?? {}
+    return count === undefined ? position : position - 1
   }
 
   #scope(): Pick<WatchSpec, 'span' | 'groupsOf'> {
@@ -275,27 +283,6 @@ class CheckedWatch {
       span: { start, end: keyAfter(start) },
       groupsOf: (count) => [groupOfPartition(partitionOf(start, count))]
     }
-  }
-
-  #draw(): Host | undefined {
-    const { cluster, random } = this.#deps
-    const nodes = cluster.nodes.filter(
-      ({ server, process, diskLoss, absence }) =>
-        server?.membership.isMember &&
-        !process?.paused &&
-        diskLoss === undefined &&
-        absence === undefined
-    )
-    const node = random.below(3) === 0 ? nodes[random.below(nodes.length || 1)] : undefined
-    if (node?.server !== undefined) {
-      const { server } = node
-      const isAlive = (): boolean => node.server === server && !node.server.stopping
-      return { context: server.localClient, preferredNode: node.name, isAlive }
-    }
-    const client = cluster.clients[random.below(cluster.clients.length)]
-    if (client === undefined) return undefined
-    const { router } = client
-    return { context: router, isAlive: () => client.router === router }
   }
 
   #take(item: WatchItem): void {
@@ -322,7 +309,7 @@ class CheckedWatch {
 
   #record(stream: Stream, { change }: Extract<WatchItem, { readonly type: 'change' }>): void {
     const { position, ordinal, revision, value, expired } = change
-    const key = utf8Text(change.key) ?? ''
+    const key = keyNameOf(change.key)
     const partitions = this.#watched?.partitions ?? 1
     const group = groupOfPartition(partitionOf(change.key, partitions))
     const seen = stream.shown.get(group) ?? []

@@ -6,6 +6,7 @@ import type { SimulatedNode } from '../node.ts'
 import type { Process } from '../simulator.ts'
 import { DiskFaults } from './disk.ts'
 import type { DurationRange, FaultContext } from './fault.ts'
+import { HistoryFaults, type HistoryMode } from './history.ts'
 import { injectLeaderFault, LEADER_FAULTS, type LeaderFault } from './leader.ts'
 import { LogFaults } from './logs.ts'
 import { MembershipFaults } from './membership.ts'
@@ -77,6 +78,7 @@ export class Swarm {
   readonly membership: MembershipFaults
   readonly logs: LogFaults
   readonly upgrades: Upgrades
+  readonly #history: HistoryFaults
   readonly #kinds: readonly Kind[]
   readonly #cluster: SimulatedCluster
   readonly #redundancy: Redundancy
@@ -88,7 +90,7 @@ export class Swarm {
   #count = 0
   #stopped = false
 
-  constructor(cluster: SimulatedCluster) {
+  constructor(cluster: SimulatedCluster, history: HistoryMode = 'off') {
     this.#cluster = cluster
     this.#random = cluster.sim.random.fork('swarm')
     this.#process = cluster.sim.spawn('swarm')
@@ -111,6 +113,7 @@ export class Swarm {
     this.membership = new MembershipFaults(cluster, this.#redundancy)
     this.logs = new LogFaults(cluster)
     this.upgrades = new Upgrades(cluster)
+    this.#history = new HistoryFaults(cluster, history, this.upgrades)
   }
 
   get kinds(): readonly Fault[] {
@@ -118,9 +121,8 @@ export class Swarm {
   }
 
   get count(): number {
-    return (
-      this.#count + this.disks.count + this.membership.count + this.logs.count + this.upgrades.count
-    )
+    const others = [this.disks, this.membership, this.logs, this.upgrades, this.#history]
+    return others.reduce((sum, { count }) => sum + count, this.#count)
   }
 
   start(): void {
@@ -129,6 +131,7 @@ export class Swarm {
     this.membership.start()
     this.logs.start()
     this.upgrades.start()
+    this.#history.start()
     this.#scheduleSpaceFaults()
   }
 
@@ -188,6 +191,7 @@ export class Swarm {
     this.membership.stop()
     this.logs.stop()
     this.upgrades.stop()
+    this.#history.stop()
     this.#redundancy.stop()
     const { knobs } = this.#cluster.network
     knobs.loss = 0

@@ -3,7 +3,7 @@ import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import { between, pick } from '../draws.ts'
-import type { Process } from '../simulator.ts'
+import type { Process, Simulator } from '../simulator.ts'
 import type { DurationRange } from './fault.ts'
 
 const PAUSE_MS: DurationRange = [100, 4_000]
@@ -18,6 +18,10 @@ function drawClusterVersion(random: Random): number {
   return random.below(6) === 0 ? PREVIOUS_VERSION : PROTOCOL_VERSION
 }
 
+/** Whether this seed begins with a cluster of an earlier version. */
+export const startsOutdated = (sim: Simulator): boolean =>
+  drawClusterVersion(sim.random.fork('upgrades')) < PROTOCOL_VERSION
+
 /**
  * Simulates rolling updates and rollbacks, starting from nodes of the previous version. Their
  * cluster may be older still, as if its last upgrade had been left out. When all nodes are updated,
@@ -25,7 +29,7 @@ function drawClusterVersion(random: Random): number {
  * request is rejected.
  */
 export class Upgrades {
-  readonly isMixed: boolean
+  isMixed: boolean
   /** Number of attempted node updates and cluster upgrades. */
   count = 0
   readonly #cluster: SimulatedCluster
@@ -70,9 +74,23 @@ export class Upgrades {
   /** Makes the cluster form at the latest version after all. Call it before the nodes boot. */
   disable(): void {
     this.stop()
+    this.isMixed = false
     for (const node of this.#cluster.nodes) {
       node.version = undefined
       node.initialClusterVersion = undefined
+    }
+  }
+
+  /**
+   * Makes updated nodes form a cluster of at most `version`, and leaves the upgrade to the caller.
+   * Call it before the nodes boot.
+   */
+  startUpdated(version: number): void {
+    this.stop()
+    this.isMixed = true
+    for (const node of this.#cluster.nodes) {
+      node.version = undefined
+      node.initialClusterVersion = Math.min(version, node.initialClusterVersion ?? version)
     }
   }
 

@@ -1,15 +1,29 @@
 import { equalBytes, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { changedKey, changedRecord, type KeyChange } from '../../../core/state/keys.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
+import type { Index } from '../../../core/raft/types.ts'
+import type { PartitionHistory } from '../../../core/state/history/partition-history.ts'
+import {
+  changedKey,
+  changedRecord,
+  type KeyChange,
+  type KeyRecord
+} from '../../../core/state/keys.ts'
 import { loadSavedState } from '../../../core/state/meta.ts'
-import { DATA_PREFIX } from '../../../core/state/row-keys.ts'
+import type { FlushedKeys } from '../../../core/state/redis/databases.ts'
+import { DATA_PREFIX, PAGE_PREFIX } from '../../../core/state/row-keys.ts'
 import type { Table } from '../../../core/state/rows.ts'
 import type { StateLimits } from '../../../core/state/state-limits.ts'
 import { StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
 import type { Shadows } from './shadow-logs.ts'
+import { keyNameOf } from './transaction-parts.ts'
 
-interface CommittedChange {
+export interface CommittedChange {
+  readonly group: GroupId
+  /** The partition's index at the entry that made the change. */
+  readonly index: Index
+  readonly stamp: Stamp
   readonly position: number
   /** Order among the changes with the same position. */
   readonly ordinal: number
@@ -17,13 +31,18 @@ interface CommittedChange {
   readonly revision: number
   /** Undefined for a deletion. */
   readonly value: string | undefined
+  readonly record: KeyRecord | undefined
   readonly expired: boolean
+  /** The change of the same key before this one. */
+  readonly previous: CommittedChange | undefined
 }
 
 interface RowWrite {
   readonly at: Uint8Array
   readonly record: Uint8Array | undefined
 }
+
+type Stamped<T> = T & { readonly stamp: Stamp }
 
 const NO_ROWS = { sessions: [], transactions: [], locks: [] } as const
 
@@ -32,29 +51,36 @@ interface Shadow {
   readonly table: RecordingTable
   readonly state: StateMachine
   readonly changes: CommittedChange[]
-  reported: KeyChange[]
+  readonly pageWrites: Stamped<RowWrite>[]
+  readonly flushes: Stamped<{ readonly flushed: FlushedKeys }>[]
+  reported: Stamped<KeyChange>[]
 }
 
 class RecordingTable implements Table {
   readonly #rows = new Map<string, Uint8Array>()
   writes: RowWrite[] = []
+  onPage: ((write: RowWrite) => void) | undefined
 
   get(key: Uint8Array): Uint8Array | undefined {
-    return this.#rows.get(nameOf(key))
+    return this.#rows.get(keyNameOf(key))
   }
 
   set(key: Uint8Array, value: Uint8Array | undefined): void {
     if (key[0] === DATA_PREFIX[0]) this.writes.push({ at: key, record: value })
-    if (value === undefined) this.#rows.delete(nameOf(key))
-    else this.#rows.set(nameOf(key), value)
+    if (key[0] === PAGE_PREFIX[0]) this.onPage?.({ at: key, record: value })
+    if (value === undefined) this.#rows.delete(keyNameOf(key))
+    else this.#rows.set(keyNameOf(key), value)
   }
 }
 
 /**
- * Records all committed key changes as the reference for watches. Also checks that the state
- * machine reports exactly the changes that it writes to its table.
+ * Records all committed changes as the reference for watches, feeds and snapshots. Also checks that
+ * the state machine reports exactly the changes that it writes to its table.
  */
 export class ChangeInvariants implements Shadows {
+  /** Called after each entry, with the changes that it has made in one partition. */
+  listener: ((state: StateMachine, added: readonly CommittedChange[]) => void) | undefined
+  readonly #lastChanges = new Map<string, CommittedChange>()
   readonly #shadows = new Map<GroupId, Shadow>()
   readonly #limits: Partial<StateLimits> | undefined
 
@@ -68,20 +94,76 @@ export class ChangeInvariants implements Shadows {
     return this.#shadows.get(group)?.changes ?? []
   }
 
+  /** The change that gave `key` this revision, once it is applied. */
+  find(key: string, revision: number): CommittedChange | undefined {
+    let change = this.#lastChanges.get(key)
+    while (change !== undefined && change.revision > revision) change = change.previous
+    return change?.revision === revision ? change : undefined
+  }
+
+  /** The changes that wrote the keys of a moment. Includes expired keys that await their sweep. */
+  keysAt(stamp: Stamp): CommittedChange[] {
+    return [...this.#lastChanges.values()].flatMap((last) => {
+      let change: CommittedChange | undefined = last
+      while (change !== undefined && change.stamp > stamp) change = change.previous
+      return change?.record === undefined ? [] : [change]
+    })
+  }
+
+  /** Whether a Redis flush has hidden what `change` wrote by the moment `stamp`. */
+  isFlushed({ group, key, revision }: CommittedChange, stamp: Stamp): boolean {
+    const last = this.#shadows.get(group)?.flushes.findLast((one) => one.stamp <= stamp)
+    return last?.flushed.has(Buffer.from(key, 'latin1'), revision) ?? false
+  }
+
+  /** The writes of the rows of Redis collections, in apply order. */
+  pageWritesOf(group: GroupId): readonly Stamped<RowWrite>[] {
+    return this.#shadows.get(group)?.pageWrites ?? []
+  }
+
+  /** The history at the latest entry that any replica has applied. */
+  historyOf(group: GroupId): PartitionHistory | undefined {
+    return this.#shadows.get(group)?.state.history
+  }
+
+  /**
+   * Returns a function that tells whether the histories of all groups have satisfied `covers` ever
+   * since this call.
+   */
+  trackCoverage(covers: (history: PartitionHistory, group: GroupId) => boolean): () => boolean {
+    const begun = Array.from(this.#shadows.values(), ({ state: { history, group } }) => {
+      return { history, group, since: history.settings.since }
+    })
+    return () =>
+      begun.length > 0 &&
+      begun.length === this.#shadows.size &&
+      begun.every(
+        ({ history, group, since }) =>
+          since > 0 && since === history.settings.since && covers(history, group)
+      )
+  }
+
   groups(): Iterable<GroupId> {
     return this.#shadows.keys()
   }
 
-  onAdvanced({ group }: StateMachine): void {
-    this.#collect(group, this.#shadows.get(group) as Shadow)
+  onAdvanced(state: StateMachine): void {
+    const shadow = this.#shadows.get(state.group) as Shadow
+    const { changes, flushes } = shadow
+    const { flushed } = state.databases
+    if (flushed !== flushes.at(-1)?.flushed) flushes.push({ stamp: state.stamps.applied, flushed })
+    const known = changes.length
+    this.#collect(state.group, shadow)
+    this.listener?.(state, changes.slice(known))
   }
 
   create(group: GroupId): StateMachine {
     const table = new RecordingTable()
     const options = { group, table, limits: this.#limits }
     const state = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
-    const shadow: Shadow = { table, state, changes: [], reported: [] }
-    state.listener = (change) => shadow.reported.push(change)
+    const shadow: Shadow = { table, state, changes: [], pageWrites: [], flushes: [], reported: [] }
+    state.listener = (change) => shadow.reported.push({ ...change, stamp: state.stamps.ofChange })
+    table.onPage = (write) => shadow.pageWrites.push({ ...write, stamp: state.stamps.ofChange })
     this.#shadows.set(group, shadow)
     return state
   }
@@ -117,29 +199,31 @@ export class ChangeInvariants implements Shadows {
             `${change.position}`
         )
       }
-      changes.push(toCommittedChange(change, last))
+      this.#add(shadow, change)
     }
   }
-}
 
-function toCommittedChange(
-  change: KeyChange,
-  before: CommittedChange | undefined
-): CommittedChange {
-  const { position, revision, expired } = change
-  const value = changedRecord(change)?.value
-  return {
-    position,
-    ordinal: before?.position === position ? before.ordinal + 1 : 0,
-    key: utf8Text(changedKey(change)) ?? '',
-    revision,
-    value: value === undefined ? undefined : (utf8Text(value) ?? ''),
-    expired
+  #add({ state, changes }: Shadow, change: Stamped<KeyChange>): void {
+    const { position, revision, expired, stamp } = change
+    const [key, record, before] = [
+      keyNameOf(changedKey(change)),
+      changedRecord(change),
+      changes.at(-1)
+    ]
+    const committed: CommittedChange = {
+      group: state.group,
+      index: state.applied.index,
+      stamp,
+      position,
+      ordinal: before?.position === position ? before.ordinal + 1 : 0,
+      key,
+      revision,
+      value: record && (utf8Text(record.value) ?? ''),
+      record,
+      expired,
+      previous: this.#lastChanges.get(key)
+    }
+    changes.push(committed)
+    this.#lastChanges.set(key, committed)
   }
-}
-
-function nameOf(bytes: Uint8Array): string {
-  let name = ''
-  for (const byte of bytes) name += String.fromCharCode(byte)
-  return name
 }

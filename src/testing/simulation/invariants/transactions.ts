@@ -28,7 +28,7 @@ import { transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
 import { endedTokens } from './grant-ends.ts'
-import { KeyHistories } from './key-histories.ts'
+import { type KeyChange, KeyHistories, type KeyRead } from './key-histories.ts'
 import { changeOf, keyNameOf, type Part, Parts, partOf } from './transaction-parts.ts'
 
 /** The limit in docs/regions.md, whatever round trips a node has measured. */
@@ -97,6 +97,12 @@ interface ExecutedCommand {
   readonly replicaOf: (group: GroupId) => ReplicaState | undefined
 }
 
+/** The versions that a committed transaction has read and written. */
+export interface Commit {
+  readonly reads: readonly KeyRead[]
+  readonly changes: readonly KeyChange[]
+}
+
 type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperation, { type: Type }>
 
 /**
@@ -108,6 +114,7 @@ type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperatio
  */
 export class TransactionInvariants {
   readonly keys = new KeyHistories()
+  onCommitted: ((commit: Commit) => void) | undefined
   readonly #groups = new Map<GroupId, Parts>()
   readonly #transactions = new Map<string, TransactionState>()
   /**
@@ -424,12 +431,16 @@ export class TransactionInvariants {
   }
 
   #applyParts(txn: TransactionState, parts: readonly Part[]): void {
+    const reads: KeyRead[] = []
     for (const { key, holds } of parts.flatMap(({ checks }) => checks)) {
       const revision = this.keys.revisionOf(key)
+      reads.push([key, revision])
       if (holds(revision)) continue
       fail(txn, `was committed although a condition fails: ${key} has revision ${revision}`)
     }
-    this.keys.record(parts.flatMap(({ changes }) => changes))
+    const changes = parts.flatMap((part) => part.changes)
+    this.keys.record(changes)
+    this.onCommitted?.({ reads, changes })
   }
 
   #checkFree(parts: Parts, name: string, part: Part): void {
