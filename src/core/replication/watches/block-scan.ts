@@ -54,6 +54,7 @@ export class BlockScan {
   readonly #splitsPositions: boolean
   #block: number
   #upTo: number
+  #blockAfterUpTo = 0
   #closed: Stamp = 0
   #last: RecordedKey | undefined
 
@@ -87,6 +88,11 @@ export class BlockScan {
 
   get nextBlock(): number {
     return this.#block
+  }
+
+  /** The block with the first change of a key after `upTo`, or 0 if the scan has not met one. */
+  get blockAfterUpTo(): number {
+    return this.isAtEnd ? 0 : this.#blockAfterUpTo
   }
 
   /** All unread changes are above this stamp. Those that were read may be too. */
@@ -126,16 +132,21 @@ export class BlockScan {
     const last = this.#last
     if (change.type !== 'key') {
       // A position has one stamp. The next key may be gigabytes of Redis pages away.
-      if (last !== undefined && change.stamp !== last.stamp) this.#upTo = last.position
+      if (last !== undefined && change.stamp !== last.stamp) this.#advance(last.position, 0)
       return true
     }
     if (change.position <= this.#range.after) return true
-    this.#upTo = Math.min(change.position - 1, this.#range.end)
+    this.#advance(Math.min(change.position - 1, this.#range.end), this.#block - 1)
     if (this.isAtEnd) return false
     if (!this.#splitsPositions && this.mayEnd && this.#budget.bytes <= 0) return false
     this.#last = change
     this.#contents.offer(copies ? copyOf(change) : change, change.ordinal, change.previous)
     return true
+  }
+
+  #advance(upTo: number, blockAfter: number): void {
+    if (upTo > this.#upTo) this.#blockAfterUpTo = blockAfter
+    this.#upTo = upTo
   }
 }
 

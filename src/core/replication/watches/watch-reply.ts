@@ -25,17 +25,23 @@ const SCANNED_CHANGES_MAX = 20_000
 const BLOCK_BYTES_MAX = 512 * 1024
 /** Polls that wait for their turn divide BLOCK_BYTES_MAX, so that those behind them wait less. */
 const BLOCK_BYTES_MIN = 64 * 1024
+const PAGE_ENDS_MAX = 64
 const NONE: readonly WatchedChange[] = []
 
 /** A replica that can serve watches, and the recent changes of its present state. */
 export interface WatchSource {
   readonly replica: Replica
   readonly memory: History
+  /**
+   * The block that follows each position at which a recent page has ended. Only a HistoryQuery
+   * names its block, and with large values a search reads much more than a page.
+   */
+  readonly pageEnds: Map<number, number>
 }
 
 export interface ReplyDeps {
   readonly limiter: TurnLimiter
-  readonly counts: { compacted: number }
+  readonly counts: { compacted: number; blockBytes: number }
   sourceOf(group: GroupId): WatchSource | 'elsewhere' | 'stale'
 }
 
@@ -117,11 +123,13 @@ export class WatchReply {
   }
 
   #inOneTurn(read: () => void): void {
-    const { limiter } = this.#deps
+    const { limiter, counts } = this.#deps
     const blockBytes = Math.max(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX / (1 + limiter.waiting))
     this.#budget.blockBytes = blockBytes
     read()
-    limiter.spend((blockBytes - this.#budget.blockBytes) / POLL_COST.blockBytes)
+    const bytesRead = blockBytes - this.#budget.blockBytes
+    counts.blockBytes += bytesRead
+    limiter.spend(bytesRead / POLL_COST.blockBytes)
   }
 
   #isBehind({ group, after }: GroupPosition): boolean {
@@ -171,7 +179,8 @@ export class WatchReply {
     if (!mayRead || after >= end) return this.#page(replica, { upTo: after, changes: NONE })
     if (isInMemory) return this.#page(replica, this.#readMemory(memory, after, end))
     if (history === undefined) probe('replication: a watch reads blocks instead of memory')
-    const scan = new BlockScan(state.history, this.#query, { after, block, end }, this.#budget)
+    const range = { after, end, block: block || (source.pageEnds.get(after) ?? 0) }
+    const scan = new BlockScan(state.history, this.#query, range, this.#budget)
     do scan.readBlock()
     while (!scan.isAtEnd && !isSpent(this.#budget) && scan.bytes < this.#bytesPerPage)
     return this.#pageOfScan({ index: this.pages.length, start, source, scan })
@@ -208,6 +217,10 @@ export class WatchReply {
   #pageOfScan(page: UnfinishedPage): WatchPage {
     const { source, scan } = page
     if (!scan.mayEnd) this.#unfinished = page
+    else if (scan.blockAfterUpTo > 0 && this.#query.history === undefined) {
+      if (source.pageEnds.size === PAGE_ENDS_MAX) source.pageEnds.clear()
+      source.pageEnds.set(scan.upTo, scan.blockAfterUpTo)
+    }
     return this.#page(source.replica, scan, scan.isAtEnd ? undefined : scan)
   }
 

@@ -23,7 +23,7 @@ import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from 
 import { HistoryBudget, type HistoryLimits } from './history-budget.ts'
 import { WatchEncoder } from './watch-encoder.ts'
 import { History, type HistoryCopy, type HistoryEntry } from './watch-history.ts'
-import { POLL_COST, type ReplyDeps, WatchReply } from './watch-reply.ts'
+import { POLL_COST, type ReplyDeps, WatchReply, type WatchSource } from './watch-reply.ts'
 
 export const POLLS_MAX = 12_000
 /** The maximum number of watched groups, summed over all pending watches. */
@@ -63,6 +63,7 @@ interface PendingWatch {
 
 interface ReplicaHistory {
   readonly history: History
+  readonly source: WatchSource
   readonly state: StateMachine
   /**
    * No change up to this position concerns a poll that still waits, so such a poll may skip to it.
@@ -85,9 +86,9 @@ export class Watches {
   readonly listeners = new Set<(replica: Replica, change: KeyChange, isCreated?: boolean) => void>()
   /**
    * `delivered` counts the changes sent to watchers. `compacted` counts the requested positions
-   * that were no longer in the history.
+   * that were no longer in the history, and `blockBytes` what polls have read of the stored one.
    */
-  readonly counts = { delivered: 0, compacted: 0 }
+  readonly counts = { delivered: 0, compacted: 0, blockBytes: 0 }
   readonly #options: WatchesOptions
   readonly #histories = new Map<Replica, ReplicaHistory>()
   readonly #waiting = new IntervalTree<PendingWatch>()
@@ -184,7 +185,8 @@ export class Watches {
     this.#memory.add(history)
     const seen = { term: state.applied.term, configurationIndex: state.configurationIndex }
     const progress = { matchedUpTo: replica.position, turnover: 0 }
-    this.#histories.set(replica, { history, state, ...progress, ...seen })
+    const source = { replica, memory: history, pageEnds: new Map() }
+    this.#histories.set(replica, { history, source, state, ...progress, ...seen })
   }
 
   /** Redirects the pending watches of a removed replica. */
@@ -469,10 +471,9 @@ export class Watches {
   }
 
   #sourceOf(group: GroupId): ReturnType<ReplyDeps['sourceOf']> {
-    const replica = this.#options.get(group)
-    const memory = this.#historyOf(replica)?.history
-    if (memory === undefined || !replica?.hasState) return 'elsewhere'
-    return this.#isStale(replica) ? 'stale' : { replica, memory }
+    const source = this.#historyOf(this.#options.get(group))?.source
+    if (!source?.replica.hasState) return 'elsewhere'
+    return this.#isStale(source.replica) ? 'stale' : source
   }
 
   #isStale({ staleness, state, raft }: Replica): boolean {
