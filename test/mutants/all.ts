@@ -31,6 +31,7 @@ import { SPACE_MUTANTS } from './space.ts'
 import { STAMP_MUTANTS } from './stamps.ts'
 import { STATE_MUTANTS } from './state.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
+import { STORED_WATCH_MUTANTS } from './stored-watches.ts'
 import { TABLE_MUTANTS } from './tables.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
 import { UNDO_MUTANTS } from './undo.ts'
@@ -75,6 +76,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...LINK_MUTANTS,
   ...READ_MUTANTS,
   ...ROUND_MUTANTS,
+  ...STORED_WATCH_MUTANTS,
   ...WATCH_MUTANTS
 ].sort((a, b) => numberOf(a) - numberOf(b))
 

@@ -20,7 +20,14 @@ const small = fc.nat(1_000_000)
 test('a query round-trips', () => {
   const span = fc.record({ start: key, end: fc.option(key, { nil: undefined }) })
   const positions = fc.array(fc.record({ group: fc.nat(5_000), after: fc.maxSafeNat() }))
-  const query = fc.record({ span, bytesMax: small, holdMs: small, positions })
+  const plain = { span, bytesMax: small, holdMs: small, positions }
+  const stamped = { ...plain, stamps: fc.constant(true) }
+  const stored = {
+    ...stamped,
+    positions: fc.array(fc.record({ group: small, after: small, block: small })),
+    history: fc.record({ since: fc.maxSafeNat(), previous: fc.boolean(), closeUpTo: small })
+  }
+  const query = fc.oneof(fc.record(plain), fc.record(stamped), fc.record(stored))
   fc.assert(
     fc.property(query, (one) => {
       expect(decodeWatchQuery(encodeWatchQuery(one))).toEqual(one)
@@ -45,6 +52,23 @@ test('a response round-trips', () => {
         change(5, 2, { value: undefined }),
         change(9, 1, { value: undefined, expired: true, revision: 2 ** 40 }),
         change(12, 0, { value: new Uint8Array(0) })
+      ]
+    },
+    {
+      group: 5,
+      verdict: 'ok',
+      upTo: 8,
+      applied: 900,
+      history: { closed: 2 ** 50, latest: 2 ** 52, nextBlock: 6, leader: 'node' },
+      changes: [
+        change(5, 0, { stamp: 2 ** 51, previous: { value: utf8('old'), revision: 2 } }),
+        change(5, 1, { stamp: 2 ** 51 }),
+        change(6, 0),
+        change(9, 0, {
+          value: undefined,
+          stamp: 3,
+          previous: { value: utf8(''), revision: 3, attributes: { contentEncoding: 'gzip' } }
+        })
       ]
     },
     { group: 4, verdict: 'compacted', upTo: 0, applied: 0, changes: [] }

@@ -22,9 +22,16 @@ test('an equal response is encoded once, and forgotten when nobody uses it', () 
 })
 
 test('a response that differs in anything is encoded again', () => {
-  const others = [{ group: 2 }, { upTo: 6 }, { applied: 10 }, { changes: [] }].map((it) => [
-    page(it)
-  ])
+  const stamped = { changes: page().changes.map((change) => ({ ...change, stamp: 1 })) }
+  const history = { closed: 1, latest: 1, nextBlock: 0, leader: '' }
+  const others = [
+    stamped,
+    { history },
+    { group: 2 },
+    { upTo: 6 },
+    { applied: 10 },
+    { changes: [] }
+  ].map((it) => [page(it)])
   for (const pages of [...others, [page({}, 4)], [page({}, 3, 1)], [page(), page({ group: 2 })]]) {
     const encoder = new WatchEncoder()
     encoder.encode([page()], BYTES)
