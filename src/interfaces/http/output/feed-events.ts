@@ -10,7 +10,8 @@ import { FeedBudget } from './feed-budget.ts'
 import type { ResponseOutput } from './response-output.ts'
 import { dataOf, type EventPart, fieldsOf } from './watch-events.ts'
 
-const READ_AHEAD_BYTES = 512 * 1024
+/** A feed needs a block of each partition. It may hold eight times what it reads ahead. */
+const READ_AHEAD_BYTES = { perPartition: 16 * 1024, min: 512 * 1024, max: 4 * 1024 * 1024 }
 /** A transaction limits its new values, but the previous ones can have a GiB. */
 const BUFFERED_MIB_MAX = 64
 const TOO_LARGE = failure(
@@ -20,6 +21,7 @@ const TOO_LARGE = failure(
 )
 
 interface FeedOptions {
+  readonly partitions: number
   readonly encoding: Encoding
   readonly output: () => ResponseOutput
   readonly onUpdate: () => void
@@ -27,7 +29,7 @@ interface FeedOptions {
 
 /** Each batch is one event, so a client that is cut off gets all of a transaction or none. */
 export function feedEvents(
-  { encoding, output, onUpdate }: FeedOptions,
+  { partitions, encoding, output, onUpdate }: FeedOptions,
   open: (limits: Pick<FeedSpec, 'sendPoll' | 'sendScan' | 'bufferBytes'>) => OpenFeed | undefined
 ): Source<EventPart> | undefined {
   let parts: Iterator<EventPart, undefined> | undefined
@@ -42,7 +44,9 @@ export function feedEvents(
     }
     count()
   })
-  const feed = open({ sendPoll: budget.send, sendScan: budget.send, bufferBytes: READ_AHEAD_BYTES })
+  const { perPartition, min, max } = READ_AHEAD_BYTES
+  const bufferBytes = Math.min(max, Math.max(min, perPartition * partitions))
+  const feed = open({ sendPoll: budget.send, sendScan: budget.send, bufferBytes })
   if (feed === undefined) return undefined
   const count = (): void => budget.hold(feed.bufferedBytes + batchBytes)
   const beginEvent = (): EventPart | undefined => {

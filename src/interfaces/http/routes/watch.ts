@@ -68,9 +68,10 @@ export class WatchRoutes {
     const spec = { ...watchTarget(query, encoding), timeoutMs, initial, previous }
     this.#serve(reply, (_, onUpdate) => {
       const backend = this.#backend(request)
+      const partitions = spec.groupsOf(backend.map()?.settings.partitions ?? 1).length
       const output = (): ResponseOutput => this.#outputOf(reply)
       return openSince(backend, { text, timeoutMs, onUpdate }, (since) =>
-        feedEvents({ encoding, output, onUpdate }, (limits) =>
+        feedEvents({ partitions, encoding, output, onUpdate }, (limits) =>
           backend.changes({ ...spec, ...limits, from: since ?? from }, onUpdate, traceOf(request))
         )
       )
