@@ -97,7 +97,8 @@ export const CODES = {
     status: 410,
     retryable: false,
     advice:
-      'The changes since this cursor are no longer stored. Scan the keys and start a new watch.'
+      'The changes since this cursor or time are no longer stored. Scan the keys and start a ' +
+      'new watch, or choose a later time.'
   },
   conflict: {
     status: 412,

@@ -258,12 +258,12 @@ const WATCH_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_watch_history_changes',
-    'Changes in the watch history of this node.',
+    'Changes that this node keeps in memory for watches.',
     ({ server }) => server.host.watches.historySize.changes
   ),
   gauge(
     'keymesh_watch_history_bytes',
-    'Size of the watch history of this node; the limit is at most 64 MiB.',
+    'Size of the changes in memory for watches; the limit is at most 64 MiB.',
     ({ server }) => server.host.watches.historySize.bytes
   )
 ]
