@@ -9,9 +9,7 @@ import { readApi, typeNamesIn } from '../docs/declarations.ts'
 /** The types of JavaScript and TypeScript, and the type parameters that have long names. */
 const BUILT_IN = `AbortSignal AsyncDisposable AsyncIterableIterator Date Error Exclude Extract Field
   Iterable IterableIterator Omit Other Pick Promise PropertyKey ReadonlyMap Record
-  Uint8Array`.split(
-  /\s+/
-)
+  Uint8Array`.split(/\s+/)
 
 const page = readFileSync('docs/client-reference.md', 'utf8')
 const { exported, supporting } = readApi(CLIENT_ENTRY_POINT)
