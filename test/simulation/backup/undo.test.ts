@@ -8,6 +8,7 @@ import type { Argv } from '../../../src/client/redis/reply.ts'
 import { LAYOUT as MQTT_LAYOUT } from '../../../src/layers/aedes/layout.ts'
 import { checkStore } from '../../../src/layers/files/check.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
+import { MultipartUpload } from '../../../src/layers/files/multipart.ts'
 import { Store, StoreState } from '../../../src/layers/files/store.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
 import { checkTables } from '../../../src/layers/tables/check/check-tables.ts'
@@ -151,6 +152,17 @@ scenario('files come back after their chunks were collected, also at a second tr
   const store = new Store(kv, new StoreState('files/'))
   expect(await toArray(checkStore(store, { repairs: false }))).toEqual([])
   await recount(kv)
+})
+
+scenario('a multipart upload that was running returns, and a newer one ends', async (kv) => {
+  const files = await openFiles(kv)
+  const store = new Store(kv, new StoreState('files/'))
+  const upload = await MultipartUpload.create(store, 'old', { type: 'a/b' })
+  const at = await momentOf(kv)
+  await upload.abort()
+  await files.collect({ immediate: true })
+  await MultipartUpload.create(store, 'new', { type: 'a/b' })
+  await expectChanges(kv, { at }, ['create upload old', 'delete upload new'])
 })
 
 scenario('an MQTT store gets only the messages that differ', async (kv) => {

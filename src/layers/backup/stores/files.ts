@@ -44,6 +44,13 @@ interface Item {
   readonly saved?: Uint8Array
 }
 
+interface SavedUpload {
+  readonly id: string
+  readonly path: string
+  readonly mark: Mark
+  readonly ttl: number
+}
+
 const FILES_IN_FLIGHT_MAX = 16
 const BATCH_FILES = 64
 
@@ -83,6 +90,7 @@ export class FilesRestore implements StoreRestore {
     const compare = (item: Item) => this.#changeOf(item)
     for await (const change of mapConcurrently(this.#items(), FILES_IN_FLIGHT_MAX, compare))
       if (change !== undefined) onChange(change)
+    for await (const upload of this.#savedUploads()) await this.#reportUpload(upload)
   }
 
   async run(counts: Counts): Promise<void> {
@@ -94,15 +102,14 @@ export class FilesRestore implements StoreRestore {
       if (change !== undefined) this.#job.onChange?.(change)
     }
     for await (const _ of mapConcurrently(this.#items(), FILES_IN_FLIGHT_MAX, restore));
-    if (this.#job.from !== '') return
     for await (const { path, id } of this.#otherUploads()) {
       await new MultipartUpload(this.#store, path, id).abort().catch(ignoreEndedUpload)
       this.#job.onChange?.({ action: 'delete', kind: 'upload', name: path })
       counts.deleted++
     }
-    for await (const { key, value } of this.#job.backup.puts(utf8(this.#job.source + MARKS))) {
-      const id = idOfKey(new TextDecoder().decode(key))
-      if (equalBytes(key, this.#savedKey(markKey(id)))) await this.#restoreUpload(id, value)
+    for await (const upload of this.#savedUploads()) {
+      await this.#reportUpload(upload)
+      await this.#restoreUpload(upload)
     }
   }
 
@@ -216,24 +223,42 @@ export class FilesRestore implements StoreRestore {
     }
   }
 
+  /** Yields the multipart uploads that were running, unless they have expired or become a file. */
+  async *#savedUploads(): AsyncGenerator<SavedUpload> {
+    const { backup, from } = this.#job
+    const { records, chunks, strong } = this.#store
+    if (from !== '') return
+    for await (const { key, value } of backup.puts(this.#savedKey(MARKS))) {
+      const id = idOfKey(new TextDecoder().decode(key))
+      if (!equalBytes(key, this.#savedKey(markKey(id)))) continue
+      const mark = parseRecord<Mark>(value)
+      if (!mark?.isOpen || mark.multipart === undefined) continue
+      const { path } = mark.multipart
+      const lease = await backup.get(this.#savedKey(leaseKey(id)))
+      const ttl = Math.floor((lease?.expiresAt ?? 0) - records.runtime.now())
+      const file = parseRecord(await chunks.get(fileKey(path), strong))
+      if (ttl > 0 && file?.uploadId !== id) yield { id, path, mark, ttl }
+    }
+  }
+
+  async #reportUpload({ id, path }: SavedUpload): Promise<void> {
+    const { onChange } = this.#job
+    if (onChange !== undefined && !(await this.#store.records.has(markKey(id), this.#store.strong)))
+      onChange({ action: 'create', kind: 'upload', name: path })
+  }
+
   /**
    * Adds what the cluster lacks of a multipart upload that was running. An upload that the cluster
    * knows to have ended stays ended, and a part that it has is not replaced.
    */
-  async #restoreUpload(id: string, value: Uint8Array): Promise<void> {
-    const { records, chunks, call, strong } = this.#store
-    const mark = parseRecord<Mark>(value)
-    if (!mark?.isOpen || mark.multipart === undefined) return
-    const lease = await this.#job.backup.get(this.#savedKey(leaseKey(id)))
-    const ttl = Math.floor((lease?.expiresAt ?? 0) - records.runtime.now())
-    const file = parseRecord(await chunks.get(fileKey(mark.multipart.path), strong))
-    if (ttl <= 0 || file?.uploadId === id) return
+  async #restoreUpload({ id, path, mark, ttl }: SavedUpload): Promise<void> {
+    const { records, call } = this.#store
     await records.txn(
       { if: [{ key: markKey(id), exists: false }], ops: markOps(id, mark, ttl) },
       call
     )
     if (!(await isRunning(this.#store, id))) return
-    const name = `the unfinished upload of ${JSON.stringify(mark.multipart.path)}`
+    const name = `the unfinished upload of ${JSON.stringify(path)}`
     for await (const saved of this.#job.backup.puts(this.#savedKey(partPrefix(id)))) {
       const part = parseRecord<PartRecord>(saved.value)
       if (part !== undefined) await this.#restorePart(id, part, `part ${part.number} of ${name}`)
