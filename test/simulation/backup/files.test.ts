@@ -11,7 +11,7 @@ import { Store, StoreState } from '../../../src/layers/files/store.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { contentOf, recount, toArray } from '../files/workload.ts'
-import { copyRawKeys, entriesOf, rawOf, restore, save } from './stores-fixture.ts'
+import { copyRawKeys, endUploadLeases, entriesOf, rawOf, restore, save } from './stores-fixture.ts'
 
 const grace = 1_000
 const textOf = (name: string): string => contentOf(name, 3_000).toString('hex')
@@ -166,9 +166,7 @@ scenario(
       expect([textOf('old'), textOf('new')]).toContain((await contentsOf(files)).a)
     }
     expect(interruptions).toBeGreaterThan(3)
-    // End the leases of the interrupted uploads.
-    for (const { key } of await entriesOf(kv, 'files/u/'))
-      if (key.endsWith('lease')) await kv.delete(key)
+    await endUploadLeases(kv)
     return { a: textOf('old') }
   }
 )

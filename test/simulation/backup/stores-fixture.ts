@@ -61,3 +61,9 @@ export async function copyRawKeys(kv: KeyMesh, backup: IndexedBackup, from = '',
     await target.put(key.subarray(from.length), value, expiresAt === undefined ? {} : { ttl })
   }
 }
+
+/** Saves waiting for the grace period, during which an interrupted upload keeps its chunks. */
+export async function endUploadLeases(kv: KeyMesh): Promise<void> {
+  for (const { key } of await entriesOf(kv, 'files/u/'))
+    if (key.endsWith('lease')) await kv.delete(key)
+}

@@ -20,6 +20,7 @@ import { simulate } from '../../../src/testing/simulate.ts'
 import { contentOf, recount, toArray } from '../files/workload.ts'
 import { type MomentOptions, momentOf, restoreToMoment } from './moment-fixture.ts'
 import { HOUR_MS, setHistory } from './snapshot-fixture.ts'
+import { endUploadLeases } from './stores-fixture.ts'
 
 const users = defineTable({
   schema: z.object({ id: z.number(), email: z.string() }),
@@ -147,6 +148,7 @@ scenario('files come back after their chunks were collected, also at a second tr
   const interrupted = restoreToMoment(kv, { at, signal: stop.signal, onChange: () => stop.abort() })
   await expect(interrupted).rejects.toThrow()
   await restoreToMoment(kv, { at })
+  await endUploadLeases(kv)
   await files.collect({ immediate: true })
   for (const name of names) expect(await (await files.open(name))?.text()).toBe(textOf(name))
   const store = new Store(kv, new StoreState('files/'))
