@@ -108,7 +108,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_history_erasing',
-    '1 from turning history off until this node has erased the deleted values from its files.',
+    'Whether history was turned off, and this node has yet to erase the deleted values (1 or 0).',
     ({ server }) => Number(server.services.erasure.isPending)
   ),
   replicaSum(

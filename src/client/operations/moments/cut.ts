@@ -171,7 +171,7 @@ export class ClusterCut {
       if (confirmations.every(isDone)) this.#fetchCuts()
       else if (attempt + 1 === ATTEMPTS_MAX) this.#fail(UNSTABLE)
       else {
-        probe('backup: a partition changes before the cut is confirmed')
+        probe('operations: a partition changes before the cut is confirmed')
         this.#attempt(attempt + 1)
       }
     })

@@ -240,7 +240,7 @@ export class MomentReader {
   ): MomentEntry | undefined {
     const { time } = this.#moment.cuts[partitionOfGroup(group)] as Cut
     const isCommitted = intent !== undefined && this.#committed.has(intent.transaction)
-    if (isCommitted) probe('backup: a committed intent is part of a backup')
+    if (isCommitted) probe('operations: a committed intent is part of a backup')
     const version = isCommitted ? intent.next : stored
     if (version === undefined) return undefined
     const { revision, content } = version
