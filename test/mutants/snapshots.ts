@@ -66,7 +66,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/backup/rewind.ts',
-        from: ' && history.firstBlock <= backup.firstBlock',
+        from: ' && history.oldestStamp <= stamp',
         to: ''
       }
     ]

@@ -56,14 +56,10 @@ export function writeRejection(replica: ReplicaView, operation: Operation) {
 function lossInOperation(state: StateMachine, operation: Operation): Loss | undefined {
   const { quarantine, group } = state
   if (quarantine === undefined) return undefined
-  const hasLostBlock = quarantine.lastBlock >= state.history.firstBlock
   switch (operation.type) {
     case 'backup':
       if (operation.step !== 'begin') return undefined
-      if (hasLostBlock && operation.stamp !== undefined) return { group }
       return lossInSpan(state, spanOfPrefix(operation.prefix))
-    case 'rewind-backup':
-      return hasLostBlock ? { group } : undefined
     case 'sweep':
     case 'restore':
       return quarantine.hasUnknownKeys || (keepsOldValues(state) && quarantine.keys.length > 0)

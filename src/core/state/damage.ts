@@ -43,7 +43,16 @@ export function runUnlessDamaged(work: () => void): boolean {
   }
 }
 
-/** The same for a coroutine, with undefined as the result after damage. */
+/** The same, with undefined as the result after damage. */
+export function resultUnlessDamaged<T>(work: () => T): T | undefined {
+  let result: T | undefined
+  runUnlessDamaged(() => {
+    result = work()
+  })
+  return result
+}
+
+/** The same for a coroutine. */
 export function* unlessDamaged<T>(work: Coroutine<T>): Coroutine<T | undefined> {
   try {
     return yield* work

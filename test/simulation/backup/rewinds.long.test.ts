@@ -62,7 +62,7 @@ class Fixture {
       this.#outcome = outcome
     })
     expect(this.cluster.runTo(10_000, () => fraction > 0)).toBe(true)
-    expect(this.backups.some(({ blocksLeft }) => blocksLeft > 0)).toBe(true)
+    expect(this.backups.some(({ rewoundTo }) => rewoundTo > 0)).toBe(true)
     interrupt()
     this.cluster.runTo(60_000, () => this.#outcome !== undefined)
   }

@@ -14,6 +14,8 @@ import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { coversPages } from '../../state/backup/backups.ts'
 import { canRewind } from '../../state/backup/rewind.ts'
 import { type OpenBackup, savedKey } from '../../state/backup/rows.ts'
+import { resultUnlessDamaged } from '../../state/damage.ts'
+import type { PartitionHistory } from '../../state/history/partition-history.ts'
 import { decodeRecord } from '../../state/keys.ts'
 import { dataKey } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
@@ -44,6 +46,8 @@ const OUTSIDE = rejected('invalid_argument', 'the requested keys or pages are no
 /** Serves the `backup` requests for the partitions that this node leads. */
 export class BackupReads {
   readonly #reads = { rows: 0, scan: 0 }
+  /** The oldest block that each rewind needs. A search for it can read many megabytes. */
+  readonly #oldestBlocks = new WeakMap<OpenBackup, number>()
 
   handle(replica: Replica, body: Uint8Array, responder: Responder): void {
     const query = decodeOrReject(body, decodeBackupQuery, responder)
@@ -51,7 +55,7 @@ export class BackupReads {
     const serve = (view: ReadView): void => this.#serve({ replica, view, responder }, query)
     // The rows of a rewound backup never change, so even a deposed leader returns the right ones.
     const view = replica.isLeader ? replica.tryRead() : undefined
-    if (view && isDataQuery(query) && replica.state.backups.find(query)?.blocksLeft === 0)
+    if (view && isDataQuery(query) && replica.state.backups.find(query)?.rewoundTo === 0)
       serve(view)
     else replica.read('strong', responder, serve)
   }
@@ -73,13 +77,23 @@ export class BackupReads {
     const lostRow = spanRejection(replica, spanOfPrefix(query.prefix))
     if (backup === undefined) responder.respond(leaseEnded(replica, query))
     else if (lostRow !== undefined) responder.respond(lostRow)
-    else if (canRewind(backup, history)) reply({ type: 'rewinding', blocks: backup.blocksLeft })
-    else if (backup.blocksLeft > 0) responder.respond(rejected('compacted', MOMENT_DROPPED))
+    else if (canRewind(backup, history))
+      reply({ type: 'rewinding', blocks: this.#blocksLeft(backup, history) })
+    else if (backup.rewoundTo > 0) responder.respond(rejected('compacted', MOMENT_DROPPED))
     else if (query.type === 'cut') send(backups.cutOf(backup))
     else if (!isWithin(replica, backup, query)) responder.respond(OUTSIDE)
     else if (query.type === 'keys') send(encodeRowsOfKeys(backups, backup, query.keys))
     else if (this.#reads[query.type] >= READS_MAX) responder.respond(BUSY)
     else this.#readRows(read, backup, query)
+  }
+
+  #blocksLeft(backup: OpenBackup, history: PartitionHistory): number {
+    const oldest =
+      this.#oldestBlocks.get(backup) ??
+      resultUnlessDamaged(() => history.blockAfterStamp(backup.stamp ?? 0)) ??
+      history.firstBlock
+    this.#oldestBlocks.set(backup, oldest)
+    return backup.rewoundTo - oldest
   }
 
   /**

@@ -1,4 +1,5 @@
 import { canRewind, REWIND_BLOCKS_MAX } from '../../state/backup/rewind.ts'
+import { resultUnlessDamaged } from '../../state/damage.ts'
 import type { Replica } from '../replica.ts'
 import type { Step, SweepJob } from '../sweeping/sweeper.ts'
 
@@ -22,8 +23,12 @@ const rewind = (replica: Replica, turn: number): Step => ({
     const due = dueBackups(replica)
     const backup = due[turn % due.length]
     if (backup === undefined) return { next: [] }
+    // An entry that needs a block without an intact copy would stop the log for good.
+    const { backups, history } = replica.state
+    const step = resultUnlessDamaged(() => backups.nextRewind(backup, history))
+    if (step === undefined) return { next: [], backsOff: true }
     const operation = { type: 'rewind-backup', position: backup.position } as const
-    const rows = Math.min(backup.blocksLeft, REWIND_BLOCKS_MAX)
+    const rows = step.rewoundTo === 0 ? step.blocks : REWIND_BLOCKS_MAX
     return { deletion: { operation, rows }, next: [rewind(replica, turn + 1)] }
   }
 })

@@ -2,7 +2,7 @@ import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { historyBytesOf, historyMsOf } from '../../../base/protocol/history.ts'
 import type { HistoryOperation } from '../../../base/protocol/history-operation.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { runUnlessDamaged } from '../../state/damage.ts'
+import { resultUnlessDamaged } from '../../state/damage.ts'
 import { type PartitionHistory, TRIM_ROWS_MAX } from '../../state/history/partition-history.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import type { LogView, ReplicaView } from '../replica-view.ts'
@@ -52,11 +52,7 @@ export class HistoryTrimming implements SweepJob {
       if (transactions.oldestStamp === 0) return undefined
       return stepOf(() => planOf(replica, { type: 'history', step: 'configure', ...settings }, 0))
     }
-    let step: Step | undefined
-    runUnlessDamaged(() => {
-      step = this.#trimming(replica, map)
-    })
-    return step ?? deletion(replica)
+    return resultUnlessDamaged(() => this.#trimming(replica, map)) ?? deletion(replica)
   }
 
   #trimming(replica: ReplicaView, map: ClusterMap): Step | undefined {
@@ -124,14 +120,5 @@ function planOf(replica: ReplicaView, operation: HistoryOperation, droppedBlocks
 }
 
 function stepOf(makePlan: () => Plan): Step {
-  return {
-    limit: TRIM_ROWS_MAX,
-    plan() {
-      let plan = NOTHING
-      runUnlessDamaged(() => {
-        plan = makePlan()
-      })
-      return plan
-    }
-  }
+  return { limit: TRIM_ROWS_MAX, plan: () => resultUnlessDamaged(makePlan) ?? NOTHING }
 }

@@ -9,7 +9,7 @@ import {
   type WatchQuery,
   type WatchVerdict
 } from '../../../base/protocol/watch.ts'
-import { runUnlessDamaged } from '../../state/damage.ts'
+import { resultUnlessDamaged } from '../../state/damage.ts'
 import { changedKey } from '../../state/keys.ts'
 import type { Replica } from '../replica.ts'
 import { BlockScan, hasChangesAfter, positionAt } from './block-scan.ts'
@@ -149,10 +149,7 @@ export class WatchReply {
   }
 
   #unlessDamaged<T>(source: WatchSource, read: (source: WatchSource) => T): T | WatchVerdict {
-    let result: T | undefined
-    runUnlessDamaged(() => {
-      result = read(source)
-    })
+    const result = resultUnlessDamaged(() => read(source))
     // A replica that stays in service will not repair the block, so the watch must not wait.
     return result ?? (source.replica.hasState ? this.#compacted() : 'elsewhere')
   }

@@ -5,8 +5,7 @@ import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { partsOf, type Space, singleWriteOf, spaceOf } from '../../../base/protocol/operations.ts'
 import { holdsForMajority } from '../../raft/quorum.ts'
 import type { Configuration, Entry, Message } from '../../raft/types.ts'
-import { runUnlessDamaged } from '../../state/damage.ts'
-import type { KeyRecord } from '../../state/keys.ts'
+import { resultUnlessDamaged } from '../../state/damage.ts'
 import { decodeBody } from '../../state/log-entry.ts'
 import type { PeekView } from '../reads/read-view.ts'
 import type { LogView, ReplicaView } from '../replica-view.ts'
@@ -123,10 +122,7 @@ function isRegistration(operation: Operation): boolean {
 function isRenewal(replica: WrittenPartition, operation: Operation): boolean {
   const write = singleWriteOf(operation)
   if (write?.type !== 'put') return false
-  let stored: KeyRecord | undefined
-  runUnlessDamaged(() => {
-    stored = replica.tryPeek()?.peek(write.key)
-  })
+  const stored = resultUnlessDamaged(() => replica.tryPeek()?.peek(write.key))
   return stored?.expiresAt !== undefined && write.value.length <= stored.value.length
 }
 

@@ -42,7 +42,6 @@ import {
   decodeSavedRow,
   encodeSavedRow,
   FLUSHED_ROW,
-  NOTHING_TO_REWIND,
   type OpenBackup,
   type SavedRow,
   savedKey
@@ -152,14 +151,19 @@ export class Backups implements Table {
     return result
   }
 
-  rewind({ position }: RewindBackup, history: PartitionHistory): void {
-    const backup = this.all.find((one) => one.position === position)
-    if (backup === undefined || !this.#isLeased(backup) || !canRewind(backup, history)) return
-    const step = new RewindStep(backup, history, {
+  /** Reads all that the next `rewind` needs, and changes nothing. Requires `canRewind`. */
+  nextRewind(backup: OpenBackup, history: PartitionHistory): RewindStep {
+    return new RewindStep(backup, history, {
       flushed: this.flushedAtCut(backup),
       covers: (rowKey) => covers(backup, rowKey),
       get: (rowKey) => this.rowAtCut(backup, rowKey).stored
     })
+  }
+
+  rewind({ position }: RewindBackup, history: PartitionHistory): void {
+    const backup = this.all.find((one) => one.position === position)
+    if (backup === undefined || !this.#isLeased(backup) || !canRewind(backup, history)) return
+    const step = this.nextRewind(backup, history)
     const replace = (rowKey: Uint8Array, content: Uint8Array): void =>
       this.#rows.replace(savedKey(position, rowKey), content)
     for (const [rowKey, stored] of step.rows.values())
@@ -170,7 +174,7 @@ export class Backups implements Table {
     const settledUpTo = Math.min(cut.settledUpTo, step.lowestRevision - 1)
     const keys = backup.prefix.length === 0 ? cut.keys + step.addedKeys : 0
     replace(CUT_ROW, encodeBackupReply({ ...cut, settledUpTo, keys }))
-    backup.blocksLeft -= step.blocks
+    backup.rewoundTo = step.rewoundTo
     this.#rows.saveRegistry()
   }
 
@@ -197,11 +201,11 @@ export class Backups implements Table {
   #begin(operation: BackupStep, parts: Parts, context: CommandPosition): KeyResult {
     const { id, prefix, isSnapshot, stamp } = operation
     if (!this.#hasRoomFor(operation)) return TOO_MANY
-    const blocks = stamp === undefined ? NOTHING_TO_REWIND : blocksAfter(stamp, parts)
-    if (blocks === undefined) return ABSENT
+    const rewoundTo = stamp === undefined ? 0 : beginRewind(stamp, parts)
+    if (rewoundTo === undefined) return ABSENT
     const { number: position, time } = context
     const lease = { position, unchangedUpTo: position, expiresAt: time + leaseMsOf(operation) }
-    const backup = { id, prefix: prefix.slice(), isSnapshot, stamp, ...lease, ...blocks }
+    const backup = { id, prefix: prefix.slice(), isSnapshot, stamp, ...lease, rewoundTo }
     this.#rows.registry.backups = [...this.all, backup]
     // A stamp from a log whose clock is ahead must not expire the keys of this one.
     this.#saveCut(backup, parts, stamp === undefined ? time : Math.min(time, timeOfMoment(stamp)))
@@ -267,17 +271,16 @@ export class Backups implements Table {
   }
 }
 
-/** Fixes the blocks that a backup must reverse. Returns undefined if the moment is incomplete. */
-function blocksAfter(
-  stamp: Stamp,
-  { history, stamps }: Parts
-): Pick<OpenBackup, 'firstBlock' | 'blocksLeft'> | undefined {
+/**
+ * Returns the first `rewoundTo`, or undefined if the moment is incomplete. It reads no block,
+ * because an entry that needs a lost one would stop its log.
+ */
+function beginRewind(stamp: Stamp, { history, stamps }: Parts): number | undefined {
   if (stamp < history.oldestStamp || stamp > stamps.closed) return undefined
-  if (history.latestStamp <= stamp) return NOTHING_TO_REWIND
+  if (history.latestStamp <= stamp) return 0
   // Later changes are saved as they happen, and the change of a page cannot be reversed twice.
   history.seal()
-  const firstBlock = history.blockAfterStamp(stamp)
-  return { firstBlock, blocksLeft: history.endBlock - firstBlock }
+  return history.endBlock
 }
 
 function covers(backup: OpenBackup, rowKey: Uint8Array): boolean {

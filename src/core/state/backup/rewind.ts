@@ -21,8 +21,8 @@ interface RewoundView {
 }
 
 /** Whether the backup has blocks left to reverse, and the history still has them. */
-export const canRewind = (backup: OpenBackup, history: PartitionHistory): boolean =>
-  backup.blocksLeft > 0 && history.firstBlock <= backup.firstBlock
+export const canRewind = ({ rewoundTo, stamp = 0 }: OpenBackup, history: PartitionHistory) =>
+  rewoundTo > 0 && history.oldestStamp <= stamp
 
 /** Computes what a backup shows once the next of its blocks are reversed, newest first. */
 export class RewindStep {
@@ -30,26 +30,30 @@ export class RewindStep {
   readonly rows = new Map<string, readonly [rowKey: Uint8Array, row: Uint8Array | undefined]>()
   readonly floors: Map<Section, number>
   blocks = 0
+  rewoundTo: number
   addedKeys = 0
   /** The lowest revision of a reversed write. */
   lowestRevision = Number.POSITIVE_INFINITY
   readonly #view: RewoundView
+  /** Those of the blocks and of the rebuilt pages. */
+  #bytes = 0
 
-  /** Requires `canRewind`. */
+  /** Requires `canRewind`. Throws StateDamaged. */
   constructor(backup: OpenBackup, history: PartitionHistory, view: RewoundView) {
-    const { firstBlock, blocksLeft, stamp = 0 } = backup
-    const blocksMax = Math.min(blocksLeft, REWIND_BLOCKS_MAX)
+    const { stamp = 0 } = backup
     this.#view = view
     this.floors = new Map(view.flushed.floors)
-    let bytes = 0
+    this.rewoundTo = backup.rewoundTo
     while (
-      this.blocks < blocksMax &&
+      this.rewoundTo > 0 &&
+      this.blocks < REWIND_BLOCKS_MAX &&
       this.rows.size < REWIND_ROWS_MAX &&
-      bytes < REWIND_BYTES_MAX
+      this.#bytes < REWIND_BYTES_MAX
     ) {
+      const block = history.read(this.rewoundTo - 1)
       this.blocks++
-      const block = history.read(firstBlock + blocksLeft - this.blocks)
-      bytes += block.bytes
+      this.#bytes += block.bytes
+      this.rewoundTo = block.start.stamp > stamp ? block.start.block : 0
       // An older change does not end the rewind: a late RESOLVE puts old stamps after newer ones.
       for (const change of block.changes.toReversed())
         if (change.stamp > stamp) this.#reverse(change)
@@ -71,6 +75,7 @@ export class RewindStep {
         const reversed = this.rows.get(keyText(rowKey))
         const after = reversed === undefined ? this.#view.get(rowKey) : reversed[1]
         this.rows.set(keyText(rowKey), [rowKey, pageBefore(change, after)])
+        this.#bytes += after?.length ?? 0
         return
       }
       case 'flush':

@@ -32,10 +32,11 @@ export interface OpenBackup extends BackupRef, BackupKind {
   unchangedUpTo: number
   /** The end of the lease, in group time. */
   expiresAt: number
-  /** With a stamp: the oldest block of the history that may have later changes. */
-  readonly firstBlock: number
-  /** How many blocks, from `firstBlock` on, are yet to be reversed. Reads must wait for 0. */
-  blocksLeft: number
+  /**
+   * The changes from this block of the history on are reversed. It is 0 once no earlier block has a
+   * change above the stamp, and reads must wait for that.
+   */
+  rewoundTo: number
 }
 
 export interface PastRestore {
@@ -68,7 +69,6 @@ export const FLUSHED_ROW = Uint8Array.of(0x64)
 const SAVED_HEAD_BYTES = 9
 const PLAIN_VERSION = 1
 const VERSION_WITH_KINDS = 2
-export const NOTHING_TO_REWIND = { firstBlock: 0, blocksLeft: 0 } as const
 
 /** The rows under BACKUP_PREFIX. Each begins with its hash, like the record of a key. */
 export class BackupRows {
@@ -154,7 +154,7 @@ export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
 
 /**
  * Layout, after the row's hash: version u8 · lists of the open backups, the last 16 restores, and
- * the page sets that are being restored. Version 2 adds the blocks and the kind to each backup, and
+ * the page sets that are being restored. Version 2 adds `rewoundTo` and the kind to each backup, and
  * is written only while one is not plain.
  */
 function encodeRegistry({ backups, restores, staged }: Registry): Uint8Array {
@@ -164,7 +164,7 @@ function encodeRegistry({ backups, restores, staged }: Registry): Uint8Array {
     writeBackupRef(writer, backup)
     writer.varint(backup.position).varint(backup.unchangedUpTo).varint(backup.expiresAt)
     if (version === PLAIN_VERSION) continue
-    writeBackupKind(writer.varint(backup.firstBlock).varint(backup.blocksLeft), backup)
+    writeBackupKind(writer.varint(backup.rewoundTo), backup)
   }
   writer.varint(restores.length)
   for (const { source, prefix, position } of restores) {
@@ -191,8 +191,8 @@ function decodeRegistry(row: Uint8Array): Registry {
     unchangedUpTo: reader.varint(),
     expiresAt: reader.varint(),
     ...(version === PLAIN_VERSION
-      ? NOTHING_TO_REWIND
-      : { firstBlock: reader.varint(), blocksLeft: reader.varint(), ...readBackupKind(reader) })
+      ? { rewoundTo: 0 }
+      : { rewoundTo: reader.varint(), ...readBackupKind(reader) })
   }))
   const restores = readList(() => {
     return { source: readSession(reader), prefix: reader.bytes(), position: reader.varint() }

@@ -134,7 +134,8 @@ export const startOfBlock = (row: Uint8Array): Boundary =>
 /** Throws Malformed. The changes have views into `row`. */
 export function decodeBlock(row: Uint8Array): HistoryBlock {
   const reader = new ByteReader(row.subarray(HASH_BYTES))
-  let { stamp, position } = readBoundary(reader)
+  const start = readBoundary(reader)
+  let { stamp, position } = start
   const closed = reader.varint()
   const changes: Change[] = []
   while (reader.remaining > 0) {
@@ -148,7 +149,7 @@ export function decodeBlock(row: Uint8Array): HistoryBlock {
     if (change.type === 'key') position = change.position
     changes.push(change)
   }
-  return { changes, bytes: row.length, closed, stamp, position }
+  return { start, changes, bytes: row.length, closed, stamp, position }
 }
 
 function readKey(reader: ByteReader, flags: number, stamp: Stamp): RecordedKey {

@@ -1,3 +1,4 @@
+import type { Boundary } from '../../../base/protocol/history-operation.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { KeyChange } from '../keys.ts'
@@ -32,6 +33,7 @@ export interface RecordedFlush {
 }
 
 export interface HistoryBlock {
+  readonly start: Boundary
   /** In the order in which they were applied. Their stamps may fall, except for one key. */
   readonly changes: readonly Change[]
   readonly bytes: number

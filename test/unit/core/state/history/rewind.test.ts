@@ -15,12 +15,9 @@ import {
 import { prefixOfSection } from '../../../../../src/base/protocol/redis/databases.ts'
 import { pageDifference } from '../../../../../src/base/protocol/redis/pages.ts'
 import { encodeRowsOfKeys } from '../../../../../src/core/replication/backup/row-replies.ts'
-import { writeRejection } from '../../../../../src/core/replication/quarantine-rules.ts'
-import type { ReplicaView } from '../../../../../src/core/replication/replica-view.ts'
 import { BACKUP_LIMITS } from '../../../../../src/core/state/backup/backups.ts'
 import { REWIND_BLOCKS_MAX } from '../../../../../src/core/state/backup/rewind.ts'
 import type { OpenBackup } from '../../../../../src/core/state/backup/rows.ts'
-import { Quarantine } from '../../../../../src/core/state/quarantine.ts'
 import { pageSpan } from '../../../../../src/core/state/redis/pages.ts'
 import { blockKey, dataKey } from '../../../../../src/core/state/row-keys.ts'
 import { C, drop, prepare, put, workOf } from '../partition-fixture.ts'
@@ -64,7 +61,7 @@ class RewindFixture {
 
   open(stamp: number, beforeStep = () => {}): this {
     expect(this.begin(stamp)).toEqual(DONE)
-    while (this.backup.blocksLeft > 0) {
+    while (this.backup.rewoundTo > 0) {
       beforeStep()
       this.rewindOnce()
       this.log.partition.restart()
@@ -158,25 +155,34 @@ test('a step reverses a bounded part, and none once the history is trimmed', () 
   log.fill(5, 300_000)
   fixture.begin(stamp)
   fixture.rewindOnce()
-  expect(fixture.backup.blocksLeft).toBe(3)
+  expect(fixture.backup.rewoundTo).toBe(3)
   log.trim(log.history.firstBlock + 1)
   fixture.rewindOnce()
-  expect(fixture.backup.blocksLeft).toBe(3)
+  expect(fixture.backup.rewoundTo).toBe(3)
   expect(fixture.begin(stamp)).toEqual(ABSENT)
 })
 
-test('no command that may read a lost block is proposed', () => {
-  const { log, state, now: stamp } = new RewindFixture()
-  log.fill(2)
-  const quarantine = new Quarantine([], [blockKey(log.history.firstBlock)])
-  Object.assign(log.partition.table, { quarantine })
-  const replica = { state, log: { isCurrent: true, states: new Map() } } as unknown as ReplicaView
-  const rewind = { type: 'rewind-backup', position: 1 } as const
-  const operations = [rewind, step('begin', 1, { stamp }), step('begin', 1, {})]
-  const refused = () => operations.map((one) => writeRejection(replica, one) !== undefined)
-  expect(refused()).toEqual([true, true, false])
-  log.trim(log.history.firstBlock + 1)
-  expect(refused()).toEqual([false, false, false])
+test('BEGIN reads no block', () => {
+  const fixture = new RewindFixture()
+  const { log, now: stamp } = fixture
+  log.fill(4)
+  log.partition.restart()
+  for (let block = 0; block < 4; block++) log.partition.table.set(blockKey(block), undefined)
+  expect(fixture.begin(stamp)).toEqual(DONE)
+})
+
+test('a step counts the pages that it rebuilds from small differences', () => {
+  const fixture = new RewindFixture()
+  const { log, now: stamp } = fixture
+  const versionOf = (n: number) => new Uint8Array(16_000).with(0, n)
+  for (let n = 0; n < 200; n++) {
+    const bytes = versionOf(n)
+    const pages = [n === 0 ? { page: 1, bytes } : pageDifference(1, versionOf(n - 1), bytes)]
+    const paged = { expiresAt: undefined, pageSet: C, pages }
+    log.run({ type: 'put', key: utf8('list'), value: utf8('head'), paged })
+  }
+  fixture.begin(stamp)
+  expect(fixture.state.backups.nextRewind(fixture.backup, log.history).blocks).toBeLessThan(3)
 })
 
 test.each([
