@@ -11,23 +11,32 @@ export interface Boundary {
   /** No earlier change has a higher stamp or position. */
   readonly stamp: Stamp
   readonly position: number
+  /**
+   * Nor was it applied at a later group time. This tells the age of a block, because stamps almost
+   * stand still while they are ahead of cluster time.
+   */
+  readonly time: number
+}
+
+/** Adopts the settings of a cluster map, unless the partition has seen later ones. */
+interface Configure extends HistoryVersion {
+  readonly step: 'configure'
+}
+
+/** Drops the blocks before `first`, and deletes some rows of dropped blocks. */
+interface Trim {
+  readonly step: 'trim'
+  readonly first: Boundary
+  /** Also ends the open block, so that the next step can drop it. */
+  readonly seals: boolean
 }
 
 /** Proposed by the leader itself. A step needs no session, and takes no revision. */
-export type HistoryOperation = {
-  readonly type: 'history'
-} /** Adopts the settings of a cluster map, unless the partition has seen later ones. */ & (
-  | ({ readonly step: 'configure' } & HistoryVersion)
-  /**
-   * Drops the blocks before `first`, and deletes some rows of dropped blocks. With `seals`, it also
-   * ends the open block, so that the next step can drop it.
-   */
-  | { readonly step: 'trim'; readonly first: Boundary; readonly seals: boolean }
-)
+export type HistoryOperation = { readonly type: 'history' } & (Configure | Trim)
 
 export const HISTORY_CODEC: Codec<HistoryOperation> = {
   tags: [104],
-  size: () => 40,
+  size: () => 48,
   write(writer, operation) {
     if (operation.step === 'trim')
       writeBoundary(writer.u8(1), operation.first).u8(operation.seals ? 1 : 0)
@@ -40,8 +49,8 @@ export const HISTORY_CODEC: Codec<HistoryOperation> = {
 }
 
 export function writeBoundary(writer: ByteWriter, boundary: Boundary): ByteWriter {
-  const { block, offset, stamp, position } = boundary
-  return writer.varint(block).varint(offset).varint(stamp).varint(position)
+  const { block, offset, stamp, position, time } = boundary
+  return writer.varint(block).varint(offset).varint(stamp).varint(position).varint(time)
 }
 
 export function readBoundary(reader: ByteReader): Boundary {
@@ -49,6 +58,7 @@ export function readBoundary(reader: ByteReader): Boundary {
     block: reader.varint(),
     offset: reader.varint(),
     stamp: reader.varint(),
-    position: reader.varint()
+    position: reader.varint(),
+    time: reader.varint()
   }
 }

@@ -15,13 +15,13 @@ export interface StampCarrier {
 export const STAMP_LEAD_MS_MAX = 5_000
 
 const STAMPS_PER_MS = 1_000
-/** In the year 2255. */
-const STAMP_MAX = Number.MAX_SAFE_INTEGER
+/** A clock that shows a later time must leave stamps for further entries. */
+const TIME_MAX = Date.UTC(2250, 0)
 
 /** The first stamp of a time in Unix ms. */
-export const stampAt = (time: number): Stamp => Math.min(time * STAMPS_PER_MS, STAMP_MAX)
+export const stampAt = (time: number): Stamp => Math.min(time, TIME_MAX) * STAMPS_PER_MS
 
-export const stampAfter = (stamp: Stamp): Stamp => Math.min(stamp + 1, STAMP_MAX)
+export const stampAfter = (stamp: Stamp): Stamp => Math.min(stamp + 1, Number.MAX_SAFE_INTEGER)
 
 /** In whole Unix ms. */
 export const timeOfStamp = (stamp: Stamp): number => Math.floor(stamp / STAMPS_PER_MS)

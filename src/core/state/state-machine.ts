@@ -137,9 +137,10 @@ export class StateMachine {
       Math.min(this.transactions.oldestStamp, this.chunks.pending?.stamp ?? Infinity)
     )
     this.stamps = stamps
-    this.history = new PartitionHistory({ ...options, hash: this.#hash, stamps })
+    const time = (): number => this.#time
+    this.history = new PartitionHistory({ ...options, hash: this.#hash, stamps, time })
     const backupRows = new BackupRows(options.table, this.#hash)
-    this.backups = new Backups(options.table, backupRows, () => this.#time, limits)
+    this.backups = new Backups(options.table, backupRows, time, limits)
     this.#keys = new Keys(this.backups, this.#hash, this.history, {
       count: meta?.keys ?? 0,
       appliedIndex: meta?.index ?? 0,

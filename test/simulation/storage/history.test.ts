@@ -40,3 +40,14 @@ test('old changes are trimmed, even in the open block, and then the log stands s
   cluster.run(12_000)
   expect(applied()).toEqual(idleAt)
 })
+
+test('changes are kept for their age while the stamps are years ahead', () => {
+  const fixture = new Fixture({ ...ONE_NODE, history: { historyMs: 4_000 } })
+  const { cluster, leader } = fixture
+  const { stamps } = serverOf(leader).host
+  stamps.observe(2 * stamps.highest)
+  fixture.write(KEYS.slice(0, 4), 'second')
+  expect(historyBytesOn(leader)).toBeGreaterThan(0)
+  cluster.run(3_000)
+  expect(historyBytesOn(leader)).toBe(0)
+})

@@ -1,5 +1,4 @@
 import type { Boundary } from '../../../base/protocol/history-operation.ts'
-import { stampAt } from '../../../base/protocol/stamp.ts'
 import type { PartitionHistory } from '../../state/history/partition-history.ts'
 
 // Finds the first block to keep in a history. Reads few blocks, and throws StateDamaged.
@@ -13,13 +12,13 @@ const STEPS_MAX = 128
 /** Whether the first block is older than `ageMs` by a whole step. */
 export function isOverdue(history: PartitionHistory, ageMs: number, now: number): boolean {
   const { firstBlock, endBlock } = history
-  const overdue = stampAt(now - ageMs - Math.min(AGE_STEP_MS_MAX, ageMs * STEP_RATIO))
-  if (firstBlock === endBlock || history.oldestStamp > overdue) return false
-  return history.startOf(firstBlock + 1).stamp <= overdue
+  const overdue = now - ageMs - Math.min(AGE_STEP_MS_MAX, ageMs * STEP_RATIO)
+  if (firstBlock === endBlock || history.startOf(firstBlock).time > overdue) return false
+  return history.startOf(firstBlock + 1).time <= overdue
 }
 
 export const firstByAge = (history: PartitionHistory, ageMs: number, now: number): number =>
-  history.blockAfterStamp(stampAt(now - ageMs))
+  history.findBlock((end) => end.time > now - ageMs)
 
 /**
  * Drops the oldest blocks of all `histories` until they fit into `bytesMax` together. A moment can

@@ -47,14 +47,16 @@ export class OpenBlock {
   /** The highest so far. */
   stamp: Stamp
   position: number
+  time: number
   #writer: ByteWriter | undefined
 
-  /** `bytes` are those of the block at an earlier time. Throws Malformed. */
-  constructor(start: Boundary, bytes: Uint8Array = NO_BYTES) {
+  /** `time` and `bytes` continue a stored block. Throws Malformed. */
+  constructor(start: Boundary, time = start.time, bytes: Uint8Array = NO_BYTES) {
     const { stamp, position } = bytes.length > 0 ? decodeBlock(bytes) : start
     this.start = start
     this.stamp = stamp
     this.position = position
+    this.time = time
     this.#writer = bytes.length > 0 ? new ByteWriter(BUFFER_BYTES).raw(bytes) : undefined
   }
 
@@ -70,10 +72,10 @@ export class OpenBlock {
 
   /** The start of the next block, if this one were sealed now. */
   get end(): Boundary {
-    const { start, length, stamp, position } = this
+    const { start, length, stamp, position, time } = this
     return length === 0
       ? start
-      : { block: start.block + 1, offset: start.offset + length, stamp, position }
+      : { block: start.block + 1, offset: start.offset + length, stamp, position, time }
   }
 
   /** Begins a change, which the caller completes with one of the `write` functions below. */

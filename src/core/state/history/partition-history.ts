@@ -5,7 +5,7 @@ import type { HistoryVersion } from '../../../base/protocol/cluster-map.ts'
 import type { Boundary, HistoryOperation } from '../../../base/protocol/history-operation.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
-import { type Stamp, stampAt } from '../../../base/protocol/stamp.ts'
+import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { StateDamaged } from '../damage.ts'
 import type { ChangeRecorder, KeyChange } from '../keys.ts'
 import { type ItemHash, MultisetHash } from '../multiset-hash.ts'
@@ -38,12 +38,14 @@ interface HistoryDeps {
   readonly table: Table
   readonly hash: MultisetHash
   readonly stamps: PartitionStamps
+  /** Returns the group time. */
+  readonly time: () => number
 }
 
 /** The most rows that one `trim` deletes. */
 export const TRIM_ROWS_MAX = 256
 /** Only whole blocks are trimmed, so a recent change must not keep a much older one. */
-const BLOCK_SPAN_MAX = stampAt(60_000)
+const BLOCK_SPAN_MS_MAX = 60_000
 const CACHED_STARTS_MAX = 64
 
 /**
@@ -227,7 +229,7 @@ export class PartitionHistory implements ChangeRecorder {
   #dropAll(position: number): void {
     this.seal()
     const stamp = Math.max(this.latestStamp, this.#deps.stamps.applied)
-    this.#head.first = { ...this.#head.open.start, stamp, position }
+    this.#head.first = { ...this.#head.open.start, stamp, position, time: this.#deps.time() }
     this.#head.open = new OpenBlock(this.#head.first)
     this.#isFlushed = false
   }
@@ -245,9 +247,10 @@ export class PartitionHistory implements ChangeRecorder {
 
   #beginChange(): ByteWriter {
     const head = this.#head
-    const { applied } = this.#deps.stamps
-    if (applied - head.openedAt > BLOCK_SPAN_MAX) this.seal()
-    if (head.open.length === 0) head.openedAt = applied
+    const time = this.#deps.time()
+    if (time - head.openedAt > BLOCK_SPAN_MS_MAX) this.seal()
+    if (head.open.length === 0) head.openedAt = time
+    head.open.time = time
     return head.open.append(this.#deps.stamps)
   }
 

@@ -5,7 +5,6 @@ import {
   readBoundary,
   writeBoundary
 } from '../../../base/protocol/history-operation.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { hashItem, type ItemHash, MultisetHash, readMultisetHash } from '../multiset-hash.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
 import { HISTORY_PREFIX, isBlockKey } from '../row-keys.ts'
@@ -21,14 +20,14 @@ export interface HistoryHead {
   readonly checksum: MultisetHash
   /** That of the last change of a key. */
   ordinal: number
-  /** The stamp of the entry that began the open block. */
-  openedAt: Stamp
+  /** The group time of the first change in the open block. */
+  openedAt: number
   open: OpenBlock
 }
 
 export const NO_SETTINGS: HistoryVersion = { version: 0, since: 0 }
 const HEAD_VERSION = 1
-const ORIGIN: Boundary = { block: 0, offset: 0, stamp: 0, position: 0 }
+const ORIGIN: Boundary = { block: 0, offset: 0, stamp: 0, position: 0, time: 0 }
 const NO_BYTES = new Uint8Array(0)
 
 export const emptyHead = (): HistoryHead => ({
@@ -43,7 +42,7 @@ export const emptyHead = (): HistoryHead => ({
 
 /**
  * Layout: hash 2 × u32 · format u8 · version, since, firstStored · first · checksum 2 × u32 ·
- * ordinal, openedAt · start of the open block · that block, unless it is empty.
+ * ordinal, openedAt · start and time of the open block · that block, unless it is empty.
  */
 export function encodeHead(head: HistoryHead): Uint8Array {
   const { settings, open } = head
@@ -51,7 +50,7 @@ export function encodeHead(head: HistoryHead): Uint8Array {
   writer.varint(settings.version).varint(settings.since).varint(head.firstStored)
   head.checksum.write(writeBoundary(writer, head.first))
   writeBoundary(writer.varint(head.ordinal).varint(head.openedAt), open.start)
-  return sealRecord(HISTORY_PREFIX, writer.raw(open.bytes).finish())
+  return sealRecord(HISTORY_PREFIX, writer.varint(open.time).raw(open.bytes).finish())
 }
 
 /** Throws Malformed. */
@@ -65,7 +64,7 @@ export function decodeHead(row: Uint8Array): HistoryHead {
     checksum: readMultisetHash(reader),
     ordinal: reader.varint(),
     openedAt: reader.varint(),
-    open: new OpenBlock(readBoundary(reader), reader.raw(reader.remaining))
+    open: new OpenBlock(readBoundary(reader), reader.varint(), reader.raw(reader.remaining))
   }
 }
 

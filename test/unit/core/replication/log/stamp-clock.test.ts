@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { StampClock } from '../../../../../src/core/replication/log/stamp-clock.ts'
 
-function clockOf(trusted: { readonly isWaiting: boolean }): StampClock {
+function clockOf(trusted: { readonly isWaiting: boolean }, time = 9): StampClock {
   return new StampClock({
-    trusted: { ...trusted, isKnown: false, now: () => 9 },
+    trusted: { ...trusted, isKnown: false, now: () => time },
     clusterVersion: () => 3,
     map: () => undefined
   })
@@ -21,4 +21,10 @@ test('a node that waits for the cluster time does not stamp by its wall clock', 
   const clock = clockOf({ isWaiting: true })
   clock.observe(70)
   expect(clock.next()).toBe(71)
+})
+
+test('stamps still rise after a clock has shown the year 9999', () => {
+  const clock = clockOf({ isWaiting: false }, Date.UTC(9999, 0))
+  clock.observe(clock.next())
+  expect(clock.next()).toBeGreaterThan(clock.highest)
 })
