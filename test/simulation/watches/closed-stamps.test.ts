@@ -152,3 +152,23 @@ test('a reader follows the leaders after a failover', () => {
   for (const group of GROUPS) expect(lagOfPut('k', group)).toBeLessThan(50)
   expect(received).toHaveLength(GROUPS.length)
 })
+
+test('readers that wait for the future add no work to an entry', () => {
+  const fixture = new HistoryFixture(1)
+  const replica = fixture.leader()
+  let examined = 0
+  const isExpired = (): boolean => ++examined < 0
+  replica.closeUpTo(2 * replica.stamp, { isExpired, onClosed: () => expect.fail() })
+  fixture.fill('a', 40, 1)
+  expect(examined).toBeLessThan(10)
+})
+
+test('without history, a poll cannot make a log write', () => {
+  const fixture = new HistoryFixture(1, { history: { historyMs: 0 } })
+  fixture.cluster.run(1_000)
+  const { stamp } = fixture.leader()
+  const history = { since: 0, previous: false, closeUpTo: stamp + 1 }
+  fixture.poll({ stamps: true, history, positions: [fixture.now()] })
+  fixture.cluster.run(500)
+  expect(fixture.leader().stamp).toBe(stamp)
+})

@@ -1,3 +1,4 @@
+import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { HISTORY_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
@@ -48,6 +49,7 @@ interface StampCloserDeps {
  */
 export class StampCloser {
   readonly #deps: StampCloserDeps
+  /** In descending order of their stamps, so that an entry concerns only the last ones. */
   readonly #waits = new Map<ClosingReplica, Wait[]>()
   /** The logs that have an empty entry in flight. */
   readonly #proposing = new Set<ClosingLog>()
@@ -61,7 +63,8 @@ export class StampCloser {
   wait(replica: ClosingReplica, stamp: Stamp, waiter: CloseWaiter): void {
     if (replica.closedStamp >= stamp) return waiter.onClosed()
     const waits = this.#waits.get(replica) ?? []
-    waits.push({ stamp, waiter })
+    const index = indexOfFirst(waits, (other) => other.stamp < stamp)
+    waits.splice(index, 0, { stamp, waiter })
     this.#waits.set(replica, waits)
     this.#advance(replica, stamp)
   }
@@ -80,16 +83,24 @@ export class StampCloser {
 
   tick(): void {
     this.#asked.clear()
-    for (const replica of [...this.#waits.keys()]) this.#check(replica)
+    const now = this.#deps.now()
+    for (const [replica, waits] of this.#waits) {
+      const unexpired = waits.filter(({ waiter }) => !waiter.isExpired(now))
+      this.#waits.set(replica, unexpired)
+      this.#check(replica)
+    }
   }
 
   #check(replica: ClosingReplica): void {
     const waits = this.#waits.get(replica)
     if (waits === undefined) return
-    this.#waits.delete(replica)
+    const { closedStamp } = replica
+    const closed = waits.splice(indexOfFirst(waits, ({ stamp }) => stamp <= closedStamp))
+    const next = waits.at(-1)
+    if (next === undefined) this.#waits.delete(replica)
+    else this.#advance(replica, next.stamp)
     const now = this.#deps.now()
-    for (const { stamp, waiter } of waits)
-      if (!waiter.isExpired(now)) this.wait(replica, stamp, waiter)
+    for (const { waiter } of closed) if (!waiter.isExpired(now)) waiter.onClosed()
   }
 
   #advance(replica: ClosingReplica, stamp: Stamp): void {

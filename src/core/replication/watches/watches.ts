@@ -341,7 +341,9 @@ export class Watches {
     if (!history?.closeUpTo) return []
     return positions
       .flatMap(({ group }) => this.#options.get(group) ?? [])
-      .filter(({ closedStamp }) => closedStamp < history.closeUpTo)
+      .filter(
+        ({ state, closedStamp }) => state.history.isRecording && closedStamp < history.closeUpTo
+      )
   }
 
   /** Waits for one replica at a time, because each waiter is examined after each entry. */
