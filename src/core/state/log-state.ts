@@ -1,6 +1,6 @@
 import { panic, unreachable } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
-import type { Command } from '../../base/protocol/command.ts'
+import type { Command, Operation } from '../../base/protocol/command.ts'
 import type { GroupId, LogId, NodeId } from '../../base/protocol/ids.ts'
 import { groupName, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { LogChange, NewLog } from '../../base/protocol/log-change.ts'
@@ -11,6 +11,7 @@ import { decodeConfiguration, encodeConfiguration } from '../raft/codec.ts'
 import type { Entry, Index, Term } from '../raft/types.ts'
 import { nodeSetOf } from './cluster-logs.ts'
 import { StateDamaged } from './damage.ts'
+import { isPostponable, RECORDED_BYTES_MAX } from './history/entry-limit.ts'
 import type { EntryBody } from './log-entry.ts'
 import { decodeBody, takeCommands } from './log-entry.ts'
 import type { Guest, LogLayout, LogPosition, Release } from './log-layout.ts'
@@ -44,11 +45,14 @@ interface Step {
   readonly body: EntryBody
   readonly stamp: Stamp
   readonly touched: StateMachine[]
+  /** What its commands have added to the histories so far. */
+  recordedBytes: number
 }
 
 type Moved = Record<'created' | 'adopted', LogState[]>
 
 const NONE = [] as const
+const POSTPONED: ApplyResult = { type: 'skipped', isPostponed: true }
 const DONE: ApplyResult = { type: 'result', result: { type: 'done' } }
 const REFUSED: ApplyResult = { type: 'result', result: { type: 'ended', committed: false } }
 const NO_CONFIGURATION = new Uint8Array(0)
@@ -198,7 +202,8 @@ export class LogState {
     const { groups } = body
     const commands = takeCommands(data, body)
     this.#applied = position
-    const step: Step = { body, stamp: entryStamp(this.#stamp, body.stamp), touched: [] }
+    const stamp = entryStamp(this.#stamp, body.stamp)
+    const step: Step = { body, stamp, touched: [], recordedBytes: 0 }
     if (groups === undefined) this.#enter(this.group, step)
     let hasChanges = false
     const results = commands.map((command, i) => {
@@ -243,11 +248,29 @@ export class LogState {
     const state = this.#enter(group, step)
     if (state === undefined) return SKIPPED
     if (command === undefined) return DONE
+    if (!state.history.isRecording) return this.#execute(state, command, step)
+    const { operation } = command
+    if (step.recordedBytes >= RECORDED_BYTES_MAX && isPostponable(operation)) return POSTPONED
+    const before = this.#recordedBytes(state, operation)
+    const result = this.#execute(state, command, step)
+    step.recordedBytes += this.#recordedBytes(state, operation) - before
+    return result
+  }
+
+  /** The sum over the partitions that the operation may write. */
+  #recordedBytes({ history }: StateMachine, operation: Operation): number {
+    if (operation.type !== 'transact') return history.recordedBytes
+    let bytes = 0
+    for (const { group } of operation.parts) bytes += this.get(group)?.history.recordedBytes ?? 0
+    return bytes
+  }
+
+  #execute(state: StateMachine, command: Command, step: Step): ApplyResult {
     const { operation } = command
     const isShared = step.body.groups !== undefined
     if (!isShared || operation.type !== 'transact' || operation.parts.length < 2)
       return state.run(command)
-    if (!this.canCommit(group, operation.parts)) return SKIPPED
+    if (!this.canCommit(state.group, operation.parts)) return SKIPPED
     const states = operation.parts.map((part) => this.#enter(part.group, step) as StateMachine)
     return commitInOneEntry(command, operation, states)
   }

@@ -7,6 +7,7 @@ import type { LockOperation } from '../../base/protocol/lock.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import type { Backups } from './backup/backups.ts'
 import type { Restores } from './backup/restores.ts'
+import { RECORDED_BYTES_MAX } from './history/entry-limit.ts'
 import type { PartitionHistory } from './history/partition-history.ts'
 import type { CommandContext, CommandPosition, Keys } from './keys.ts'
 import type { Leases } from './leases.ts'
@@ -80,11 +81,13 @@ export function runExpiry(
 
 /** Deletes the keys that have expired. Keys held by a transaction are left for a later sweep. */
 function sweepKeys(
-  { keys, transactions }: Parts,
+  { keys, transactions, history }: Parts,
   swept: readonly Uint8Array[],
   context: CommandPosition
 ): void {
+  const recordedBytesMax = history.recordedBytes + RECORDED_BYTES_MAX
   for (const key of swept) {
+    if (history.recordedBytes >= recordedBytesMax) return keys.expiries.schedule(context.time)
     if (transactions.holderOf(key) === undefined) keys.expire(key, context)
     else {
       probe('state: a key cannot expire while a transaction holds it')

@@ -50,8 +50,11 @@ export type ApplyResult =
   | { readonly type: 'rejected'; readonly code: Rejection; readonly applied: Index }
   /** A transaction or pessimistic lock blocks the command. Retry when the blocker has ended. */
   | { readonly type: 'blocked'; readonly by: Blocker }
-  /** The log no longer writes the partition, chunks are pending, or two phases are needed. */
-  | { readonly type: 'skipped' }
+  /**
+   * The log no longer writes the partition, chunks are pending, or two phases are needed. A
+   * postponed command needs only another entry.
+   */
+  | { readonly type: 'skipped'; readonly isPostponed?: true }
 
 export interface StateMachineOptions {
   readonly group: GroupId

@@ -15,16 +15,15 @@ import type { Entry, Index, Input, Message, Ready, ReplicaLinks, Term } from '..
 import { StateDamaged } from '../../state/damage.ts'
 import type { AppliedEntry, LogState } from '../../state/log-state.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
-import type { NodeLog } from '../../storage/log/log.ts'
-import { type LinkTimes, replicaLinks } from '../link-times.ts'
-import type { ReplicaObserver } from '../ports.ts'
+import { replicaLinks } from '../link-times.ts'
 import { ApplyWaits } from '../reads/apply-waits.ts'
-import { Replica, type ReplicaDeps, type ReplicaLog, TRANSFER_WAIT_MS_MAX } from '../replica.ts'
+import { Replica, type ReplicaLog, TRANSFER_WAIT_MS_MAX } from '../replica.ts'
 import { leaderCommand, type ReplyContent, type Responder, rejected, unknown } from '../replies.ts'
 import { mustDropAppend } from '../writes/disk-space.ts'
 import { LargeWrites } from '../writes/large-writes.ts'
 import type { Write } from '../writes/write.ts'
-import { GroupClock, type TrustedClock } from './group-clock.ts'
+import { GroupClock } from './group-clock.ts'
+import type { LogHost } from './log-host.ts'
 import { Proposal, type Proposer } from './proposals.ts'
 import { ReplicaLocations } from './replica-locations.ts'
 import { type PersistBatch, UnsyncedBatches } from './unsynced-batches.ts'
@@ -41,31 +40,7 @@ const EAGER_TICKS = 10
 
 export type SnapshotReceived = Extract<Input, { readonly type: 'snapshot-received' }>
 
-export interface LogDeps extends ReplicaDeps {
-  readonly trusted: TrustedClock
-  readonly log: NodeLog
-  readonly links: LinkTimes
-  readonly tickMs: number
-  readonly observer: ReplicaObserver | undefined
-  /** Queues a message for the end of this turn. */
-  send(node: NodeId, group: LogId, message: Message): void
-  /** Schedules `log.advance` for the end of this turn. */
-  markDirty(log: LogReplica): void
-  /** Syncs the node's log at the end of this turn, then calls `log.onPersisted`. */
-  persist(log: LogReplica, batch: PersistBatch): void
-  snapshotsNeeded(log: LogReplica, to: readonly ReplicaId[]): void
-  /** The local replica of the log `group`. */
-  getLog(group: LogId): LogReplica | undefined
-  /** Whether a log that `log` may adopt is switching to a snapshot. */
-  awaitsSource(log: LogReplica): boolean
-  /** `replicas` are those that `entries` have advanced. */
-  onApplied(log: LogReplica, entries: readonly Entry[], replicas: ReadonlySet<Replica>): void
-  onLogLeadershipChanged(log: LogReplica): void
-  /** `log` has released its partitions, adopted those of `source`, or split off `states`. */
-  onReleased(log: LogReplica): void
-  onAdopted(log: LogReplica, source: LogReplica): void
-  onSplit(log: LogReplica, states: LogState): void
-}
+export type LogDeps = LogHost<LogReplica>
 
 interface LogOptions {
   readonly placement: Placement
@@ -118,7 +93,7 @@ export class LogReplica implements ReplicaLog {
   #isStatePartial = false
   #skippedIndex: Index = 0
   #isInstalling = false
-  /** Committed entries wait here while a snapshot is being installed. */
+  /** Committed entries wait here for the installation of a snapshot, or for a flush. */
   #deferred: readonly Entry[] = []
 
   constructor({ placement, id, raft, states, parent }: LogOptions, deps: LogDeps) {
@@ -222,9 +197,15 @@ export class LogReplica implements ReplicaLog {
     if (this.#isDormant) return
     this.#campaignEagerly()
     this.proposeDeferred()
-    const isPassive = this.#damage !== undefined
+    this.applyDeferred()
+    const isPassive = this.#isPassive
     this.raft.step({ type: 'tick', sendsHeartbeats, isPassive, links: this.#links })
     this.#afterStep()
+  }
+
+  /** Whether it must neither campaign nor accept a leadership transfer. */
+  get #isPassive(): boolean {
+    return this.#damage !== undefined || this.#deferred.length > 0
   }
 
   campaign(): void {
@@ -270,8 +251,7 @@ export class LogReplica implements ReplicaLog {
 
   receive(from: NodeId, message: Message): void {
     if (message.to !== this.id || this.#isDormant) return
-    // A damaged replica must not accept a leadership transfer.
-    if (this.#damage !== undefined && message.type === 'timeout-now') return
+    if (this.#isPassive && message.type === 'timeout-now') return
     // Drop appends that the disk cannot take. To the leader they look like lost messages, and the
     // entries can still commit if a majority has space.
     if (mustDropAppend(this, message, this.#deps.diskSpace)) return
@@ -372,7 +352,7 @@ export class LogReplica implements ReplicaLog {
     this.#deps.markDirty(this)
   }
 
-  /** Call when `LogDeps.awaitsSource` may have become false. */
+  /** Call when `awaitsSource` or `awaitsFlush` may have become false. */
   applyDeferred(): void {
     if (this.#deferred.length > 0) this.#apply([])
   }
@@ -512,7 +492,10 @@ export class LogReplica implements ReplicaLog {
 
   #applyToStates(entries: readonly Entry[], touched: Set<Replica>): void {
     const { counts, observer, stamps } = this.#deps
+    let count = 0
     for (const entry of entries) {
+      if (this.#deps.awaitsFlush(this)) break
+      count++
       const wasReleased = this.states.release !== undefined
       const applied = this.states.apply(entry, this.#findLog)
       stamps.observe(this.states.stamp)
@@ -529,7 +512,8 @@ export class LogReplica implements ReplicaLog {
       this.#completeProposal(entry, applied.results)
     }
     this.clock.observe(this.states.time)
-    this.#onApplied(entries, touched)
+    if (count < entries.length) this.#deferred = entries.slice(count)
+    this.#onApplied(count < entries.length ? entries.slice(0, count) : entries, touched)
   }
 
   #onApplied(entries: readonly Entry[], touched: ReadonlySet<Replica>): void {

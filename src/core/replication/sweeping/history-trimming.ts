@@ -18,7 +18,10 @@ const STEP_ROWS_MIN = 32
 const HEADROOM_FACTOR = 2
 const NOTHING: Plan = { next: [], backsOff: true }
 
-type Space = Pick<DiskSpace, 'levelOf' | 'lowBytes'> & { readonly usableBytes: number }
+type Space = Pick<DiskSpace, 'levelOf' | 'lowBytes' | 'isBehind' | 'fits'> & {
+  readonly usableBytes: number
+  readonly unflushedBytes: number
+}
 
 /** Makes the partitions follow the settings of the history: starts, stops and trims it. */
 export class HistoryTrimming implements SweepJob {
@@ -81,7 +84,12 @@ export class HistoryTrimming implements SweepJob {
   #spaceFor(log: LogView): number {
     const space = this.#diskSpace
     const { members } = log.raft.configuration
-    if (members.some(({ node, voter }) => voter && space.levelOf(node) !== 'ok')) {
+    // One transaction can record more than a flush has room for, and would then stop all writes.
+    const isFlushBlocked = space.isBehind && !space.fits(space.unflushedBytes)
+    if (
+      isFlushBlocked ||
+      members.some(({ node, voter }) => voter && space.levelOf(node) !== 'ok')
+    ) {
       this.#frozenBytes.set(log, LOW_DISK_BYTES_MAX)
     } else if (space.usableBytes >= HEADROOM_FACTOR * space.lowBytes) this.#frozenBytes.delete(log)
     else if (!this.#frozenBytes.has(log)) {

@@ -30,6 +30,8 @@ export interface DiskSpace {
   /** Updates `level`, and returns the usable bytes. */
   measure(): number
   fits(bytes: number): boolean
+  /** Whether flushes cannot keep up with writes, so that new writes are rejected. */
+  readonly isBehind: boolean
   /** Whether so much unflushed state is in memory that this node's followers must drop appends. */
   readonly isBacklogged: boolean
 }

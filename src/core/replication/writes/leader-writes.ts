@@ -5,6 +5,7 @@ import { DECIDE_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { partsOf, singleWriteOf } from '../../../base/protocol/operations.ts'
 import type { Part } from '../../../base/protocol/transaction.ts'
+import { isPostponable } from '../../state/history/entry-limit.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
 import type { Blocker } from '../../state/transactions.ts'
 import type { WritePause } from '../backup/write-pause.ts'
@@ -56,6 +57,14 @@ export interface WriteDeps extends SpaceDeps {
   /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
   checkOperation(operation: Operation): string | undefined
 }
+
+const STORE_BEHIND = rejected(
+  'overloaded',
+  'the disk of this node cannot keep up with the history',
+  {
+    waitMs: 100
+  }
+)
 
 /** Decides when a command of one partition may be proposed. The log does the rest. */
 export class LeaderWrites implements Proposer {
@@ -152,6 +161,7 @@ export class LeaderWrites implements Proposer {
       responder.respond(commandReply(this.#replica.state.applied.index, result))
     else if (write === undefined) responder.respond(this.#replica.notLeader())
     else if (result.type === 'blocked') this.#waitFor(result.by, write)
+    else if (result.isPostponed) write.submit(write)
     else write.submit({ ...write, wasSkipped: true })
   }
 
@@ -167,6 +177,9 @@ export class LeaderWrites implements Proposer {
     if (problem !== undefined) return rejected('too_few_nodes', problem)
     const lostRow = writeRejection(this.#replica, command.operation)
     if (lostRow !== undefined) return lostRow
+    // Admission control has seen only the size of the command, or not the command at all.
+    const mayCopy = state.history.isRecording && isPostponable(command.operation)
+    if (mayCopy && this.#deps.diskSpace.isBehind) return STORE_BEHIND
     const noSpace = this.#deps.diskSpace.isLow
       ? diskSpaceRejection(this.#replica, command.operation, this.#deps)
       : undefined

@@ -65,7 +65,6 @@ export class DiskMonitor implements DiskSpace {
     this.reserve.onRelease = () => this.measure()
   }
 
-  /** Whether flushes cannot keep up with writes, so that new writes are rejected. */
   get isBehind(): boolean {
     return this.unflushedBytes > this.#options.limits.unflushedBytesMax
   }

@@ -108,7 +108,13 @@ export class PartitionHistory implements ChangeRecorder {
   }
 
   get bytes(): number {
-    return this.#head.open.end.offset - this.#head.first.offset
+    return this.recordedBytes - this.#head.first.offset
+  }
+
+  /** Includes the dropped blocks. */
+  get recordedBytes(): number {
+    const { open } = this.#head
+    return open.start.offset + open.length
   }
 
   /** The number of dropped blocks whose rows are yet to be deleted. */

@@ -322,3 +322,14 @@ test('verification finds a damaged block and a missing one', () => {
     expect(() => fixture.verify()).toThrow(Malformed)
   }
 })
+
+test('a sweep leaves the rest of many large values to the next one', () => {
+  const fixture = new HistoryFixture()
+  const { partition } = fixture
+  const puts = Array.from({ length: 18 }, (_, i) => put(`${i}`, 'x'.repeat(1024 * 1024), 1))
+  for (const one of puts) fixture.run(one)
+  partition.time += 10
+  partition.machine.expiries.soonest = Infinity
+  fixture.run({ type: 'sweep', keys: puts.map(({ key }) => key) })
+  expect(partition.machine).toMatchObject({ keyCount: 2, expiries: { soonest: partition.time } })
+})
