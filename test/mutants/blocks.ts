@@ -192,7 +192,11 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     detectedBy: FAULTS,
     description: 'a write that must record a lost value stops the log',
     edits: [
-      { file: 'src/core/replication/quarantine-rules.ts', from: ' || history.isRecording', to: '' }
+      {
+        file: 'src/core/replication/quarantine-rules.ts',
+        from: 'isWrite && state.history.isRecording',
+        to: 'false'
+      }
     ]
   },
   {

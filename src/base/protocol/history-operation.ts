@@ -1,4 +1,4 @@
-import type { ByteReader, ByteWriter } from './bytes.ts'
+import { type ByteReader, type ByteWriter, Malformed } from './bytes.ts'
 import type { HistoryVersion } from './cluster-map.ts'
 import type { Codec } from './operation-codec.ts'
 import type { Stamp } from './stamp.ts'
@@ -31,21 +31,33 @@ interface Trim {
   readonly seals: boolean
 }
 
+/** Drops the history and forgets its settings, so that the same ones can start it again. */
+interface Reset {
+  readonly step: 'reset'
+}
+
 /** Proposed by the leader itself. A step needs no session, and takes no revision. */
-export type HistoryOperation = { readonly type: 'history' } & (Configure | Trim)
+export type HistoryOperation = { readonly type: 'history' } & (Configure | Trim | Reset)
+
+const STEPS = ['configure', 'trim', 'reset'] as const
 
 export const HISTORY_CODEC: Codec<HistoryOperation> = {
   tags: [104],
   size: () => 48,
   write(writer, operation) {
+    writer.u8(STEPS.indexOf(operation.step))
+    if (operation.step === 'configure') writer.varint(operation.version).varint(operation.since)
     if (operation.step === 'trim')
-      writeBoundary(writer.u8(1), operation.first).u8(operation.seals ? 1 : 0)
-    else writer.u8(0).varint(operation.version).varint(operation.since)
+      writeBoundary(writer, operation.first).u8(operation.seals ? 1 : 0)
   },
-  read: (reader) =>
-    reader.boolean()
-      ? { type: 'history', step: 'trim', first: readBoundary(reader), seals: reader.boolean() }
-      : { type: 'history', step: 'configure', version: reader.varint(), since: reader.varint() }
+  read(reader) {
+    const type = 'history'
+    const step = STEPS[reader.u8()]
+    if (step === undefined) throw new Malformed('unknown step of the history')
+    if (step === 'reset') return { type, step }
+    if (step === 'trim') return { type, step, first: readBoundary(reader), seals: reader.boolean() }
+    return { type, step, version: reader.varint(), since: reader.varint() }
+  }
 }
 
 export function writeBoundary(writer: ByteWriter, boundary: Boundary): ByteWriter {

@@ -81,7 +81,7 @@ export const OPERATIONS = {
   'evict-sessions': { ...INTERNAL, since: 4, space: 'frees' },
   'change-cluster': { ...CLIENT, since: 1 },
   'change-log': { ...DECISION, since: 3 },
-  history: { ...INTERNAL, since: 4, space: 'frees' },
+  history: { ...INTERNAL, since: 4, space: 'always' },
 
   transact: {
     ...CLIENT,

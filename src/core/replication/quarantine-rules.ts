@@ -22,6 +22,8 @@ import { type ReplyContent, rejected } from './replies.ts'
 interface Loss {
   readonly group: GroupId
   readonly key?: Uint8Array
+  /** Whether only the history needs the value. */
+  readonly isForHistory?: boolean
 }
 
 type ReadReplica = ReplicaView & { tryPeek(): PeekView | undefined }
@@ -44,13 +46,17 @@ export function spanRejection(replica: ReplicaView, span: KeySpan): ReplyContent
   return loss && lossRejection(replica, loss)
 }
 
+/** A history that stands in the way is dropped, and the caller's retry succeeds. */
 export function writeRejection(replica: ReplicaView, operation: Operation) {
   let loss: Loss | undefined
   if (operation.type !== 'transact') loss = lossInOperation(replica.state, operation)
   else
     for (const part of operation.parts)
       loss ??= lossInWork(replica.log.states.get(part.group), part)
-  return loss && lossRejection(replica, loss)
+  const quarantine = loss?.isForHistory && replica.log.states.get(loss.group)?.quarantine
+  if (!quarantine) return loss && lossRejection(replica, loss)
+  quarantine.suspendsHistory = true
+  return rejected('not_leader', 'the history is being dropped, because the old value is damaged')
 }
 
 function lossInOperation(state: StateMachine, operation: Operation): Loss | undefined {
@@ -78,8 +84,10 @@ function lossInWork(state: StateMachine | undefined, work: Work | undefined): Lo
   if (quarantine.hasUnknownKeys) return { group }
   for (const item of [...work.checks, ...work.writes]) {
     if (item.type === 'range' || item.type === 'lock') continue
-    const needsValue = partNeededBy(item) === 'whole' || keepsOldValues(state)
-    if (needsValue && quarantine.headOf(dataLookup(item.key))) return { group, key: item.key }
+    if (quarantine.headOf(dataLookup(item.key)) === undefined) continue
+    if (partNeededBy(item) === 'whole' || state.backups.savesRows) return { group, key: item.key }
+    const isWrite = work.writes.some((write) => write === item)
+    if (isWrite && state.history.isRecording) return { group, key: item.key, isForHistory: true }
   }
   return undefined
 }
@@ -101,10 +109,8 @@ export function lossRejection(replica: ReplicaView, { group, key }: Loss): Reply
   if (!replica.log.isCurrent) return replica.notLeader()
   const name = key && JSON.stringify(new TextDecoder().decode(key))
   const where = 'damaged on all reachable replicas. Start any node that is down'
-  const state = replica.log.states.get(group)
-  const remedy = `${state?.history.isRecording ? 'turn history off and ' : ''}put or delete the key`
-  if (name !== undefined && !state?.quarantine?.hasUnknownKeys)
-    return rejected('unavailable', `the value of ${name} is ${where}, or ${remedy}`)
+  if (name !== undefined && !replica.log.states.get(group)?.quarantine?.hasUnknownKeys)
+    return rejected('unavailable', `the value of ${name} is ${where}, or put or delete the key`)
   const subject = name === undefined ? 'the request may need' : `${name} may be`
   return rejected('unavailable', `${subject} a key of ${groupName(group)} that is ${where}`)
 }

@@ -12,6 +12,8 @@ export interface LostValue {
  * the replicated state: a read returns what an intact replica would return, or throws StateDamaged.
  */
 export class Quarantine {
+  /** Set by a leader when a write needs a lost value only to record it. */
+  suspendsHistory = false
   /**
    * Whether the lost keys are unknown, because one hash covers the key and the value of a small
    * record. Any key that seems absent may then be one of them.
@@ -34,6 +36,11 @@ export class Quarantine {
     return [...this.#stored].flatMap(([name, { rowKey }]) =>
       this.#replaced.has(name) ? [] : [userKeyOf(rowKey)]
     )
+  }
+
+  /** The numbers of the lost blocks of the history. */
+  get blocks(): readonly number[] {
+    return [...this.#blocks]
   }
 
   /** The last block of the history that is lost, or -1. */

@@ -9,7 +9,7 @@ import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
 import { saveMap } from '../../../src/core/server/data/identity/identity.ts'
 import type { Recovery } from '../../../src/core/server/data/recovery/recovery.ts'
-import { DATA_PREFIX, dataKey, META_KEY } from '../../../src/core/state/row-keys.ts'
+import { blockKey, DATA_PREFIX, dataKey, META_KEY } from '../../../src/core/state/row-keys.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -113,6 +113,21 @@ test.each([
   fixture.boot(1)
   const client = fixture.client(1)
   expect([fixture.get(client, 'k0'), fixture.get(client, 'k1')]).toEqual(['old', value])
+})
+
+test('a damaged block of the history costs a recovery no keys', () => {
+  const fixture = new RecoveryFixture('damaged block', 3, 1, 3_600_000)
+  const value = 'x'.repeat(9_000)
+  fixture.boot(1, 2, 3)
+  fixture.run(500)
+  fixture.put(fixture.client(1, 2, 3), 'key', value)
+  fixture.run(2_000)
+  for (const node of fixture.nodes) node.kill()
+  const [node, group] = [fixture.node(1), groupOfPartition(partitionOf(utf8('key'), PARTITIONS))]
+  damageRow(node, storeKeyOf(node, group, blockKey(0)), 'value')
+  expect(recover(fixture, 1).partitions.filter(({ lost }) => lost)).toEqual([])
+  fixture.boot(1)
+  expect(fixture.get(fixture.client(1), 'key')).toBe(value)
 })
 
 test('counters keep their type even if the stored map predates the upgrade', () => {

@@ -22,7 +22,7 @@ export class RecoveryFixture {
   readonly ends: string[] = []
   #clients = 0
 
-  constructor(seed: string, replicas = 3, logs?: number) {
+  constructor(seed: string, replicas = 3, logs?: number, historyMs?: number) {
     this.sim = new Simulator(seed)
     this.network = new SimulatedNetwork(this.sim)
     this.nodes = NAMES.map((name, i) => {
@@ -35,7 +35,7 @@ export class RecoveryFixture {
           expect: 3,
           partitions: PARTITIONS,
           replicas,
-          moves: { logs }
+          moves: { logs, historyMs }
         },
         limits: {},
         onFatal: (_, fault) => void this.ends.push(`${name}: ${fault.message}`)

@@ -1,10 +1,12 @@
 import { expect, test } from 'vitest'
+import { ClusterCut } from '../../../src/client/operations/moments/cut.ts'
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import { blockKey, HISTORY_PREFIX } from '../../../src/core/state/row-keys.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { ONE_NODE } from '../client/program.ts'
-import { requestChange } from '../harness/cluster.ts'
+import { awaitResult, requestChange } from '../harness/cluster.ts'
 import { logsOn, serverOf } from '../logs/fixture.ts'
 import {
   HOUR_MS,
@@ -15,7 +17,7 @@ import {
   WITH_HISTORY
 } from './history-fixture.ts'
 import { damage, Fixture, HOST, KEYS, keyIn, LARGE, SCRUBS } from './repair-fixture.ts'
-import { awaitScrubs, CheckedCalls, damageRow, storeKeyOf } from './row-damage.ts'
+import { awaitScrubs, damageRow, storeKeyOf } from './row-damage.ts'
 
 // Goal: the history is as durable as the keys, but never costs them their space or availability.
 
@@ -110,7 +112,7 @@ test.each([
   }
 )
 
-test('a key in quarantine can be overwritten only without history', () => {
+test('a key in quarantine can be overwritten, at the cost of the history', () => {
   const fixture = new Fixture({ ...WITH_HISTORY, ...SCRUBS })
   const { cluster, nodes } = fixture
   fixture.write([keyIn(2)], LARGE)
@@ -118,12 +120,10 @@ test('a key in quarantine can be overwritten only without history', () => {
   const serves = ({ server }: SimulatedNode) =>
     server?.host.get(2)?.hasState && server.host.get(2)?.state.quarantine
   expect(cluster.runTo(30_000, () => nodes.every(serves))).toBe(true)
-  const refused = new CheckedCalls(cluster)
-  refused.put(keyIn(2), 'new')
-  expect(() => refused.finish()).toThrow(/turn history off and put or delete the key/)
-  setSettings(fixture, { historyMs: 0 })
   fixture.write([keyIn(2)], 'new')
   fixture.expectIntact()
+  const { history } = serverOf(fixture.leader).host.get(2)?.state ?? {}
+  expect(history).toMatchObject({ isRecording: true, bytes: 0 })
 })
 
 test('a node that was down while history was off erases its files, once', () => {
@@ -151,4 +151,25 @@ test('the history does not count towards the size of a log', () => {
   fixture.cluster.run(15_000)
   const { placements = [] } = serverOf(fixture.leader).membership.map ?? {}
   expect(placements[HOST]).not.toHaveProperty('size')
+})
+
+test.each([ONE_NODE, { nodes: 3 }])('a rewind that meets a lost block fails alone: %j', (shape) => {
+  const fixture = new Fixture({ ...shape, ...WITH_HISTORY })
+  const { cluster, nodes, leader } = fixture
+  const { router } = cluster.clients[0] as SimulatedClient
+  const stamp = serverOf(leader).host.stamps.highest
+  fixture.write(KEYS, 'x'.repeat(9_000))
+  for (const node of nodes) damageRow(node, storeKeyOf(node, 2, blockKey(1)), 'value')
+  const options = { partitions: 4, prefix: new Uint8Array(0), timeoutMs: 20_000, stamp }
+  const outcome = awaitResult(cluster, (done) => new ClusterCut(router, options).take(done))
+  expect(outcome).toMatchObject({ failure: { code: 'compacted' } })
+  fixture.expectIntact()
+})
+
+test.each([ONE_NODE, { nodes: 3 }])('disks that fill up at once drop the history: %j', (shape) => {
+  const fixture = new Fixture({ ...shape, ...WITH_HISTORY, limits: { valueFileBytes: MIB / 4 } })
+  const { cluster, nodes } = fixture
+  for (let round = 0; round < 5; round++) fixture.write(KEYS, 'x'.repeat(12_000))
+  for (const node of nodes) setFreeBytes(node, NODE_LIMITS.diskFullBytes / 2)
+  expect(cluster.runTo(10_000, () => nodes.every((node) => fileBytesOn(node) < 2 * MIB))).toBe(true)
 })

@@ -45,14 +45,18 @@ export class HistoryTrimming implements SweepJob {
 
   begin(replica: ReplicaView): Step | undefined {
     const map = this.#map()
-    const { history, transactions } = replica.state
+    const { history, transactions, quarantine } = replica.state
+    if (quarantine?.suspendsHistory && quarantine.keys.length > 0 && history.isRecording)
+      return stepOf(() => planOf(replica, { type: 'history', step: 'reset' }, 0))
     const settings = map?.history
     // With an outdated map, the limits could be lower than those that the operator has set.
     if (map === undefined || settings === undefined || settings.version < history.settings.version)
       return deletion(replica)
     if (replica.group === SYSTEM_GROUP) return undefined
     if (settings.version > history.settings.version) {
-      if (transactions.oldestStamp === 0) return undefined
+      // A write in flight may replace a lost value, which could not be recorded.
+      const lacksValues = settings.since > 0 && !history.isRecording && quarantine?.keys.length
+      if (transactions.oldestStamp === 0 || lacksValues) return deletion(replica)
       return stepOf(() => planOf(replica, { type: 'history', step: 'configure', ...settings }, 0))
     }
     return resultUnlessDamaged(() => this.#trimming(replica, map)) ?? deletion(replica)

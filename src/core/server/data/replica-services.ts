@@ -136,8 +136,8 @@ export function openReplicaServices(
   const transfers = createSnapshots({ host, cache, flusher, damaged }, options, deps)
   const snapshots: Snapshots = transfers.snapshots
   const staleness = createStalenessTracker(host, options, deps)
-  const jobs = [...SWEEP_JOBS, new HistoryTrimming(deps.map, diskMonitor)]
-  const sweepers = jobs.map((job) => new Sweeper(job, host))
+  const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, host))
+  const trimming = new Sweeper(new HistoryTrimming(deps.map, diskMonitor), host)
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     const { level } = diskMonitor
@@ -151,6 +151,7 @@ export function openReplicaServices(
     checks.shrinkVerifier.tick()
     checks.erasure.tick()
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
+    trimming.tick(now)
   }
   const scans = new Scans(host, cache)
   const backupReads = new BackupReads()

@@ -178,6 +178,7 @@ export class PartitionHistory implements ChangeRecorder {
   /** `counter` is that of the partition. */
   run(operation: HistoryOperation, counter: number): void {
     if (operation.step === 'configure') return this.#configure(operation, counter)
+    if (operation.step === 'reset') return this.reset(counter)
     this.#trim(operation.first)
     if (operation.seals) this.seal()
   }
@@ -196,7 +197,7 @@ export class PartitionHistory implements ChangeRecorder {
     this.#isFlushed = false
   }
 
-  /** For a recovery, after which other partitions may lack parts of the recorded transactions. */
+  /** Drops the history, and records nothing until the next CONFIGURE. */
   reset(counter: number): void {
     if (this.settings.version === 0) return
     this.#dropAll(counter)

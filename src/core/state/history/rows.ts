@@ -7,7 +7,7 @@ import {
 } from '../../../base/protocol/history-operation.ts'
 import { hashItem, type ItemHash, MultisetHash, readMultisetHash } from '../multiset-hash.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
-import { HISTORY_PREFIX, isBlockKey } from '../row-keys.ts'
+import { blockKey, HISTORY_PREFIX, isBlockKey } from '../row-keys.ts'
 import { decodeBlock, OpenBlock } from './blocks.ts'
 
 /** All of a history but its sealed blocks. It is stored in one row, with each flush. */
@@ -73,6 +73,12 @@ export function decodeHead(row: Uint8Array): HistoryHead {
  * hash, so its key is enough. It can thus be deleted without being read, even if it is damaged.
  */
 export const hashOfBlock = (rowKey: Uint8Array): ItemHash => hashItem(rowKey, NO_BYTES, 0)
+
+/** A valid row without changes, in place of a lost block of a history that will be dropped. */
+export function emptyBlock(block: number): Uint8Array {
+  const writer = writeBoundary(new ByteWriter().u32(0).u32(0), { ...ORIGIN, block })
+  return sealRecord(blockKey(block), writer.varint(0).finish())
+}
 
 /** Returns what the row adds to the hash of its partition. Throws Malformed. */
 export function checkHistoryRow(rowKey: Uint8Array, row: Uint8Array): ItemHash {

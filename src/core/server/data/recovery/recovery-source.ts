@@ -3,9 +3,11 @@ import type { Disk, DiskFault } from '../../../../base/platform/disk.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
 import type { ClusterMap } from '../../../../base/protocol/cluster-map.ts'
 import type { GroupId, LogId } from '../../../../base/protocol/ids.ts'
+import { emptyBlock } from '../../../state/history/rows.ts'
 import { isIntactRow } from '../../../state/keys.ts'
 import { type LogLayout, latestCopy } from '../../../state/log-layout.ts'
 import type { Meta } from '../../../state/meta.ts'
+import { blockKey } from '../../../state/row-keys.ts'
 import { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
 import { LogCorrupt } from '../../../storage/errors.ts'
 import type { RecoveredGroup } from '../../../storage/log/log.ts'
@@ -212,9 +214,14 @@ export function* repairFrom(
         return localPeer(other.cache.flushedRows(group))(type, keys)
       }
   )
-  const repair = new PartitionRepair(cache.flushedRows(group), peers, () => {})
+  const rows = cache.flushedRows(group)
+  const repair = new PartitionRepair(rows, peers, () => {})
   const result = yield* repair.run({ accepts: () => true, adopt: () => undefined })
-  return result === 'intact' ? asked : undefined
+  if (result === 'intact') return asked
+  if (result === 'damaged' || !result.hasOnlyBlocks) return undefined
+  // A recovery drops the history anyway.
+  yield* rows.write(result.blocks.map((one) => ({ key: blockKey(one), value: emptyBlock(one) })))
+  return asked
 }
 
 /** Copies the replica's rows into `target`, replacing any rows of that group. */

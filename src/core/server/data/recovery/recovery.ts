@@ -179,8 +179,7 @@ class ClusterRecovery {
     for (const replica of replicas) {
       const others = replicas.filter(({ cache }) => cache !== replica.cache)
       let state = yield* this.#open(replica)
-      const mayRepair = typeof state === 'string' && others.length > 0
-      const donors = mayRepair ? yield* repairFrom(replica, others) : undefined
+      const donors = typeof state === 'string' ? yield* repairFrom(replica, others) : undefined
       if (donors !== undefined) state = yield* this.#open(replica)
       if (typeof state === 'string') {
         reason = state
