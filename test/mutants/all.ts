@@ -5,6 +5,7 @@ import { CLIENT_MUTANTS } from './client.ts'
 import { FEED_MUTANTS } from './feed.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { HEALTH_MUTANTS } from './health.ts'
+import { HISTORY_LIMIT_MUTANTS } from './history-limits.ts'
 import { HTTP_HISTORY_MUTANTS } from './http-history.ts'
 import { INSPECTION_MUTANTS } from './inspection.ts'
 import { LEASE_MUTANTS } from './leases.ts'
@@ -46,6 +47,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...VALUE_MUTANTS,
   ...SPACE_MUTANTS,
   ...REPAIR_MUTANTS,
+  ...HISTORY_LIMIT_MUTANTS,
   ...STAMP_MUTANTS,
   ...STATE_MUTANTS,
   ...SCAN_MUTANTS,

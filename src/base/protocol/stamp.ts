@@ -15,8 +15,8 @@ export interface StampCarrier {
 export const STAMP_LEAD_MS_MAX = 5_000
 
 const STAMPS_PER_MS = 1_000
-/** A clock that shows a later time must leave stamps for further entries. */
-const TIME_MAX = Date.UTC(2250, 0)
+/** In the year 2248. A clock that shows a later time must leave stamps for further entries. */
+const TIME_MAX = 2 ** 43
 
 /** The first stamp of a time in Unix ms. */
 export const stampAt = (time: number): Stamp => Math.min(time, TIME_MAX) * STAMPS_PER_MS

@@ -63,7 +63,10 @@ test('a follower that catches up waits for its flushes', () => {
   const { cluster, nodes, leader } = fixture
   const follower = nodes.find((node) => node !== leader) as SimulatedNode
   follower.kill()
-  for (const key of KEYS) callAll(fixture, [deleteOf(key)])
+  for (const key of KEYS) {
+    callAll(fixture, [deleteOf(key)])
+    cluster.run(50)
+  }
   follower.boot()
   let peak = 0
   const hasCaughtUp = (): boolean => {

@@ -154,8 +154,8 @@ export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
 
 /**
  * Layout, after the row's hash: version u8 · lists of the open backups, the last 16 restores, and
- * the page sets that are being restored. Version 2 adds `rewoundTo` and the kind to each backup, and
- * is written only while one is not plain.
+ * the page sets that are being restored. Version 2 adds `rewoundTo` and the kind to each backup,
+ * and is written only while one is not plain.
  */
 function encodeRegistry({ backups, restores, staged }: Registry): Uint8Array {
   const version = backups.every(isPlainBackup) ? PLAIN_VERSION : VERSION_WITH_KINDS

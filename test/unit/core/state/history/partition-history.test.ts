@@ -331,5 +331,6 @@ test('a sweep leaves the rest of many large values to the next one', () => {
   partition.time += 10
   partition.machine.expiries.soonest = Infinity
   fixture.run({ type: 'sweep', keys: puts.map(({ key }) => key) })
-  expect(partition.machine).toMatchObject({ keyCount: 2, expiries: { soonest: partition.time } })
+  const { keyCount, expiries } = partition.machine
+  expect([keyCount, expiries.soonest]).toEqual([2, partition.time])
 })

@@ -1,0 +1,77 @@
+import type { Mutant } from './mutant.ts'
+
+const BLOCKS = 'test/unit/core/state/history/partition-history.test.ts'
+const REWIND = 'test/unit/core/state/history/rewind.test.ts'
+const DAMAGE = 'test/simulation/storage/history.long.test.ts'
+const MEMORY = 'test/simulation/storage/history-memory.long.test.ts'
+
+export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M3300',
+    description: 'a follower applies entries faster than it can flush their history',
+    detectedBy: MEMORY,
+    edits: [
+      {
+        file: 'src/core/replication/log/log-replica.ts',
+        from: 'if (this.#deps.awaitsFlush(this)) break',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M3301',
+    description: 'an entry records any number of large values',
+    detectedBy: MEMORY,
+    edits: [
+      {
+        file: 'src/core/state/log-state.ts',
+        from: 'step.recordedBytes >= RECORDED_BYTES_MAX',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M3302',
+    description: 'a history that no flush has room for is kept',
+    detectedBy: MEMORY,
+    edits: [
+      {
+        file: 'src/core/replication/sweeping/history-trimming.ts',
+        from: 'isFlushBlocked ||',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M3303',
+    description: 'a sweep records any number of large values',
+    detectedBy: BLOCKS,
+    edits: [
+      {
+        file: 'src/core/state/partition-commands.ts',
+        from: 'history.recordedBytes >= recordedBytesMax',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M3304',
+    description: 'a REWIND is logged although its block is lost',
+    detectedBy: DAMAGE,
+    edits: [
+      {
+        file: 'src/core/replication/backup/rewinds.ts',
+        from: 'backups.nextRewind(backup, history)',
+        to: '({ ...backup, blocks: 1 })'
+      }
+    ]
+  },
+  {
+    id: 'M3305',
+    description: 'a REWIND rebuilds any number of pages',
+    detectedBy: REWIND,
+    edits: [
+      { file: 'src/core/state/backup/rewind.ts', from: 'this.#bytes += after?.length ?? 0', to: '' }
+    ]
+  }
+]
