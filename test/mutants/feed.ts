@@ -99,5 +99,10 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     file: 'src/layers/tables/executor.ts',
     from: 'if (!best.has(match.name)) best.set(match.name, match)',
     to: 'best.set(match.name + match.revision, match)'
+  }),
+  mutant('M3320', 'a load hides the keys that await their sweep', 'feed', {
+    file: FEED,
+    from: 'isRaw: this.#spec.previous ?? true',
+    to: 'isRaw: false'
   })
 ]

@@ -19,7 +19,7 @@ import { OPERATIONS, partsOf } from './operations.ts'
 import { decodeRead, encodeRead } from './read.ts'
 import type { Request, RequestKind } from './request.ts'
 import { REQUESTS } from './request.ts'
-import { decodeScanPage, encodeScanPage, marksLeases } from './scan.ts'
+import { decodeScanPage, encodeScanPage, isRawScan, marksLeases } from './scan.ts'
 import { ORDINARY_CHECKS_MAX, type Work } from './transaction.ts'
 import { decodeWatchResponse, encodeWatchResponse } from './watch.ts'
 
@@ -294,6 +294,7 @@ export function requestSince(
   const since = REQUESTS[kind].since
   if (kind === 'merged-scan' && hasFolders(body)) return FOLDER_SCANS_SINCE
   if (kind === 'backup' && !isPlainQuery(body)) return HISTORY_SINCE
+  if (kind === 'scan' && isRawScan(body)) return HISTORY_SINCE
   if (kind === 'scan' && marksLeases(body)) return LEASES_SINCE
   if (kind !== 'mutate' || operationTypeOf(body) === undefined) return since
   return Math.max(since, commandSince(decodeCommand(body).operation))

@@ -16,6 +16,11 @@ export interface ScanRequest extends KeySpan {
   readonly keysOnly: boolean
   /** Asks for `isLeased` in the entries. Readers before version 3 know neither. */
   readonly marksLeases?: boolean | undefined
+  /**
+   * Returns the records as the history knows them: with expired and flushed keys until their sweep,
+   * and without the writes of unresolved transactions. `expiresInMs` is then meaningless.
+   */
+  readonly isRaw?: boolean | undefined
   /** A page ends at whichever limit it reaches first. A single entry may exceed `bytesMax`. */
   readonly entriesMax: number
   readonly bytesMax: number
@@ -42,6 +47,7 @@ const HAS_END = 1
 const REVERSE = 2
 const KEYS_ONLY = 4
 const MARKS_LEASES = 8
+const RAW = 16
 const HAS_NEXT = 1
 const HAS_OBSERVED_EXPIRY = 2
 const EXPIRES = 1
@@ -54,7 +60,7 @@ export function encodeScan(scan: ScanRequest): Uint8Array {
   const { start, end, reverse, keysOnly, entriesMax, bytesMax } = scan
   const writer = new ByteWriter(start.length + (end?.length ?? 0) + 32)
   const flags = (end ? HAS_END : 0) | (reverse ? REVERSE : 0) | (keysOnly ? KEYS_ONLY : 0)
-  writer.u8(scan.marksLeases ? flags | MARKS_LEASES : flags)
+  writer.u8(flags | (scan.marksLeases ? MARKS_LEASES : 0) | (scan.isRaw ? RAW : 0))
   writer.varint(entriesMax).varint(bytesMax).bytes(start)
   if (end !== undefined) writer.bytes(end)
   return writer.finish()
@@ -64,7 +70,7 @@ export function encodeScan(scan: ScanRequest): Uint8Array {
 export function decodeScan(bytes: Uint8Array): ScanRequest {
   const reader = new ByteReader(bytes)
   const flags = reader.u8()
-  if (flags > (HAS_END | REVERSE | KEYS_ONLY | MARKS_LEASES))
+  if (flags > (HAS_END | REVERSE | KEYS_ONLY | MARKS_LEASES | RAW))
     throw new Malformed(`unknown scan flags ${flags}`)
   const entriesMax = reader.varint()
   const bytesMax = reader.varint()
@@ -77,11 +83,13 @@ export function decodeScan(bytes: Uint8Array): ScanRequest {
   reader.end()
   const reverse = (flags & REVERSE) !== 0
   const scan = { start, end, reverse, keysOnly: (flags & KEYS_ONLY) !== 0, entriesMax, bytesMax }
-  return flags & MARKS_LEASES ? { ...scan, marksLeases: true } : scan
+  const marked = flags & MARKS_LEASES ? { ...scan, marksLeases: true } : scan
+  return flags & RAW ? { ...marked, isRaw: true } : marked
 }
 
-/** Reads one flag of an encoded ScanRequest without validating it. */
+// These read one flag of an encoded ScanRequest without validating it.
 export const marksLeases = (scan: Uint8Array): boolean => ((scan[0] ?? 0) & MARKS_LEASES) !== 0
+export const isRawScan = (scan: Uint8Array): boolean => ((scan[0] ?? 0) & RAW) !== 0
 
 /**
  * Layout: flags u8 · [next] · [observed expiry: revision, expiresAt] · count varint · entries.

@@ -17,6 +17,11 @@ import {
 const entryCounts = ({ cluster }: Program): number[] =>
   cluster.nodes.flatMap(logsOn).map(({ raft }) => raft.status.lastIndex)
 
+const runRedis = ({ cluster }: Program, ...argv: string[]): Promise<unknown> =>
+  new Promise((resolve) =>
+    cluster.nodes[0]?.features?.redis.use((redis) => redis.openSession().run(0, argv, resolve))
+  )
+
 test('a feed yields transactions with previous values, from now, a cursor or a time', () =>
   withHistory('events', async ({ clients: [root], runtime }) => {
     const kv = root.namespace('n/', { codec: json() })
@@ -111,6 +116,24 @@ test('a load of several chunks counts each key and each change once', () =>
     await ledger.follow(resumed, ({ type }) => type === 'progress')
     expect(ledger.values).toEqual(await contentsOf(kv))
   }))
+
+test.each(['expired', 'flushed'])('a load has the %s keys whose deletes follow it', (reason) =>
+  withHistory('unswept', async (program) => {
+    const [kv] = program.clients
+    const keys = Array.from({ length: 600 }, (_, i) => `{redis:0}${i}`)
+    const ttl = reason === 'expired' ? 1_000 : 1_000_000
+    // FLUSHDB skips a database that no Redis client has written to.
+    await runRedis(program, 'set', '0', '1')
+    await kv.batch(keys.map((put) => ({ put, value: 1, ttl })))
+    const feed = kv.changes({ prefix: '{redis:0}', initial: true })
+    expect(await nextOf(feed)).toMatchObject({ type: 'reset' })
+    if (reason === 'flushed') await runRedis(program, 'flushdb')
+    else while (await kv.has(keys[0] as string)) await program.runtime.sleep(1)
+    const ledger = new Ledger()
+    await ledger.follow(feed, ({ type }) => type === 'progress')
+    expect(ledger.values.size).toBe(0)
+  })
+)
 
 test('a feed whose history is gone fails, or with initial loads again', () =>
   withHistory('compacted', async (program) => {

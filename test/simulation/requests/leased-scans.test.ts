@@ -45,3 +45,8 @@ test('a scan that marks leases is not sent to an older node', () => {
     requestSince({ kind: 'scan', body: encodeScan({ ...scan, marksLeases }) })
   expect([since(false), since(true)]).toEqual([1, 3])
 })
+
+test('a raw scan is not sent to an older node', () => {
+  const scan = { ...SCAN, ...span, entriesMax: 1, bytesMax: 1, marksLeases: true, isRaw: true }
+  expect(requestSince({ kind: 'scan', body: encodeScan(scan) })).toBe(4)
+})

@@ -20,7 +20,7 @@ import { ChangeMerger, type MergeSpec } from './change-merger.ts'
 import { FeedLoad } from './feed-load.ts'
 
 export interface FeedSpec
-  extends LoadSpec,
+  extends Omit<LoadSpec, 'isRaw'>,
     Omit<MergeSpec, 'groups' | 'since'>,
     Pick<OpenWatchSpec, 'initial' | 'retriesStart'> {
   /** The moment to resume from. By default the feed starts now. */
@@ -174,7 +174,9 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
     }
     run.phase = 'loading'
     if (this.#spec.initial === true) {
-      run.load = new FeedLoad(this.#context, { ...this.#spec, map: this.#map }, run.merger, {
+      // Each previous value must be one that the consumer has got, also that of an expired key.
+      const spec = { ...this.#spec, map: this.#map, isRaw: this.#spec.previous ?? true }
+      run.load = new FeedLoad(this.#context, spec, run.merger, {
         onProgress: this.#notify,
         onFailure: (failed) => {
           if (isTemporary(failed)) this.#lastProblem = failed

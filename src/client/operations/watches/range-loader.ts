@@ -21,6 +21,8 @@ const RETRY_MS = 250
 export interface LoadSpec extends Pick<WatchSpec, 'span' | 'groupsOf' | 'timeoutMs'> {
   /** By default each request for a page is sent once. */
   readonly sendScan?: Sender
+  /** See `ScanRequest.isRaw`. */
+  readonly isRaw?: boolean
 }
 
 export interface LoadHandlers {
@@ -95,9 +97,9 @@ export class RangeLoader {
   }
 
   #fetch(group: GroupId, start: Uint8Array, bytesMax: number, onEntries: OnEntries): void {
-    const { span, timeoutMs, sendScan = sendOnce } = this.#spec
+    const { span, timeoutMs, isRaw, sendScan = sendOnce } = this.#spec
     const limits = { entriesMax: SCAN_ENTRIES_MAX, bytesMax }
-    const scan = { start, end: span.end, reverse: false, keysOnly: false, ...limits }
+    const scan = { start, end: span.end, reverse: false, keysOnly: false, isRaw, ...limits }
     const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
     let next: Uint8Array | undefined
     const send = (_: unknown, done: (outcome: CallOutcome<'watch'>) => void): Cancel => {

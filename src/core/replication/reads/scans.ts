@@ -21,7 +21,7 @@ import type { Index } from '../../raft/types.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
 import type { HeldKey } from '../../state/intents.ts'
 import { decodeRecord, hasShortHeader, withoutValue } from '../../state/keys.ts'
-import type { FlushedKeys } from '../../state/redis/databases.ts'
+import { FlushedKeys } from '../../state/redis/databases.ts'
 import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../../state/row-keys.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
 import { spanRejection } from '../quarantine-rules.ts'
@@ -50,6 +50,8 @@ const STATUS_QUERIES_MAX = 64
 const ENTRY_BYTES = 16
 const NO_VALUE = new Uint8Array(0)
 const UNMARKED: LeaseMark = {}
+/** The read point of a raw scan, at which no key is expired, held or flushed. */
+const NOTHING_HIDDEN = { time: 0, now: 0, heldKeys: [], flushed: new FlushedKeys() } as const
 
 type LeaseMark = Pick<ScanEntry, 'isLeased'>
 
@@ -314,6 +316,7 @@ function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint): RangeOptions 
 }
 
 function readPointOf({ replica, request, consistency }: Scan, view: ReadView): ReadPoint {
+  if (request.isRaw) return { applied: view.applied, ...NOTHING_HIDDEN }
   const { state, clock } = replica
   const { transactions } = state
   const heldKeys = transactions.holdsAny ? transactions.heldIn(request) : []

@@ -120,14 +120,9 @@ export class CheckedFeed {
     }
     if (type !== 'synced') return
     const reference = this.#reference
-    // A scan hides the keys that await their sweep, and the feed reports only that sweep.
-    const mayBeHidden = (change: CommittedChange): boolean =>
-      change.record?.expiresAt !== undefined || reference.changes.isFlushed(change, stamp)
     const expected = reference.changes
       .keysAt(stamp)
-      .filter(
-        (one) => one.key.startsWith(this.#prefix) && (loaded.has(one.key) || !mayBeHidden(one))
-      )
+      .filter(({ key }) => key.startsWith(this.#prefix))
       .map(({ key, record }) => `${key} ${describeVersion(record)}`)
     const actual = Array.from(loaded, ([key, change]) => `${key} ${describeVersion(change)}`)
     checkEqual(`the initial state of a feed at ${stamp}`, actual.sort(), expected.sort())
