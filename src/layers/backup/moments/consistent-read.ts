@@ -2,19 +2,24 @@ import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
 import { BACKUPS_SINCE, HISTORY_SINCE } from '../../../base/protocol/formats.ts'
 import { historyMsOf } from '../../../base/protocol/history.ts'
+import { MOMENT_DROPPED } from '../../../base/protocol/moment.ts'
 import type { KeyMesh } from '../../../client/api.ts'
 import { internalsOf } from '../../../client/internals.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
+import {
+  type RangeOutcome,
+  readHistoryRange
+} from '../../../client/operations/moments/history-range.ts'
 import { MomentReader } from '../../../client/operations/moments/moment-reader.ts'
 import {
   ScanStream,
   type StreamEntry,
   type StreamQuery
 } from '../../../client/operations/scans/scan.ts'
-import { hasCode, isTemporary } from '../../../client/promises.ts'
+import { hasCode, isTemporary, toPromise } from '../../../client/promises.ts'
 import { type Attempt, attemptOf } from '../../../client/transaction-attempt.ts'
 import type { Batches } from '../merge.ts'
-import { findMoment, type OpenCut, withCuts } from '../open-cuts.ts'
+import { type OpenCut, withCuts } from '../open-cuts.ts'
 import { batchesOf } from '../scan-batches.ts'
 
 export type Entries = Batches<StreamEntry> | Iterable<readonly StreamEntry[]>
@@ -94,7 +99,12 @@ const isRefusal = (error: unknown): error is KeyMeshError =>
 
 async function loadFromHistory<L>(job: Job<L>): Promise<Loaded<L>> {
   const { context, map, timeoutMs, signal } = job
-  const { stamp } = await findMoment(context, { map, timeoutMs }, signal)
+  const { range } = await toPromise<RangeOutcome>(signal, (done) =>
+    readHistoryRange(context, { map, timeoutMs }, done)
+  )
+  const { isEnabled, oldest, now: stamp } = range
+  // The history may have been turned off since the client got its map.
+  if (!isEnabled || oldest > stamp) throw errorOf(failure('compacted', MOMENT_DROPPED))
   return await loadFromCut({ ...job, openCut: (options) => job.openCut({ ...options, stamp }) })
 }
 
