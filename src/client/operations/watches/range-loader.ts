@@ -17,6 +17,8 @@ const ROUND_GROUPS_MAX = 32
 export const ROUND_BYTES = 1024 * 1024
 const PAGE_BYTES_MAX = 256 * 1024
 const RETRY_MS = 250
+/** A timeout doubles up to this, or a round that a slow link delays would be repeated for ever. */
+const TIMEOUT_MS_MAX = 320_000
 
 export interface LoadSpec extends Pick<WatchSpec, 'span' | 'groupsOf' | 'timeoutMs'> {
   /** By default each request for a page is sent once. */
@@ -42,6 +44,7 @@ export class RangeLoader {
   readonly #handlers: LoadHandlers
   readonly #partitions: number
   readonly #unread = new Map<GroupId, Uint8Array>()
+  #timeoutMs: number
   #pagesInFlight = 0
   readonly #cancels = new Set<Cancel>()
   #stopPause: Cancel | undefined
@@ -50,6 +53,7 @@ export class RangeLoader {
     this.#context = context
     this.#spec = spec
     this.#handlers = handlers
+    this.#timeoutMs = spec.timeoutMs
     this.#partitions = context.view?.map.settings.partitions ?? 1
     for (const group of spec.groupsOf(this.#partitions)) this.#unread.set(group, spec.span.start)
   }
@@ -97,7 +101,8 @@ export class RangeLoader {
   }
 
   #fetch(group: GroupId, start: Uint8Array, bytesMax: number, onEntries: OnEntries): void {
-    const { span, timeoutMs, isRaw, sendScan = sendOnce } = this.#spec
+    const { span, isRaw, sendScan = sendOnce } = this.#spec
+    const timeoutMs = this.#timeoutMs
     const limits = { entriesMax: SCAN_ENTRIES_MAX, bytesMax }
     const scan = { start, end: span.end, reverse: false, keysOnly: false, isRaw, ...limits }
     const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
@@ -105,7 +110,11 @@ export class RangeLoader {
     const send = (_: unknown, done: (outcome: CallOutcome<'watch'>) => void): Cancel => {
       const deadline = this.#context.clock.monotonic() + timeoutMs
       return fetchPage<'scan'>(this.#context, operation, { deadline }, (outcome) => {
-        if (!outcome.ok) return done(outcome)
+        if (!outcome.ok) {
+          if (outcome.failure.code === 'timeout' && 2 * timeoutMs <= TIMEOUT_MS_MAX)
+            this.#timeoutMs = 2 * timeoutMs
+          return done(outcome)
+        }
         next = outcome.page.next?.slice()
         const changes = outcome.page.entries.map(asChange)
         const page = { group, verdict: 'ok', upTo: 0, applied: outcome.applied, changes } as const
