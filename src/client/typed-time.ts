@@ -53,8 +53,11 @@ const DATES = [
   `${WEEKDAY}${MONTH} ${DAY} ${TIME}(?<zone> [^0-9].*) ${YEAR}`,
   `${WEEKDAY}${MONTH} ${DAY} ${TIME} ${YEAR}(?<zone>.*)`
 ].map((pattern) => new RegExp(`^${pattern}$`))
-/** A space counts as a plus sign, because the query of a URL is decoded that way. */
-const OFFSET = /^ ?(?:utc|gmt)?([-+ ])([01]?\d)(?::?([0-5]\d))?(?: [a-z]+)?$/
+/**
+ * A space counts as a plus sign, because the query of a URL is decoded that way. That and a zone's
+ * name need the minutes, or the ends of `13:05 10` and `13:05 -10 min` would pass for offsets.
+ */
+const OFFSET = /^ ?(?:utc|gmt)?([-+]| (?=\d\d:?\d\d))([01]?\d)(?::?([0-5]\d)(?: [a-z]+)?)?$/
 const PART_OF_A_TIME = /^(\d{4}-\d\d-\d\d|\d\d?:\d\d.*|(yesterday|today).*)$/
 
 /** Never uses this machine's time zone, which need not be that of whoever noted the time. */
@@ -66,6 +69,8 @@ export function parseTypedTime(typed: string): TypedTime {
     .trim()
   if (parseMomentCursor(text)) return { type: 'exact', at: text }
   if (/^@?\d+(\.\d+)?$/.test(text)) return parseUnixTime(Number(text.replace('@', '')))
+  if (/^\D*[\d.]+ ?M\b\D*$/.test(typed))
+    return refuse('is ambiguous, because M may mean months; write minutes as m')
   const ms = text === 'now' ? 0 : parseSpelledDuration(text.replace(/^(now ?)?- ?| ?ago$/g, ''))
   if (ms !== undefined) return { type: 'ago', ms }
   const fields = DATES.map((pattern) => pattern.exec(text)?.groups).find(Boolean)
@@ -124,7 +129,8 @@ function parseDate(fields: Readonly<Record<string, string | undefined>>): TypedT
   const date = `${year}-${pad(MONTHS.indexOf(month) + 1 || month)}-${pad(day)}`
   const time = new Date(`${date}T${pad(hours)}:${minute}:${second.replace(',', '.')}Z`)
   // A Date turns February 30 into a day in March.
-  if (time.getUTCDate() !== Number(day)) return refuse('is not a valid date and time')
+  if (time.getUTCDate() !== Number(day) || (half && Number(hour) > 12))
+    return refuse('is not a valid date and time')
   return { type: 'exact', at: new Date(time.getTime() - offsetMs) }
 }
 
