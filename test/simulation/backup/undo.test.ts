@@ -22,10 +22,13 @@ import { type MomentOptions, momentOf, restoreToMoment } from './moment-fixture.
 import { HOUR_MS, setHistory } from './snapshot-fixture.ts'
 import { endUploadLeases } from './stores-fixture.ts'
 
-const users = defineTable({
+const unindexed = {
   schema: z.object({ id: z.number(), email: z.string() }),
   key: 'id',
-  shards: 2,
+  shards: 2
+} as const
+const users = defineTable({
+  ...unindexed,
   indexes: { byEmail: { on: ['email'], unique: true } }
 })
 
@@ -125,6 +128,15 @@ scenario('rows and a dropped table come back, and a newer table goes', async (kv
   expect([await toArray((await open()).scan({})), await problems()]).toEqual([rows, []])
   expect((await restoreToMoment(kv, { ...options, at: undo })).changes).toEqual(whole('delete'))
   expect([await kv.has('tables/c/users'), await problems()]).toEqual([false, []])
+})
+
+scenario('a unique index that the moment violates refuses the restore', async (kv) => {
+  const db = await openTables(kv, { users: defineTable(unindexed) })
+  for (const id of [1, 2]) await db.users.insert({ id, email: 'a' })
+  const at = await momentOf(kv)
+  await db.users.delete({ id: 2 })
+  await openTables(kv, { users })
+  await expect(restoreToMoment(kv, { at })).rejects.toThrow(/\(in the history\) .* is unique/)
 })
 
 scenario('files come back after their chunks were collected, also at a second try', async (kv) => {

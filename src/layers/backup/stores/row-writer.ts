@@ -175,7 +175,7 @@ export class RowWriter {
     if (wanted === undefined || hasValue(decodeRow(wanted.value))) {
       const message =
         `the row ${describeColumns(owner, descriptor.key)} of the table ${name} has taken ` +
-        `${describeColumns(owner, index.on)} during the restore, and a row of the backup needs it`
+        `${describeColumns(owner, index.on)} during the restore, and a restored row needs it`
       return errorOf(failure('conflict', message))
     }
     const key = nameOfKey(address.key)

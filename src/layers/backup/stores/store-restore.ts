@@ -66,3 +66,7 @@ export interface StoreRestore {
 
 export const refusal = (message: string): KeyMeshError =>
   errorOf(failure('conflict', `${message}. Nothing was changed`))
+
+/** What messages call the source of a restore. */
+export const originOf = ({ isMoment }: StoreContext): string =>
+  isMoment ? 'the history' : 'the backup'

@@ -30,6 +30,7 @@ import { keysIn, RowWriter, type WantedRow } from './row-writer.ts'
 import {
   actionOf,
   type Counts,
+  originOf,
   refusal,
   type StoreJob,
   type StoreRestore
@@ -169,10 +170,11 @@ export class TableRestore implements StoreRestore {
       this.#descriptor = { ...this.#descriptor, indexes }
       return
     }
+    const origin = originOf(this.#job)
     const deletion = this.#job.deletesOthers
       ? ''
-      : 'add --delete-others to delete the rows that the backup lacks, '
-    const advice = isSaved ? 'Run' : `Change or delete a row that the backup lacks, ${deletion}run`
+      : `add --delete-others to delete the rows that ${origin} lacks, `
+    const advice = isSaved ? 'Run' : `Change or delete a row that ${origin} lacks, ${deletion}run`
     throw refusal(
       `${message}. ${advice} "keymesh table drop-index ${name} ${index.name}", or restore a copy ` +
         `with --table ${source} --to NAME`
@@ -183,7 +185,7 @@ export class TableRestore implements StoreRestore {
     const pair = index.unique ? await findDuplicate(() => this.#claims(index), rows) : undefined
     if (pair === undefined) return undefined
     const [first, second] = pair.map(({ row, isSaved }) => {
-      const origin = isSaved ? 'in the backup' : 'only in the cluster'
+      const origin = isSaved ? `in ${originOf(this.#job)}` : 'only in the cluster'
       return `${describeColumns(row, this.#descriptor.key)} (${origin})`
     })
     const message =

@@ -10,7 +10,13 @@ import {
 import { dropStoredTable } from '../../tables/drop-table.ts'
 import { outlivesDrop, tombstoneIn, tombstoneKey, tombstoneOf } from '../../tables/tombstones.ts'
 import { batched, itemsOf } from '../merge.ts'
-import { type Counts, refusal, type StoreJob, type StoreRestore } from './store-restore.ts'
+import {
+  type Counts,
+  originOf,
+  refusal,
+  type StoreJob,
+  type StoreRestore
+} from './store-restore.ts'
 import { hasSameShape, nameOfRow, TableRestore } from './table.ts'
 
 /** Returns the first key at or after `start` that begins with `section`. */
@@ -67,7 +73,7 @@ export class TablesRestore implements StoreRestore {
     if (saved === undefined && (hasRows || entry !== undefined)) {
       const reason = entry
         ? 'its catalogue entry is invalid'
-        : 'neither the backup nor the cluster has its catalogue entry'
+        : `neither ${originOf(job)} nor the cluster has its catalogue entry`
       return [step(() => job.onSkipped(`the table ${source} was not restored: ${reason}`))]
     }
     const isWhole = `r/${name}/`.startsWith(job.to)
@@ -87,8 +93,9 @@ export class TablesRestore implements StoreRestore {
     }
     if (current === undefined) return [restore({ saved })]
     throw refusal(
-      `the table ${name} has another key or other shards than in the backup. Restore a copy with ` +
-        `--table ${source} --to NAME, or stop its programs and replace it with --delete-others`
+      `the table ${name} has another key or other shards than in ${originOf(job)}. Restore a ` +
+        `copy with --table ${source} --to NAME, or stop its programs and replace it with ` +
+        '--delete-others'
     )
   }
 
