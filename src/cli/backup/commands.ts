@@ -84,7 +84,7 @@ It prints the command that undoes it.`,
     ...namesFor('restore'),
     setting('to', 'NAME', 'restore the table, folder or file under this name'),
     flag('deleteOthers', 'delete keys that have the prefix but are not in the backup'),
-    flag('yes', 'do not ask before deleting keys'),
+    flag('yes', 'do not ask for confirmation'),
     flag('withUsers', 'restore the users of the backup even if a prefix is given'),
     BASE64URL
   ]),

@@ -29,6 +29,8 @@ interface Job extends Invocation {
   readonly router: RequestRouter
   readonly target: Target
   readonly restore: MomentRestore
+  /** No selection was given, which may be an oversight. */
+  readonly coversAllKeys: boolean
   readonly moment: { readonly time: string; readonly cursor: string }
   readonly tally: { keysRead: number; skipped: number }
 }
@@ -40,6 +42,7 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
   const { values, connection, signal } = invocation
   const choices = readChoices(invocation)
   const deletesOthers = values.get('deleteOthers') === true || !choices.some(isCopy)
+  const coversAllKeys = choices.some(({ selection }) => selection.to.length === 0)
   const tally = { keysRead: 0, skipped: 0 }
   const onRead = (keys: number): void => {
     tally.keysRead += keys
@@ -58,7 +61,7 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
         ...{ ...target, context: router, kv: clientOn(router, target.timeoutMs), openCut },
         ...{ stamp, choices, deletesOthers, onRead, onSkipped }
       })
-      return run({ ...invocation, router, target, restore, moment, tally })
+      return run({ ...invocation, router, target, restore, coversAllKeys, moment, tally })
     })
   })
 }
@@ -84,7 +87,7 @@ function readChoices({ args, values }: Invocation): readonly Choice[] {
 }
 
 async function run(job: Job): Promise<CommandResult> {
-  const { restore, values, moment, connection, tally } = job
+  const { restore, coversAllKeys, values, moment, connection, tally } = job
   const isDryRun = values.get('dryRun') === true
   if (!isDryRun) await restore.authorize()
   await withProgress({ label: 'reading the history', ...connection }, (progress) =>
@@ -98,9 +101,10 @@ async function run(job: Job): Promise<CommandResult> {
     Object.defineProperty(progress, 'keys', { get: () => tally.keysRead })
     return restore.check(planned.add)
   })
-  const effect = `restoring ${moment.time} would ${planned.describe('present')}`
-  if (!isDryRun && (!planned.hasDeletions || (await isConfirmed(job, effect))))
-    return await write(job, planned)
+  const what = coversAllKeys ? `all keys to ${moment.time}` : moment.time
+  const effect = `restoring ${what} would ${planned.describe('present')}`
+  const mustAsk = planned.hasDeletions || (coversAllKeys && planned.total > 0)
+  if (!isDryRun && (!mustAsk || (await isConfirmed(job, effect)))) return await write(job, planned)
   const command = repeatCommand(values, moment.cursor)
   const report = [...planned.lines(), effect, `to restore this moment: ${command}`]
   return {

@@ -1,6 +1,6 @@
 import type { KeyMesh } from '../../client/api.ts'
 import { internalsOf } from '../../client/internals.ts'
-import type { At } from '../../client/operations/moments/moment-cursor.ts'
+import { type At, parseMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { resolveTypedTime } from '../../client/typed-time.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
@@ -16,6 +16,8 @@ const DONE: StreamedResult = { type: 'streamed', exitCode: EXIT.done }
 export async function watch(invocation: Invocation): Promise<StreamedResult> {
   const { values, connection, signal } = invocation
   const options = parseOptions(invocation)
+  if (options.from && parseMomentCursor(options.from))
+    throw new InvalidOptions('--from needs the cursor of a watch; give this one with --since')
   const previous = values.get('previous') === true || values.has('since')
   const format = formatOf(invocation, previous)
   return await withClient(connection, signal, async (kv) => {
@@ -30,6 +32,8 @@ export async function watch(invocation: Invocation): Promise<StreamedResult> {
 export async function changes(invocation: Invocation): Promise<StreamedResult> {
   const { connection, signal } = invocation
   const options = parseOptions(invocation)
+  if (options.from && !parseMomentCursor(options.from))
+    throw new InvalidOptions('--from needs a cursor that begins with m1-; give a time with --since')
   const format = formatOf(invocation, true)
   return await withClient(connection, signal, async (kv) => {
     const since = await resolveSince(kv, invocation)

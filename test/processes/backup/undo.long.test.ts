@@ -27,7 +27,7 @@ async function redis(commands: string, replies: string): Promise<void> {
 async function paste(output: string): Promise<string> {
   const command = output.slice(output.lastIndexOf('keymesh restore') + 'keymesh'.length)
   expect(command).toContain(`--seed ${environment.KEYMESH_SEED}`)
-  return (await promisify(execFile)('sh', ['-c', `"$0" "$1"${command}`, process.execPath, BIN]))
+  return (await promisify(execFile)('bash', ['-c', `"$0" "$1"${command}`, process.execPath, BIN]))
     .stdout
 }
 
@@ -61,6 +61,25 @@ test('a flushed Redis database comes back, and the printed commands work', async
   await redis(reads, ':4 $4 2499 :1 $3 end +OK :1')
   await paste(report)
   await redis('dbsize; get new', ':1 $1 1')
+})
+
+test('a restore of all keys needs confirmation even if it deletes nothing', async () => {
+  await keymesh(['put', 'mode', 'old'])
+  const restore = ['restore', '--at', await cursor()]
+  await keymesh(['put', 'mode', 'new'])
+  for (const selection of [[], ['--prefix', '']])
+    expect(await keymesh([...restore, ...selection], 2)).toContain('restoring all keys to')
+  expect(await keymesh([...restore, '--yes'])).toContain('replaced 1 key')
+})
+
+test('the advice for an interruption keeps the control characters of a prefix', async () => {
+  const prefix = "it's \\n\n\u001b7\u200d/"
+  await keymesh(['put', `${prefix}1`, 'old'])
+  const restore = ['restore', '--at', await cursor(), '--prefix', prefix]
+  await keymesh(['put', `${prefix}1`, 'new'])
+  const { stdout, stderr } = await runCommand(restore, { environment })
+  expect(String(stdout)).not.toContain('\u001b')
+  expect(await paste(stderr.slice(0, stderr.lastIndexOf('"')))).toContain('replaced 1 key')
 })
 
 test('a copy keeps the other keys of its target, and its undo removes it', async () => {
@@ -102,6 +121,8 @@ test.each([
   ['restore --at now --table typo', 1, 'no table "typo"'],
   ['restore --at now --database 0 --prefix a', 2, 'cannot be combined'],
   ['restore --dry-run file', 2, '--dry-run needs --at'],
+  ['changes a --from 10m', 2, 'give a time with --since'],
+  ['watch a --from m1-0123abcd-1', 2, 'with --since'],
   ['restore', 2, 'give a backup FILE'],
   ['backup --at now --since old new', 2, 'cannot be combined']
 ])('%s is refused', async (command, code, message) => {

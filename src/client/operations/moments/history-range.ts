@@ -93,7 +93,8 @@ function isEarly({ isEnabled, oldest, now }: HistoryRange, at: At | undefined): 
 
 function stampIn(range: HistoryRange, { map, at }: RangeQuery): Stamp | Failure {
   const { oldest, now, time, isEnabled } = range
-  if (!isEnabled) return refusal('history is off; run "keymesh cluster set history 24h"')
+  if (!isEnabled)
+    return refusal('history is off; "keymesh cluster set history 24h" keeps future changes')
   if (oldest === Infinity)
     return failure('compacted', 'a partition has no history now; see "keymesh status"')
   if (at === undefined) return now
