@@ -176,3 +176,19 @@ longTest('a watch that meets a damaged block continues on another replica', () =
   expect(damaged.damage).toBeDefined()
   expect(node.fault).toBeUndefined()
 })
+
+test('a watch that needs a block without an intact copy ends with `compacted`', () => {
+  const fixture = new HistoryFixture(1)
+  const spec = { span: spanOf('k'), groupsOf: () => [1], timeoutMs: 5_000, previous: true }
+  const since = new Date(fixture.leader().clock.peek() + 200)
+  fixture.cluster.run(500)
+  fixture.fill('k', 5, BLOCK_BYTES)
+  fixture.cluster.run(2_500)
+  const node = fixture.leaderNode()
+  damageRow(node, storeKeyOf(node, 1, blockKey(2)), 'value')
+  const watcher = new Watcher(fixture.context, { ...spec, since }, () => {})
+  watcher.start()
+  fixture.until(() => watcher.take() === undefined && watcher.failure !== undefined)
+  expect(watcher.failure?.code).toBe('compacted')
+  fixture.until(() => node.server?.host.get(1)?.state.history.firstBlock === 3)
+})

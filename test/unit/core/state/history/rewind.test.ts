@@ -12,6 +12,7 @@ import {
   HISTORY_SINCE,
   requestSince
 } from '../../../../../src/base/protocol/formats.ts'
+import { encodeChunk, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../../../../src/base/protocol/redis/databases.ts'
 import { pageDifference } from '../../../../../src/base/protocol/redis/pages.ts'
 import { encodeRowsOfKeys } from '../../../../../src/core/replication/backup/row-replies.ts'
@@ -160,6 +161,20 @@ test('a step reverses a bounded part, and none once the history is trimmed', () 
   fixture.rewindOnce()
   expect(fixture.backup.rewoundTo).toBe(3)
   expect(fixture.begin(stamp)).toEqual(ABSENT)
+})
+
+test('a moment has all chunks of a write, or none', () => {
+  const fixture = new RewindFixture()
+  const { log, now: before } = fixture
+  const chunks = splitIntoChunks([put('a', '1'), put('b', '2')], () => 0, 1).map(encodeChunk)
+  const { applied, counter, time } = fixture.state
+  const basis = { index: applied.index, counter, time }
+  log.run({ type: 'store-chunks', ...basis, chunks, onlyDeletes: false, answers: [] })
+  log.run({ type: 'apply-chunk' })
+  const between = fixture.now
+  log.run({ type: 'apply-chunk' })
+  expect(fixture.open(before).texts('a', 'b')).toEqual([undefined, undefined])
+  expect(fixture.open(between).texts('a', 'b')).toEqual(['1', '2'])
 })
 
 test('BEGIN reads no block', () => {
