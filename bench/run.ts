@@ -47,6 +47,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   files: { about: 'small and large files' },
   mqtt: { about: 'messages between two brokers' },
   backup: { about: 'backup, verify and restore' },
+  history: { about: 'the cost of history, the delay of the feed, and a large snapshot' },
   console: { about: 'the views of the console' },
   faults: { about: 'failover, graceful shutdown and overload' },
   restart: { about: 'latency while a node restarts' },

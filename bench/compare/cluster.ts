@@ -1,3 +1,4 @@
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import { filled, type Job, keysOf, type Outcome, type Settings } from '../load/job.ts'
 import { CLIENT, HTTP } from '../load/subjects.ts'
@@ -14,6 +15,7 @@ export interface NamedBuild extends Build {
 
 /** The running nodes of one build. */
 export interface BuildCluster {
+  readonly processes: ProcessCluster
   /** Starts a load generator. For `client` it uses the client library of the same build. */
   target(api: Api): Promise<Target>
   /** Writes every key once, so that reads find a value. */
@@ -27,14 +29,16 @@ export const HTTP_WARM_SHARE = 0.2
 export async function startBuild(
   sandbox: Sandbox,
   { name, program, client }: NamedBuild,
-  { keys, valueBytes, partitions }: Options
+  { keys, valueBytes, partitions }: Options,
+  size = NODES
 ): Promise<BuildCluster> {
-  const cluster = await startKeyMesh(sandbox, NODES, partitions, {
+  const cluster = await startKeyMesh(sandbox, size, partitions, {
     program,
     name: name.replace(/\W/g, '-')
   })
   const { nodes, seeds, urls } = cluster
   return {
+    processes: cluster,
     setLogs: (logs) => cluster.setLogs(logs),
     async target(api) {
       const [script, targets] = api === 'client' ? [CLIENT, seeds] : [HTTP, urls]

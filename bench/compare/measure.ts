@@ -27,6 +27,7 @@ export interface Sample {
 }
 
 const COUNTED_SECONDS_MAX = 3_600
+const WARM_STEPS = 4
 export const RAMP_MS = 200
 
 /** Measures a fixed number of calls, from the first one. */
@@ -53,6 +54,22 @@ export async function warmUp(
   for (const load of new Set<Load>(['put', ...loads])) {
     const calls = load === 'put' ? puts : puts / (isTransaction(load) ? 15 : 3)
     logProgress('warm-up', await measureCalls(target, load, calls, options))
+  }
+}
+
+/**
+ * V8 shrinks the heap of an idle process. Warming up in alternating steps keeps one cluster from
+ * idling through the whole warm-up of the other.
+ */
+export async function warmUpByTurns(
+  targets: readonly Target[],
+  loads: readonly Load[],
+  options: Options,
+  shareOf = (_target: Target): number => 1
+): Promise<void> {
+  for (let step = 0; step < WARM_STEPS; step++) {
+    for (const target of targets)
+      await warmUp(target, loads, (options.warmPuts * shareOf(target)) / WARM_STEPS, options)
   }
 }
 

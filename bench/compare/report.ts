@@ -29,7 +29,7 @@ export function comparisonTable(samples: readonly Sample[], baseline: string): s
     })
     return [
       [label, baseline, ...cellsOf(before)],
-      ['', 'current', ...cellsOf(after)],
+      ['', after[0]?.name ?? '', ...cellsOf(after)],
       ['', 'ratio', ...ratios]
     ]
   })

@@ -16,7 +16,7 @@ import {
   orderOf,
   type Sample,
   type Target,
-  warmUp
+  warmUpByTurns
 } from './measure.ts'
 import { CALLS_MAX, FLAGS, FLAGS_HELP, type Options, optionsOf } from './options.ts'
 import { comparisonTable, conditions, writeJson } from './report.ts'
@@ -51,7 +51,6 @@ const COMPARE_FLAGS = {
 
 /** Writing more keys for the reads to find would warm up the new nodes. */
 const NEW_KEYS_MAX = 1_000
-const WARM_STEPS = 4
 
 const options = parseCommandLine(parseOptions, HELP)
 if (options !== undefined)
@@ -157,13 +156,8 @@ async function measureWarm(
     for (const api of options.apis) targets.push(await cluster.target(api))
   }
   const paired = options.apis.flatMap((api) => targets.filter((target) => target.api === api))
-  // V8 shrinks the heap of an idle process. Warming up in alternating steps keeps one cluster from
-  // idling through the whole warm-up of the other.
-  for (let step = 0; step < WARM_STEPS; step++) {
-    for (const target of paired) {
-      const puts = options.warmPuts * (target.api === 'HTTP' ? HTTP_WARM_SHARE : 1)
-      await warmUp(target, options.loads, puts / WARM_STEPS, options)
-    }
-  }
+  await warmUpByTurns(paired, options.loads, options, ({ api }) =>
+    api === 'HTTP' ? HTTP_WARM_SHARE : 1
+  )
   return await measureRounds(paired, options.loads, options)
 }

@@ -1,4 +1,4 @@
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as wait } from 'node:timers/promises'
 import type { Job, Outcome } from './job.ts'
 import { Window } from './window.ts'
 
@@ -8,6 +8,16 @@ export class Timed {
 
   constructor(ms: number) {
     this.ms = ms
+  }
+}
+
+/** Returns a function that waits until the next call is due. */
+function pacer(perSecond: number): () => Promise<void> {
+  let dueAt = performance.now()
+  return async () => {
+    dueAt += 1_000 / perSecond
+    const earlyMs = dueAt - performance.now()
+    if (earlyMs >= 1) await wait(earlyMs)
   }
 }
 
@@ -21,8 +31,10 @@ export async function runClosedLoop(
   codeOf: (error: unknown) => string
 ): Promise<Outcome> {
   const window = new Window()
+  const pace = job.perSecond === undefined ? undefined : pacer(job.perSecond)
   const loop = async (caller: number): Promise<void> => {
     while (!window.isOver) {
+      if (pace !== undefined) await pace()
       const began = performance.now()
       try {
         const result = await call(caller)

@@ -40,6 +40,8 @@ export interface Job {
    * short measurement would otherwise be off by up to one batch.
    */
   readonly isAligned?: boolean
+  /** Limits the rate of a client library. Calls that are late follow without a pause. */
+  readonly perSecond?: number
   /** Limits the transactions of a client library to this many keys, so that they conflict. */
   readonly keys?: number
   /** Processes whose CPU time is measured. */

@@ -18,6 +18,7 @@ const RUN = fileURLToPath(new URL('../../../bench/load/run.ts', import.meta.url)
 const FAIRNESS = fileURLToPath(new URL('../../../bench/fairness/run.ts', import.meta.url))
 const FAULTS = fileURLToPath(new URL('../../../bench/faults/run.ts', import.meta.url))
 const COMPARE = fileURLToPath(new URL('../../../bench/compare/run.ts', import.meta.url))
+const HISTORY = fileURLToPath(new URL('../../../bench/history/run.ts', import.meta.url))
 const PEERS = fileURLToPath(new URL('../../../bench/peers/run.ts', import.meta.url))
 
 interface Run {
@@ -165,4 +166,14 @@ test('the fairness benchmark runs, also on stores that it has written itself', a
   const { child, output } = start(FAIRNESS, ['--only', 'watches,scan', '--scale', '0.02'])
   const [code] = await once(child, 'close')
   expect([code, output()]).toEqual([0, expect.stringContaining('| a count of 40,000 keys |')])
+})
+
+test('the history benchmark measures each of its parts', async () => {
+  const load = '--nodes 3 --warm-puts 60 --rounds 1 --seconds 0.5 --keys 50 --in-flight 4'
+  const args = `${load} --partitions 4 --snapshot-keys 2000 --idle-seconds 1`
+  const { child, output } = start(HISTORY, args.split(' '))
+  const [code] = await once(child, 'close')
+  const figures =
+    /calls with history.*delay of the feed.*logged while idle.*snapshot of 2,000 keys/s
+  expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringMatching(figures)])
 })
