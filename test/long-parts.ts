@@ -42,6 +42,10 @@ const STORAGE = src('core/storage')
 const FORMATS = [...STORAGE, ...src('base/protocol', 'core/state')]
 const BACKUP = src('layers/backup', 'cli/backup', 'core/state/backup', 'core/replication/backup')
 const REDIS = src('interfaces/redis', 'client/redis', 'core/state/redis', 'core/replication/redis')
+const HISTORY = [
+  ...BACKUP,
+  ...src('core/state/history', 'client/operations/moments', 'client/operations/changes')
+]
 const PACKAGE = ['package.json', 'package-lock.json', 'scripts/', 'bin/']
 
 /** Every folder of test/processes. Each is also about its own files. */
@@ -69,6 +73,7 @@ const PROCESS_FOLDERS: Readonly<Record<string, ProcessFolder>> = {
   installed: {
     paths: [...PACKAGE, 'README.md', ...src('client/browser', 'client/connectors', 'base/platform')]
   },
+  moments: { paths: [...HISTORY, 'test/simulation/history/'] },
   mqtt: { paths: src('layers/aedes') },
   node: { paths: src('node', 'core/auth', 'interfaces/backend', 'interfaces/queues'), shards: 2 },
   redis: { paths: REDIS },
@@ -88,6 +93,7 @@ const SIMULATIONS = [
   { name: 'cluster', folders: ['cluster', 'health', 'logs'], paths: CLUSTER },
   { name: 'requests', folders: ['requests', 'fairness'], paths: REQUESTS },
   { name: 'storage', folders: ['storage', 'backup'], paths: [...STORAGE, ...BACKUP] },
+  { name: 'history', folders: ['history'], paths: HISTORY },
   { name: 'redis', folders: ['redis'], paths: REDIS },
   { name: 'tables', folders: ['tables'], paths: src('layers/tables') },
   {

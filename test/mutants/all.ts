@@ -5,6 +5,7 @@ import { CLIENT_MUTANTS } from './client.ts'
 import { FEED_MUTANTS } from './feed.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { HEALTH_MUTANTS } from './health.ts'
+import { HISTORY_CHECK_MUTANTS } from './history-checks.ts'
 import { HISTORY_LIMIT_MUTANTS } from './history-limits.ts'
 import { HTTP_HISTORY_MUTANTS } from './http-history.ts'
 import { INSPECTION_MUTANTS } from './inspection.ts'
@@ -68,6 +69,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...REDIS_OUTCOME_MUTANTS,
   ...MQTT_MUTANTS,
   ...HEALTH_MUTANTS,
+  ...HISTORY_CHECK_MUTANTS,
   ...HTTP_HISTORY_MUTANTS,
   ...INSPECTION_MUTANTS,
   ...LOCK_MUTANTS,

@@ -1,15 +1,18 @@
+import assert from 'node:assert/strict'
 import { setTimeout as pause } from 'node:timers/promises'
 import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox } from '../../cluster/sandbox.ts'
 import { PROTOCOL_VERSION } from '../../src/base/protocol/handshake.ts'
+import type * as Client from '../../src/client/index.ts'
 import { ClientLoad } from '../processes/client-load.ts'
 import { BIN, type Run, runCommand } from '../processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../processes/harness.ts'
 import { type Build, CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../processes/released.ts'
+import { differences, FoldedFeed, numberAt, stateOf } from '../simulation/history/folded-feed.ts'
 
 // `npm test -- rolling-update` updates three released nodes one by one under load from a released
-// client, rolls them back, and finally upgrades the cluster. No call may fail.
+// client, rolls them back, and finally upgrades the cluster and turns history on. No call may fail.
 
 const HELP = `npm test -- rolling-update [options]
   --rounds 2     number of updates with a rollback before the final update
@@ -82,7 +85,8 @@ async function run(sandbox: NodeSandbox, { rounds, calls }: Options): Promise<nu
   await replaceAll('current')
   const problems = await upgrade(cluster)
   log('the cluster is upgraded')
-  await load.waitForCalls(calls)
+  problems.push(...(await checkHistory(cluster, () => load.waitForCalls(calls))))
+  log('a snapshot was compared with the feed')
   problems.push(...(await checkRejection(sandbox, cluster.seeds[0] ?? '', released)))
   await load.waitForCalls(calls)
   await load.stop()
@@ -113,6 +117,47 @@ async function upgrade(cluster: ProcessCluster): Promise<string[]> {
     if (code !== 0 || output !== expected)
       problems.push(`cluster upgrade: ${code} ${output} ${stderr}`)
   }
+  return problems
+}
+
+/**
+ * Turns history on beside the released client, which sends no stamps. Its transfers must be whole
+ * in the feed, and a snapshot must equal the feed although a node has restarted since.
+ */
+async function checkHistory(
+  cluster: ProcessCluster,
+  awaitCalls: () => Promise<void>
+): Promise<string[]> {
+  const { connect, bytes } = (await import(CURRENT)) as typeof Client
+  const seeds = cluster.seeds.join()
+  const set = await runCommand([
+    'cluster',
+    'set',
+    'history',
+    '1h',
+    '--timeout',
+    '60s',
+    '--seed',
+    seeds
+  ])
+  if (set.code !== 0) return [`cluster set history: ${set.code} ${set.stderr}`]
+  const kv = await connect({ seeds: cluster.seeds, codec: bytes, timeout: READY_MS_MAX })
+  const feed = new FoldedFeed(kv, (state) =>
+    assert.equal(numberAt(state, 'from') + numberAt(state, 'to'), 0, 'a transfer is not whole')
+  )
+  const compare = async (): Promise<string[]> => {
+    const transfers = numberAt((await feed.moment()).state, 'to')
+    await awaitCalls()
+    const { cursor, state } = await feed.moment((later) => numberAt(later, 'to') > transfers)
+    await cluster.update(0, BIN)
+    const snapshot = await kv.snapshot({ at: cursor })
+    const found = differences(await stateOf(snapshot.scan()), state)
+    await snapshot.close()
+    feed.stop()
+    return found.map((difference) => `in a snapshot, ${difference}`)
+  }
+  const [problems] = await Promise.all([compare(), feed.run()])
+  await kv.close()
   return problems
 }
 

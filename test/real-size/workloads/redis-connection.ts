@@ -10,13 +10,15 @@ const RETRIED_REPLY = /^(TRYAGAIN|ERR unknown_outcome)/
 /** A Redis connection that moves to the next node after a failure. */
 export class RedisConnection {
   readonly #addresses: () => readonly string[]
+  readonly #password: string
   #redis: Redis | undefined
   #connects = 0
   /** The number of scripts that were sent again, because they failed or got no reply. */
   retries = 0
 
   /** `addresses` returns HOST:PORT of each node. */
-  constructor(addresses: () => readonly string[]) {
+  constructor(addresses: () => readonly string[], password: string = TortureCluster.token) {
+    this.#password = password
     this.#addresses = addresses
   }
 
@@ -47,7 +49,7 @@ export class RedisConnection {
     const addresses = this.#addresses()
     const address = addresses[this.#connects++ % addresses.length]
     const options = { retryStrategy: null, enableReadyCheck: false }
-    const redis = new Redis(`redis://:${TortureCluster.token}@${address}`, options)
+    const redis = new Redis(`redis://:${this.#password}@${address}`, options)
     // The pending command rejects too, and `evaluate` handles that.
     return redis.on('error', () => undefined)
   }

@@ -30,7 +30,7 @@ export interface Program {
   /** Runs `use` in the current process of a random client, and gives up if a fault kills that. */
   inAnyClient(use: (kv: KeyMesh) => Promise<void>): Promise<void>
   /** Connects a client that the random faults do not know, and so never kill. */
-  connect(name: string): Promise<KeyMesh>
+  connect(name: string, timeoutMs?: number): Promise<KeyMesh>
 }
 
 /** Like `simulate`, but with the invariants, and with any cluster that the simulator can build. */
@@ -60,15 +60,15 @@ export async function runProgram<R>(
 
 function programOf(cluster: SimulatedCluster, scheduler: Scheduler, runtime: Runtime): Program {
   const byProcess = new Map<object, KeyMesh>()
-  const open = (client: SimulatedClient): KeyMesh => {
-    const kv = byProcess.get(client.process) ?? openClient(client, { scheduler, timeoutMs: 5_000 })
+  const open = (client: SimulatedClient, timeoutMs = 5_000): KeyMesh => {
+    const kv = byProcess.get(client.process) ?? openClient(client, { scheduler, timeoutMs })
     byProcess.set(client.process, kv)
     return kv
   }
   return {
     runtime,
     cluster,
-    clients: cluster.clients.map(open) as [KeyMesh, KeyMesh],
+    clients: cluster.clients.map((client) => open(client)) as [KeyMesh, KeyMesh],
     async inAnyClient(use) {
       const index = Math.floor(runtime.random() * cluster.clients.length)
       const client = cluster.clients[index] as SimulatedClient
@@ -81,11 +81,11 @@ function programOf(cluster: SimulatedCluster, scheduler: Scheduler, runtime: Run
         isRunning = false
       })
     },
-    async connect(name) {
+    async connect(name, timeoutMs) {
       const seeds = cluster.nodes.map((node) => addressOf(node.name))
       const client = new SimulatedClient(cluster.sim, cluster.network, name, { seeds })
       while (client.router.view === undefined) await runtime.sleep(10)
-      return open(client)
+      return open(client, timeoutMs)
     }
   }
 }

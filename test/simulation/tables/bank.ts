@@ -143,6 +143,12 @@ async function buildIndex(kv: KeyMesh, name: IndexName): Promise<void> {
   }
 }
 
+export const balanceAfter = (
+  transfers: readonly { from: number; to: number }[],
+  id: number
+): number =>
+  transfers.reduce((sum, { from, to }) => sum + Number(to === id) - Number(from === id), 0)
+
 /** Checks the indexes as the faults left them and after completing them, and then the balances. */
 export async function audit(kv: KeyMesh, db: Bank, acknowledged: readonly string[]): Promise<void> {
   await recount(kv)
@@ -156,10 +162,8 @@ export async function audit(kv: KeyMesh, db: Bank, acknowledged: readonly string
     'transfers were lost'
   )
   const { rows } = await db.accounts.find({ where: { branch: 'main' } })
-  const balanceOf = (id: number): number =>
-    transfers.reduce((sum, { from, to }) => sum + Number(to === id) - Number(from === id), 0)
   assert.deepEqual(
     rows.map(({ balance }) => balance),
-    range(PERMANENT).map(balanceOf)
+    range(PERMANENT).map((id) => balanceAfter(transfers, id))
   )
 }

@@ -54,13 +54,14 @@ export class WatchWorkload {
       random,
       process,
       shape
-    }: Pick<WatchDeps, 'random' | 'process'> & { readonly shape: Pick<Shape, 'limits'> }
+    }: Pick<WatchDeps, 'random' | 'process'> & { readonly shape: Pick<Shape, 'limits'> },
+    prefix?: string
   ) {
     const changes = cluster.recordChanges()
     const count = 1 + random.below(WATCHES_MAX)
     this.#watches = Array.from({ length: count }, (_, i) => {
       const own = random.fork(`watch-${i}`)
-      return new CheckedWatch(`watch ${i}`, { cluster, changes, random: own, process })
+      return new CheckedWatch(`watch ${i}`, { cluster, changes, random: own, process }, prefix)
     })
     if (shape.limits.nodeHistoryBytesMax === undefined) return
     this.#unwatched = new UnwatchedWrites(cluster, random.fork('unwatched'), process)

@@ -85,12 +85,9 @@ export class HistoryFaults {
     })
   }
 
-  /** Puts one node's stamps ahead. A wrong clock rarely does, because cluster time corrects it. */
   #advanceStamps(): void {
-    const { server } = pick(this.#random, this.#cluster.nodes)
-    if (!server?.time.isKnown || server.host.stamps.highest === 0) return
     this.count++
-    server.host.stamps.observe(stampAt(server.time.now() + between(this.#random, LEAD_MS)))
+    advanceStamps(this.#cluster, this.#random, between(this.#random, LEAD_MS))
   }
 
   #drawChange(): OperatorChange {
@@ -130,4 +127,11 @@ export function requestChange(
     TIMEOUT_MS,
     () => {}
   )
+}
+
+/** Puts one node's stamps ahead. A wrong clock rarely does, because cluster time corrects it. */
+export function advanceStamps({ nodes }: SimulatedCluster, random: Random, leadMs: number): void {
+  const { server } = pick(random, nodes)
+  if (server?.time.isKnown && server.host.stamps.highest > 0)
+    server.host.stamps.observe(stampAt(server.time.now() + leadMs))
 }

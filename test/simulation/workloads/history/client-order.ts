@@ -60,6 +60,12 @@ export class ClientOrder {
       { kind: 'get', key, consistency: 'strong' },
       { kind: 'mutate', operation: put },
       { kind: 'mutate', operation: put },
+      {
+        kind: 'transact',
+        checks: [{ type: 'exists', key: other, exists: true }],
+        writes: [put],
+        inOrder: false
+      },
       { kind: 'transact', checks: [], writes: [put, { ...put, key: other }], inOrder: false }
     ])
   }

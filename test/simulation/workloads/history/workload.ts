@@ -59,17 +59,18 @@ export class HistoryWorkload implements Workload {
     return this.#reference.compared
   }
 
-  start(): void {
+  start(speed = 1): void {
     const workers = this.#workers
+    const shortened = (ms: number): number => Math.ceil(ms / speed)
     // The second call follows at once, because a pause would hide a clock that is behind.
-    workers.loop({ pauseMsMax: 2_000 }, (caller, done) =>
+    workers.loop({ pauseMsMax: shortened(2_000) }, (caller, done) =>
       this.#order.step(caller, () => this.#order.step(caller, done))
     )
-    workers.every(workers.oneOf([100, 300, 1_500]), () => this.#feed.poll(true))
+    workers.every(shortened(workers.oneOf([100, 300, 1_500])), () => this.#feed.poll(true))
     // A snapshot writes several entries to every partition, which takes long to simulate.
-    workers.every(2_000 + 300 * this.#partitions, () => {
+    workers.every(shortened(2_000 + 300 * this.#partitions), () => {
       const at = workers.random.below(3) === 0 ? undefined : this.#drawStamp()
-      this.#snapshot(at, workers.random.below(READ_PAUSE_MS_MAX))
+      this.#snapshot(at, workers.random.below(shortened(READ_PAUSE_MS_MAX)))
     })
   }
 
