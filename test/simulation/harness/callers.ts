@@ -73,10 +73,11 @@ export function contextOf(caller: Caller, { clock, timers }: Process, random: Ra
 
 /**
  * Whether a leader replies without confirming its leadership, so that the index may be outdated. A
- * commit checks what was read under locks, and the rows of an open backup never change.
+ * commit checks what was read under locks, and the rows of an open backup or snapshot never change.
  */
 const isUnconfirmed = (call: CallOperation): boolean =>
-  call.kind === 'lock-set' || (call.kind === 'backup' && call.query.type === 'rows')
+  call.kind === 'lock-set' ||
+  (call.kind === 'backup' && ['rows', 'scan', 'keys'].includes(call.query.type))
 
 /** All transactions of one caller or router share their queues and locks. */
 const contexts = new WeakMap<Caller | RequestRouter, CallContext>()
