@@ -2,7 +2,7 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
 import { REPAIR_IN_PLACE_SINCE } from '../../../src/base/protocol/formats.ts'
-import { type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
@@ -60,17 +60,26 @@ function isLastRelay({ name, server }: SimulatedNode): boolean {
   return view !== undefined && linksThatNeed(view, new Set([name])).length > 0
 }
 
-/** The node's data takes 70% of the space that snapshots may use. */
+/**
+ * The node's data takes 70% of the space that snapshots may use. It also gets room for the history
+ * that it has missed, because a low disk keeps the last MiB.
+ */
 function checkCatchUp(cluster: SimulatedCluster, node: SimulatedNode): void {
+  // One node sends all writes. The session of an idle one may have been evicted, and a write that
+  // it sends to the killed leader then has an unknown outcome.
+  const sender = cluster.intactNodes.find((other) => other !== node && other.server !== undefined)
   const writeAll = (): void => {
-    for (const key of KEYS) write(cluster, { type: 'put', key, value: VALUE })
+    for (const key of KEYS) write(cluster, { type: 'put', key, value: VALUE }, sender)
     cluster.run(DOWNTIME_MS)
   }
   writeAll()
   const { catchUpBytesMin = 0 } = node.server?.diskMonitor ?? {}
+  const groups = Array.from(node.server?.host.replicas() ?? [], ({ group }) => group)
+  const historyBytes = historyBytesOf(cluster, groups)
   node.kill()
   writeAll()
-  const restore = limitStore(node, catchUpBytesMin + (usedBy(node.store) * 3) / 7)
+  const missedBytes = Math.max(0, historyBytesOf(cluster, groups) - historyBytes)
+  const restore = limitStore(node, catchUpBytesMin + missedBytes + (usedBy(node.store) * 3) / 7)
   node.boot()
   settle(cluster, COPIED_MS_MAX, () => {
     const isBehind = node.server?.health.report.lagging.length !== 0
@@ -79,6 +88,12 @@ function checkCatchUp(cluster: SimulatedCluster, node: SimulatedNode): void {
       : cluster.divergence
   })
   restore()
+}
+
+function historyBytesOf({ intactNodes }: SimulatedCluster, groups: readonly GroupId[]): number {
+  const bytesOf = (group: GroupId): number =>
+    Math.max(...intactNodes.map(({ server }) => server?.host.get(group)?.state.history.bytes ?? 0))
+  return groups.reduce((sum, group) => sum + bytesOf(group), 0)
 }
 
 function checkDrain(cluster: SimulatedCluster, drained: SimulatedNode, low: SimulatedNode): void {
@@ -137,13 +152,13 @@ function awaitLevel(
   )
 }
 
-function write(cluster: SimulatedCluster, operation: DataOperation): void {
-  call(cluster, { kind: 'mutate', operation })
+function write(cluster: SimulatedCluster, operation: DataOperation, sender?: SimulatedNode): void {
+  call(cluster, { kind: 'mutate', operation }, sender)
 }
 
-function call(cluster: SimulatedCluster, operation: CallOperation): void {
+function call(cluster: SimulatedCluster, operation: CallOperation, sender?: SimulatedNode): void {
   const outcomes: CallOutcome[] = []
-  const { server } = cluster.intactNodes.find((node) => node.server !== undefined) ?? {}
+  const { server } = sender ?? cluster.intactNodes.find((node) => node.server !== undefined) ?? {}
   server?.call(operation, { timeoutMs: TIMEOUT_MS }, (outcome) => outcomes.push(outcome))
   settle(cluster, 2 * TIMEOUT_MS, () => (outcomes.length > 0 ? undefined : 'a call has no answer'))
   const [outcome] = outcomes
