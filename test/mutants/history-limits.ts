@@ -73,5 +73,17 @@ export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
     edits: [
       { file: 'src/core/state/backup/rewind.ts', from: 'this.#bytes += after?.length ?? 0', to: '' }
     ]
+  },
+  {
+    id: 'M3340',
+    description: 'the history grows again between two attempts at a snapshot',
+    detectedBy: 'test/simulation/storage/catch-up.long.test.ts',
+    edits: [
+      {
+        file: 'src/core/replication/sweeping/history-trimming.ts',
+        from: 'if (!needsRoom) ',
+        to: ''
+      }
+    ]
   }
 ]

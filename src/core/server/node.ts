@@ -214,7 +214,7 @@ export class NodeServer implements NodeComponents {
       relays: this.relays,
       links: this.links,
       broadcastDigests: (claims) => this.#messages.broadcastDigests(claims),
-      isDamaged: (peer, group) => this.peerLinks.isDamaged(peer, group),
+      peerLinks: this.peerLinks,
       copyOn: (peer, log) => this.health.copyOn(peer, log),
       isStalled: (peer) => this.detector.reportOf(peer)?.isStalled === true,
       files: () => this.maps.files,

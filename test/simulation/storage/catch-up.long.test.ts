@@ -9,6 +9,7 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
 import { statusAt } from '../health/fixture.ts'
 import { logsOn, serverOf } from '../logs/fixture.ts'
+import { historyBytesOn, MIB, WITH_HISTORY } from './history-fixture.ts'
 
 // Goal: a replica catches up and is repaired without room for a second copy. It deletes its old
 // state only if a majority has the data without it.
@@ -111,6 +112,28 @@ test('a node without room for a second copy catches up with one transfer', () =>
   fixture.expectCurrent()
   expect(fixture.sentBytes / DATA_BYTES).toBeCloseTo(1, 0)
   expect(serverOf(node).diskMonitor.level).toBe('ok')
+})
+
+test('a history that a snapshot had no room for grows again only after the catch-up', () => {
+  const limits = { ...LIMITS, diskLowBytes: MIB, snapshotWindowBytes: 65_536 }
+  const fixture = new Fixture('history', { ...WITH_HISTORY, limits })
+  const { cluster, leader } = fixture
+  const [node] = fixture.followers
+  requestChange(cluster, { type: 'set', settings: { moveBytesPerSecond: MIB / 2 } })
+  node.kill(false)
+  while (historyBytesOn(leader) < 2.5 * MIB) fixture.write(KEYS)
+  const restore = limitStore(node, 1.75 * MIB)
+  node.boot()
+  fixture.until(() => isDiscarded(node))
+  for (let round = 0; round < 20 && isDiscarded(node); round++) {
+    fixture.write(KEYS)
+    cluster.run(15_000)
+  }
+  expect(isDiscarded(node)).toBe(false)
+  restore()
+  fixture.expectCurrent()
+  for (let round = 0; round < 4; round++) fixture.write(KEYS)
+  expect(historyBytesOn(leader)).toBeGreaterThan(1.5 * MIB)
 })
 
 test('a rebuilt replica acknowledges its snapshot only after its log has synced', () => {

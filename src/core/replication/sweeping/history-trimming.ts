@@ -1,7 +1,7 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { historyBytesOf, historyMsOf } from '../../../base/protocol/history.ts'
 import type { HistoryOperation } from '../../../base/protocol/history-operation.ts'
-import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
 import { type PartitionHistory, TRIM_ROWS_MAX } from '../../state/history/partition-history.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
@@ -29,14 +29,21 @@ export class HistoryTrimming implements SweepJob {
   readonly rowsPerTick = 16 * TRIM_ROWS_MAX
   readonly #map: () => ClusterMap | undefined
   readonly #diskSpace: Space
+  /** Whether the node has discarded the state of any log, and still needs a snapshot for it. */
+  readonly #hasDiscarded: (node: NodeId) => boolean
   /** The size of each log's history when the headroom ran out. */
   readonly #frozenBytes = new WeakMap<LogView, number>()
   /** The results of `firstBySize` in this tick. */
   readonly #bySize = new Map<LogView, ReadonlyMap<PartitionHistory, number>>()
 
-  constructor(map: () => ClusterMap | undefined, diskSpace: Space) {
+  constructor(
+    map: () => ClusterMap | undefined,
+    diskSpace: Space,
+    hasDiscarded: (node: NodeId) => boolean
+  ) {
     this.#map = map
     this.#diskSpace = diskSpace
+    this.#hasDiscarded = hasDiscarded
   }
 
   onTick(): void {
@@ -95,8 +102,13 @@ export class HistoryTrimming implements SweepJob {
       members.some(({ node, voter }) => voter && space.levelOf(node) !== 'ok')
     ) {
       this.#frozenBytes.set(log, LOW_DISK_BYTES_MAX)
-    } else if (space.usableBytes >= HEADROOM_FACTOR * space.lowBytes) this.#frozenBytes.delete(log)
-    else if (!this.#frozenBytes.has(log)) {
+    } else if (space.usableBytes >= HEADROOM_FACTOR * space.lowBytes) {
+      // Deleting a snapshot that did not fit makes a disk `ok`, but the next one needs that room.
+      const needsRoom =
+        this.#frozenBytes.has(log) &&
+        members.some(({ node, voter }) => voter && this.#hasDiscarded(node))
+      if (!needsRoom) this.#frozenBytes.delete(log)
+    } else if (!this.#frozenBytes.has(log)) {
       const bytes = log.states.partitions.reduce((sum, { history }) => sum + history.bytes, 0)
       this.#frozenBytes.set(log, Math.max(bytes, LOW_DISK_BYTES_MAX))
     }

@@ -37,6 +37,7 @@ import { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { logTruncated } from '../../storage/errors.ts'
 import { type NodeLog, openLog } from '../../storage/log/log.ts'
 import type { ClusterClock } from '../cluster/cluster-clock.ts'
+import type { PeerLinks } from '../cluster/peer-links.ts'
 import type { Relays } from '../cluster/relays.ts'
 import type { Versions } from '../cluster/versions.ts'
 import { MOVE_DEFAULTS } from '../limits.ts'
@@ -87,6 +88,7 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
   readonly checkChange: (change: ClusterChange) => string | undefined
+  readonly peerLinks: Pick<PeerLinks, 'isDamaged' | 'hasDiscardedAny'>
   readonly relays: Relays
   readonly links: LinkTimes
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
@@ -137,7 +139,11 @@ export function openReplicaServices(
   const snapshots: Snapshots = transfers.snapshots
   const staleness = createStalenessTracker(host, options, deps)
   const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, host))
-  const trimming = new Sweeper(new HistoryTrimming(deps.map, diskMonitor), host)
+  const hasDiscarded = (node: NodeId): boolean =>
+    node === options.transport.self
+      ? host.discardedLogs.length > 0
+      : deps.peerLinks.hasDiscardedAny(node)
+  const trimming = new Sweeper(new HistoryTrimming(deps.map, diskMonitor, hasDiscarded), host)
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     const { level } = diskMonitor
@@ -189,6 +195,7 @@ function createChecks(
     ...deps,
     ...parts,
     verifier,
+    isDamaged: (peer, log) => deps.peerLinks.isDamaged(peer, log),
     arriving: () => incoming.groups,
     isBusy
   })

@@ -29,7 +29,6 @@ export interface DamageDeps {
   readonly onMarked: (group: GroupId) => void
   /** Whether `node` is reachable and has an intact replica of the group. */
   readonly mayLead: (node: NodeId, group: GroupId) => boolean
-  readonly isDamaged: (peer: NodeId, group: GroupId) => boolean
   readonly fatal: (fault: Error) => void
 }
 

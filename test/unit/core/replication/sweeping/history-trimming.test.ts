@@ -35,7 +35,11 @@ test('a leader with an outdated map does not trim', () => {
   const replica = { group: 1, state, log, clock: { peek: () => 60_000 } } as unknown as ReplicaView
   const map = { settings: { historyMs: 1 }, history: { version: 1, since: 1 } } as ClusterMap
   const space = { lowBytes: 0, usableBytes: 1, unflushedBytes: 0, isBehind: false }
-  const job = new HistoryTrimming(() => map, { ...space, levelOf: () => 'ok', fits: () => true })
+  const job = new HistoryTrimming(
+    () => map,
+    { ...space, levelOf: () => 'ok', fits: () => true },
+    () => false
+  )
   expect(job.begin(replica)).toBeDefined()
   fixture.run(configure(2, 1))
   expect(job.begin(replica)).toBeUndefined()
