@@ -60,7 +60,7 @@ complete. Exits with 1 if PATH does not exist.`,
     description: 'Deletes a file. Exits with 1 if it does not exist.',
     options: options(CLIENT_SETTINGS, [
       IF_MATCH,
-      flag('immediate', 'free the space now; is not atomic'),
+      flag('immediate', 'free the space now; downloads of the file may fail'),
       PREFIX
     ]),
     examples: ['keymesh files delete notes/hello.txt'],

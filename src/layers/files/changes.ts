@@ -1,6 +1,8 @@
 import { ConflictError } from '../../base/protocol/errors.ts'
+import { LOW_DISK_TRANSACTIONS_SINCE } from '../../base/protocol/formats.ts'
 import type { Tx } from '../../client/api.ts'
-import { collectIfDue, deleteExtents } from './collector.ts'
+import { internalsOf } from '../../client/internals.ts'
+import { collectIfDue, collectReleased, deleteExtents } from './collector.ts'
 import { type Attributes, type FileRecord, fileKey, INLINE_BYTES_MAX, versionOf } from './layout.ts'
 import { releaseExtents } from './marks.ts'
 import { unreferenced } from './references.ts'
@@ -50,17 +52,31 @@ export function setTags(store: Store, path: string, tags: Attributes['tags']): P
 }
 
 /** Resolves with whether the file existed. */
-export function deleteFile(store: Store, target: Target): Promise<boolean> {
+export async function deleteFile(store: Store, target: Target): Promise<boolean> {
   collectIfDue(store)
+  return (await deleteRecord(store, target)) !== undefined
+}
+
+/** Deletes the file and then its chunks, so that no moment has a file without them. */
+export async function deleteImmediately(store: Store, target: Target): Promise<boolean> {
+  const { map } = internalsOf(store.records, 'openFiles').context
+  if ((map?.clusterVersion ?? 1) < LOW_DISK_TRANSACTIONS_SINCE)
+    return await deleteChunksFirst(store, target)
+  const record = await deleteRecord(store, target)
+  if (record !== undefined) await collectReleased(store, record.extents)
+  return record !== undefined
+}
+
+function deleteRecord(store: Store, target: Target): Promise<FileRecord | undefined> {
   const options = { ...store.call, allowLowDisk: true }
   return store.records.transaction((tx) => replaceFile(store, tx, target, undefined), options)
 }
 
 /**
- * Deletes the file and its chunks now. The file's record is deleted last, so that a failure leaves
- * no orphaned chunks.
+ * For cluster versions in which a low disk refuses the mark. The file's record is deleted last, so
+ * that a failure leaves no orphaned chunks.
  */
-export async function deleteImmediately(store: Store, target: Target): Promise<boolean> {
+async function deleteChunksFirst(store: Store, target: Target): Promise<boolean> {
   const key = fileKey(target.path)
   const entry = await store.records.getEntry(key, store.strong)
   const record = checkCondition(store, target, entry)
@@ -78,20 +94,20 @@ export async function deleteImmediately(store: Store, target: Target): Promise<b
 
 /**
  * Writes the file's record, or deletes it if `record` is undefined. Schedules the previous
- * version's chunks for deletion, and returns whether there was such a version.
+ * version's chunks for deletion, and returns that version.
  */
 export async function replaceFile(
   store: Store,
   tx: Tx,
   target: Target,
   record: FileRecord | undefined
-): Promise<boolean> {
+): Promise<FileRecord | undefined> {
   const key = fileKey(target.path)
   const previous = checkCondition(store, target, await tx.getEntry(key))
   if (record === undefined) tx.delete(key)
   else tx.put(key, record)
   releaseExtents(store, tx, previous?.extents)
-  return previous !== undefined
+  return previous
 }
 
 /** Returns the current record. Throws ConflictError. */

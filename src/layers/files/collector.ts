@@ -6,6 +6,7 @@ import {
   chunkKeys,
   type Extent,
   leaseKey,
+  type Mark,
   markKey,
   type PartRecord,
   partPrefix
@@ -45,6 +46,16 @@ export async function collect(store: Store, isImmediate = false): Promise<number
   }
   await flush()
   return chunks
+}
+
+/** Collects what `releaseExtents` has marked, without waiting for the lease. */
+export async function collectReleased(store: Store, extents: readonly Extent[]): Promise<void> {
+  const ids = extents.map(([id]) => id)
+  const [id] = ids
+  const entry = id && (await store.records.getEntry<Mark>(markKey(id), store.strong))
+  if (!entry) return
+  const stored = { id, mark: entry.value, revision: entry.revision, isLeased: true }
+  await collectMark(store, stored, await unreferenced(store, new Set(ids)))
 }
 
 /** Starts the collector in the background, unless this process has run it recently. */

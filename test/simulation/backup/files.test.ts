@@ -10,6 +10,7 @@ import { MultipartUpload } from '../../../src/layers/files/multipart.ts'
 import { Store, StoreState } from '../../../src/layers/files/store.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
+import { ONE_NODE, runProgram } from '../client/program.ts'
 import { contentOf, recount, toArray } from '../files/workload.ts'
 import { copyRawKeys, endUploadLeases, entriesOf, rawOf, restore, save } from './stores-fixture.ts'
 
@@ -271,7 +272,16 @@ scenario('tags come back, also if nothing else has changed', async (kv, files) =
   return { a: textOf('a'), b: textOf('b') }
 })
 
-scenario('a change of tags stops neither a repair nor an immediate delete', async (kv, files) => {
+scenario('a change of tags stops neither a repair nor an immediate delete', repairAndDeleteTagged)
+
+test('nor does it in a cluster of version 3, where chunks are deleted first', () =>
+  runProgram('tags', { ...ONE_NODE, version: 3 }, async ({ clients: [kv] }) => {
+    const files = await openFiles(kv, { grace })
+    const expected = await repairAndDeleteTagged(kv, files)
+    expect(await contentsOf(files)).toEqual(expected)
+  }))
+
+async function repairAndDeleteTagged(kv: KeyMesh, files: Files) {
   const store = storeOf(kv)
   const whileTagging = async <T>(work: Promise<T>): Promise<T> => {
     let isDone = false
@@ -287,4 +297,4 @@ scenario('a change of tags stops neither a repair nor an immediate delete', asyn
   expect(await problemsOf(kv)).toEqual([])
   await whileTagging(files.delete('copy/a', { immediate: true }))
   return { a: textOf('a') }
-})
+}

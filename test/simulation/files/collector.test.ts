@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { Files } from '../../../src/layers/files/api.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
-import { CHUNK_BYTES, leaseKey, type PartRecord } from '../../../src/layers/files/layout.ts'
+import { CHUNK_BYTES, chunkKeys, leaseKey, type PartRecord } from '../../../src/layers/files/layout.ts'
 import { MultipartUpload } from '../../../src/layers/files/multipart.ts'
 import { Store, StoreState } from '../../../src/layers/files/store.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
@@ -33,6 +33,19 @@ function startUpload(files: Files) {
   source.write(CHUNK)
   return { source, written: files.write('a', source) }
 }
+
+scenario('an immediate delete removes the file before any chunk', async (s, files, other) => {
+  await files.write('a', contentOf('a', 10_000))
+  const [, kv] = s.clients
+  const keysBefore = await kv.count()
+  const deleted = files.delete('a', { immediate: true })
+  const store = new Store(kv, new StoreState('files/', grace))
+  const [chunk = ''] = chunkKeys((await store.file('a'))?.extents ?? [])
+  while (await store.chunks.has(chunk));
+  expect(await other.open('a')).toBeUndefined()
+  expect(await deleted).toEqual({ existed: true })
+  expect(await kv.count()).toBe(keysBefore - 2)
+})
 
 scenario('the chunks of a killed writer are collected after the grace', async (s, files, other) => {
   startUpload(files)

@@ -101,7 +101,7 @@ export class HistoryLoad {
           contentOf(`${kv.runtime.random()}`, fileBytes)
         )
         if (this.#draw(3) > 0) return
-        await files.delete(`file${this.#draw(FILES)}`)
+        await files.delete(`file${this.#draw(FILES)}`, { immediate: this.#draw(2) === 0 })
         await files.collect({ immediate: true })
       },
       () => evaluate(SCRIPT, redisKeysOf(this.#pick(TAGS)))
