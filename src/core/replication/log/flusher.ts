@@ -11,6 +11,12 @@ import type { ReplicaHost } from '../replica-host.ts'
 import type { LogReplica } from './log-replica.ts'
 import { LogTruncator, type TruncationOptions } from './log-truncation.ts'
 
+/**
+ * Up to this part of `unflushedBytesMax`, blocks of the history do not bring a flush forward. They
+ * are cheap to write, while each further flush writes all busy keys and open blocks again.
+ */
+const UNCOUNTED_BLOCKS_SHARE = 1 / 16
+
 /** Node-wide records that are written together with a flush. */
 export interface NodeRecordSource {
   /** Whether the records should be written even if no group has changes. */
@@ -24,6 +30,7 @@ interface FlushOptions extends TruncationOptions {
   readonly nodeRecords: NodeRecordSource
   readonly flushMs: number
   readonly flushBytes: number
+  readonly unflushedBytesMax: number
   readonly onFlushed: () => void
 }
 
@@ -96,9 +103,11 @@ export class Flusher {
   tick(): void {
     this.truncator.tick()
     if (this.#busy) return
-    const { clock, flushMs, flushBytes } = this.#options
+    const { clock, flushMs, flushBytes, unflushedBytesMax } = this.#options
+    const { dirtyBytes, dirtyBlockBytes } = this.#cache
+    const uncounted = Math.min(dirtyBlockBytes, UNCOUNTED_BLOCKS_SHARE * unflushedBytesMax)
     const due = clock.monotonic() - this.#lastFlushAt >= flushMs
-    if (due || this.#cache.dirtyBytes >= flushBytes)
+    if (due || dirtyBytes - uncounted >= flushBytes)
       this.#flush(() => {}, this.#options.nodeRecords.due)
   }
 

@@ -57,6 +57,7 @@ export class GroupCache implements Table {
   /** The changes for the next flush, whose number is `#flushNumber`. */
   #dirty: Slot[] = []
   #dirtyBytes = 0
+  #dirtyBlockBytes = 0
   #flushNumber = 1
   /** The changes of the flush in progress. */
   #flushing: readonly Slot[] | undefined
@@ -107,6 +108,11 @@ export class GroupCache implements Table {
     return this.#dirtyBytes
   }
 
+  /** The part of `dirtyBytes` that is in blocks of the history. */
+  get dirtyBlockBytes(): number {
+    return this.#dirtyBlockBytes
+  }
+
   get dirty(): boolean {
     return !this.#switching && !this.#isAbandoned && this.#dirty.length > 0
   }
@@ -148,6 +154,7 @@ export class GroupCache implements Table {
     const slot = this.#records.find(key)
     const before = slot?.value?.length
     const added = this.#records.set(key, value, this.#flushNumber)
+    if (isBlockKey(key)) this.#dirtyBlockBytes += (value?.length ?? 0) - (added ? 0 : (before ?? 0))
     if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - (before ?? 0)
     else {
       if (key === this.#missingKey || !this.#storedKeys.mayContain(added.hash))
@@ -167,6 +174,7 @@ export class GroupCache implements Table {
     this.#flushing = slots
     this.#dirty = []
     this.#dirtyBytes = 0
+    this.#dirtyBlockBytes = 0
     this.#flushNumber++
     this.#missingKey = undefined
     if (!this.#live) {
@@ -236,6 +244,7 @@ export class GroupCache implements Table {
     this.#live = live
     this.#dirty = []
     this.#dirtyBytes = 0
+    this.#dirtyBlockBytes = 0
     this.#flushing = undefined
     this.unflushed.reset(this.#dirty)
     this.#records.clear()

@@ -187,6 +187,13 @@ export class WriteBackCache {
     return bytes
   }
 
+  /** The part of `dirtyBytes` that is in blocks of the history. */
+  get dirtyBlockBytes(): number {
+    let bytes = 0
+    for (const group of this.#dirty) bytes += this.#group(group).dirtyBlockBytes
+    return bytes
+  }
+
   /** The size of the state on disk, or Infinity until it has been estimated. */
   get storedBytes(): number {
     return this.compactions.storedBytes + this.#store.fileBytes

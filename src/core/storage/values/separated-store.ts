@@ -265,12 +265,16 @@ export class SeparatedStore implements StateStore {
   ): void {
     this.#isEnabled ||= (this.#rows.get(VERSION_KEY)?.[0] ?? 0) >= VALUE_FILES_SINCE
     const hasFiles = this.#files.sizes.size > 0
+    // With history, every batch has blocks. They must not make all other keys pay for a lookup.
+    let hasLargeRows = false
     for (const write of batch) {
       const { key } = write
-      const earlier = large.size === 0 ? undefined : large.get(keyText(key))
+      const isBlock = isBlockKey(key, PREFIX_BYTES)
+      const earlier = hasLargeRows || isBlock ? large.get(keyText(key)) : undefined
       if (earlier !== undefined) large.set(keyText(key), { ...write, replaced: earlier.replaced })
       else if (this.#isSeparated(write, isMove) || (hasFiles && this.#mayReplaceLarge(write))) {
         large.set(keyText(key), { ...write, replaced: this.#referenceAt(key) })
+        hasLargeRows ||= !isBlock
       } else rows.push(write)
     }
   }

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import type { StateWrite } from '../../../../../src/base/platform/state-store.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
+import { blockKey } from '../../../../../src/core/state/row-keys.ts'
 import { GroupCache } from '../../../../../src/core/storage/cache/group-cache.ts'
 import { KeyFilterBudget } from '../../../../../src/core/storage/cache/key-filter.ts'
 import { KeyOrderBudget } from '../../../../../src/core/storage/cache/key-order-cache.ts'
@@ -34,6 +35,18 @@ function pages(harness: CacheHarness, view: GroupView, limit: number): StateEntr
     all.push([...page])
   }
 }
+
+test('the unflushed blocks of the history are counted apart', () => {
+  const harness = new CacheHarness('blocks')
+  const table = harness.cache.table(1)
+  harness.set(1, 'a', '1')
+  for (const block of [0, 1]) table.set(blockKey(block), new Uint8Array(1_000))
+  table.set(blockKey(0), undefined)
+  expect(harness.cache.dirtyBlockBytes).toBe(1_000)
+  harness.flush()
+  table.set(blockKey(1), undefined)
+  expect(harness.cache.dirtyBlockBytes).toBe(0)
+})
 
 test('reads see every write immediately, flushed or not', () => {
   const harness = new CacheHarness('reads')
