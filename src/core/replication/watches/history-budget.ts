@@ -65,14 +65,19 @@ export class HistoryBudget {
 
   /** Lets `evict` take the changes up to `position`, and applies the limits of one group. */
   release(history: History, position: number): void {
-    const { marks } = this.#accountOf(history)
+    const account = this.#accountOf(history)
+    const { marks } = account
     const last = marks.at(-1)
-    const added = this.addedBytes(history)
+    const added = history.bytes - account.bytes
     if (last?.generation === this.#generation) last.position = position
     else if (history.latest > (last?.position ?? 0))
       marks.push({ generation: this.#generation, position })
     this.#generationBytes += added
-    this.#shrink(history)
+    this.#bytes += added
+    account.bytes += added
+    // This runs for every entry, and `#shrink` reads the oldest change, which no CPU cache holds.
+    const { historyChangesMax, historyBytesMax } = this.#limits
+    if (history.count > historyChangesMax || history.bytes > historyBytesMax) this.#shrink(history)
   }
 
   /** Like `release`, for the changes up to `position` that were prepended. */

@@ -118,6 +118,7 @@ export class RedisDatabases {
   }
 
   get sectionsWithExpiringFields(): readonly Section[] {
+    if (this.#counts.size === 0) return []
     return [...this.#counts].filter(([, count]) => count.hasExpiringFields).map(([at]) => at)
   }
 
