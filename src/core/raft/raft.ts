@@ -59,8 +59,10 @@ import type {
 
 /** Limits the committed entries in one Ready, to keep event-loop turns short. */
 const COMMITTED_BYTES_MAX = 1024 * 1024
-/** A follower that applies entries in batches waits for this many bytes; see `deliverInBatches`. */
+/** A follower that applies entries in batches waits for this many bytes per partition. */
 const BATCH_BYTES = 4 * 1024
+/** Bounds how long applying a batch delays the next acknowledgement. */
+const BATCH_BYTES_MAX = 128 * 1024
 
 const NO_ENTRIES: readonly Entry[] = []
 const NONE: readonly never[] = []
@@ -77,6 +79,7 @@ export class Raft {
   #changed = true
   /** A follower holds back the committed entries after this index until they fill a batch. */
   #batchesAfter = Number.POSITIVE_INFINITY
+  #batchBytes = BATCH_BYTES
   #isDeliveryPaused = false
 
   constructor(options: RaftOptions, start: RaftStart) {
@@ -209,7 +212,8 @@ export class Raft {
    * While enabled, a follower holds newly committed entries back until they fill a batch, or until
    * the next call of this method.
    */
-  deliverInBatches(isEnabled: boolean): void {
+  deliverInBatches(isEnabled: boolean, partitions = 1): void {
+    this.#batchBytes = Math.min(BATCH_BYTES_MAX, partitions * BATCH_BYTES)
     this.#batchesAfter = isEnabled ? this.#core.log.commit : Number.POSITIVE_INFINITY
     this.resumeDelivery()
   }
@@ -316,7 +320,7 @@ export class Raft {
     if (!log.hasDeliverable) return false
     if (role !== 'follower') return true
     if (this.#isDeliveryPaused) return false
-    return log.delivered < this.#batchesAfter || log.bytesInMemory >= BATCH_BYTES
+    return log.delivered < this.#batchesAfter || log.bytesInMemory >= this.#batchBytes
   }
 
   #handlePersisted(hardState: HardState | undefined, index: Index, term: Term): void {

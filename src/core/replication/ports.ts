@@ -41,6 +41,8 @@ export class HostCounts {
   leadershipsLost = 0
   readonly entryCommands = new Histogram(BATCH_SIZES)
   entriesApplied = 0
+  /** Counts an entry once for each partition that it concerns. */
+  partitionEntriesApplied = 0
   keysExpired = 0
   /** Only leaders count lock grants and expirations. */
   lockGrants = 0

@@ -49,7 +49,7 @@ export interface NodeLimits extends ValueLimits {
   readonly partAgeMsMax: number
   readonly forgetMs: number
   readonly stepMsMax: number
-  /** On a node that applies this many entries per tick, followers may apply them in batches. */
+  /** If a node's partitions together apply this many entries per tick, followers use batches. */
   readonly busyEntriesPerTick: number
   /** A leader that works for this much of the time has its followers serve strong reads too. */
   readonly busyPercent: number

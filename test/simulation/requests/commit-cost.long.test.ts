@@ -6,6 +6,7 @@ import type { CallOperation, CallOutcome } from '../../../src/client/routing/typ
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { runProgram } from '../client/program.ts'
 import { startCluster } from '../harness/cluster.ts'
 
 // Goal: a transaction takes one entry per partition, and the work that is saved or deferred for
@@ -158,3 +159,20 @@ test('a busy follower applies in batches, but at once for a session read', () =>
   pair.cluster.run(2)
   expect(outcomes).toEqual(['ok'])
 })
+
+test('a few entries make a follower busy if each concerns many partitions', () =>
+  runProgram('shared', { partitions: 16, logs: 1 }, async ({ clients: [kv], cluster, runtime }) => {
+    const lagOf = ({ server }: SimulatedNode): number => {
+      const log = server?.host.logOf(1)
+      return log === undefined ? 0 : log.raft.commit - log.states.applied.index
+    }
+    const puts = Array.from({ length: 64 }, (_, i) => ({ put: `${i}`, value: 'x'.repeat(64) }))
+    let lagMax = 0
+    for (let i = 0; i < 60; i++) {
+      await kv.batch(puts)
+      lagMax = Math.max(lagMax, ...cluster.nodes.map(lagOf))
+    }
+    expect(lagMax).toBeGreaterThanOrEqual(5)
+    await runtime.sleep(300)
+    expect(cluster.nodes.map(lagOf)).toEqual([0, 0, 0])
+  }))
