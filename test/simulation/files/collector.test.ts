@@ -3,7 +3,12 @@ import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { Files } from '../../../src/layers/files/api.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
-import { CHUNK_BYTES, chunkKeys, leaseKey, type PartRecord } from '../../../src/layers/files/layout.ts'
+import {
+  CHUNK_BYTES,
+  fileKey,
+  leaseKey,
+  type PartRecord
+} from '../../../src/layers/files/layout.ts'
 import { MultipartUpload } from '../../../src/layers/files/multipart.ts'
 import { Store, StoreState } from '../../../src/layers/files/store.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
@@ -34,18 +39,19 @@ function startUpload(files: Files) {
   return { source, written: files.write('a', source) }
 }
 
-scenario('an immediate delete removes the file before any chunk', async (s, files, other) => {
-  await files.write('a', contentOf('a', 10_000))
-  const [, kv] = s.clients
-  const keysBefore = await kv.count()
-  const deleted = files.delete('a', { immediate: true })
-  const store = new Store(kv, new StoreState('files/', grace))
-  const [chunk = ''] = chunkKeys((await store.file('a'))?.extents ?? [])
-  while (await store.chunks.has(chunk));
-  expect(await other.open('a')).toBeUndefined()
-  expect(await deleted).toEqual({ existed: true })
-  expect(await kv.count()).toBe(keysBefore - 2)
-})
+test('an immediate delete removes the file before any chunk', () =>
+  simulate({ seed: 1, nodes: 1, partitions: 1 }, async ({ clients: [kv] }) => {
+    const files = await openFiles(kv)
+    await files.write('a', contentOf('a', 10_000))
+    const keysBefore = await kv.count()
+    const watch = kv.watch({ prefix: 'files/' })
+    await watch.next()
+    expect(await files.delete('a', { immediate: true })).toEqual({ existed: true })
+    expect(await kv.count()).toBe(keysBefore - 2)
+    for await (const change of watch)
+      if (change.type === 'delete') return expect(change.key).toBe(`files/${fileKey('a')}`)
+    expect.unreachable()
+  }))
 
 scenario('the chunks of a killed writer are collected after the grace', async (s, files, other) => {
   startUpload(files)
