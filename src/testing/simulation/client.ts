@@ -49,7 +49,10 @@ export class SimulatedClient {
     onKilled: () => void = () => {}
   ): Cancel {
     this.#killCallbacks.add(onKilled)
-    return this.#router.call(operation, { timeoutMs }, (outcome) => {
+    const router = this.#router
+    return router.call(operation, { timeoutMs }, (outcome) => {
+      // A workload outlives the process, and may still cancel its calls.
+      if (router !== this.#router) return
       this.#killCallbacks.delete(onKilled)
       done(outcome)
     })
