@@ -212,15 +212,19 @@ export class MomentReader {
     return { type: 'rows', ...query }
   }
 
-  /** The timeout excludes the time spent waiting for the concurrency limiter. */
+  /**
+   * The timeout excludes the time spent waiting for the concurrency limiter. It grows with the
+   * window, whose replies share the link and may all be larger than those that have widened it.
+   */
   #read(
     call: CallOf<'backup'>,
     timeoutMs: number,
     done: (outcome: CallOutcome<'backup'>) => void
   ): Cancel {
-    const options = { timeoutMs, queues: true }
     let cancel: Cancel = () => this.#limiter.release(slot)
     const send = (): void => {
+      const windows = Math.ceil(this.#limiter.capacity / READS_MIN)
+      const options = { timeoutMs: windows * timeoutMs, queues: true }
       cancel = () => {}
       cancel = this.#context.call<'backup'>(call, options, (outcome) => {
         this.#limiter.release(slot)
