@@ -75,6 +75,7 @@ export class ConnectionOutput implements ReplyFlow {
   /** Shared messages, large replies and the output between them. They precede `#text`. */
   readonly #pieces: Piece[] = []
   #pieceBytes = 0
+  #writtenSlices = 0
   #text = ''
   #inputBytes = 0
   #isEnding = false
@@ -89,7 +90,7 @@ export class ConnectionOutput implements ReplyFlow {
     this.#owner = owner
     this.#account = deps.output.open({
       kind: 'redis',
-      progress: () => this.socket.progress(),
+      progress: () => this.#progress,
       close: () => owner.onStalled()
     })
   }
@@ -103,6 +104,11 @@ export class ConnectionOutput implements ReplyFlow {
 
   get isPaused(): boolean {
     return this.isUnread || this.#stopReplyWait !== undefined
+  }
+
+  /** A fast reader empties the socket in every turn, while most of a large reply is still here. */
+  get #progress(): number | undefined {
+    return this.socket.progress() ?? (this.#pieces.length > 0 ? this.#writtenSlices : undefined)
   }
 
   get #unsentBytes(): number {
@@ -229,6 +235,7 @@ export class ConnectionOutput implements ReplyFlow {
       this.#pieceBytes -= slice.length
       if (piece.text === '') this.#pieces.shift()?.reservation.release()
       this.socket.write(slice)
+      this.#writtenSlices++
       allowance.spend(slice.length)
       if (!allowance.isSpent || this.#pieces.length === 0) continue
       timers.nextTurn(() => this.#owner.onReady())
