@@ -90,6 +90,8 @@ export class CheckedFeed {
 
   #take(item: FeedItem): void {
     this.#reference.cluster.sim.trace(`feed ${item.type} ${item.cursor}`)
+    // While its initial state is outstanding, a feed reports progress without a position.
+    if (item.type === 'progress' && item.cursor === '') return
     if (item.type === 'reset') {
       if (this.#open?.isCovered()) throw new Violation('a feed within the history was reset')
       this.#loaded = new Map()
