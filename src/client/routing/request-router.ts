@@ -217,6 +217,10 @@ export class RequestRouter {
     })
   }
 
+  get isOpen(): boolean {
+    return this.#phase === 'open'
+  }
+
   /** Undefined until the first map arrives. */
   get view(): ClusterView | undefined {
     return this.#deps.leaders.view

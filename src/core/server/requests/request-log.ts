@@ -104,7 +104,8 @@ export class RequestLog {
     return (operation, call, done) => {
       const startedAt = this.#clock.monotonic()
       return localClient.call(operation, call, (outcome) => {
-        this.#recordCall(operation, call, outcome, startedAt)
+        // A node that stops serves its own calls no more, so their duration means nothing.
+        if (localClient.isOpen) this.#recordCall(operation, call, outcome, startedAt)
         done(outcome)
       })
     }
