@@ -127,7 +127,6 @@ export class RedisFeature implements Feature {
       random: random.fork('redis'),
       partitions: () => membership.map?.settings.partitions ?? 1,
       clusterVersion: () => versions.cluster,
-      isReady: () => this.#node.notReadyReasons.length === 0,
       isDiskLow: () => host.diskSpace.isLow,
       spaceProblem: (group) => spaceProblem(host, group, 'grows'),
       databaseBytesMax: limits.redisDatabaseBytesMax,

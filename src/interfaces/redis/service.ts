@@ -59,7 +59,6 @@ export interface RedisDeps
   readonly inlineUnitsMax: number
   readonly chunkRowsMax: number
   partitions(): number
-  isReady(): boolean
 }
 
 /** What differs between a real and a simulated node. */
@@ -218,8 +217,6 @@ export class RedisService implements RedisExecutor {
     this.leader.tick(now)
     this.#fieldExpiries.tick()
     if (now < this.#refreshAt) return
-    // A read that waits for the first election would be logged as slow.
-    if (this.#refreshAt === 0 && !this.#node.isReady()) return
     this.#refreshAt = Number.POSITIVE_INFINITY
     const cache = this.#deps.settings
     cache.refresh(() => {
