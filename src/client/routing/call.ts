@@ -106,6 +106,8 @@ export interface GroupRoute extends TimerEntry {
    * The highest applied index seen. Every mutation carries it, so none is sent until it is known.
    */
   knownApplied: number | undefined
+  /** When a reply last had an applied index, at the earliest. */
+  knownAt: number
   appliedFetch: Fetch | undefined
   /** The highest applied index of any returned result. Session reads require at least this. */
   minApplied: number

@@ -109,6 +109,7 @@ export class Dispatcher {
       this.#deps.timerQueue.set(call, call.deadline)
       return
     }
+    this.#deps.leaders.forgetOldIndexes(now)
     call.route ??= this.#deps.leaders.routeOf(call, map)
     const follower = this.#selector.followers.select(call, call.route, now)
     if (follower === undefined) this.send(call, call.route, now)

@@ -10,6 +10,9 @@ import { backOff } from './retry.ts'
 import { planOf } from './transaction-plan.ts'
 
 const IMMEDIATE_REDIRECTS = 2
+/** Together these stay below the ten idle minutes for which a partition keeps a session. */
+const INDEX_AGE_MS_MAX = 8 * 60_000
+const AGE_CHECK_MS = 60_000
 
 export class LeaderCache {
   readonly #random: Random
@@ -18,6 +21,7 @@ export class LeaderCache {
   readonly #membersNames = new Map<GroupId, string>()
   readonly #addresses = new Map<NodeId, readonly string[]>()
   #view: ClusterView | undefined
+  #agesCheckedAt = Number.NEGATIVE_INFINITY
 
   constructor(random: Random) {
     this.#random = random
@@ -80,10 +84,26 @@ export class LeaderCache {
   observeApplied(group: GroupId, applied: number, node: NodeId | undefined): void {
     if (applied === 0) return
     const route = this.of(group)
-    route.knownApplied = Math.max(route.knownApplied ?? 0, applied)
+    this.raiseKnownApplied(route, applied)
     if (applied <= route.minApplied) return
     route.minApplied = applied
     route.minAppliedNode = node
+  }
+
+  raiseKnownApplied(route: GroupRoute, applied: number): void {
+    route.knownApplied = Math.max(route.knownApplied ?? 0, applied)
+    route.knownAt = this.#agesCheckedAt
+  }
+
+  /**
+   * A partition refuses a write whose `knownApplied` is too old. If the first attempt was lost, the
+   * outcome would then be unknown, so an old index is fetched again.
+   */
+  forgetOldIndexes(now: number): void {
+    if (now < this.#agesCheckedAt + AGE_CHECK_MS) return
+    this.#agesCheckedAt = now
+    for (const route of this.all())
+      if (now - route.knownAt > INDEX_AGE_MS_MAX) route.knownApplied = undefined
   }
 
   leaderFor(key: Uint8Array): NodeId | undefined {
@@ -193,6 +213,7 @@ function newRoute(group: GroupId): GroupRoute {
     notBefore: 0,
     cursor: 0,
     knownApplied: undefined,
+    knownAt: 0,
     appliedFetch: undefined,
     minApplied: 0,
     observedExpiry: undefined,

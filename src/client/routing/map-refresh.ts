@@ -168,7 +168,7 @@ export class Fetcher {
     if (route === undefined) {
       return this.#applyView(decodeClusterView(reply.body), now)
     }
-    route.knownApplied = Math.max(route.knownApplied ?? 0, reply.applied)
+    this.#deps.leaders.raiseKnownApplied(route, reply.applied)
     this.#finish(fetch)
     return true
   }
