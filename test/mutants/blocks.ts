@@ -170,7 +170,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/sweeping/history-trimming.ts',
-        from: "voter && space.levelOf(node) !== 'ok'",
+        from: "space.levelOf(node) !== 'ok'",
         to: 'false'
       }
     ]

@@ -49,6 +49,25 @@ test('the history stops growing near a low disk, and yields to that of any voter
   expect(cluster.runTo(10_000, () => fileBytesOn(follower) < 1.1 * MIB)).toBe(true)
 })
 
+test('a voter that has died with a low disk limits the history only until replace-after', () => {
+  const fixture = new Fixture(WITH_HISTORY)
+  const { cluster, leader, nodes } = fixture
+  const follower = nodes.find((node) => node !== leader) as SimulatedNode
+  const bytesAfterWrites = (): number => {
+    for (let round = 0; round < 3; round++) fixture.write(KEYS, 'x'.repeat(12_000))
+    return historyBytesOn(leader)
+  }
+  setSettings(fixture, { replaceAfterMs: 30_000 })
+  setFreeBytes(follower, NODE_LIMITS.diskLowBytes / 2)
+  cluster.run(2_000)
+  follower.kill()
+  expect(bytesAfterWrites()).toBeLessThanOrEqual(MIB)
+  cluster.run(30_000)
+  expect(bytesAfterWrites()).toBeGreaterThan(2 * MIB)
+  follower.boot()
+  expect(cluster.runTo(10_000, () => historyBytesOn(leader) <= MIB)).toBe(true)
+})
+
 test('the history survives a split, a merge, a crash of all nodes and a move', () => {
   const fixture = new Fixture({
     ...WITH_HISTORY,

@@ -23,31 +23,38 @@ type Space = Pick<DiskSpace, 'levelOf' | 'lowBytes' | 'isBehind' | 'fits'> & {
   readonly unflushedBytes: number
 }
 
+interface Nodes {
+  /** Whether the node has discarded the state of any log, and still needs a snapshot for it. */
+  hasDiscarded(node: NodeId): boolean
+  /** True for this node too. */
+  isLinked(node: NodeId): boolean
+}
+
 /** Makes the partitions follow the settings of the history: starts, stops and trims it. */
 export class HistoryTrimming implements SweepJob {
   readonly rowsInFlightMax = 16 * TRIM_ROWS_MAX
   readonly rowsPerTick = 16 * TRIM_ROWS_MAX
   readonly #map: () => ClusterMap | undefined
   readonly #diskSpace: Space
-  /** Whether the node has discarded the state of any log, and still needs a snapshot for it. */
-  readonly #hasDiscarded: (node: NodeId) => boolean
+  readonly #nodes: Nodes
+  readonly #linkedAt = new Map<NodeId, number>()
+  #now = 0
   /** The size of each log's history when the headroom ran out. */
   readonly #frozenBytes = new WeakMap<LogView, number>()
   /** The results of `firstBySize` in this tick. */
   readonly #bySize = new Map<LogView, ReadonlyMap<PartitionHistory, number>>()
 
-  constructor(
-    map: () => ClusterMap | undefined,
-    diskSpace: Space,
-    hasDiscarded: (node: NodeId) => boolean
-  ) {
+  constructor(map: () => ClusterMap | undefined, diskSpace: Space, nodes: Nodes) {
     this.#map = map
     this.#diskSpace = diskSpace
-    this.#hasDiscarded = hasDiscarded
+    this.#nodes = nodes
   }
 
-  onTick(): void {
+  onTick(now: number): void {
     this.#bySize.clear()
+    this.#now = now
+    for (const { id } of this.#map()?.nodes ?? [])
+      if (this.#nodes.isLinked(id)) this.#linkedAt.set(id, now)
   }
 
   begin(replica: ReplicaView): Step | undefined {
@@ -86,27 +93,31 @@ export class HistoryTrimming implements SweepJob {
     const known = this.#bySize.get(log)
     if (known !== undefined) return known
     const histories = log.states.partitions.map(({ history }) => history)
-    const firsts = firstBySize(histories, Math.min(historyBytesOf(map), this.#spaceFor(log)))
+    const firsts = firstBySize(histories, Math.min(historyBytesOf(map), this.#spaceFor(log, map)))
     this.#bySize.set(log, firsts)
     return firsts
   }
 
+  /** Leaves out those that are gone for so long that their last report no longer counts. */
+  #votersOf({ raft }: LogView, { settings }: ClusterMap): readonly NodeId[] {
+    const since = this.#now - settings.replaceAfterMs
+    return raft.configuration.members
+      .filter(({ node, voter }) => voter && (this.#linkedAt.get(node) ?? since) >= since)
+      .map(({ node }) => node)
+  }
+
   /** The history must not be what makes a disk refuse writes. */
-  #spaceFor(log: LogView): number {
+  #spaceFor(log: LogView, map: ClusterMap): number {
     const space = this.#diskSpace
-    const { members } = log.raft.configuration
+    const voters = this.#votersOf(log, map)
     // One transaction can record more than a flush has room for, and would then stop all writes.
     const isFlushBlocked = space.isBehind && !space.fits(space.unflushedBytes)
-    if (
-      isFlushBlocked ||
-      members.some(({ node, voter }) => voter && space.levelOf(node) !== 'ok')
-    ) {
+    if (isFlushBlocked || voters.some((node) => space.levelOf(node) !== 'ok')) {
       this.#frozenBytes.set(log, LOW_DISK_BYTES_MAX)
     } else if (space.usableBytes >= HEADROOM_FACTOR * space.lowBytes) {
       // Deleting a snapshot that did not fit makes a disk `ok`, but the next one needs that room.
       const needsRoom =
-        this.#frozenBytes.has(log) &&
-        members.some(({ node, voter }) => voter && this.#hasDiscarded(node))
+        this.#frozenBytes.has(log) && voters.some((node) => this.#nodes.hasDiscarded(node))
       if (!needsRoom) this.#frozenBytes.delete(log)
     } else if (!this.#frozenBytes.has(log)) {
       const bytes = log.states.partitions.reduce((sum, { history }) => sum + history.bytes, 0)

@@ -19,7 +19,7 @@ export interface SweepJob {
   /** No step starts once this many rows have been proposed for deletion since the last tick. */
   readonly rowsPerTick: number
   /** Called before the groups of a tick. */
-  onTick?(): void
+  onTick?(now: number): void
   /** Begins a sweep of the group, if one is due. */
   begin(replica: Replica, clusterVersion: number): Step | undefined
   /** Must make a sweep due again, if `begin` or a step has changed that. */
@@ -64,7 +64,7 @@ export class Sweeper {
   tick(now: number): void {
     const host = this.#host
     this.#rowsInTick = 0
-    this.#job.onTick?.()
+    this.#job.onTick?.(now)
     for (const replica of host.replicas()) {
       if (!viewToSweep(replica) || this.#steps.has(replica)) continue
       if (now < (this.#backoffUntil.get(replica) ?? 0)) continue

@@ -88,7 +88,7 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
   readonly checkChange: (change: ClusterChange) => string | undefined
-  readonly peerLinks: Pick<PeerLinks, 'isDamaged' | 'hasDiscardedAny'>
+  readonly peerLinks: Pick<PeerLinks, 'link' | 'isDamaged' | 'hasDiscardedAny'>
   readonly relays: Relays
   readonly links: LinkTimes
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
@@ -139,11 +139,7 @@ export function openReplicaServices(
   const snapshots: Snapshots = transfers.snapshots
   const staleness = createStalenessTracker(host, options, deps)
   const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, host))
-  const hasDiscarded = (node: NodeId): boolean =>
-    node === options.transport.self
-      ? host.discardedLogs.length > 0
-      : deps.peerLinks.hasDiscardedAny(node)
-  const trimming = new Sweeper(new HistoryTrimming(deps.map, diskMonitor, hasDiscarded), host)
+  const trimming = new Sweeper(createTrimming(host, options.transport.self, deps), host)
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     const { level } = diskMonitor
@@ -165,6 +161,18 @@ export function openReplicaServices(
   const checks = createChecks({ host, cache, flusher, damaged, ...transfers }, options, deps)
   const readers = { scans, backupReads, staleness, histories }
   return { log, cache, host, flusher, ...transfers, ...readers, ...checks, damaged, tick }
+}
+
+function createTrimming(
+  host: ReplicaHost,
+  self: NodeId,
+  { map, diskMonitor, peerLinks }: ReplicaServicesDeps
+): HistoryTrimming {
+  return new HistoryTrimming(map, diskMonitor, {
+    hasDiscarded: (node) =>
+      node === self ? host.discardedLogs.length > 0 : peerLinks.hasDiscardedAny(node),
+    isLinked: (node) => node === self || peerLinks.link(node) !== undefined
+  })
 }
 
 function createChecks(

@@ -38,7 +38,7 @@ test('a leader with an outdated map does not trim', () => {
   const job = new HistoryTrimming(
     () => map,
     { ...space, levelOf: () => 'ok', fits: () => true },
-    () => false
+    { hasDiscarded: () => false, isLinked: () => true }
   )
   expect(job.begin(replica)).toBeDefined()
   fixture.run(configure(2, 1))
