@@ -1,4 +1,5 @@
 import type { Stamp } from '../../base/protocol/stamp.ts'
+import { hasCode } from '../../client/promises.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { resolveTypedTime } from '../../client/typed-time.ts'
 import { findMoment } from '../../layers/backup/open-cuts.ts'
@@ -9,4 +10,12 @@ export async function stampOf(router: RequestRouter, target: Target, text: strin
   const { map, timeoutMs, signal } = target
   const at = await resolveTypedTime(router, { map, timeoutMs, signal, name: '--at', text })
   return (await findMoment(router, { map, timeoutMs, at }, signal)).stamp
+}
+
+/** False also if the cluster cannot be asked. */
+export function isDropped(router: RequestRouter, target: Target, cursor: string): Promise<boolean> {
+  return stampOf(router, target, cursor).then(
+    () => false,
+    (error: unknown) => hasCode(error, 'compacted')
+  )
 }

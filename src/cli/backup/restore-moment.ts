@@ -20,7 +20,7 @@ import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { kebab } from '../settings.ts'
 import { ChangeSummary } from './change-summary.ts'
 import { incomplete } from './incomplete.ts'
-import { stampOf } from './moment.ts'
+import { isDropped, stampOf } from './moment.ts'
 import { readChoice } from './names.ts'
 import { repeatCommand, undoCommand } from './restore-commands.ts'
 import { type Target, targetOf } from './target.ts'
@@ -36,6 +36,8 @@ interface Job extends Invocation {
 }
 
 const LISTED_DEFAULT = 100
+const NO_UNDO =
+  'this cannot be undone, because the history no longer reaches back to the start of the restore'
 
 /** `keymesh restore --at WHEN`. */
 export async function restoreMoment(invocation: Invocation): Promise<CommandResult> {
@@ -139,9 +141,11 @@ async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
   }).catch((error: unknown) => Promise.reject(incomplete('restore', error, signal, advice)))
   const { skipped } = tally
   const rest = skipped > 0 ? `; ${formatCount(skipped, 'item')} could not be restored` : ''
+  const undoing = (await isDropped(router, target, undoCursor)) ? undefined : { undoCursor, undo }
+  const lastLine = undoing === undefined ? NO_UNDO : `to undo this: ${undo}`
   return {
-    json: () => ({ ...moment, dryRun: false, ...done.counts, skipped, undoCursor, undo }),
-    plain: () => `restored ${moment.time}: ${done.describe('past')}${rest}\nto undo this: ${undo}`,
+    json: () => ({ ...moment, dryRun: false, ...done.counts, skipped, ...undoing }),
+    plain: () => `restored ${moment.time}: ${done.describe('past')}${rest}\n${lastLine}`,
     exitCode: skipped > 0 ? EXIT.no : EXIT.done
   }
 }

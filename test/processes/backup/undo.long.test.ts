@@ -128,3 +128,12 @@ test.each([
 ])('%s is refused', async (command, code, message) => {
   expect(await keymesh(command.split(' '), code)).toContain(message)
 })
+
+test('a restore that exceeds the history offers no undo', async () => {
+  const value = 'x'.repeat(1_000_000)
+  const lines = Array.from({ length: 60 }, (_, i) => JSON.stringify({ key: `large/${i}`, value }))
+  await keymesh(['cluster', 'set', 'history-size', '4MiB'])
+  await keymesh(['import'], 0, lines.join('\n'))
+  const report = await keymesh('restore --at now --prefix large/ --to-prefix copy/'.split(' '))
+  expect(report).toContain('created 60 keys\nthis cannot be undone')
+})
