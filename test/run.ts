@@ -83,7 +83,7 @@ async function main({ steps, isLong }: Options): Promise<number> {
     ...(isLong ? { KEYMESH_LONG: '1' } : {}),
     [FACTS_FILE]: factsFile,
     // Hundreds of processes load the same modules.
-    NODE_COMPILE_CACHE: join(directory, 'compiled'),
+    NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE ?? join(directory, 'compiled'),
     // tsc and esbuild are Go programs. This trades their memory for fewer garbage collections.
     GOGC: '300'
   }

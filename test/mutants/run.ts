@@ -51,8 +51,9 @@ function selectMutants(): Mutant[] {
   return MUTANTS.filter(({ id }, i) => (ids?.includes(id) ?? true) && i % shards === shard - 1)
 }
 
-function testMutant(mutant: Mutant): Verdict {
-  const copy = copyWithMutant(process.cwd(), mutant)
+function testMutant(copy: string, mutant: Mutant): Verdict {
+  const mutated = [...applyMutant(process.cwd(), mutant)]
+  for (const [file, text] of mutated) writeFileSync(join(copy, file), text)
   try {
     if (mutant.detectedBy !== undefined) return runTestFile(copy, mutant.detectedBy)
     const result = search(copy, mutant, values.from, values.seeds)
@@ -72,7 +73,7 @@ function testMutant(mutant: Mutant): Verdict {
     }
     return { isCaught: true, line: `caught by seed ${seed}: ${violation}` }
   } finally {
-    rmSync(copy, { recursive: true })
+    for (const [file] of mutated) cpSync(file, join(copy, file))
   }
 }
 
@@ -95,13 +96,13 @@ function runTestFile(copy: string, file: string): Verdict {
   }
 }
 
-function copyWithMutant(root: string, mutant: Mutant): string {
+/** All mutants share one copy, because the compile cache of Node.js knows files by their path. */
+function copySource(root: string): string {
   const copy = mkdtempSync(join(tmpdir(), 'keymesh-mutant-'))
   for (const part of ['src', 'test', 'cluster', 'package.json', 'vitest.config.ts']) {
     cpSync(join(root, part), join(copy, part), { recursive: true })
   }
   symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'))
-  for (const [file, text] of applyMutant(root, mutant)) writeFileSync(join(copy, file), text)
   return copy
 }
 
@@ -130,9 +131,12 @@ function search(
 }
 
 const mutants = selectMutants()
+const copy = copySource(process.cwd())
+process.on('exit', () => rmSync(copy, { recursive: true }))
+process.env.NODE_COMPILE_CACHE ??= join(copy, 'compiled')
 let failed = 0
 for (const mutant of mutants) {
-  const { isCaught, line } = testMutant(mutant)
+  const { isCaught, line } = testMutant(copy, mutant)
   if (!isCaught) failed++
   console.log(`${mutant.id.padEnd(5)} ${line}`)
 }
