@@ -17,6 +17,7 @@ const QUIET_WAITS_MAX = 5
 const TIMEOUT_MS = 30_000
 /** Takes longer than an election timeout on the thinner links. */
 const VALUE_BYTES = 300_000
+const LARGE_KEY = utf8('large')
 
 /**
  * Makes all links of an idle cluster long or thin. A large put, and a strong get on each node, must
@@ -30,9 +31,24 @@ export function checkProgressOnPoorLinks(cluster: SimulatedCluster, random: Rand
   const leaderChanges = awaitStableLeaders(cluster)
   const tickMs = cluster.intactNodes[0]?.server?.deps.limits.tickMs
   const shape = scaledToTicks(drawLinkShape(random), tickMs)
-  checkCallsOnLinks(cluster, shape, pick(random, cluster.intactNodes))
+  const writer = pick(random, cluster.intactNodes)
+  refreshAppliedIndex(cluster, writer)
+  checkCallsOnLinks(cluster, shape, writer)
   if (!mayReturn && epochs() === epochsBefore && leaderChanges() > 0)
     throw violationOn(shape, 'leaders changed')
+}
+
+/**
+ * A client does this by itself before its index can be too old for the real session limits. With
+ * tiny ones, the put would be refused once, and cross the links twice.
+ */
+function refreshAppliedIndex(cluster: SimulatedCluster, { server }: SimulatedNode): void {
+  const get = { kind: 'get', key: LARGE_KEY, consistency: 'strong' } as const
+  let problem: string | undefined = 'a get has no answer'
+  server?.call(get, { timeoutMs: TIMEOUT_MS }, (outcome) => {
+    problem = outcome.ok ? undefined : `a get failed: ${outcome.failure.message}`
+  })
+  settle(cluster, 2 * TIMEOUT_MS, () => problem)
 }
 
 const violationOn = (shape: LinkShape, problem: string): Violation =>
@@ -56,7 +72,7 @@ export function checkCallsOnLinks(
       if (!outcome.ok) problems.push(`a ${operation.kind} failed: ${outcome.failure.message}`)
     })
   }
-  const put = { type: 'put', key: utf8('large'), value: new Uint8Array(VALUE_BYTES) } as const
+  const put = { type: 'put', key: LARGE_KEY, value: new Uint8Array(VALUE_BYTES) } as const
   call(writer, { kind: 'mutate', operation: put })
   for (const node of cluster.intactNodes)
     call(node, { kind: 'get', key: utf8('small'), consistency: 'strong' })
