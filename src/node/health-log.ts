@@ -1,5 +1,5 @@
 import type { Clock } from '../base/platform/clock.ts'
-import type { Logger } from '../base/platform/logger.ts'
+import type { LogFields, Logger } from '../base/platform/logger.ts'
 import type { GroupId } from '../base/protocol/ids.ts'
 import { groupsByLog } from '../base/protocol/log-placement.ts'
 import type { NodeServer } from '../core/server/node.ts'
@@ -137,7 +137,7 @@ export class HealthLog {
   #checkDisk(now: number, previous: number): void {
     const { host, services, diskMonitor, health, deps } = this.#server
     this.#checks.diskSpace.update(now, diskMonitor.level !== 'ok', () => ({
-      level: diskMonitor.level,
+      diskLevel: diskMonitor.level,
       usableBytes: diskMonitor.usableBytes,
       reserveBytes: diskMonitor.reserve.reservedBytes
     }))
@@ -197,7 +197,7 @@ function createChecks(logger: Logger): HealthChecks {
   }
 }
 
-function groupFields(groups: readonly GroupId[]): Readonly<Record<string, unknown>> {
+function groupFields(groups: readonly GroupId[]): LogFields {
   const sorted = [...groups].sort((a, b) => a - b)
   return { groups: sorted.slice(0, LOGGED_GROUPS_MAX), count: groups.length }
 }
@@ -215,12 +215,12 @@ export class HealthCheck {
     this.#options = options
   }
 
-  update(now: number, isFailing: boolean, fields: () => Readonly<Record<string, unknown>>): void {
+  update(now: number, isFailing: boolean, fields: () => LogFields): void {
     if (isFailing) this.#onFailing(now, fields)
     else this.#onPassing(now)
   }
 
-  #onFailing(now: number, fields: () => Readonly<Record<string, unknown>>): void {
+  #onFailing(now: number, fields: () => LogFields): void {
     const { warning, afterMs = 0 } = this.#options
     this.#failingSince ??= now
     this.#lastFailedAt = now
