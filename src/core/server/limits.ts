@@ -148,6 +148,8 @@ export const NODE_LIMITS: NodeLimits = {
 
 /** Even a small disk needs this much free space for a LevelDB compaction. */
 const LOW_BYTES_MIN = 32 * MIB
+/** One compaction rewrites up to twelve write buffers, and all tables that they overlap. */
+const WRITE_BUFFERS_KEPT_FREE = 32
 
 /** Scales `limits` down for disks smaller than 8 GiB. */
 export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMITS): NodeLimits {
@@ -158,7 +160,10 @@ export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMI
     Math.min(LOW_BYTES_MIN, limits.diskLowBytes, share(2, limits.diskLowBytes))
   )
   const logBytesMax = share(8, limits.logBytesMax)
-  const writeBufferBytes = share(64, limits.writeBufferBytes)
+  const writeBufferBytes = Math.min(
+    limits.writeBufferBytes,
+    Math.floor(diskLowBytes / WRITE_BUFFERS_KEPT_FREE)
+  )
   const flushOverheadBytes = Math.min(limits.flushOverheadBytes, writeBufferBytes)
   // A flush must fit in `diskLowBytes`, or it could stall. It can need four times
   // `unflushedBytesMax`: a follower buffers up to twice that, and writing doubles it again.
@@ -173,7 +178,7 @@ export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMI
     segmentBytes: share(64, limits.segmentBytes),
     valueFileBytes: share(64, limits.valueFileBytes),
     uncommittedBytesMax: Math.min(limits.uncommittedBytesMax, Math.floor(logBytesMax / 8)),
-    flushBytes: share(256, limits.flushBytes),
+    flushBytes: share(512, limits.flushBytes),
     writeBufferBytes,
     flushOverheadBytes,
     unflushedBytesMax: Math.min(limits.unflushedBytesMax, unflushedBytesMax)

@@ -4,10 +4,12 @@ import path from 'node:path'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
+import { limitsForDisk } from '../../../src/core/server/limits.ts'
 import { CompactionVerifier } from '../../../src/core/storage/checksums/compaction-verifier.ts'
 import { LINK_PREFIX } from '../../../src/core/storage/checksums/file-names.ts'
 import { TableLinks } from '../../../src/core/storage/checksums/table-links.ts'
 import { Database } from '../../../src/core/storage/level/database.ts'
+import { SmallDisk } from '../node/small-disk.ts'
 
 const MIB = 1024 * 1024
 const BATCH_MIB = 32
@@ -68,4 +70,22 @@ test('a range is compacted only after LevelDB has shrunk level 1', async () => {
   await expect.poll(() => Math.max(...firstLevelSizes()), { interval: 2 }).toBeGreaterThan(50)
   await database.compact(FIRST, LAST)
   expect(firstLevelSizes().at(-1)).toBeLessThanOrEqual(17)
+})
+
+test('a bulk load can go on until a small disk is low', async ({ skip, onTestFinished }) => {
+  const { writeBufferBytes, diskLowBytes } = limitsForDisk(256 * MIB)
+  const disk = SmallDisk.open(256)
+  if (typeof disk === 'string') return skip(disk)
+  onTestFinished(() => disk[Symbol.dispose]())
+  await database.close()
+  database = await Database.open(disk.directory, { writeBufferBytes, sync: false })
+  const chunks = (256 * MIB - diskLowBytes) / VALUE.length
+  const keyOf = (chunk: number): Uint8Array => Uint8Array.of(1, chunk >> 8, chunk)
+  // The chunks of a snapshot ascend, while the node's own records make all tables overlap.
+  const records = [FIRST, LAST].map((key) => ({ key, value: key }))
+  for (let chunk = 1; chunk <= chunks; chunk += 8) {
+    const rows = Array.from({ length: 8 }, (_, i) => ({ key: keyOf(chunk + i), value: VALUE }))
+    await database.write([...records, ...rows])
+  }
+  expect(database.get(keyOf(chunks))).toHaveLength(VALUE.length)
 })

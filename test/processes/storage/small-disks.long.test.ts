@@ -19,7 +19,8 @@ const WRITERS = 8
 async function start({ skip, onTestFinished }: TestContext, nodes: number) {
   const sandbox = new NodeSandbox()
   const disks: SmallDisk[] = []
-  onTestFinished(async () => {
+  onTestFinished(async ({ task }) => {
+    if (task.result?.state === 'fail') console.error(cluster.nodes[2]?.log)
     await sandbox[Symbol.asyncDispose]()
     for (const disk of disks) disk[Symbol.dispose]()
   })

@@ -1,7 +1,8 @@
-import { setImmediate as nextTurn, setTimeout as wait } from 'node:timers/promises'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { assert } from '../../../base/platform/assert.ts'
 import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
 import { loadLevel } from './addon.ts'
+import { awaitRoomForBacklog, awaitSmallBacklog } from './backlog.ts'
 import { toDiskFault } from './faults.ts'
 import { type Entry, type Level, readPage, toUint8Array } from './pages.ts'
 import type { LevelReader } from './run-finder.ts'
@@ -13,9 +14,8 @@ export type ReadPage = (range: KeyRange, limit: number) => Promise<Entry[]>
 const WRITES_PER_TURN = 500
 /** The pages of one large Redis value make such a batch. */
 const FEW_LARGE_VALUES = { countMax: 4_096, meanBytesMin: 2_048 } as const
-/** LevelDB shrinks level 1 by itself, down to 10 MiB. */
-const FIRST_LEVEL_MIB_MAX = 32
-const BACKLOG_POLL_MS = 100
+/** LevelDB's default. Smaller tables make the compactions of a small disk smaller. */
+const TABLE_BYTES_MAX = 2 * 1024 * 1024
 
 interface DatabaseOptions {
   readonly writeBufferBytes: number
@@ -81,7 +81,8 @@ export class Database {
       keyEncoding: 'view',
       valueEncoding: 'view',
       errorIfExists: options.errorIfExists ?? false,
-      writeBufferSize: options.writeBufferBytes
+      writeBufferSize: options.writeBufferBytes,
+      maxFileSize: Math.min(TABLE_BYTES_MAX, options.writeBufferBytes)
     })
     await level.open()
     return new Database(level, options)
@@ -111,6 +112,7 @@ export class Database {
 
   /** Writes one batch atomically. Calls must not overlap. */
   async write(batch: readonly StateWrite[], hooks?: WriteHooks): Promise<void> {
+    await awaitRoomForBacklog(this.#level)
     const commit = await this.#prepare(batch)
     assert(this.#waitingReads === undefined, 'a write is already in progress')
     const waiting: (() => void)[] = []
@@ -127,18 +129,9 @@ export class Database {
     }
   }
 
-  /**
-   * Waits until LevelDB has caught up with its own compactions. Every compaction of a range merges
-   * the latest writes with all of level 1, which a bulk load can grow to hundreds of megabytes.
-   */
   async compact(first: Uint8Array, last: Uint8Array): Promise<void> {
-    while (this.#firstLevelMib() > FIRST_LEVEL_MIB_MAX) await wait(BACKLOG_POLL_MS)
+    await awaitSmallBacklog(this.#level)
     await this.#level.compactRange(first, last)
-  }
-
-  /** The statistics have a row for each level in use: its number, its files and its size. */
-  #firstLevelMib(): number {
-    return Number(/^ *1 +\d+ +(\d+) /m.exec(this.#level.getProperty('leveldb.stats'))?.[1] ?? 0)
   }
 
   estimateBytes({ gte, lt }: KeyRange): Promise<number> {
