@@ -56,6 +56,8 @@ async function run({ cluster, runtime, connect }: Program, swarm: Swarm): Promis
     restoreToMoment(kv, { at, prefix, timeoutMs: TIMEOUT_MS })
   const check = async (): Promise<void> => {
     await load.prepare()
+    // The faults may prevent every later script, and Redis would then have nothing to compare.
+    while ((await kv.count({ prefix: REDIS })) === 0) await runtime.sleep(100)
     swarm.start()
     const healed = runtime.sleep(2 * WRITE_MS + FAULTS_MS).then(() => {
       swarm.stop()
