@@ -4,7 +4,8 @@ import { sum } from '../load/results.ts'
 import { atMost, type Verdict } from '../rig/verdicts.ts'
 import { withFeed } from './feed.ts'
 
-const LOGGED_BYTES = /^keymesh_log_written_bytes_total (\S+)/m
+/** Bytes would include the record with which each node times its disk once a second. */
+const ENTRIES = /^keymesh_raft_entries_applied_total (\S+)/m
 
 export async function measureIdle(
   plain: ProcessCluster,
@@ -14,18 +15,18 @@ export async function measureIdle(
   const observe = async (cluster: ProcessCluster): Promise<number> => {
     // Transactions are forgotten and the feed reaches its start only some time after the last call.
     await wait(seconds * 1_000)
-    const before = await loggedBytes(cluster)
+    const before = await countEntries(cluster)
     await wait(seconds * 1_000)
-    return (await loggedBytes(cluster)) - before
+    return (await countEntries(cluster)) - before
   }
   const [without, { result }] = await Promise.all([
     observe(plain),
     withFeed(recording, () => observe(recording))
   ])
-  return atMost(`logged while idle for ${seconds} s, with a feed`, result, without, 'bytes')
+  return atMost(`logged while idle for ${seconds} s, with a feed`, result, without, 'entries')
 }
 
-async function loggedBytes({ urls }: ProcessCluster): Promise<number> {
+async function countEntries({ urls }: ProcessCluster): Promise<number> {
   const pages = await Promise.all(urls.map(async (url) => (await fetch(`${url}/metrics`)).text()))
-  return sum(pages.map((page) => Number(LOGGED_BYTES.exec(page)?.[1])))
+  return sum(pages.map((page) => Number(ENTRIES.exec(page)?.[1])))
 }
