@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process'
-import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -51,44 +51,52 @@ function selectMutants(): Mutant[] {
   return MUTANTS.filter(({ id }, i) => (ids?.includes(id) ?? true) && i % shards === shard - 1)
 }
 
-function testMutant(copy: string, mutant: Mutant): Verdict {
-  const mutated = [...applyMutant(process.cwd(), mutant)]
+/**
+ * Applies the mutant during `run`. The control runs in the same copy, so that a file which the copy
+ * lacks cannot pass for a detection.
+ */
+function withMutant<T>(copy: string, mutant: Mutant, run: () => T): T {
+  const mutated = [...applyMutant(copy, mutant)]
+  const originals = mutated.map(([file]) => [file, readFileSync(join(copy, file))] as const)
   for (const [file, text] of mutated) writeFileSync(join(copy, file), text)
   try {
-    if (mutant.detectedBy !== undefined) return runTestFile(copy, mutant.detectedBy)
-    const result = search(copy, mutant, values.from, values.seeds)
-    if (result === undefined) return { isCaught: false, line: `HANGS: ${mutant.description}` }
-    if (result.failure === undefined) {
-      return {
-        isCaught: false,
-        line: `NOT CAUGHT by ${result.seedCount} seeds: ${mutant.description}`
-      }
-    }
-    const { seed } = result.failure
-    const [violation = ''] = result.failure.message.split('\n')
-    if (UNKNOWN_NAME.test(violation)) return { isCaught: false, line: `OUTDATED: ${violation}` }
-    const control = search(process.cwd(), mutant, String(seed), '1')
-    if (control === undefined || control.failure !== undefined) {
-      return { isCaught: false, line: `seed ${seed} also fails without the mutant: ${violation}` }
-    }
-    return { isCaught: true, line: `caught by seed ${seed}: ${violation}` }
+    return run()
   } finally {
-    for (const [file] of mutated) cpSync(file, join(copy, file))
+    for (const [file, bytes] of originals) writeFileSync(join(copy, file), bytes)
   }
+}
+
+function testBySeeds(copy: string, mutant: Mutant): Verdict {
+  const result = withMutant(copy, mutant, () => search(copy, mutant, values.from, values.seeds))
+  if (result === undefined) return { isCaught: false, line: `HANGS: ${mutant.description}` }
+  if (result.failure === undefined) {
+    return {
+      isCaught: false,
+      line: `NOT CAUGHT by ${result.seedCount} seeds: ${mutant.description}`
+    }
+  }
+  const { seed } = result.failure
+  const [violation = ''] = result.failure.message.split('\n')
+  if (UNKNOWN_NAME.test(violation)) return { isCaught: false, line: `OUTDATED: ${violation}` }
+  const control = search(copy, mutant, String(seed), '1')
+  if (control === undefined || control.failure !== undefined) {
+    return { isCaught: false, line: `seed ${seed} also fails without the mutant: ${violation}` }
+  }
+  return { isCaught: true, line: `caught by seed ${seed}: ${violation}` }
 }
 
 /** The test files that have passed without a mutant. */
 const passingFiles = new Set<string>()
 
-function runTestFile(copy: string, file: string): Verdict {
+function testByFile(copy: string, mutant: Mutant, file: string): Verdict {
   const args = ['node_modules/vitest/vitest.mjs', 'run', '--bail=1', file]
-  const run = (cwd: string) => spawnSync(process.execPath, args, { cwd, encoding: 'utf8' })
-  const { status, stderr } = run(copy)
+  const run = () => spawnSync(process.execPath, args, { cwd: copy, encoding: 'utf8' })
+  const { status, stderr } = withMutant(copy, mutant, run)
   if (status === 0) return { isCaught: false, line: `NOT CAUGHT by ${file}` }
   if (!stderr.includes('Failed Tests') || UNKNOWN_NAME.test(stderr)) {
     return { isCaught: false, line: `OUTDATED: ${stderr}` }
   }
-  const isCaught = passingFiles.has(file) || run(process.cwd()).status === 0
+  const isCaught = passingFiles.has(file) || run().status === 0
   if (isCaught) passingFiles.add(file)
   return {
     isCaught,
@@ -102,7 +110,8 @@ function copySource(root: string): string {
   for (const part of ['src', 'test', 'cluster', 'package.json', 'vitest.config.ts']) {
     cpSync(join(root, part), join(copy, part), { recursive: true })
   }
-  symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'))
+  // A command that a test starts is the unchanged build.
+  for (const part of ['node_modules', 'bin']) symlinkSync(join(root, part), join(copy, part))
   return copy
 }
 
@@ -136,7 +145,9 @@ process.on('exit', () => rmSync(copy, { recursive: true }))
 process.env.NODE_COMPILE_CACHE ??= join(copy, 'compiled')
 let failed = 0
 for (const mutant of mutants) {
-  const { isCaught, line } = testMutant(copy, mutant)
+  const { detectedBy: file } = mutant
+  const { isCaught, line } =
+    file === undefined ? testBySeeds(copy, mutant) : testByFile(copy, mutant, file)
   if (!isCaught) failed++
   console.log(`${mutant.id.padEnd(5)} ${line}`)
 }
