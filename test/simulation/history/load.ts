@@ -68,6 +68,14 @@ export class HistoryLoad {
   async prepare(): Promise<void> {
     await createBank(this.#kv)
     await (await openFiles(this.#kv)).write('kept', contentOf('kept', this.#options.fileBytes))
+    await this.runOnce()
+    // These collections have pages from the start. The others get theirs during the run.
+    for (const tag of TAGS.slice(1))
+      for (const _ of range(ELEMENTS)) await this.#options.evaluate(SCRIPT, redisKeysOf(tag))
+  }
+
+  /** Makes one write of each kind. */
+  async runOnce(): Promise<void> {
     for (const step of await this.#openSteps()) await step()
   }
 

@@ -58,11 +58,11 @@ async function run({ cluster, runtime, connect }: Program, swarm: Swarm): Promis
     await load.prepare()
     // The faults may prevent every later script, and Redis would then have nothing to compare.
     while ((await kv.count({ prefix: REDIS })) === 0) await runtime.sleep(100)
+    const first = await audit.catchUp()
     swarm.start()
     const healed = runtime.sleep(2 * WRITE_MS + FAULTS_MS).then(() => {
       swarm.stop()
       cluster.network.resetLatency()
-      return runtime.sleep(SETTLE_MS)
     })
     runtime.after(2 * WRITE_MS, () => load.stop())
     const [past] = await Promise.all([
@@ -70,11 +70,14 @@ async function run({ cluster, runtime, connect }: Program, swarm: Swarm): Promis
       runtime.sleep(WRITE_MS * 2 * runtime.random()).then(() => audit.checkPresent()),
       load.run()
     ])
+    // The faults may have delayed `past` beyond the last write, which would leave nothing to undo.
+    await persist(writer, () => load.runOnce())
     const last = await audit.catchUp()
     await audit.checkRestore(past, () => restore(past.cursor, LIVE))
     await audit.checkRestore(await audit.checkSnapshot(last), () => restore(last.cursor, LIVE))
     await healed
-    for (const moment of [past, last]) {
+    await runtime.sleep(SETTLE_MS)
+    for (const moment of [first, past, last]) {
       await persist(kv, () => restore(moment.cursor, REDIS))
       await audit.checkRedis(moment)
     }
