@@ -131,7 +131,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
   {
     id: 'M2512',
     detectedBy: LEADERS,
-    description: 'a large Redis write times out while its leader has it',
+    description: 'a large Redis write is sent again while its leader has it',
     edits: [
       {
         file: 'src/client/routing/dispatch.ts',

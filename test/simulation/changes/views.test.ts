@@ -97,17 +97,16 @@ test('a sorted query fills its limit although it meets moving rows twice', () =>
   withHistory('moving', async ({ clients: [kv, writer] }) => {
     const [db, other] = [await open(kv), await open(writer)]
     await db.accounts.insertMany(rowsOf(8))
-    const stops = [0, 1, 2, 3].map((id) =>
-      repeat(() =>
-        other.accounts.update({ id }, ({ balance }) => ({ id, balance: (balance + 3) % 8 }))
-      )
-    )
-    const where = { balance: { in: rowsOf(8).map(({ id }) => id) } }
-    for (let i = 0; i < 10; i++)
-      expect(
-        (await db.accounts.find({ where, orderBy: 'id', limit: 4, allowScan: true })).rows
-      ).toHaveLength(4)
-    await Promise.all(stops.map((stop) => stop()))
+    const find = (balances: number) => {
+      const where = { balance: { in: rowsOf(balances).map(({ balance }) => balance) } }
+      return db.accounts.find({ where, orderBy: 'id', limit: 4, allowScan: true })
+    }
+    // A query reads one balance after the other. Two rows move from the first to the last.
+    const found = find(100)
+    await find(4)
+    for (const id of [0, 1]) await other.accounts.update({ id }, { balance: 99 })
+    expect(await Promise.race([found, 'running'])).toBe('running')
+    expect((await found).rows).toEqual(rowsOf(4))
   }))
 
 test('consistent views need history', () =>

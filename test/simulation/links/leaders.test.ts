@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { serverOf } from '../logs/fixture.ts'
-import { Connection, homeLeader } from '../redis/connection.ts'
+import { Connection, homeLeader, spread } from '../redis/connection.ts'
 import { startSettled } from './fixture.ts'
 import { countLeaderChanges, link, shapeNodes } from './shapes.ts'
 
@@ -42,6 +42,21 @@ test('large writes through both followers succeed, although nothing can overtake
   const writes = connections.map((redis) => redis.send(['set', 'large', LARGE]))
   expect(writes.map((write) => write.wait())).toEqual([ok, ok])
   expect(leaderChanges()).toBe(0)
+})
+
+test('a large write is sent once, although its replication outlasts its timeout', () => {
+  const cluster = startSettled(3, { clients: 1 })
+  // Only a plain put is repeated with its value.
+  spread(cluster, 0)
+  const redis = new Connection(cluster, homeLeader(cluster).others[0])
+  const ok = redis.run('set small 1')
+  shapeNodes(cluster, link(2, 0.5, 32 * 1024))
+  const before = cluster.network.sent.bytes
+  const write = redis.send(['set', 'large', LARGE])
+  cluster.runTo(60_000, () => write.reply !== undefined)
+  // One copy goes to the leader, and one to each follower.
+  const copies = Math.round((cluster.network.sent.bytes - before) / LARGE.length)
+  expect([write.reply, copies]).toEqual([ok, 3])
 })
 
 test('a strong read overtakes a large append', () => {
