@@ -188,6 +188,38 @@ test('without replies, the signal is aborted before the lock expires', async () 
   await settle(disposed(lock))
 })
 
+test.each([1_100, 1_500])('a lock of 3 s is kept while each renewal takes %i ms', async (ms) => {
+  const fixture = open()
+  const { store, kv, settle } = fixture
+  const lock = await settle(kv.lock('job', { ttl: 3_000 }))
+  store.queueMs = ms
+  store.run(60_000)
+  expect(lock.signal.aborted).toBe(false)
+  expect(store.locks.view({ key: Buffer.from('job'), guard: false }).holders).toBe(1)
+  expect(types(fixture).length).toBeLessThan(65)
+})
+
+test('a lock is kept although every second renewal gets no reply', async () => {
+  const { store, kv, settle } = open()
+  const lock = await settle(kv.lock('job', { ttl: 3_000 }))
+  let renewals = 0
+  store.isLost = () => renewals++ % 2 === 0
+  store.run(60_000)
+  expect(lock.signal.aborted).toBe(false)
+  expect(renewals).toBeLessThan(65)
+})
+
+test('an unanswered renewal of a long lock does not delay those of a short one', async () => {
+  const { store, kv, settle } = open()
+  await settle(kv.lock('long', { ttl: 60_000 }))
+  store.silent = true
+  store.run(21_000)
+  store.silent = false
+  const short = await settle(kv.lock('short', { ttl: 3_000 }))
+  store.run(10_000)
+  expect(short.signal.aborted).toBe(false)
+})
+
 test('after a long pause, reading the signal shows that the lock is lost', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job', { ttl: 1_000 }))
@@ -229,6 +261,17 @@ test('a jump of the wall clock triggers an immediate renewal', async () => {
   expect([lost.signal.aborted, held.signal.aborted]).toEqual([true, false])
   store.run(1_000)
   expect(types(fixture).filter((type) => type === 'renew')).toHaveLength(1)
+})
+
+test('renewals continue if the one after a jump of the wall clock fails', async () => {
+  const { store, kv, settle } = open()
+  const lock = await settle(kv.lock('job', { ttl: 60_000 }))
+  store.faultRates = { abort: 0, unknown: 0, fail: 100 }
+  store.process.shiftWall(3_600_000)
+  store.run(250)
+  store.faultRates = { abort: 0, unknown: 0, fail: 0 }
+  store.run(120_000)
+  expect(lock.signal.aborted).toBe(false)
 })
 
 test('the signal is aborted when a renewal finds the lock lost', async () => {

@@ -61,6 +61,8 @@ export class ModelStore {
   silent = false
   /** The maximum one-way latency. */
   latencyMs = 5
+  /** How long each request waits before it takes effect. */
+  queueMs = 0
   /** Selects calls that take effect but whose reply is lost. */
   isLost: (operation: CallOperation) => boolean = () => false
   /** Called before each call takes effect. */
@@ -167,7 +169,8 @@ export class ModelStore {
   }
 
   #deliver(to: Process, run: () => void): void {
-    this.sim.schedule(to, this.#random.below(this.latencyMs * 10) / 10, 'store', run)
+    const queueMs = to === this.#server ? this.queueMs : 0
+    this.sim.schedule(to, queueMs + this.#random.below(this.latencyMs * 10) / 10, 'store', run)
   }
 
   #happens(percent: number): boolean {

@@ -15,11 +15,12 @@ import type { BaseContext } from '../queued-call.ts'
 
 /**
  * A renewal's retry delay (RETRY_SHARE) and timeout (TIMEOUT_SHARE) are fractions of the shortest
- * TTL among the locks that are renewed together.
+ * TTL among the locks that are renewed together. The timeout covers the rest of the lease, because
+ * a slow reply still extends it.
  */
 const RETRY_SHARE = 1 / 20
 const RETRY_MS_MIN = 20
-const TIMEOUT_SHARE = 1 / 3
+const TIMEOUT_SHARE = 2 / 3
 /** How often leases are checked against the clock, because timers stop on a suspended host. */
 const CLOCK_CHECK_MS = 200
 /**
@@ -28,7 +29,10 @@ const CLOCK_CHECK_MS = 200
  */
 const CLOCK_JUMP_MS = 500
 
-/** A lease is renewed after this fraction of its TTL, which leaves time for retries. */
+/**
+ * A lease is renewed after this fraction of its TTL, which leaves time for retries. An unanswered
+ * renewal delays the next one for as long.
+ */
 const RENEW_SHARE = 1 / 3
 /**
  * Once this fraction of its TTL has passed, a lease may be renewed early, in one batch with another
@@ -154,7 +158,8 @@ export class Renewals {
   readonly #context: BaseContext
   readonly #timerQueue = new TimerQueue<RenewedEntry>()
   readonly #byGroup = new Map<GroupId, Set<RenewedEntry>>()
-  readonly #renewing = new Set<GroupId>()
+  /** When the latest renewal of each group was sent, until it ends. */
+  readonly #sentAt = new Map<GroupId, number>()
   #timerAt = Number.POSITIVE_INFINITY
   #stopTimer: Cancel = () => {}
   /** Wall clock minus monotonic clock at the last check. */
@@ -238,9 +243,10 @@ export class Renewals {
 
   #renew(group: GroupId, now: number, all = false): void {
     const due = [...(this.#byGroup.get(group) ?? [])].filter(
-      (entry) => all || canJoinBatch(entry, now)
+      (entry) => all || entry.at <= now || canJoinBatch(entry, now)
     )
-    if (this.#renewing.has(group)) {
+    const sentAt = this.#sentAt.get(group)
+    if (sentAt !== undefined && now < sentAt + shortestTtl(due) * RENEW_SHARE) {
       this.#scheduleRetry(due, now)
       return
     }
@@ -252,13 +258,13 @@ export class Renewals {
   }
 
   #send(group: GroupId, entries: readonly RenewedEntry[], now: number): void {
-    this.#renewing.add(group)
+    this.#sentAt.set(group, now)
     const operation = { type: 'renew', entries: entries.map(requestOf) } as const
     const timeoutMs = Math.max(1, shortestTtl(entries) * TIMEOUT_SHARE)
     // Renewals bypass the throttle: otherwise overload would make holders lose their locks.
     const call = { timeoutMs, admitted: true }
     this.#context.call({ kind: 'mutate-lock', operation }, call, (outcome) => {
-      this.#renewing.delete(group)
+      if (this.#sentAt.get(group) === now) this.#sentAt.delete(group)
       // After a permission error, renew each lock separately, because the caller may still be
       // allowed to hold some of them.
       if (!outcome.ok && isDenial(outcome.failure) && entries.length > 1) {
@@ -281,7 +287,6 @@ export class Renewals {
     const bound = Math.max(RETRY_MS_MIN, shortestTtl(all) * RETRY_SHARE)
     const at = now + bound / 2 + this.#context.random.below(Math.ceil(bound / 2) + 1)
     for (const entry of all) {
-      if (!this.#has(entry)) continue
       this.#timerQueue.set(entry, entry.isHeld ? Math.min(at, expiryTime(entry)) : at)
     }
     this.#armTimer()
@@ -294,16 +299,17 @@ export class Renewals {
     since: number
   ): boolean {
     const now = this.#context.clock.monotonic()
+    // While the request was in flight, an entry may have ended, or a later request renewed it.
+    const isAwaited = (entry: RenewedEntry): boolean => this.#has(entry) && entry.since <= since
     const reply = statusesOf(outcome, entries.length)
     if (reply === undefined) {
       probe('operations: a lock renewal fails')
-      this.#scheduleRetry(entries, now)
+      this.#scheduleRetry(entries.filter(isAwaited), now)
       return false
     }
     for (const [i, entry] of entries.entries()) {
       const status = reply.statuses[i]
-      // Skip an entry that was stopped or has expired while the request was in flight.
-      if (status === undefined || !this.#has(entry)) continue
+      if (status === undefined || !isAwaited(entry)) continue
       if (status.type === 'lost' || status.type === 'granted') this.#drop(entry)
       else {
         entry.since = since
