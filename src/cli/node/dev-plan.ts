@@ -136,20 +136,32 @@ function checkCount(data: string, requested: number | undefined): number {
   )
 }
 
-/** Returns the highest node number that has data under `data`, or 1. */
+/** Returns the highest number of a cluster member under `data`, or 1. */
 function countNodes(data: string): number {
-  if (!isMember(data)) return 1
+  const map = readLogFile(data, 'cluster-map')
+  if (map === '' && !isMember(data, map)) return 1
   let count = 1
   for (let number = 2; number <= DEV_NODES_MAX; number++) {
-    if (isMember(join(data, `node-${number}`))) count = number
+    if (isMember(join(data, `node-${number}`), map)) count = number
   }
   return count
 }
 
-/** Whether the node has joined a cluster. After an interrupted first start, it may not have. */
-function isMember(directory: string): boolean {
-  const file = join(directory, 'log', 'identity.json')
-  return existsSync(file) && !readFileSync(file, 'utf8').includes('"clusterId": ""')
+/**
+ * Whether the node belongs to the cluster. After an interrupted first start, it may not, or only
+ * the first node's `map` may know of it.
+ */
+function isMember(directory: string, map: string): boolean {
+  const identity = readLogFile(directory, 'identity.json')
+  if (!identity.includes('"clusterId": ""')) return identity !== ''
+  const [, nodeId] = /"nodeId": "(.+)"/.exec(identity) ?? []
+  return nodeId !== undefined && map.includes(nodeId)
+}
+
+/** Returns '' if the file is missing. It is not parsed, because the node itself reports damage. */
+function readLogFile(directory: string, name: string): string {
+  const file = join(directory, 'log', name)
+  return existsSync(file) ? readFileSync(file, 'latin1') : ''
 }
 
 /** Reserves ports by listening on them until `release`, so that no port is chosen twice. */

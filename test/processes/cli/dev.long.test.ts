@@ -70,9 +70,8 @@ class DevProcess {
 
   /** Waits until the store is ready and returns the standard output. */
   async ready(): Promise<string> {
-    await expect
-      .poll(() => this.stdout !== '' || this.child.exitCode !== null, { timeout: 60_000 })
-      .toBe(true)
+    const hasEnded = (): boolean => this.stdout !== '' || this.child.exitCode !== null
+    await expect.poll(() => hasEnded() || this.stderr, { timeout: 60_000 }).toBe(true)
     expect(this.stdout, this.stderr).not.toBe('')
     return this.stdout
   }

@@ -1,8 +1,11 @@
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
 import { planDev } from '../../../../src/cli/node/dev-plan.ts'
+import { saveIdentity, saveMap } from '../../../../src/core/server/data/identity/identity.ts'
+import { openFiles } from '../../../../src/core/storage/files.ts'
+import { clusterMap, nodeRecord } from '../../core/state/cluster-maps.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-dev-plan-'))
 afterAll(() => rmSync(directory, { recursive: true }))
@@ -21,6 +24,41 @@ const DEFAULTS = { data: join(directory, 'data'), nodes: 1, http: 'off', listen:
 
 test('port 0 is replaced by a free port, which other nodes can dial', async () => {
   expect((await planDev(DEFAULTS))[0]?.listen).toMatch(/\/tcp\/[1-9]\d*$/)
+})
+
+/** Node n has a map with the first `listed[n - 1]` nodes, or none for 0. */
+function dataWithMaps(listed: readonly number[]): string {
+  const data = mkdtempSync(join(directory, 'interrupted-'))
+  const nodes = listed.map((_, i) => nodeRecord(`peer-${i + 1}`))
+  for (const [i, { id, storeId }] of nodes.entries()) {
+    const log = join(data, i === 0 ? '' : `node-${i + 1}`, 'log')
+    mkdirSync(log, { recursive: true })
+    const disk = openFiles(log)
+    const map = clusterMap(nodes.slice(0, listed[i]), [['peer-1'], ['peer-1']])
+    const clusterId = map.nodes.length > 0 ? map.clusterId : ''
+    saveIdentity(disk, {
+      nodeId: id,
+      storeId,
+      clusterId,
+      bootCount: 1,
+      logBorn: false,
+      damaged: []
+    })
+    if (map.nodes.length > 0) saveMap(disk, map)
+    disk.closeReaders()
+  }
+  return data
+}
+
+test.each([
+  ['no cluster has formed', [0, 0, 0], 1],
+  ['only the first node has stored the map', [3, 0, 0], 3],
+  ['the last node has not stored the map', [3, 3, 0], 3],
+  ['the first node has an older map', [2, 3, 3], 3],
+  ['the other nodes were never admitted', [1, 0, 0], 1]
+])('an interrupted start is resumed with all members if %s', async (_, listed, count) => {
+  const data = dataWithMaps(listed)
+  expect(await planDev({ ...DEFAULTS, data, nodes: undefined })).toHaveLength(count)
 })
 
 test('a file is rejected as the data directory', async () => {
