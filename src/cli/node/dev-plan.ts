@@ -138,7 +138,7 @@ function checkCount(data: string, requested: number | undefined): number {
 
 /** Returns the highest number of a cluster member under `data`, or 1. */
 function countNodes(data: string): number {
-  const map = readLogFile(data, 'cluster-map')
+  const map = readLogFile(data, 'cluster-map') || readLogFile(data, 'founding-map')
   if (map === '' && !isMember(data, map)) return 1
   let count = 1
   for (let number = 2; number <= DEV_NODES_MAX; number++) {

@@ -3,7 +3,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
 import { planDev } from '../../../../src/cli/node/dev-plan.ts'
-import { saveIdentity, saveMap } from '../../../../src/core/server/data/identity/identity.ts'
+import {
+  saveBootstrapMap,
+  saveIdentity,
+  saveMap
+} from '../../../../src/core/server/data/identity/identity.ts'
 import { openFiles } from '../../../../src/core/storage/files.ts'
 import { clusterMap, nodeRecord } from '../../core/state/cluster-maps.ts'
 
@@ -27,7 +31,7 @@ test('port 0 is replaced by a free port, which other nodes can dial', async () =
 })
 
 /** Node n has a map with the first `listed[n - 1]` nodes, or none for 0. */
-function dataWithMaps(listed: readonly number[]): string {
+function dataWithMaps(listed: readonly number[], save = saveMap): string {
   const data = mkdtempSync(join(directory, 'interrupted-'))
   const nodes = listed.map((_, i) => nodeRecord(`peer-${i + 1}`))
   for (const [i, { id, storeId }] of nodes.entries()) {
@@ -44,7 +48,7 @@ function dataWithMaps(listed: readonly number[]): string {
       logBorn: false,
       damaged: []
     })
-    if (map.nodes.length > 0) saveMap(disk, map)
+    if (map.nodes.length > 0) save(disk, map)
     disk.closeReaders()
   }
   return data
@@ -59,6 +63,11 @@ test.each([
 ])('an interrupted start is resumed with all members if %s', async (_, listed, count) => {
   const data = dataWithMaps(listed)
   expect(await planDev({ ...DEFAULTS, data, nodes: undefined })).toHaveLength(count)
+})
+
+test('a first node that was killed between saving its two maps gets all members', async () => {
+  const data = dataWithMaps([3, 0, 0], saveBootstrapMap)
+  expect(await planDev({ ...DEFAULTS, data, nodes: undefined })).toHaveLength(3)
 })
 
 test('a file is rejected as the data directory', async () => {
