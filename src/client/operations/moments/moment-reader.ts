@@ -59,6 +59,8 @@ const READS_MAX = 16
 const WINDOW_BYTES = 4 * 1024 * 1024
 /** The memory of an entry besides its key and value. */
 const ENTRY_BYTES = 384
+/** In shorter pages, the cost of each request would dominate. */
+const ENTRIES_MIN = 22
 /** Below every revision, including the 0 of a page. */
 const NOTHING_KNOWN = -1
 const EVERYTHING = { start: new Uint8Array(0), end: undefined } as const
@@ -74,6 +76,7 @@ export class MomentReader {
   readonly #committed: ReadonlySet<string>
   readonly #limiter = new Semaphore(READS_MIN)
   #largestReplyBytes = 1
+  #isLinkShort = false
 
   constructor(context: BackupContext, moment: Moment, options: ReadOptions) {
     this.#context = context
@@ -171,7 +174,17 @@ export class MomentReader {
         done({ ok: true, kind: 'scan', page, group, applied: outcome.applied, stalenessMs: 0 })
       })
     }
-    return { call, clock, timers, entryBytes: this.#moment.isSnapshot ? ENTRY_BYTES : 0 }
+    return { call, clock, timers, entryBytes: () => this.#entryBytes }
+  }
+
+  /**
+   * A snapshot shares its process with a program, so it trades some speed for memory. Where round
+   * trips are cheap it buffers half as many entries: most are then garbage before they reach V8's
+   * old generation, where they would keep their replies in memory until a full collection.
+   */
+  get #entryBytes(): number {
+    if (!this.#moment.isSnapshot) return 0
+    return this.#isLinkShort ? 2 * ENTRY_BYTES : ENTRY_BYTES
   }
 
   #groupOf(key: Uint8Array): GroupId {
@@ -200,11 +213,10 @@ export class MomentReader {
   ): RowsQuery | ScanRowsQuery {
     const { id, prefix, isSnapshot } = this.#moment
     const knownUpTo = this.#options.knownUpTo[partitionOfGroup(group)] ?? 0
-    // A snapshot shares its process with a program, so it trades some speed for memory.
     const entriesMax = Math.min(
       ENTRIES_MAX,
       entries,
-      isSnapshot ? Math.ceil(bytesMax / ENTRY_BYTES) : entries
+      isSnapshot ? Math.max(ENTRIES_MIN, Math.ceil(bytesMax / this.#entryBytes)) : entries
     )
     const query = { id, prefix, owner, start, knownUpTo, entriesMax, bytesMax }
     if (isSnapshot) return { type: 'scan', ...query, end, reverse, keysOnly }
@@ -221,12 +233,15 @@ export class MomentReader {
     timeoutMs: number,
     done: (outcome: CallOutcome<'backup'>) => void
   ): Cancel {
+    const { clock } = this.#context
     let cancel: Cancel = () => this.#limiter.release(slot)
     const send = (): void => {
       const windows = Math.ceil(this.#limiter.capacity / READS_MIN)
       const options = { timeoutMs: windows * timeoutMs, queues: true }
+      const sentAt = clock.monotonic()
       cancel = () => {}
       cancel = this.#context.call<'backup'>(call, options, (outcome) => {
+        this.#isLinkShort ||= outcome.ok && clock.monotonic() - sentAt < READ_INTERVAL_MS
         this.#limiter.release(slot)
         done(outcome)
         this.#limiter.grantQueued()

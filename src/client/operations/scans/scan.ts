@@ -127,7 +127,7 @@ interface PageContext<Kind extends ScanKind> extends Pick<CallContext, 'clock' |
 
 export interface ScanContext extends PageContext<'scan'> {
   /** What each buffered entry counts for besides its key and value. Default: 0. */
-  readonly entryBytes?: number
+  readonly entryBytes?: () => number
   /** Lets nodes merge the first pages of short scans. */
   readonly merging?:
     | (PageContext<'merged-scan'> & Pick<RequestRouter, 'mergeableGroups'>)
@@ -270,6 +270,7 @@ export class ScanStream {
       expected += entries.length + (cancel === undefined ? 0 : entriesMax)
     }
     const isEnough = expected >= this.#remaining
+    const entryBytes = this.#context.entryBytes?.()
     const { reverse } = this.#query
     const frontier = frontierOf(this.#sources, reverse)
     for (const source of this.#sources) {
@@ -279,7 +280,7 @@ export class ScanStream {
       // behind.
       const isNeeded = isEnough
         ? isAt(boundOf(source.rest, reverse), frontier)
-        : bytesOf(source.entries, this.#context.entryBytes) < this.#pageBytes
+        : bytesOf(source.entries, entryBytes) < this.#pageBytes
       if (!isNeeded) continue
       this.#fetchPage(source, source.rest, this.#deadline())
     }
