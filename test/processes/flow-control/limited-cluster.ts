@@ -100,7 +100,7 @@ export class LimitedCluster implements AsyncDisposable {
         cpuShare: cpuShareOf(this.nodes[0])
       })
       process.stdout.write(`${summary}\n`)
-      expect(errors).toEqual([])
+      expect(errors, summary).toEqual([])
       expect(Math.max(...Object.values<number>(slowestMs)), summary).toBeLessThan(callMsMax)
     } finally {
       clearInterval(sampler)
