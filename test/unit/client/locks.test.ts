@@ -199,6 +199,28 @@ test.each([1_100, 1_500])('a lock of 3 s is kept while each renewal takes %i ms'
   expect(types(fixture).length).toBeLessThan(65)
 })
 
+test.each([
+  { count: 600, apartMs: 0 },
+  { count: 2, apartMs: 550 },
+  { count: 50, apartMs: 20 }
+])(
+  'slow renewals keep $count locks that were taken $apartMs ms apart',
+  async ({ count, apartMs }) => {
+    const fixture = open()
+    const { store, kv, settle } = fixture
+    const locks = []
+    for (let i = 0; i < count; i++) {
+      locks.push(await settle(kv.lock(`job ${i}`, { ttl: 3_000 })))
+      store.run(apartMs)
+    }
+    const before = types(fixture).length
+    store.queueMs = 1_400
+    store.run(20_000)
+    expect(locks.filter(({ signal }) => signal.aborted).length).toBe(0)
+    expect(types(fixture).length - before).toBeLessThan(90)
+  }
+)
+
 test('a lock is kept although every second renewal gets no reply', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job', { ttl: 3_000 }))

@@ -129,6 +129,8 @@ class RenewedEntry implements LeasedEntry, Renewal, TimerEntry {
   readonly listener: RenewalListener
   readonly #drop: (entry: RenewedEntry) => void
   since: number
+  /** When the latest request was sent, whatever its outcome. */
+  sentAt: number
   at = 0
   slot = -1
 
@@ -140,6 +142,7 @@ class RenewedEntry implements LeasedEntry, Renewal, TimerEntry {
     this.ttlMs = leased.ttlMs
     this.isHeld = leased.isHeld
     this.since = leased.since
+    this.sentAt = leased.since
     this.listener = listener
     this.#drop = drop
   }
@@ -153,13 +156,11 @@ class RenewedEntry implements LeasedEntry, Renewal, TimerEntry {
   }
 }
 
-/** Renews the leases of one client's lock holders and waiters, in one command per group. */
+/** Renews the leases of one client's lock holders and waiters, in batches for each group. */
 export class Renewals {
   readonly #context: BaseContext
   readonly #timerQueue = new TimerQueue<RenewedEntry>()
   readonly #byGroup = new Map<GroupId, Set<RenewedEntry>>()
-  /** When the latest renewal of each group was sent, until it ends. */
-  readonly #sentAt = new Map<GroupId, number>()
   #timerAt = Number.POSITIVE_INFINITY
   #stopTimer: Cancel = () => {}
   /** Wall clock minus monotonic clock at the last check. */
@@ -245,67 +246,57 @@ export class Renewals {
     const due = [...(this.#byGroup.get(group) ?? [])].filter(
       (entry) => all || entry.at <= now || canJoinBatch(entry, now)
     )
-    const sentAt = this.#sentAt.get(group)
-    if (sentAt !== undefined && now < sentAt + shortestTtl(due) * RENEW_SHARE) {
-      this.#scheduleRetry(due, now)
-      return
-    }
-    // Oldest leases first; the rest go into the next command.
+    // Oldest leases first.
     due.sort((a, b) => a.since - b.since)
-    const entries = due.slice(0, LOCK_BATCH_MAX)
-    this.#scheduleRetry(due, now)
-    if (entries.length > 0) this.#send(group, entries, now)
+    for (let i = 0; i < due.length; i += LOCK_BATCH_MAX)
+      this.#send(group, due.slice(i, i + LOCK_BATCH_MAX), now)
   }
 
   #send(group: GroupId, entries: readonly RenewedEntry[], now: number): void {
-    this.#sentAt.set(group, now)
+    for (const entry of entries) {
+      entry.sentAt = Math.max(now, entry.sentAt)
+      this.#schedule(entry, renewalTime(entry))
+    }
     const operation = { type: 'renew', entries: entries.map(requestOf) } as const
     const timeoutMs = Math.max(1, shortestTtl(entries) * TIMEOUT_SHARE)
     // Renewals bypass the throttle: otherwise overload would make holders lose their locks.
     const call = { timeoutMs, admitted: true }
     this.#context.call({ kind: 'mutate-lock', operation }, call, (outcome) => {
-      if (this.#sentAt.get(group) === now) this.#sentAt.delete(group)
       // After a permission error, renew each lock separately, because the caller may still be
       // allowed to hold some of them.
       if (!outcome.ok && isDenial(outcome.failure) && entries.length > 1) {
         for (const entry of entries) this.#send(group, [entry], now)
-      } else if (this.#onOutcome(entries, outcome, now)) this.#renewMore(group)
+      } else this.#onOutcome(entries, outcome, now)
     })
   }
 
-  #renewMore(group: GroupId): void {
-    const now = this.#context.clock.monotonic()
-    for (const entry of this.#byGroup.get(group) ?? []) {
-      if (renewalTime(entry) > now) continue
-      this.#renew(group, now)
-      return
-    }
+  #schedule(entry: RenewedEntry, at: number): void {
+    if (!this.#has(entry)) return
+    this.#timerQueue.set(entry, entry.isHeld ? Math.min(at, expiryTime(entry)) : at)
   }
 
   #scheduleRetry(all: readonly RenewedEntry[], now: number): void {
     if (all.length === 0) return
     const bound = Math.max(RETRY_MS_MIN, shortestTtl(all) * RETRY_SHARE)
     const at = now + bound / 2 + this.#context.random.below(Math.ceil(bound / 2) + 1)
-    for (const entry of all) {
-      this.#timerQueue.set(entry, entry.isHeld ? Math.min(at, expiryTime(entry)) : at)
-    }
+    for (const entry of all) this.#schedule(entry, at)
     this.#armTimer()
   }
 
-  /** Returns false if the renewal failed. */
   #onOutcome(
     entries: readonly RenewedEntry[],
     outcome: CallOutcome<'mutate-lock'>,
     since: number
-  ): boolean {
+  ): void {
     const now = this.#context.clock.monotonic()
     // While the request was in flight, an entry may have ended, or a later request renewed it.
     const isAwaited = (entry: RenewedEntry): boolean => this.#has(entry) && entry.since <= since
     const reply = statusesOf(outcome, entries.length)
     if (reply === undefined) {
       probe('operations: a lock renewal fails')
-      this.#scheduleRetry(entries.filter(isAwaited), now)
-      return false
+      const notRepeated = entries.filter((entry) => entry.sentAt === since)
+      this.#scheduleRetry(notRepeated.filter(isAwaited), now)
+      return
     }
     for (const [i, entry] of entries.entries()) {
       const status = reply.statuses[i]
@@ -313,12 +304,11 @@ export class Renewals {
       if (status.type === 'lost' || status.type === 'granted') this.#drop(entry)
       else {
         entry.since = since
-        this.#timerQueue.set(entry, renewalTime(entry))
+        this.#schedule(entry, renewalTime(entry))
       }
       entry.listener.onStatus(status, { since, applied: reply.applied })
     }
     this.#armTimer()
-    return true
   }
 
   #has(entry: RenewedEntry): boolean {
@@ -344,12 +334,12 @@ function statusesOf(
   return statuses.length === count ? { statuses, applied: outcome.applied } : undefined
 }
 
-function renewalTime({ since, ttlMs }: Lease): number {
-  return since + ttlMs * RENEW_SHARE
+function renewalTime({ sentAt, ttlMs }: RenewedEntry): number {
+  return sentAt + ttlMs * RENEW_SHARE
 }
 
-function canJoinBatch({ since, ttlMs }: Lease, now: number): boolean {
-  return now >= since + ttlMs * BATCH_SHARE
+function canJoinBatch({ sentAt, ttlMs }: RenewedEntry, now: number): boolean {
+  return now >= sentAt + ttlMs * BATCH_SHARE
 }
 
 /** When the holder must treat the lock as lost. The lease on the server ends slightly later. */
