@@ -208,15 +208,15 @@ test.each([
   async ({ count, apartMs }) => {
     const fixture = open()
     const { store, kv, settle } = fixture
-    const locks = []
+    const signals: AbortSignal[] = []
     for (let i = 0; i < count; i++) {
-      locks.push(await settle(kv.lock(`job ${i}`, { ttl: 3_000 })))
+      signals.push((await settle(kv.lock(`job ${i}`, { ttl: 3_000 }))).signal)
       store.run(apartMs)
     }
     const before = types(fixture).length
     store.queueMs = 1_400
     store.run(20_000)
-    expect(locks.filter(({ signal }) => signal.aborted).length).toBe(0)
+    expect(signals.filter((signal) => signal.aborted).length).toBe(0)
     expect(types(fixture).length - before).toBeLessThan(90)
   }
 )
