@@ -97,8 +97,8 @@ export const CODES = {
     status: 410,
     retryable: false,
     advice:
-      'The changes since this cursor or time are no longer stored. Scan the keys and start a ' +
-      'new watch, or choose a later time.'
+      'The changes since this cursor or time are no longer stored: they are too old, or the ' +
+      'history was off. Read the keys and start a new watch or feed, or choose a later time.'
   },
   conflict: {
     status: 412,
