@@ -2,6 +2,7 @@ import { Command, type CommanderError, Option } from 'commander'
 import { InvalidOptions } from '../node/options.ts'
 import { CLIENT_SETTINGS } from './client-settings.ts'
 import type { CliCommand } from './command-spec.ts'
+import { printMessage } from './output.ts'
 import { CONFIG, kebab, type Setting, type Sources } from './settings.ts'
 
 export type Runner = (
@@ -65,10 +66,31 @@ function addCommand(program: Command, command: CliCommand, run: Runner): void {
   addSettings(subcommand, settings)
   const examples = command.examples.map((line) => `  ${line}\n`).join('')
   subcommand.addHelpText('after', `\nExamples:\n${examples}${SETTINGS_HELP}`)
+  reportRepeatedFlags(subcommand, flags)
   subcommand.action(async () => {
     await run(command, subcommand.args, collectFlags(subcommand))
   })
 }
+
+/**
+ * Commander keeps only the last value of a repeated flag. Scripts for earlier versions may rely on
+ * that, so it is an error only together with --at, which those versions lack.
+ */
+function reportRepeatedFlags(command: Command, flags: readonly Setting[]): void {
+  for (const { name } of flags.filter(({ kind }) => !isRepeatable(kind))) {
+    const values = new Set<unknown>()
+    command.on(`option:${kebab(name)}`, (value) => values.add(value))
+    command.hook('preAction', () => {
+      if (values.size <= 1) return
+      const problem = `--${kebab(name)} was given more than once`
+      if ('at' in command.opts())
+        throw new InvalidOptions(`${problem}; run the command once for each value`)
+      printMessage(`${problem}; only its last value counts`)
+    })
+  }
+}
+
+const isRepeatable = (kind: Setting['kind']): boolean => kind === 'list' || kind === 'texts'
 
 function addSubcommand(parent: Command, name: string): Command {
   const command = parent.command(name)
@@ -87,7 +109,7 @@ function toOption({ name, kind, value = '', help, choices }: Setting): Option {
   const option = new Option(flags, kind === 'choice' ? `${help}: ${choices?.join(', ')}` : help)
   // Commander would treat --no-wait as the negation of --wait, which is an unrelated option.
   option.negate = false
-  return kind === 'list' || kind === 'texts' ? option.argParser(appendItem) : option
+  return isRepeatable(kind) ? option.argParser(appendItem) : option
 }
 
 function appendItem(item: string, before: readonly string[] | undefined): readonly string[] {

@@ -113,8 +113,9 @@ async function removeAll(call: Invocation, prefix: string): Promise<CommandResul
   const { deleted: count } = await withRouter(connection, signal, async (router) => {
     const partitions = router.view?.map.settings.partitions ?? 0
     const request = { groups: groupsOf(range, partitions), span: range.span }
+    const limits = { ...connection, deadline: Number.POSITIVE_INFINITY }
     return await toPromise<DeleteRangeOutcome>(signal, (done) =>
-      deleteRange(router, request, connection, done)
+      deleteRange(router, request, limits, done)
     )
   })
   return {

@@ -393,3 +393,18 @@ test('help is printed for --help and when the command is missing', async () => {
   }
   expect(await keymesh(['--version'])).toMatchObject({ code: 0 })
 })
+
+test('a repeated flag keeps its last value, with a warning', async () => {
+  await keymesh(['put', 'twice/b', 'x'])
+  expect(await keymesh(['scan', '--prefix', 'twice/a', '--prefix', 'twice/b'])).toEqual(
+    output(0, 'twice/b\tx\n', expect.stringContaining('--prefix was given more than once'))
+  )
+})
+
+test('the deletion of a prefix may take longer than the timeout of one request', async () => {
+  const lines = Array.from({ length: 100_000 }, (_, i) => `{"key":"many/${i}","value":""}`)
+  await keymesh(['import'], { stdin: lines.join('\n') })
+  expect(await keymesh(['delete', '--prefix', 'many/', '--timeout', '3s'])).toEqual(
+    output(0, 'deleted 100000 keys\n')
+  )
+}, 120_000)
