@@ -12,6 +12,8 @@ const ACTIONS: readonly Action[] = ['create', 'replace', 'delete']
 export class ChangeSummary {
   total = 0
   readonly counts: Readonly<Record<Action, KindCounts>> = { create: {}, replace: {}, delete: {} }
+  /** Each is the name of a table, a space, and the name of the index. */
+  readonly createdIndexes: string[] = []
   readonly #listed: Change[] = []
   readonly #listedMax: number
 
@@ -21,6 +23,7 @@ export class ChangeSummary {
 
   readonly add: OnChange = ({ action, kind, name }) => {
     this.counts[action][kind] = (this.counts[action][kind] ?? 0) + 1
+    if (kind === 'index' && action === 'create') this.createdIndexes.push(String(name))
     if (this.total++ >= this.#listedMax) return
     // A key is a view, which would keep its whole reply in memory.
     const copy = typeof name === 'string' ? name : new Uint8Array(name)

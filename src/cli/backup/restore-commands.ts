@@ -24,10 +24,13 @@ export function repeatCommand(values: SettingValues, cursor: string): string {
   return ['keymesh restore --at', cursor, ...words].join(' ')
 }
 
-/** The command that returns the target of a restore to the moment `cursor`. */
-export function undoCommand(values: SettingValues, cursor: string): string {
+/**
+ * The command that returns the target of a restore to the moment `cursor`. After a copy it asks for
+ * confirmation, because the target may hold much more than what was copied.
+ */
+export function undoCommand(values: SettingValues, cursor: string, copies: boolean): string {
   const [scope, toPrefix] = [readScope(values), values.get('toPrefix')]
-  const target = new Map(values).set('yes', true)
+  const target = new Map(values).set('yes', !copies)
   if (scope !== undefined) target.set(scope.kind, renamedScope(values, scope).name || '/')
   if (toPrefix !== undefined) target.set('prefix', toPrefix)
   for (const name of ['to', 'toPrefix', 'deleteOthers']) target.delete(name)

@@ -18,6 +18,7 @@ import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { kebab } from '../settings.ts'
+import { escapeControls } from '../table.ts'
 import { ChangeSummary } from './change-summary.ts'
 import { incomplete } from './incomplete.ts'
 import { isDropped, stampOf } from './moment.ts'
@@ -31,6 +32,7 @@ interface Job extends Invocation {
   readonly restore: MomentRestore
   /** No selection was given, which may be an oversight. */
   readonly coversAllKeys: boolean
+  readonly copies: boolean
   readonly moment: { readonly time: string; readonly cursor: string }
   readonly tally: { keysRead: number; skipped: number }
 }
@@ -43,7 +45,8 @@ const NO_UNDO =
 export async function restoreMoment(invocation: Invocation): Promise<CommandResult> {
   const { values, connection, signal } = invocation
   const choices = readChoices(invocation)
-  const deletesOthers = values.get('deleteOthers') === true || !choices.some(isCopy)
+  const copies = choices.some(isCopy)
+  const deletesOthers = values.get('deleteOthers') === true || !copies
   const coversAllKeys = choices.some(({ selection }) => selection.to.length === 0)
   const tally = { keysRead: 0, skipped: 0 }
   const onRead = (keys: number): void => {
@@ -63,7 +66,7 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
         ...{ ...target, context: router, kv: clientOn(router, target.timeoutMs), openCut },
         ...{ stamp, choices, deletesOthers, onRead, onSkipped }
       })
-      return run({ ...invocation, router, target, restore, coversAllKeys, moment, tally })
+      return run({ ...invocation, router, target, restore, coversAllKeys, copies, moment, tally })
     })
   })
 }
@@ -127,7 +130,7 @@ async function isConfirmed({ values, signal }: Job, effect: string): Promise<boo
 async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
   const { router, target, restore, values, moment, connection, signal, tally } = job
   const undoCursor = formatMomentCursor(target.cluster, await stampOf(router, target, 'now'))
-  const undo = undoCommand(values, undoCursor)
+  const undo = undoCommand(values, undoCursor, job.copies)
   const repeat = repeatCommand(values, moment.cursor)
   const advice = `finish it with "${repeat}", or undo it with "${undo}"`
   // A process that is killed cannot say this afterwards, and "10m" would then be another moment.
@@ -142,10 +145,18 @@ async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
   const { skipped } = tally
   const rest = skipped > 0 ? `; ${formatCount(skipped, 'item')} could not be restored` : ''
   const undoing = (await isDropped(router, target, undoCursor)) ? undefined : { undoCursor, undo }
-  const lastLine = undoing === undefined ? NO_UNDO : `to undo this: ${undo}`
+  const warnings = undoWarnings(job, done)
+  const ending = undoing === undefined ? NO_UNDO : [...warnings, `to undo this: ${undo}`].join('\n')
   return {
     json: () => ({ ...moment, dryRun: false, ...done.counts, skipped, ...undoing }),
-    plain: () => `restored ${moment.time}: ${done.describe('past')}${rest}\n${lastLine}`,
+    plain: () => `restored ${moment.time}: ${done.describe('past')}${rest}\n${ending}`,
     exitCode: skipped > 0 ? EXIT.no : EXIT.done
   }
+}
+
+function undoWarnings({ copies }: Job, done: ChangeSummary): readonly string[] {
+  const indexes = done.createdIndexes
+    .map(escapeControls)
+    .map((names) => `an undo keeps the index ${names}; "keymesh table drop-index" removes it`)
+  return copies ? [...indexes, 'an undo also reverts all later writes to the target'] : indexes
 }

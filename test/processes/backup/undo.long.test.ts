@@ -3,6 +3,9 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { z } from 'zod'
+import { connect } from '../../../src/client/connect.ts'
+import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { BIN, runCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { RawClient } from '../redis/raw-client.ts'
@@ -87,8 +90,21 @@ test('a copy keeps the other keys of its target, and its undo removes it', async
   for (const key of ['a/1', `${target}own`]) await keymesh(['put', key, 'x'])
   const report = await keymesh(['restore', '--at', 'now', '--prefix', 'a/', '--to-prefix', target])
   expect(report).toContain(': created 1 key\n')
-  await paste(report)
+  expect(report).toContain('all later writes to the target')
+  await expect(paste(report)).rejects.toThrow('would delete 1 key. Nothing was changed')
+  await paste(`${report.trim()} --yes`)
   expect(await keymesh(['scan', '--prefix', target])).toBe(`${target}own\tx\n`)
+})
+
+test('a restore names the indexes that its undo keeps', async () => {
+  await using kv = await connect({ seeds: environment.KEYMESH_SEED, timeout: 60_000 })
+  const schema = z.object({ id: z.number(), email: z.string() })
+  const users = defineTable({ schema, key: ['id'], indexes: { byEmail: { on: ['email'] } } })
+  await openTables(kv, { users })
+  const at = await cursor()
+  await keymesh(['table', 'drop-index', 'users', 'byEmail'])
+  const report = await keymesh(['restore', '--at', at, '--table', 'users'])
+  expect(report).toContain('an undo keeps the index users byEmail')
 })
 
 test('a backup of the past has a deleted file, and can be the base of an increment', async () => {
@@ -120,6 +136,9 @@ test.each([
   ['restore --at 10 min ago', 2, 'put quotes around'],
   ['restore --at now --table typo', 1, 'no table "typo"'],
   ['restore --at now --database 0 --prefix a', 2, 'cannot be combined'],
+  ['restore --at now --prefix a --prefix b', 2, '--prefix was given more than once'],
+  ['restore --database 5 --database 6 --at now', 2, '--database was given more than once'],
+  ['backup --at now --table a --table b file', 2, '--table was given more than once'],
   ['restore --dry-run file', 2, '--dry-run needs --at'],
   ['changes a --from 10m', 2, 'give a time with --since'],
   ['watch a --from m1-0123abcd-1', 2, 'with --since'],
