@@ -1,7 +1,6 @@
-import { compareBytes, startsWith } from '../base/protocol/bytes.ts'
+import { startsWith } from '../base/protocol/bytes.ts'
 import { invalid } from '../base/protocol/errors.ts'
 import { timeOfMoment } from '../base/protocol/moment.ts'
-import type { KeySpan } from '../base/protocol/scan.ts'
 import { checkNames, checkOptions, resolveRange } from './arguments.ts'
 import type { ClientInternals } from './internals.ts'
 import type { CallOptions, Codec, Entry, Key, KeyEntry, Range } from './key-api.ts'
@@ -159,15 +158,8 @@ class SnapshotView<V> implements Snapshot<V> {
         this.#checkWithin(resolveRange(bytes, options).prefix)
     else if (options.prefix !== undefined || !startsWith(moment.prefix, prefix))
       this.#checkWithin(prefix)
-    else this.#checkOverlap(target.span)
     const query = { ...target, limit, reverse, keysOnly, consistency: 'strong' } as const
     return { query, signal, timeoutMs: timeout }
-  }
-
-  #checkOverlap({ start, end }: KeySpan): void {
-    const { prefix } = this.#open.moment
-    if (compareBytes(start, prefix) > 0) this.#checkWithin(start)
-    if (end !== undefined && compareBytes(end, prefix) < 0) this.#checkWithin(end)
   }
 
   #checkWithin(key: Uint8Array): void {
