@@ -127,8 +127,8 @@ test('aborts are retried with back-off, from the third attempt in order', () => 
     true,
     true
   ])
-  expect(at.length).toBeGreaterThan(6)
-  expect(at.length).toBeLessThan(40)
+  expect(store.transactions.length).toBeGreaterThan(6)
+  expect(store.transactions.length).toBeLessThan(40)
   const gaps = at.slice(1).map((time, i) => time - (at[i] as number))
   expect(Math.max(...gaps)).toBeLessThan(520)
   expect(store.timeouts.every((timeout) => timeout > 0 && timeout <= 3_000)).toBe(true)
