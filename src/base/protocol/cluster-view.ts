@@ -56,6 +56,19 @@ export interface ClusterView {
   readonly refusal?: Failure | undefined
 }
 
+/** The node to ask about a group: its leader or another replica. Empty if none is reachable. */
+export function nodeToAsk(
+  { placements }: ClusterMap,
+  group: GroupId,
+  leader: NodeId,
+  isReachable: (node: NodeId) => boolean
+): NodeId {
+  if (leader !== '' && isReachable(leader)) return leader
+  // The oldest replica is the least likely to be waiting for its first snapshot.
+  const members = placements[group]?.members.toSorted((a, b) => a.replica - b.replica)
+  return members?.find(({ node }) => isReachable(node))?.node ?? ''
+}
+
 const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
 const VIEW_VERSION = 4
 

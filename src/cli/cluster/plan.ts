@@ -1,7 +1,7 @@
 import { formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster-map.ts'
 import type { OperatorChange } from '../../base/protocol/cluster-operation.ts'
-import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { type ClusterView, nodeToAsk } from '../../base/protocol/cluster-view.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
 import { SIZES_SINCE } from '../../base/protocol/formats.ts'
 import { groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
@@ -49,32 +49,35 @@ export async function plan({ values, connection, signal }: Invocation): Promise<
   })
 }
 
-/** Null if a partition's leader does not answer, and undefined if the cluster is too old to ask. */
-async function bytesToCopy(
+/** Null if a node does not answer, and undefined if the cluster is too old to ask. */
+export async function bytesToCopy(
   router: RequestRouter,
   { moves }: ClusterPlan,
-  { map, leaders }: ClusterView,
+  { map, leaders, unreachable }: ClusterView,
   timeoutMs: number
 ): Promise<number | null | undefined> {
   if (map.clusterVersion < SIZES_SINCE) return undefined
   const copied = moves.flatMap((move) =>
     Array.from({ length: copiesOf(move) }, () => groupOfPartition(move.partition ?? 0))
   )
-  const nodes = new Set(copied.flatMap((group) => leaders[group] || []))
-  const query = (node: NodeId) =>
-    new Promise<CallOutcome<'sizes'>>((done) =>
+  const byNode = Map.groupBy(copied, (group) =>
+    nodeToAsk(map, group, leaders[group] ?? '', (node) => !unreachable.includes(node))
+  )
+  if (byNode.has('')) return null
+  const answers = Array.from(byNode, async ([node, groups]) => {
+    const outcome = await new Promise<CallOutcome<'sizes'>>((done) =>
       router.call({ kind: 'sizes', node }, { timeoutMs }, done)
     )
-  const outcomes = await Promise.all(Array.from(nodes, query))
-  const sizes = new Map(outcomes.flatMap((outcome) => (outcome.ok ? [...outcome.sizes] : [])))
-  if (!copied.every((group) => sizes.has(group))) return null
-  return copied.reduce((sum, group) => sum + (sizes.get(group) ?? 0), 0)
+    return groups.map((group) => (outcome.ok ? outcome.sizes.get(group) : undefined))
+  })
+  const sizes = (await Promise.all(answers)).flat()
+  return sizes.every((size) => size !== undefined) ? sizes.reduce((a, b) => a + b, 0) : null
 }
 
 function describeBytes(bytes: number | null | undefined): string {
   if (bytes === undefined) return ''
   return bytes === null
-    ? ' (size unknown: a leader did not answer)'
+    ? ' (size unknown: a node did not answer)'
     : ` (about ${formatRoundedSize(bytes)})`
 }
 

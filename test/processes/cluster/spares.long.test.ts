@@ -24,6 +24,8 @@ test('an operator previews spares, turns them on, and sees them in the status', 
   const overHttp = await (await fetch(`${url}/v1/cluster/plan?spares=true`)).json()
   for (const plan of [overHttp, JSON.parse(await run('cluster plan --spares on --json'))]) {
     expect(plan.logs).toEqual({ now: 4, later: 1 })
+    expect(plan).not.toHaveProperty('sizeUnknown')
+    expect(plan.bytes).not.toBeNull()
     // The future spare holds three quarters of the data.
     expect(plan.bytes / (KEYS * VALUE.length)).toSatisfy((share) => share > 0.5 && share < 1)
   }

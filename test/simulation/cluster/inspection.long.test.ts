@@ -1,7 +1,9 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { assert, expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { failure } from '../../../src/base/protocol/errors.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { bytesToCopy } from '../../../src/cli/cluster/plan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { EventLog } from '../../../src/core/server/recording/events.ts'
 import {
@@ -324,6 +326,55 @@ test('a chosen leader stays, and a drain does what its plan has shown', async ()
     Object.fromEntries(plan.nodes.map(({ id, later }) => [id, later]))
   )
 })
+
+/** A cluster with data, and its plan for one more node. */
+async function startWithPlan(seed: string) {
+  const started = await start(seed, 3, { placement: 'partitions' })
+  fill(started.cluster, 40)
+  started.cluster.run(1_000)
+  const preview = (call = started.inspection.deps.call) => {
+    const survey = new Survey({ ...started.inspection.deps, call }, 5_000)
+    return started.inspect(() => readPlan(survey, { changes: [], added: [''] }))
+  }
+  const plan = await preview()
+  expect(plan.bytes).toBeGreaterThan(0)
+  expect(plan).not.toHaveProperty('sizeUnknown')
+  return { ...started, preview, plan }
+}
+
+test.for([
+  ['asks again if the nodes miss a query', 1, {}],
+  ['says that its size is unknown if they miss all', Infinity, { bytes: 0, sizeUnknown: true }]
+] as const)('a preview %s', async ([, missed, expected]) => {
+  const { inspection, preview, plan } = await startWithPlan('missed queries')
+  const asked: string[] = []
+  const result = await preview((operation, options, done) => {
+    const sent: CallOperation = operation
+    if (sent.kind !== 'inspect') return inspection.deps.call(operation, options, done)
+    const isMissed = asked.filter((node) => node === sent.node).length < missed
+    asked.push(sent.node)
+    return inspection.deps.call(operation, options, (outcome) =>
+      done(isMissed ? { ok: false, failure: failure('unavailable', 'no answer') } : outcome)
+    )
+  })
+  expect(result).toMatchObject({ copies: plan.copies, bytes: plan.bytes, ...expected })
+})
+
+test.for(['former', 'unknown', 'unreachable'])(
+  '`cluster plan` finds the size with %s leaders in its view',
+  async (kind) => {
+    const { cluster, server, inspect, plan } = await startWithPlan('outdated leaders')
+    const [view, router] = [server.view(), cluster.clients[0]?.router]
+    assert(view !== undefined && router !== undefined)
+    const leaders = view.leaders.map(() => (kind === 'unknown' ? '' : 'node3'))
+    const unreachable = kind === 'unreachable' ? ['node3'] : []
+    if (kind === 'unreachable') cluster.nodes[2]?.kill(false)
+    const outdated = { ...view, leaders, unreachable }
+    const bytes = await inspect(() => bytesToCopy(router, plan, outdated, 5_000))
+    expect(bytes).toBeGreaterThan(plan.bytes / 2)
+    expect(bytes).toBeLessThan(plan.bytes * 2)
+  }
+)
 
 test('clients and clusters of version 1 cannot inspect', async () => {
   const { call } = await start('client')

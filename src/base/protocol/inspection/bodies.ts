@@ -188,24 +188,27 @@ export const SLOW_REQUESTS = object({
 })
 
 /** Without parameters, the plan has the moves that are running or waiting. */
-export const PLAN = object({
-  moves: list(
-    object({
-      partition: described(numberOrNull, 'Null for the system group.'),
-      from: list(node),
-      to: list(node),
-      bytes: count,
-      sentBytes: count,
-      running: flag
-    })
-  ),
-  /** Added nodes are named `new-1`, `new-2`, ... */
-  nodes: described(list(object({ id: node, now: count, later: count })), 'Replicas per node.'),
-  logs: described(object({ now: count, later: count }), 'The number of Raft logs.'),
-  copies: described(count, 'The number of replicas to create.'),
-  bytes: described(count, 'An estimate of the bytes that remain to be sent.'),
-  estimatedMs: count
-})
+export const PLAN = object(
+  {
+    moves: list(
+      object({
+        partition: described(numberOrNull, 'Null for the system group.'),
+        from: list(node),
+        to: list(node),
+        bytes: count,
+        sentBytes: count,
+        running: flag
+      })
+    ),
+    /** Added nodes are named `new-1`, `new-2`, ... */
+    nodes: described(list(object({ id: node, now: count, later: count })), 'Replicas per node.'),
+    logs: described(object({ now: count, later: count }), 'The number of Raft logs.'),
+    copies: described(count, 'The number of replicas to create.'),
+    bytes: described(count, 'An estimate of the bytes that remain to be sent.'),
+    estimatedMs: count
+  },
+  { sizeUnknown: described(flag, 'Set if a node did not answer, so the estimates are too low.') }
+)
 
 export const LOCATION = object({ partition: count, leader: orNull(text) })
 

@@ -40,9 +40,9 @@ export function Plan({
       <Facts
         facts={{
           Copies: plural(plan.copies, 'replica'),
-          Data: size(plan.bytes),
+          Data: plan.sizeUnknown ? 'Unknown: a node did not answer' : size(plan.bytes),
           Logs: `${count(plan.logs.now)} now, ${count(plan.logs.later)} after`,
-          'Takes about': estimate(plan)
+          ...(!plan.sizeUnknown && { 'Takes about': estimate(plan) })
         }}
       />
       <Table class="list plan" columns={{ Node: '', Replicas: '', Now: 'number', After: 'number' }}>
@@ -85,7 +85,7 @@ export function Progress({ plan }: { plan: MovePlan }) {
     ? `${moves} and ${size(plan.bytes)} to go`
     : `${moves}, ${size(plan.bytes)} and about ${estimate(plan)} to go`
   return (
-    <Section title="Moving replicas" note={note}>
+    <Section title="Moving replicas" note={plan.sizeUnknown ? `${moves} to go` : note}>
       <progress
         aria-label="Finished moves"
         max={total.current}

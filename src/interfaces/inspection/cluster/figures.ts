@@ -91,14 +91,19 @@ export async function readLoad(survey: Survey): Promise<ClusterLoad> {
 
 export async function readSizes(
   survey: Survey,
-  wanted = survey.allGroups
+  wanted = survey.allGroups,
+  attempts = 1
 ): Promise<Pick<ClusterLoad, 'bytes' | 'keys'>> {
-  const { reports } = await survey.groups(wanted, 'sizes', (groups) => ({ groups }))
   const unknown = () => new Array<number | null>(survey.map.settings.partitions).fill(null)
   const sizes = { bytes: unknown(), keys: unknown() }
-  for (const [group, keys, bytes] of reports.flat()) {
-    sizes.keys[partitionOfGroup(group)] = keys
-    sizes.bytes[partitionOfGroup(group)] = bytes
+  let remaining = wanted
+  for (let attempt = 0; attempt < attempts && remaining.length > 0; attempt++) {
+    const { reports, missing } = await survey.groups(remaining, 'sizes', (groups) => ({ groups }))
+    for (const [group, keys, bytes] of reports.flat()) {
+      sizes.keys[partitionOfGroup(group)] = keys
+      sizes.bytes[partitionOfGroup(group)] = bytes
+    }
+    remaining = missing
   }
   return sizes
 }

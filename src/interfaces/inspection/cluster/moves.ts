@@ -20,6 +20,8 @@ import type { Survey } from './survey.ts'
 
 /** The estimated fixed cost of a replica move: the time for its Raft configuration changes. */
 const MOVE_MS = 500
+/** A busy node is asked again, because a plan is not refreshed until the cluster changes. */
+const SIZE_ATTEMPTS = 3
 /**
  * A no-op change that makes `computePlan` compute a new plan. With no changes, `computePlan` would
  * only list the running and waiting moves.
@@ -49,7 +51,11 @@ export async function readPlan(survey: Survey, { changes, added }: PlanRequest):
   const groups = planned.moves.map(({ partition }) => groupOf(partition))
   const sizes = await readSizes(
     survey,
-    groups.filter((group) => group !== SYSTEM_GROUP)
+    groups.filter((group) => group !== SYSTEM_GROUP),
+    SIZE_ATTEMPTS
+  )
+  const sizeUnknown = planned.moves.some(
+    (move) => copiesOf(move) > 0 && sizes.bytes[move.partition ?? 0] === null
   )
   const sized = planned.moves.map((move) => {
     return { ...move, bytes: copiesOf(move) * (sizes.bytes[move.partition ?? 0] ?? 0) }
@@ -61,7 +67,8 @@ export async function readPlan(survey: Survey, { changes, added }: PlanRequest):
     logs: planned.logs,
     copies: moves.reduce((sum, move) => sum + copiesOf(move), 0),
     bytes: remainingBytes(moves),
-    estimatedMs: estimateMs(moves, placement.view)
+    estimatedMs: estimateMs(moves, placement.view),
+    ...(sizeUnknown && { sizeUnknown })
   }
 }
 

@@ -1,5 +1,6 @@
 import { assert } from '../../../base/platform/assert.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { nodeToAsk } from '../../../base/protocol/cluster-view.ts'
 import { errorOf, type Failure, failure } from '../../../base/protocol/errors.ts'
 import {
   INSPECTION_SINCE,
@@ -137,10 +138,6 @@ export class Survey {
   }
 
   #nodeOf(group: GroupId): NodeId {
-    const leader = this.deps.leaderOf(group)
-    if (this.deps.isLinked(leader)) return leader
-    // The oldest replica is the least likely to be waiting for its first snapshot.
-    const members = this.map.placements[group]?.members.toSorted((a, b) => a.replica - b.replica)
-    return members?.find(({ node }) => this.deps.isLinked(node))?.node ?? ''
+    return nodeToAsk(this.map, group, this.deps.leaderOf(group), (node) => this.deps.isLinked(node))
   }
 }

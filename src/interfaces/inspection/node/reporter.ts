@@ -78,10 +78,13 @@ export class Reporter {
     } else responder.respond(rejected('invalid_argument', 'this node does not support the query'))
   }
 
-  /** Answers a client, which may not send queries. */
+  /**
+   * Answers a client, which may not send queries. Followers are included, because leaders may have
+   * changed since the client chose this node.
+   */
   serveSizes(responder: Responder): void {
     const replicas = [...this.#deps.host.replicas()].filter(
-      ({ group, isLeader, hasState }) => group !== SYSTEM_GROUP && isLeader && hasState
+      ({ group, hasState }) => group !== SYSTEM_GROUP && hasState
     )
     const query = { groups: replicas.map(({ group }) => group) }
     this.#handle('sizes', query, {
