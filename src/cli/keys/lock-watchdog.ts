@@ -1,11 +1,14 @@
 import process from 'node:process'
-import { type GroupIdentity, ProcessGroup } from './process-group.ts'
+import { findGroup, type GroupIdentity, ProcessGroup } from './process-group.ts'
 
 // This script runs if `keymesh lock KEY -- COMMAND` is killed. It stops COMMAND before the lock
 // expires.
 
-const [identity = '', ttlMs] = process.argv.slice(2)
-const group = new ProcessGroup(JSON.parse(identity) as GroupIdentity, () => {})
+const [ttlMs, envEntry = '', reported] = process.argv.slice(2)
+// Nothing was reported if `keymesh lock` died while it was starting COMMAND.
+const identity = reported ? (JSON.parse(reported) as GroupIdentity) : findGroup(envEntry)
+if (identity === undefined) process.exit()
+const group = new ProcessGroup(identity, () => {})
 group.signal('SIGTERM')
 // Send SIGKILL after a third of the TTL. The lock is still held then, because about two thirds of
 // its TTL remained when `keymesh lock` died.

@@ -1,4 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
 import { constants, hostname } from 'node:os'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
@@ -17,6 +18,8 @@ import type { SettingValues } from '../settings.ts'
 import { type GroupIdentity, ProcessGroup, spawnGroup } from './process-group.ts'
 
 const WATCHDOG_SCRIPT = fileURLToPath(new URL('lock-watchdog.js', import.meta.url))
+/** Has a unique value in each command, because keys and tokens can repeat across clusters. */
+const RUN_VARIABLE = '_KEYMESH_LOCK_RUN'
 const HOLDER_OPTIONS = ['ttl', 'wait', 'shared', 'limit', 'value', 'owner']
 const FORWARDED_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
 /** The exit codes that POSIX shells use. */
@@ -126,9 +129,10 @@ async function runUnderLock(
   }
   // Listen before spawning: an unhandled signal would kill this process but not the command.
   for (const signal of FORWARDED_SIGNALS) process.on(signal, forward)
-  const [child, identity] = spawnGroup(command, lockEnv)
+  const watchdog = startWatchdog(ttlMs)
+  const [child, identity] = spawnGroup(command, { ...lockEnv, ...watchdog?.env })
+  watchdog?.report(identity)
   const group = identity && new ProcessGroup(identity, onError)
-  const stopWatchdog = startWatchdog(identity, ttlMs)
   heldLock.signal.addEventListener('abort', onLost, { once: true })
   if (heldLock.signal.aborted) onLost()
   try {
@@ -145,22 +149,30 @@ async function runUnderLock(
     }
     return code
   } finally {
-    stopWatchdog()
+    watchdog?.stop()
     heldLock.signal.removeEventListener('abort', onLost)
     for (const signal of FORWARDED_SIGNALS) process.off(signal, forward)
   }
 }
 
+interface Watchdog {
+  /** The environment by which the watchdog finds a command that has not been reported yet. */
+  readonly env: Readonly<Record<string, string>>
+  report(identity: GroupIdentity | undefined): void
+  stop(): void
+}
+
 /**
- * Starts a watchdog process and returns a function that stops it. If the CLI is killed, the
- * watchdog terminates the command before the lock expires.
+ * If the CLI is killed, the watchdog terminates the command before the lock expires. It must start
+ * before the command.
  */
-function startWatchdog(identity: GroupIdentity | undefined, ttlMs: number): () => void {
-  if (identity === undefined || process.platform === 'win32') return () => {}
+function startWatchdog(ttlMs: number): Watchdog | undefined {
+  if (process.platform === 'win32') return undefined
+  const runId = randomUUID()
   // A shell does the waiting, since it needs less memory than Node.js. If this process dies, the
   // pipe closes, `read` fails, and the shell runs the watchdog script.
-  const script = 'read -r line || exec "$@"'
-  const command = [process.execPath, WATCHDOG_SCRIPT, JSON.stringify(identity), String(ttlMs)]
+  const script = 'read -r identity; read -r line || exec "$@" "$identity"'
+  const command = [process.execPath, WATCHDOG_SCRIPT, String(ttlMs), `${RUN_VARIABLE}=${runId}`]
   const watchdog = spawn('sh', ['-c', script, 'sh', ...command], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore']
@@ -173,7 +185,11 @@ function startWatchdog(identity: GroupIdentity | undefined, ttlMs: number): () =
   // A write error only means that the watchdog has already exited.
   watchdog.stdin.on('error', () => {})
   watchdog.unref()
-  return () => watchdog.stdin.end('ended\n')
+  return {
+    env: { [RUN_VARIABLE]: runId },
+    report: (identity) => watchdog.stdin.write(`${identity ? JSON.stringify(identity) : ''}\n`),
+    stop: () => watchdog.stdin.end('ended\n')
+  }
 }
 
 function waitForExit(child: ChildProcess, file: string): Promise<number> {

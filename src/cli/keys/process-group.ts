@@ -58,6 +58,15 @@ export function spawnGroup(
   return [child, pid === undefined ? undefined : { pid, session: session ?? pid, envEntries }]
 }
 
+/** Finds a command by an environment entry that only it and its descendants have. */
+export function findGroup(envEntry: string): GroupIdentity | undefined {
+  const envEntries = [envEntry]
+  const [first] = listProcesses()
+    .filter(({ pid }) => hasEnv(pid, envEntries))
+    .sort((a, b) => a.pid - b.pid)
+  return first && { pid: first.pid, session: first.session, envEntries }
+}
+
 /**
  * A command and its descendants, except daemons that have left its POSIX session. If other programs
  * share that session, descendants are recognized by their parent pid or their environment.
@@ -137,22 +146,25 @@ export class ProcessGroup {
     for (let before = -1; before !== this.#knownPids.size; ) {
       before = this.#knownPids.size
       for (const { pid, parent } of candidates) {
-        if (this.#knownPids.has(parent) || this.#hasCommandEnv(pid)) this.#knownPids.add(pid)
+        if (this.#knownPids.has(pid)) continue
+        // An orphaned descendant can be recognized only by its environment.
+        if (this.#knownPids.has(parent) || hasEnv(pid, this.#identity.envEntries))
+          this.#knownPids.add(pid)
       }
     }
     return candidates.filter(({ pid }) => this.#knownPids.has(pid))
   }
+}
 
-  /** Whether `pid` inherited the command's environment. Finds orphaned descendants on Linux. */
-  #hasCommandEnv(pid: number): boolean {
-    if (process.platform !== 'linux' || this.#knownPids.has(pid)) return false
-    try {
-      const environment = readFileSync(`/proc/${pid}/environ`, 'utf8').split('\0')
-      return this.#identity.envEntries.every((entry) => environment.includes(entry))
-    } catch {
-      // The process has exited or belongs to another user.
-      return false
-    }
+/** Whether `pid` has all of these environment entries. Always false except on Linux. */
+function hasEnv(pid: number, entries: readonly string[]): boolean {
+  if (process.platform !== 'linux') return false
+  try {
+    const environment = readFileSync(`/proc/${pid}/environ`, 'utf8').split('\0')
+    return entries.every((entry) => environment.includes(entry))
+  } catch {
+    // The process has exited or belongs to another user.
+    return false
   }
 }
 

@@ -115,6 +115,29 @@ test('if `keymesh lock` is killed, the command ends before the lock expires', as
   expect(await isHeld('killed')).toBe(true)
 })
 
+/** A module that kills `keymesh lock` as soon as it has started its command. */
+const KILL_AT_START = `
+  const { prototype } = require('node:child_process').ChildProcess
+  const { spawn } = prototype
+  prototype.spawn = function (options) {
+    const isCommand = options.stdio === 'inherit'
+    spawn.call(this, options)
+    if (isCommand) process.kill(process.pid, 'SIGKILL')
+  }`
+
+test.for(['detached', 'attached'])('a kill at the start ends the %s command', async (key) => {
+  const preload = join(sandbox.directory, 'kill-at-start.cjs')
+  writeFileSync(preload, KILL_AT_START)
+  const { file, worker } = script(key, 'exec sleep 42')
+  const command = `sh -c 'trap "" TERM; exec sh ${file}'`
+  const line = `${process.execPath} -r ${preload} ${BIN} lock ${key} --ttl 30s -- ${command}`
+  if (key === 'attached') inTerminal(`${line}; sleep 41`)
+  else spawn('sh', ['-c', line], { env: { ...process.env, ...environment }, detached: true })
+  const pid = await worker()
+  await expect.poll(() => isAlive(pid)).toBe(false)
+  expect(await isHeld(key)).toBe(true)
+})
+
 /** Runs `line` in a pseudo-terminal that receives the child's standard input as keystrokes. */
 function inTerminal(line: string): ChildProcess {
   const child = spawn('script', ['-qec', line, '/dev/null'], {
