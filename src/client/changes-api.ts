@@ -9,6 +9,11 @@ export type ChangesOptions = (Range | { key: Key }) & {
    */
   from?: Date | string | undefined
   /**
+   * Ends the feed at a time that has passed, or at a cursor. The `cursor` of the last item is that
+   * moment. It needs `from`, and cannot be combined with `initial`. Default: the feed never ends.
+   */
+  until?: Date | string
+  /**
    * Begins with `reset`, a `put` for each key, and `synced`, and does so again instead of failing
    * with `compacted`. With `from`, it resumes without `reset` if it can.
    */
@@ -35,7 +40,7 @@ export type ChangeBatch<V> = BatchContents<V> &
     | { readonly type: 'reset' }
     /** All keys have been delivered. Changes follow. */
     | { readonly type: 'synced' }
-    /** The feed has started, or has had nothing to deliver for 5 seconds. */
+    /** The feed has started, has had nothing to deliver for 5 seconds, or has reached `until`. */
     | {
         readonly type: 'progress'
         /** For how many ms a partition has been silent, or has held up the feed. */

@@ -8,7 +8,7 @@ import { checkMoment } from './operations/moments/moment-cursor.ts'
 import { NO_CURSOR } from './operations/watches/initial-watcher.ts'
 import { decodeEvent, resolveTarget, WatchIterator } from './watch.ts'
 
-const OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'initial', 'signal']
+const OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'until', 'initial', 'signal']
 
 export function iterateChanges<V, T extends V>(
   { context, namespace, timeoutMs, watches, checkOpen }: ClientInternals<V>,
@@ -16,13 +16,19 @@ export function iterateChanges<V, T extends V>(
 ): AsyncIterableIterator<ChangeBatch<T>> {
   checkOpen()
   checkNames(options, OPTIONS)
-  const { from, initial, signal, ...target } = options
+  const { from, until, initial, signal, ...target } = options
   // A cursor that was never stored must not skip changes unnoticed.
   if ('from' in options && !from && !initial)
     throw invalid('from is empty; omit it to start now, or add "initial: true" to load the keys')
+  // The cursor of a snapshot without history must not silently stand for an endless feed.
+  if ('until' in options && until === undefined)
+    throw invalid('until is undefined; omit it to follow the changes without an end')
+  if (until !== undefined && (!from || initial))
+    throw invalid('until needs from, and cannot be combined with initial')
   const spec = {
     ...resolveTarget(namespace, target),
     from: from === NO_CURSOR ? undefined : checkMoment(from, 'from'),
+    until: checkMoment(until, 'until'),
     initial: checkFlag(initial, 'initial'),
     timeoutMs
   }

@@ -199,8 +199,9 @@ export class WatchIterator<Item, T> implements AsyncIterableIterator<T, undefine
       if (reader === undefined) return
       const item = this.#watcher.take()
       if (item === undefined) {
-        const { failure } = this.#watcher
+        const { failure, isComplete } = this.#watcher
         if (failure !== undefined) this.fail(failure)
+        else if (isComplete) this.#end((other) => other(DONE))
         return
       }
       this.#readers.shift()

@@ -50,16 +50,19 @@ const changes: ClientCommand = {
   summary: 'print whole transactions in commit order',
   description: `Prints changes until Ctrl-C, as "keymesh watch --previous" does, but in commit
 order across partitions. A cursor follows each batch of whole transactions.
-Needs history. Exits with 1 if --from or --since is too old.`,
+With --until, it exits at that moment. Needs history. Exits with 1 if --from or
+--since is too old.`,
   options: options(CLIENT_SETTINGS, [
     ANY_PREFIX,
     setting('from', 'CURSOR', 'resume after the batch with this cursor'),
     SINCE,
+    setting('until', 'WHEN', 'end at this moment: now, 5m, a time with its zone, or a cursor'),
     INITIAL,
     BASE64URL_OUTPUT
   ]),
   examples: [
     'keymesh changes --prefix order/ --since 10m',
+    'keymesh changes --prefix order/ --since 10m --until 5m',
     "keymesh changes --prefix '' --json  # all keys, one line per batch"
   ],
   run: async (invocation) => (await import('./watch.ts')).changes(invocation)

@@ -1,15 +1,13 @@
-import type { KeyMesh } from '../../client/api.ts'
-import { internalsOf } from '../../client/internals.ts'
-import { type At, parseMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
-import { resolveTypedTime } from '../../client/typed-time.ts'
+import { parseMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
 import { parseKey, parseKeyPart } from '../input.ts'
+import { momentOption } from '../moment-option.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { formatBatch, formatEvent } from './watch-output.ts'
 
-// Both commands run until a signal arrives or standard output is closed.
+// Without --until, both commands run until a signal arrives or standard output is closed.
 
 const DONE: StreamedResult = { type: 'streamed', exitCode: EXIT.done }
 
@@ -21,7 +19,7 @@ export async function watch(invocation: Invocation): Promise<StreamedResult> {
   const previous = values.get('previous') === true || values.has('since')
   const format = formatOf(invocation, previous)
   return await withClient(connection, signal, async (kv) => {
-    const since = await resolveSince(kv, invocation)
+    const since = await momentOption(kv, invocation, 'since')
     for await (const event of kv.watch({ ...options, ...(since && { since }), previous })) {
       if (!(await writeStdout(formatEvent(event, format)))) break
     }
@@ -30,15 +28,21 @@ export async function watch(invocation: Invocation): Promise<StreamedResult> {
 }
 
 export async function changes(invocation: Invocation): Promise<StreamedResult> {
-  const { connection, signal } = invocation
+  const { values, connection, signal } = invocation
   const options = parseOptions(invocation)
   if (options.from && !parseMomentCursor(options.from))
     throw new InvalidOptions('--from needs a cursor that begins with m1-; give a time with --since')
+  if (values.has('until') && (options.initial || !(options.from || values.has('since'))))
+    throw new InvalidOptions(
+      '--until needs --since or --from, and cannot be combined with --initial'
+    )
   const format = formatOf(invocation, true)
   return await withClient(connection, signal, async (kv) => {
-    const since = await resolveSince(kv, invocation)
+    const since = await momentOption(kv, invocation, 'since')
+    const until = await momentOption(kv, invocation, 'until')
+    const moments = { ...(since && { from: since }), ...(until && { until }) }
     let reported = ''
-    for await (const batch of kv.changes({ ...options, ...(since && { from: since }) })) {
+    for await (const batch of kv.changes({ ...options, ...moments })) {
       const waitingFor = batch.type === 'progress' ? batch.waitingFor.join(', ') : ''
       if (waitingFor !== '' && waitingFor !== reported && !format.isJson)
         printMessage(`the feed waits for these partitions: ${waitingFor}; see "keymesh status"`)
@@ -75,16 +79,4 @@ function parseTarget(
   }
   if (name !== undefined) return { key: parseKey(name, isBase64url) }
   return { prefix: parseKeyPart('--prefix', prefix ?? '', isBase64url) }
-}
-
-async function resolveSince(
-  kv: KeyMesh<Uint8Array>,
-  { values, signal }: Invocation
-): Promise<At | undefined> {
-  const text = values.get('since') as string | undefined
-  if (text === undefined) return undefined
-  const { context, timeoutMs } = internalsOf(kv, '--since')
-  const { map } = context
-  if (map === undefined) throw new TypeError('the connected client has no cluster map')
-  return await resolveTypedTime(context, { map, timeoutMs, signal, name: '--since', text })
 }

@@ -195,6 +195,9 @@ function guardWatch<Item>(
     get failure() {
       return refusal ?? watch.failure
     },
+    get isComplete() {
+      return watch.isComplete === true
+    },
     get bufferedBytes() {
       return watch.bufferedBytes ?? 0
     },

@@ -201,6 +201,29 @@ test('the commands print what HTTP sends, and escape control characters', async 
   })
 })
 
+test('a feed with an end stops there, over HTTP and on the command line', async () => {
+  const from = await now()
+  await write({ put: 'ada/until/in', value: '1' })
+  const until = await now()
+  await write({ put: 'ada/until/after', value: '2' })
+  const path = `changes?prefix=ada/until/&since=${from}&until=${until}`
+  const text = await (await request(path, {})).text()
+  expect(text.match(/ada\/until\/\w+/g)).toEqual(['ada/until/in'])
+  expect(text.endsWith(`event: end\nid: end\ndata: {"cursor":"${until}"}\n\n`)).toBe(true)
+  expect((await request(path, { 'last-event-id': 'end' })).status).toBe(204)
+  for (const query of ['until=now', `from=${from}&until=now&initial=true`, 'since=now&until=x'])
+    expect((await request(`changes?prefix=ada/&${query}`, {})).status, query).toBe(400)
+
+  const run = (flags: string) =>
+    runCommand(`changes --prefix ada/until/ ${flags}`.split(' '), { environment: environment() })
+  const { code, stdout } = await run(`--from ${until} --until now`)
+  expect([code, String(stdout).match(/ada\/until\/\w+/g)]).toEqual([0, ['ada/until/after']])
+  expect(await run('--until now')).toMatchObject({
+    code: 2,
+    stderr: expect.stringContaining('needs --since')
+  })
+})
+
 async function expectRefused(token: string, status: number, text: string): Promise<void> {
   for (const path of ['changes?key=ada/k', 'watch?key=ada/k&since=now', 'history/ada/k?limit=1']) {
     const response = await request(path, { authorization: `Bearer ${token}` })

@@ -1,10 +1,11 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import { backOff } from '../../routing/retry.ts'
-import { resolveMoment } from '../moments/history-range.ts'
+import { type MomentOutcome, resolveMoment } from '../moments/history-range.ts'
 import { type At, formatMomentCursor } from '../moments/moment-cursor.ts'
 import {
   isTemporary,
@@ -21,10 +22,12 @@ import { FeedLoad } from './feed-load.ts'
 
 export interface FeedSpec
   extends Omit<LoadSpec, 'isRaw'>,
-    Omit<MergeSpec, 'groups' | 'since'>,
+    Omit<MergeSpec, 'groups' | 'since' | 'upTo'>,
     Pick<OpenWatchSpec, 'initial' | 'retriesStart'> {
   /** The moment to resume from. By default the feed starts now. */
   readonly from?: At | undefined
+  /** The moment at which the feed ends. It needs `from`, and cannot be combined with `initial`. */
+  readonly until?: At | undefined
 }
 
 type ItemKind =
@@ -49,6 +52,8 @@ interface Run {
   load?: FeedLoad
 }
 
+const ENDS_BEFORE_START = failure('invalid_argument', 'until is earlier than the start of the feed')
+
 /** Delivers whole transactions in the order of their stamps, optionally after the current keys. */
 export class ChangeFeed implements OpenWatch<FeedItem> {
   readonly #context: WatchContext
@@ -58,6 +63,9 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   #run: Run | undefined
   /** The moment that the consumer has, or 0 before it is known. */
   #stamp = 0
+  /** The stamp of `until`, once it is known. */
+  #upTo: Stamp | undefined
+  #isComplete = false
   #mustLoad: boolean
   #hasStarted = false
   #failure: Failure | undefined
@@ -68,6 +76,7 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   #isProgressDue = false
   #isClosed = false
   #stopStart: Cancel = () => {}
+  #stopEnd: Cancel = () => {}
   #stopRestart: Cancel = () => {}
   #stopProgress: Cancel = () => {}
   #stopNotice: Cancel | undefined
@@ -84,6 +93,11 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   /** Undefined until `take` has returned all items. */
   get failure(): Failure | undefined {
     return this.#failure
+  }
+
+  /** Whether `take` has returned the item whose cursor is `until`. */
+  get isComplete(): boolean {
+    return this.#isComplete
   }
 
   /** The latest failure that did not end the feed. */
@@ -116,10 +130,10 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
       if (this.#isClosed) return
       if (!outcome.ok) return this.#onLost(outcome.failure)
       this.#stamp = outcome.stamp
-      const merger = new ChangeMerger(this.#context, { ...spec, since: this.#stamp }, this.#notify)
-      this.#run = { merger, phase: 'starting' }
-      if (!this.#hasStarted) this.#scheduleProgress()
-      merger.start()
+      if (spec.until === undefined || this.#upTo !== undefined) return this.#merge(spec.groups)
+      this.#stopEnd = resolveMoment(this.#context, { ...query, at: spec.until }, (end) =>
+        this.#onEndResolved(end, spec.groups)
+      )
     })
   }
 
@@ -145,6 +159,7 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   close(): void {
     this.#isClosed = true
     this.#stopStart()
+    this.#stopEnd()
     this.#stopRestart()
     this.#stopProgress()
     this.#endRun()
@@ -155,6 +170,24 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
     return this.#mustLoad ? NO_CURSOR : formatMomentCursor(this.#map.clusterId, this.#stamp)
   }
 
+  #onEndResolved(end: MomentOutcome, groups: readonly GroupId[]): void {
+    if (this.#isClosed) return
+    // The history has the start, so a moment that is too old lies before it.
+    const isBeforeStart = end.ok ? end.stamp < this.#stamp : end.failure.code === 'compacted'
+    if (isBeforeStart) return this.#onLost(ENDS_BEFORE_START)
+    if (!end.ok) return this.#onLost({ ...end.failure, message: `until: ${end.failure.message}` })
+    this.#upTo = end.stamp
+    this.#merge(groups)
+  }
+
+  #merge(groups: readonly GroupId[]): void {
+    const spec = { ...this.#spec, groups, since: this.#stamp, upTo: this.#upTo }
+    const merger = new ChangeMerger(this.#context, spec, this.#notify)
+    this.#run = { merger, phase: 'starting' }
+    if (!this.#hasStarted) this.#scheduleProgress()
+    merger.start()
+  }
+
   #next(run: Run): FeedItem | undefined {
     const { merger, phase, load } = run
     // Until all groups are closed up to the start, a write could still get a stamp below it.
@@ -162,6 +195,7 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
     const changes = (phase === 'loading' ? load?.take() : merger.take()) ?? []
     this.#stamp = changes.at(-1)?.stamp ?? merger.stamp
     if (changes.length > 0) return this.#item({ type: 'changes' }, changes)
+    if (this.#stamp === this.#upTo) return this.#progress()
     if (phase === 'following' || load?.isComplete === false) return undefined
     this.#follow(run)
     return this.#item({ type: 'synced' })
@@ -202,7 +236,9 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
 
   #item(kind: ItemKind, changes: readonly WatchedChange[] = []): FeedItem {
     this.#hasStarted = true
-    this.#scheduleProgress()
+    this.#isComplete = this.#stamp === this.#upTo
+    if (this.#isComplete) this.close()
+    else this.#scheduleProgress()
     return { ...kind, stamp: this.#stamp, cursor: this.#cursor, changes }
   }
 

@@ -27,6 +27,8 @@ export interface MergeSpec
   readonly groups: readonly GroupId[]
   /** The changes above this stamp are merged. */
   readonly since: Stamp
+  /** The changes above this stamp are left out. It must not be below `since`. */
+  readonly upTo?: Stamp | undefined
   /** Defaults to true. */
   readonly previous?: boolean
   /** How far to read ahead of the consumer. */
@@ -71,7 +73,7 @@ export class ChangeMerger {
     this.#onReadable = onReadable
     this.#bufferBytes =
       spec.bufferBytes ?? Math.max(BUFFER_BYTES_MIN, BUFFER_BYTES_PER_GROUP * spec.groups.length)
-    this.#target = spec.since
+    this.#target = spec.upTo ?? spec.since
     this.#advancedAt = context.clock.monotonic()
   }
 
@@ -117,7 +119,7 @@ export class ChangeMerger {
 
   /** Makes `stamp` reach `target` even if no change follows. */
   closeUpTo(target: Stamp): void {
-    if (target <= this.#target) return
+    if (target <= this.#target || this.#spec.upTo !== undefined) return
     if (this.#closed >= this.#target) this.#advancedAt = this.#context.clock.monotonic()
     this.#target = target
     this.#scheduleRound()
@@ -142,9 +144,9 @@ export class ChangeMerger {
   }
 
   #readFrom(since: Stamp): void {
-    const { groups, previous = true } = this.#spec
+    const { groups, previous = true, upTo = Infinity } = this.#spec
     const spec = { ...this.#spec, sendPoll: this.#sendPoll, prefersLeaders: true }
-    this.#keptUpTo = Infinity
+    this.#keptUpTo = upTo
     this.#feeds = groups.map((group) => newFeed(group, { position: 0 }))
     this.#poller?.close()
     this.#poller = new WatchPoller(this.#context, spec, {
@@ -204,6 +206,7 @@ export class ChangeMerger {
       this.#stopPause = undefined
       this.#nextRoundAt = clock.monotonic() + ROUND_MS + ROUND_MS_PER_GROUP * this.#feeds.length
       this.#roundTarget = this.#target
+      if (this.stamp === this.#spec.upTo) return
       if (this.stamp === this.#keptUpTo) this.#readFrom(this.#keptUpTo)
       this.#poller?.closeUpTo(this.#target)
       this.#poller?.poll()

@@ -28,6 +28,8 @@ export type OpenWatchItem =
 
 export interface OpenWatch<Item = OpenWatchItem>
   extends Pick<Watcher, 'start' | 'failure' | 'close'> {
+  /** True once `take` has returned the last item. Only a feed with `until` has a last item. */
+  readonly isComplete?: boolean
   take(): Item | undefined
 }
 

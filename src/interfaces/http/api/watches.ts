@@ -57,8 +57,16 @@ const CHANGES_RESPONSE: ResponseShape = {
     'Server-sent events as in a watch, but of the types `changes` and `progress`. The `data` of ' +
     'both has `time`. That of `changes` has one or more whole transactions in `events`, each ' +
     'change with its `type`, `put` or `delete`, and the fields of a watch event. A `progress` ' +
-    'has `staleness`, and in `waitingFor` the partitions that hold the feed back.'
+    'has `staleness`, and in `waitingFor` the partitions that hold the feed back. With ' +
+    '`until`, the last event is `end`, and its `data` has the `cursor` of that moment.'
 }
+
+const until = {
+  ...WATCH_QUERY.since,
+  description:
+    'End at this moment, which must have passed: `now`, a cursor, or a time as in `since`. Needs ' +
+    '`since` or `from`, and cannot be combined with `initial`.'
+} as const
 
 const before = {
   type: 'integer',
@@ -88,9 +96,17 @@ export const WATCH_ENDPOINTS = {
     path: '/v1/changes',
     summary: 'Follow whole transactions in commit order',
     description: 'Needs history. A client that reconnects with `Last-Event-ID` misses no change.',
-    query: { ...KEY_QUERY, ...WATCH_QUERY, previous: { ...WATCH_QUERY.previous, default: true } },
+    query: {
+      ...KEY_QUERY,
+      ...WATCH_QUERY,
+      previous: { ...WATCH_QUERY.previous, default: true },
+      until
+    },
     headers: { ...SESSION_HEADERS, 'last-event-id': lastEventId },
-    responses: { 200: CHANGES_RESPONSE },
+    responses: {
+      200: CHANGES_RESPONSE,
+      204: { description: '`Last-Event-ID` is that of the event `end`.' }
+    },
     errors: ['compacted', 'too_few_nodes']
   },
   keyHistory: {

@@ -102,9 +102,10 @@ export class EventStream {
   flush(): void {
     const source = this.#source
     if (source === undefined || this.#isClosed) return
-    const isComplete = !this.#isBackpressured() && this.#writeEvents(source)
+    const isFlushed = !this.#isBackpressured() && this.#writeEvents(source)
     this.#output.countUnsent()
-    if (!isComplete) return
+    if (!isFlushed) return
+    if (source.isComplete) return this.end()
     const failed = source.failure
     if (failed === undefined) return
     if (!this.#hasSentEvent && TRANSIENT_CODES.has(failed.code)) this.#retryLater()

@@ -20,6 +20,9 @@ const TOO_LARGE = failure(
     'with "keymesh changes"'
 )
 
+/** The id of the last event of a feed with `until`. */
+export const END_ID = 'end'
+
 interface FeedOptions {
   readonly partitions: number
   readonly encoding: Encoding
@@ -52,7 +55,7 @@ export function feedEvents(
   const beginEvent = (): EventPart | undefined => {
     if (parts !== undefined) budget.endGrant()
     const item = refusal === undefined ? feed.take() : undefined
-    parts = item && partsOf(item, encoding)
+    parts = item && partsOf(item, encoding, feed.isComplete === true)
     batchBytes = item?.changes.reduce((sum, change) => sum + bytesOfChange(change), 0) ?? 0
     count()
     return parts?.next().value
@@ -63,6 +66,9 @@ export function feedEvents(
     get failure() {
       return refusal ?? feed.failure
     },
+    get isComplete() {
+      return feed.isComplete === true
+    },
     close: () => {
       feed.close()
       budget.close()
@@ -71,7 +77,11 @@ export function feedEvents(
 }
 
 /** Encodes one change at a time, because JSON can be six times as large as the values. */
-function* partsOf(item: FeedItem, encoding: Encoding): Generator<EventPart, undefined> {
+function* partsOf(
+  item: FeedItem,
+  encoding: Encoding,
+  isLast: boolean
+): Generator<EventPart, undefined> {
   const head = `event: ${item.type}\nid: ${item.cursor}\ndata: {"time":${timeOfStamp(item.stamp)}`
   if (item.type === 'progress')
     yield [head, `,"staleness":${item.staleness},"waitingFor":[${item.waitingFor}]}\n\n`]
@@ -84,4 +94,5 @@ function* partsOf(item: FeedItem, encoding: Encoding): Generator<EventPart, unde
     }
     yield [']}', '\n\n']
   }
+  if (isLast) yield [`event: end\nid: ${END_ID}\ndata: `, `{"cursor":"${item.cursor}"}\n\n`]
 }

@@ -12,8 +12,9 @@ interface Start {
   readonly initial?: boolean
 }
 
-interface SinceQuery {
-  /** The parameter `since`. */
+interface MomentQuery {
+  readonly name: 'since' | 'until'
+  /** The value of that parameter. */
   readonly text: string | undefined
   readonly timeoutMs: number
   readonly onUpdate: () => void
@@ -27,10 +28,10 @@ export function startOf(query: Start, lastEventId: string | undefined): Omit<Sta
 }
 
 /** Opens a source once its time is known. A duration needs the clock of the cluster. */
-export function openSince<Item>(
+export function openAt<Item>(
   backend: Backend,
-  { text, timeoutMs, onUpdate }: SinceQuery,
-  open: (since: At | undefined) => Source<Item> | undefined
+  { name, text, timeoutMs, onUpdate }: MomentQuery,
+  open: (at: At | undefined) => Source<Item> | undefined
 ): Source<Item> | undefined {
   if (text === undefined) return open(undefined)
   const map = backend.map()
@@ -39,9 +40,9 @@ export function openSince<Item>(
   const { signal } = closed
   let source: Source<Item> | undefined
   let refusal: Failure | undefined
-  const onTime = (since: At): void => {
+  const onTime = (at: At): void => {
     if (signal.aborted) return
-    source = open(since)
+    source = open(at)
     if (source === undefined) refusal = NO_MAP
     else source.start()
     onUpdate()
@@ -52,12 +53,15 @@ export function openSince<Item>(
     refusal = failureOfError(error)
     onUpdate()
   }
-  const query = { map, timeoutMs, signal, name: 'since', text }
+  const query = { map, timeoutMs, signal, name, text }
   return {
     start: () => void resolveTypedTime(contextOf(backend), query).then(onTime, onError),
     take: () => source?.take(),
     get failure() {
       return refusal ?? source?.failure
+    },
+    get isComplete() {
+      return source?.isComplete === true
     },
     close: () => {
       closed.abort()

@@ -6,6 +6,7 @@ import { groupOfPartition } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { groupsOf } from '../../../client/arguments.ts'
+import type { FeedSpec } from '../../../client/operations/changes/change-feed.ts'
 import { parseMomentCursor } from '../../../client/operations/moments/moment-cursor.ts'
 import type { PollSender } from '../../../client/operations/watches/watch-polls.ts'
 import type { WatchSpec } from '../../../client/operations/watches/watcher.ts'
@@ -14,7 +15,7 @@ import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import { EventStream, type OpenEvents, startEventStream } from '../output/event-stream.ts'
-import { feedEvents } from '../output/feed-events.ts'
+import { END_ID, feedEvents } from '../output/feed-events.ts'
 import { ResponseOutput, targetOf } from '../output/response-output.ts'
 import { SharedPolls } from '../output/shared-polls.ts'
 import { watchEvents } from '../output/watch-events.ts'
@@ -22,7 +23,7 @@ import { rangeOf } from '../ranges.ts'
 import { requestReader } from '../request.ts'
 import { traceOf } from '../tracing.ts'
 import { decodeUrlKey, type Encoding } from '../url-keys.ts'
-import { openSince, startOf } from './watch-start.ts'
+import { openAt, startOf } from './watch-start.ts'
 
 const WATCHES_MAX = 1_200
 const TOO_MANY = `this node has reached its limit of ${WATCHES_MAX} open watches; use another node`
@@ -52,7 +53,7 @@ export class WatchRoutes {
       const sendPoll: PollSender = (poll, send, done) =>
         output.send(poll, (each, finish) => this.#polls.send(each, send, finish), done)
       const senders = { sendPoll, sendScan: output.send }
-      return openSince(backend, { text, timeoutMs, onUpdate }, (since) => {
+      return openAt(backend, { name: 'since', text, timeoutMs, onUpdate }, (since) => {
         const watch = backend.watch({ ...spec, ...senders, since }, onUpdate, traceOf(request))
         return watch && watchEvents(watch, encoding, (change) => output.onTaken(change))
       })
@@ -63,6 +64,10 @@ export class WatchRoutes {
     const { query, headers, timeoutMs } = readChanges(request)
     const { encoding, initial = false, previous = true } = query
     const { from, since: text } = startOf(query, headers['last-event-id'])
+    if (query.until !== undefined && (initial || (!from && text === undefined)))
+      throw new BadRequest('until needs since or from, and cannot be combined with initial')
+    // An EventSource reconnects after every stream, until it gets this status.
+    if (query.until !== undefined && from === END_ID) return void reply.code(204).send()
     if (from !== undefined && !(from === '' ? initial : parseMomentCursor(from)))
       throw new BadRequest(`from must be the cursor of a feed or snapshot, not ${quoteValue(from)}`)
     const spec = { ...watchTarget(query, encoding), timeoutMs, initial, previous }
@@ -70,9 +75,13 @@ export class WatchRoutes {
       const backend = this.#backend(request)
       const partitions = spec.groupsOf(backend.map()?.settings.partitions ?? 1).length
       const output = (): ResponseOutput => this.#outputOf(reply)
-      return openSince(backend, { text, timeoutMs, onUpdate }, (since) =>
+      const open = (moments: Pick<FeedSpec, 'from' | 'until'>) =>
         feedEvents({ partitions, encoding, output, onUpdate }, (limits) =>
-          backend.changes({ ...spec, ...limits, from: since ?? from }, onUpdate, traceOf(request))
+          backend.changes({ ...spec, ...limits, ...moments }, onUpdate, traceOf(request))
+        )
+      return openAt(backend, { name: 'since', text, timeoutMs, onUpdate }, (since) =>
+        openAt(backend, { name: 'until', text: query.until, timeoutMs, onUpdate }, (until) =>
+          open({ from: since ?? from, until })
         )
       )
     })
