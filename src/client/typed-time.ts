@@ -1,11 +1,14 @@
 import { parseDuration } from '../base/platform/units.ts'
 import type { ClusterMap } from '../base/protocol/cluster-map.ts'
 import { invalid } from '../base/protocol/errors.ts'
+import { momentAt } from '../base/protocol/moment.ts'
 import type { CallContext } from './operations/call-context.ts'
 import {
+  areStampsAhead,
   describeRange,
   type MomentOutcome,
-  resolveMoment
+  resolveMoment,
+  STAMPS_AHEAD
 } from './operations/moments/history-range.ts'
 import {
   type At,
@@ -92,13 +95,15 @@ export async function resolveTypedTime(
   const { range } = await toPromise<MomentOutcome>(signal, (done) =>
     resolveMoment(context, { map, timeoutMs }, done)
   )
-  if (time.type === 'invalid') {
-    const quoted = JSON.stringify(text.slice(0, TEXT_LENGTH_MAX))
-    throw invalid(`${name}: ${quoted} ${time.problem}; ${describeRange(range)}`)
-  }
-  // A Date would miss the writes of the current millisecond.
+  const quoted = JSON.stringify(text.slice(0, TEXT_LENGTH_MAX))
+  const refusal = (problem: string) =>
+    invalid(`${name}: ${quoted} ${problem}; ${describeRange(range)}`)
+  if (time.type === 'invalid') throw refusal(time.problem)
+  // The start of the current millisecond would miss the writes in it.
   if (time.ms === 0) return formatMomentCursor(map.clusterId, range.now)
-  return new Date(Math.max(0, range.time - time.ms))
+  if (areStampsAhead(range)) throw refusal(`is ${STAMPS_AHEAD}`)
+  // Unlike a date, a cursor stays exact when the wall clocks are set.
+  return formatMomentCursor(map.clusterId, momentAt(Math.max(1, range.time - time.ms)))
 }
 
 const refuse = (problem: string): TypedTime => ({ type: 'invalid', problem })

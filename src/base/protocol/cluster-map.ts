@@ -1,5 +1,6 @@
 import { assert } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
+import { type Corrected, readCorrections, writeCorrections } from './dates.ts'
 import type { ClusterId, GroupId, LogId, NodeId, ReplicaId, StoreId } from './ids.ts'
 import type { PLACEMENT_MODES, SETTING_BOUNDS } from './limits.ts'
 import { asHexId } from './msgpack.ts'
@@ -114,7 +115,7 @@ interface HistoryVersions extends HistoryVersion {
 }
 
 /** The state of the system group. Every node and client caches a copy. */
-export interface ClusterMap {
+export interface ClusterMap extends Corrected {
   readonly clusterId: ClusterId
   /** Grows with every change of the map. */
   readonly epoch: number
@@ -159,6 +160,8 @@ const LOGS_MAP_VERSION = 4
 const PREFERENCES_MAP_VERSION = 5
 /** The format of a map with sets of nodes or destinations. It needs cluster version 4. */
 const SETS_MAP_VERSION = 6
+/** The format of a map with corrections of the clocks. It needs cluster version 5. */
+const CLOCK_MAP_VERSION = 7
 const SET_FLAGS = {
   sets: 1,
   spares: 2,
@@ -219,7 +222,8 @@ export function decodeNodeRecord(bytes: Uint8Array): NodeRecord {
  * A placement is group · count, members. A member is replica · 2 * node index + (1 if voter). Node
  * indexes count the nodes, then the unlisted ids; they keep 4,096 placements at 40 KiB.
  * Version 3 ends with the policy. Version 4 goes on with `writeLogs`; its policy may be empty.
- * Version 5 goes on with `writePreferences`, and version 6 with `writeSets`.
+ * Version 5 goes on with `writePreferences`, version 6 with `writeSets`, and version 7 with
+ * `writeCorrections`.
  */
 export function encodeClusterMap(map: ClusterMap): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -294,11 +298,13 @@ export function writeMap(writer: ByteWriter, map: ClusterMap): NodeIndexes {
   if (version >= LOGS_MAP_VERSION) writeLogs(writer, map, nodeIndexes)
   if (version >= PREFERENCES_MAP_VERSION) writePreferences(writer, map)
   if (version >= SETS_MAP_VERSION) writeSets(writer, map)
+  if (version >= CLOCK_MAP_VERSION) writeCorrections(writer, map)
   return nodeIndexes
 }
 
 /** The oldest format that can hold `map`. */
 function formatOf(map: ClusterMap): number {
+  if (map.clockCorrections !== undefined) return CLOCK_MAP_VERSION
   if (setFlagsOf(map) !== 0 || map.destinations !== undefined) return SETS_MAP_VERSION
   if (hasPreferences(map)) return PREFERENCES_MAP_VERSION
   if (map.settings.logs !== undefined || map.placements.some(hasLogFields)) return LOGS_MAP_VERSION
@@ -465,7 +471,7 @@ function indexUnlistedNodes(
 
 export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
   const version = reader.u8()
-  if (version < MAP_VERSION || version > SETS_MAP_VERSION)
+  if (version < MAP_VERSION || version > CLOCK_MAP_VERSION)
     throw new Malformed('unknown cluster map version')
   const clusterId = asHexId(readName(reader))
   const epoch = reader.varint()
@@ -503,6 +509,7 @@ export function readMap(reader: ByteReader): { map: ClusterMap; names: readonly 
   if (version >= LOGS_MAP_VERSION) map = readLogs(reader, map, names)
   if (version >= PREFERENCES_MAP_VERSION) map = readPreferences(reader, map)
   if (version >= SETS_MAP_VERSION) map = readSets(reader, map)
+  if (version >= CLOCK_MAP_VERSION) map = { ...map, ...readCorrections(reader) }
   return { map, names }
 }
 

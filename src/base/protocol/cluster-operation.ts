@@ -11,6 +11,7 @@ import {
   writeDestinations
 } from './cluster-map.ts'
 import { type ClusterView, decodeClusterView, encodeClusterView } from './cluster-view.ts'
+import type { ClockCorrection } from './dates.ts'
 import type { GroupId, LogId, NodeId } from './ids.ts'
 import { PLACEMENT_MODES } from './limits.ts'
 import { readGroups, writeGroups } from './log-change.ts'
@@ -64,6 +65,7 @@ export type PlacementChange = { readonly epoch: number } & (
   | { readonly type: 'set-destinations'; readonly destinations: readonly Destination[] }
   /** Marks a node as down after a long outage, or as removed once it has no replicas. */
   | { readonly type: 'mark-down' | 'mark-removed'; readonly node: NodeId }
+  | ({ readonly type: 'correct-clock' } & ClockCorrection)
   /** Replaces the damaged replica of `group` with a new one on the same node. */
   | { readonly type: 'renew'; readonly node: NodeId; readonly group: GroupId }
   | {
@@ -109,7 +111,8 @@ const CHANGE = {
   weight: 16,
   regroup: 18,
   'set-destinations': 19,
-  'record-backup': 20
+  'record-backup': 20,
+  'correct-clock': 21
 } as const
 /** The tag of a `set` that has `logs` after the other settings. */
 const SET_WITH_LOGS = 14
@@ -193,6 +196,8 @@ function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation)
     writer.varint(change.version)
   } else if (change.type === 'record-backup') {
     writer.varint(change.time)
+  } else if (change.type === 'correct-clock') {
+    writer.varint(change.at).signed(change.offsetMs)
   } else if (change.type === 'policy') {
     writer.bytes(change.change)
   } else if (change.type === 'place') {
@@ -275,6 +280,8 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
       return { type, version: reader.varint() }
     case 'record-backup':
       return { type, time: reader.varint() }
+    case 'correct-clock':
+      return { type, epoch: reader.varint(), at: reader.varint(), offsetMs: reader.signed() }
     case 'policy':
       return { type, change: reader.bytes() }
     case 'mark-down':

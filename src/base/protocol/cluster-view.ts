@@ -50,6 +50,8 @@ export interface ClusterView {
   readonly reports?: ReadonlyMap<NodeId, HealthReport> | undefined
   /** A node knows only its own load. Absent if the reporting node is below version 4. */
   readonly loads?: ReadonlyMap<NodeId, NodeLoad> | undefined
+  /** The wall clocks minus cluster time, if that is not the offset that the map has recorded. */
+  readonly unrecordedOffsetMs?: number | undefined
   /**
    * Set if the receiver lacks permission to see the status. The view then has only routing data.
    */
@@ -78,7 +80,8 @@ const VIEW_VERSION = 4
  * `reader` is the receiver's protocol version. From version 2 on, the version of each node follows
  * (0 if unknown), then optionally a refusal (code u8, message). From version 3 on, the code 0 and
  * each node's report (empty if unknown) take its place. From version 4 on, the reports may be
- * followed by count, loads (node index, load). The receiver ignores any further bytes.
+ * followed by count, loads (node index, load), and from version 5 on, these by unrecordedOffsetMs.
+ * The receiver ignores any further bytes.
  */
 export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -113,12 +116,15 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   writer.varint(view.waiting)
   if (reader >= 2) {
     for (const { id } of view.map.nodes) writer.varint(view.versions?.get(id) ?? 0)
-    const { refusal, reports, loads } = view
+    const { refusal, reports, loads, unrecordedOffsetMs } = view
     if (refusal !== undefined)
       writer.u8(refusal.code === 'unauthenticated' ? 1 : 2).text(refusal.message)
     else if (reader >= 3 && reports !== undefined) {
       writeReports(writer.u8(0), view.map, reports, reader)
-      if (reader >= LOADS_SINCE && loads !== undefined) writeLoads(writer, loads, nodeIndexes)
+      if (reader >= LOADS_SINCE && loads !== undefined) {
+        writeLoads(writer, loads, nodeIndexes)
+        if (reader >= 5 && unrecordedOffsetMs !== undefined) writer.signed(unrecordedOffsetMs)
+      }
     }
   }
   return writer.finish()

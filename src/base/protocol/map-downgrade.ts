@@ -2,8 +2,10 @@ import type { ClusterMap } from './cluster-map.ts'
 import { LOGS_DEFAULT, logsDefault, SPLIT_SIZE_DEFAULT, splitSizeOf } from './log-settings.ts'
 
 /** Omits what a receiver of protocol `version` cannot read. */
-export function mapFor(version: number, map: ClusterMap): ClusterMap {
-  if (version >= 4) return map
+export function mapFor(version: number, full: ClusterMap): ClusterMap {
+  if (version >= 5) return full
+  const { clockCorrections: _, ...map } = full
+  if (version === 4) return map
   const older = withoutSets(withoutHistory(map))
   return version === 3 ? older : withoutLogs(older)
 }

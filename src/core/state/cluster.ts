@@ -19,6 +19,7 @@ import {
   type PlacementTarget
 } from '../../base/protocol/cluster-operation.ts'
 import type { Operation } from '../../base/protocol/command.ts'
+import { withCorrection } from '../../base/protocol/dates.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
 import { changingLogs, placementOf } from '../../base/protocol/log-placement.ts'
@@ -221,6 +222,8 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
       const isDue = change.time >= (map.lastBackupAt ?? 0) + BACKUP_INTERVAL_MS_MIN
       return isDue ? { ...map, lastBackupAt: change.time } : map
     }
+    case 'correct-clock':
+      return withCorrection(map, change)
     case 'policy':
       return applyPolicyChange(map, change.change)
     case 'upgrade':

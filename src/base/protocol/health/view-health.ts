@@ -7,7 +7,11 @@ import { decodeHealthReport, type HealthReport } from './report.ts'
 
 export function readViewHealth(reader: ByteReader, map: ClusterMap, names: readonly NodeId[]) {
   const reports = readReports(reader, map)
-  return { reports, ...(reader.remaining > 0 && { loads: readLoads(reader, names) }) }
+  return {
+    reports,
+    ...(reader.remaining > 0 && { loads: readLoads(reader, names) }),
+    ...(reader.remaining > 0 && { unrecordedOffsetMs: reader.signed() })
+  }
 }
 
 function readReports(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, HealthReport> {

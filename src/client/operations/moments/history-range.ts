@@ -1,12 +1,19 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import {
+  type Corrected,
+  clusterTimeOf,
+  dateOfMoment,
+  dateOfStamp
+} from '../../../base/protocol/dates.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { HistoryRange } from '../../../base/protocol/history-range.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { momentAt, timeOfMoment } from '../../../base/protocol/moment.ts'
-import { STAMP_LEAD_MS_MAX, type Stamp, timeOfStamp } from '../../../base/protocol/stamp.ts'
+import { STAMP_LEAD_MS_MAX, type Stamp } from '../../../base/protocol/stamp.ts'
 import type { CallOutcome } from '../../routing/types.ts'
 import type { CallContext } from '../call-context.ts'
+import { ambiguityOf } from './ambiguous-dates.ts'
 import { allGroups, callAll, cancellable } from './call-all.ts'
 import { type At, parseMomentCursor } from './moment-cursor.ts'
 
@@ -25,6 +32,8 @@ interface RangeQuery {
 type Outcome<T> = ({ readonly ok: true } & T) | { readonly ok: false; readonly failure: Failure }
 export type RangeOutcome = Outcome<{ readonly range: HistoryRange }>
 export type MomentOutcome = Outcome<{ readonly range: HistoryRange; readonly stamp: Stamp }>
+
+export const STAMPS_AHEAD = 'ambiguous, because clocks were set back, so use a cursor'
 
 const RETRY_MS = 100
 const RETRIES_MAX = 20
@@ -77,45 +86,59 @@ export function resolveMoment(
 
 function commonRange(outcomes: readonly CallOutcome<'history-range'>[]): RangeOutcome {
   const range = { oldest: 0, now: 0, time: 0, isEnabled: false }
+  let corrected: Corrected = {}
+  let unrecordedOffsetMs: number | undefined
   for (const outcome of outcomes) {
     if (!outcome.ok) return outcome
     for (const field of ['oldest', 'now', 'time'] as const)
       range[field] = Math.max(range[field], outcome.range[field])
     range.isEnabled ||= outcome.range.isEnabled
+    if (correctedAt(outcome.range) > correctedAt(corrected)) corrected = outcome.range
+    unrecordedOffsetMs ??= outcome.range.unrecordedOffsetMs
   }
-  return { ok: true, range }
+  const { clockCorrections } = corrected
+  return { ok: true, range: { ...range, clockCorrections, unrecordedOffsetMs } }
 }
 
-function isEarly({ isEnabled, oldest, now }: HistoryRange, at: At | undefined): boolean {
-  const leadMs = at instanceof Date ? at.getTime() - timeOfMoment(now) : 0
+const correctedAt = ({ clockCorrections }: Corrected): number => clockCorrections?.at(-1)?.at ?? 0
+
+function isEarly(range: HistoryRange, at: At | undefined): boolean {
+  const { isEnabled, oldest, now } = range
+  const leadMs = at instanceof Date ? at.getTime() - dateOfMoment(range, now) : 0
   return isEnabled && (oldest === Infinity || (leadMs > 0 && leadMs <= CLOCK_LEAD_MS_MAX))
 }
 
 function stampIn(range: HistoryRange, { map, at }: RangeQuery): Stamp | Failure {
-  const { oldest, now, time, isEnabled } = range
+  const { oldest, now, isEnabled } = range
   if (!isEnabled)
     return refusal('history is off; "keymesh cluster set history 24h" keeps future changes')
   if (oldest === Infinity)
     return failure('compacted', 'a partition has no history now; see "keymesh status"')
   if (at === undefined) return now
   const cursor = at instanceof Date ? undefined : parseMomentCursor(at)
-  const stamp = at instanceof Date ? momentAt(at.getTime()) : cursor?.stamp
+  const stamp = at instanceof Date ? momentAt(clusterTimeOf(range, at.getTime())) : cursor?.stamp
   if (stamp === undefined || (cursor && !map.clusterId.startsWith(cursor.cluster)))
     return refusal('the cursor belongs to another cluster')
   const explain = (problem: string): string =>
-    `${isoTime(cursor ? timeOfMoment(stamp) : Number(at))} is ${problem}; ${describeRange(range)}`
+    `${isoTime(cursor ? dateOfMoment(range, stamp) : Number(at))} is ${problem}; ${describeRange(range)}`
+  const reason = at instanceof Date && ambiguityOf(at.getTime(), range, map.clusterVersion)
+  if (reason)
+    return refusal(explain(`ambiguous, because ${reason}; use a cursor, or a duration such as 10m`))
   if (stamp < oldest) return failure('compacted', explain('too old'))
   // A cursor may come from a partition whose clock is ahead of those that were asked.
   if (timeOfMoment(stamp) > timeOfMoment(now) + (cursor ? STAMP_LEAD_MS_MAX : 0))
     return refusal(explain('in the future'))
-  if (!cursor && timeOfMoment(now) > time + STAMP_LEAD_MS_MAX)
-    return refusal(explain('ambiguous, because clocks were set back, so use a cursor'))
-  return stamp
+  return !cursor && areStampsAhead(range) ? refusal(explain(STAMPS_AHEAD)) : stamp
 }
 
+/** Changes then appear later than they were made, so only a cursor names a moment. */
+export const areStampsAhead = ({ now, time }: HistoryRange): boolean =>
+  timeOfMoment(now) > time + STAMP_LEAD_MS_MAX
+
 /** The range must have an oldest moment. */
-export const describeRange = ({ oldest, now }: HistoryRange): string =>
-  `the history reaches from ${isoTime(timeOfStamp(oldest) + 1)} to ${isoTime(timeOfMoment(now))}`
+export const describeRange = (range: HistoryRange): string =>
+  `the history reaches from ${isoTime(dateOfStamp(range, range.oldest) + 1)} ` +
+  `to ${isoTime(dateOfMoment(range, range.now))}`
 
 const refusal = (message: string): Failure => failure('invalid_argument', message)
 const isoTime = (time: number): string => new Date(time).toISOString()
