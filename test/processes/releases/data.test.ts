@@ -3,21 +3,26 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { scaled } from '../../scale.ts'
 import { NodeSandbox } from '../harness.ts'
-import { type Build, CURRENT_BUILD, releasedBuild } from '../released.ts'
+import { CURRENT_BUILD, type Release, releasedBuild } from '../released.ts'
 import { withSampleData } from './sample-data.ts'
 
-// The current build opens the data directories and backups of version 3, with every kind of data.
+// The current build opens the data directories and backups of the releases, with every kind of data.
 
 const BACKUPS = join(import.meta.dirname, 'backups')
-const released = releasedBuild(3)
+const RELEASES = scaled<Release[]>([4], [3, 4])
 const portsOf = () => ({ redis: 0 })
 
-test.skipIf(released === undefined)('the data directories of version 3 open', async () => {
-  const old = released as Build
+test.for(RELEASES)('the data directories of version %i open', async (version, { skip }) => {
+  const old = releasedBuild(version) ?? skip()
   await using sandbox = new NodeSandbox()
   const options = { nodes: scaled(1, 3), partitions: 8, logs: 2, portsOf }
   const before = await sandbox.cluster({ ...options, program: old.programUrl }).start()
-  const token = await withSampleData(old, before.nodes[0], (data) => data.write())
+  const hasHistory = version >= 4
+  if (hasHistory) await before.run('cluster', 'set', 'history', '1h')
+  const { token, cursors } = await withSampleData(old, before.nodes[0], async (data) => ({
+    token: await data.write(),
+    cursors: hasHistory ? await data.takeCursors() : undefined
+  }))
   // A shutdown flushes the first writes to the state store. The kill leaves later ones in the log.
   await before.stop()
   await before.restartExited()
@@ -36,6 +41,10 @@ test.skipIf(released === undefined)('the data directories of version 3 open', as
   await withSampleData(old, after.nodes[0], (data) => data.check(token))
   await withSampleData(CURRENT_BUILD, after.nodes[0], async (data) => {
     await data.check(token)
+    if (cursors) await data.checkHistory(cursors)
+    await data.run('cluster', 'upgrade')
+    await data.check(token)
+    if (cursors) await data.checkHistory(cursors)
     const { kv } = data
     expect(await kv.getEntry('lock')).toMatchObject({ value: 'leased', ...leased })
     expect(await kv.increment('counter', 1, { fence })).toMatchObject({ value: 9 })

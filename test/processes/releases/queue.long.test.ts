@@ -17,31 +17,34 @@ async function runOne(jobs: Queue<string>, problem?: string): Promise<string> {
   return seen
 }
 
-test('released and current programs share a queue', async ({ skip }) => {
-  const build = releasedBuild(3) ?? skip()
-  await using sandbox = new NodeSandbox()
-  const data = join(sandbox.directory, 'node')
-  await using node = await createNode({ data, listen: '127.0.0.1:0', http: 0, bootstrap: true })
-  await node.ready
-  const client: typeof import('../../../src/client/index.ts') = await import(
-    build.module('client/index.js')
-  )
-  const layer: { queue: typeof queue } = await import(build.module('layers/queue/index.js'))
-  await using kv = await client.connect({ seeds: node.p2p, timeout: 30_000 })
-  const [old, current] = [layer.queue<string>(kv, 'q'), queue<string>(node.kv, 'q')]
-  const letterOf = async (jobs: Queue<string>) => (await jobs.deadLetters().next()).value
+test.for([3, 4] as const)(
+  'programs of version %i share a queue with current ones',
+  async (version, { skip }) => {
+    const build = releasedBuild(version) ?? skip()
+    await using sandbox = new NodeSandbox()
+    const data = join(sandbox.directory, 'node')
+    await using node = await createNode({ data, listen: '127.0.0.1:0', http: 0, bootstrap: true })
+    await node.ready
+    const client: typeof import('../../../src/client/index.ts') = await import(
+      build.module('client/index.js')
+    )
+    const layer: { queue: typeof queue } = await import(build.module('layers/queue/index.js'))
+    await using kv = await client.connect({ seeds: node.p2p, timeout: 30_000 })
+    const [old, current] = [layer.queue<string>(kv, 'q'), queue<string>(node.kv, 'q')]
+    const letterOf = async (jobs: Queue<string>) => (await jobs.deadLetters().next()).value
 
-  const id = await kv.transaction(async (tx) => old.add(tx, 'a'))
-  expect([await runOne(old, '1'), await runOne(current, '2')]).toEqual(['a 1', 'a 2'])
-  expect(await letterOf(old)).toEqual({ id, value: 'a', error: 'Error: 2' })
-  await old.retry(id)
-  expect([await runOne(current, '3'), await runOne(old, '4')]).toEqual(['a 1', 'a 2'])
-  // The stack of the earlier error is still stored.
-  expect(await letterOf(current)).toEqual({ id, value: 'a', error: 'Error: 4' })
-  await current.discard(id)
+    const id = await kv.transaction(async (tx) => old.add(tx, 'a'))
+    expect([await runOne(old, '1'), await runOne(current, '2')]).toEqual(['a 1', 'a 2'])
+    expect(await letterOf(old)).toEqual({ id, value: 'a', error: 'Error: 2' })
+    await old.retry(id)
+    expect([await runOne(current, '3'), await runOne(old, '4')]).toEqual(['a 1', 'a 2'])
+    // The stack of the earlier error is still stored.
+    expect(await letterOf(current)).toEqual({ id, value: 'a', error: 'Error: 4' })
+    await current.discard(id)
 
-  await current.add('b', { key: 'k' })
-  expect([await runOne(old), await current.cancel('k')]).toEqual(['b 1', false])
-  await current.add('c', { key: 'k' })
-  expect([await runOne(current), await kv.count()]).toEqual(['c 1', 0])
-})
+    await current.add('b', { key: 'k' })
+    expect([await runOne(old), await current.cancel('k')]).toEqual(['b 1', false])
+    await current.add('c', { key: 'k' })
+    expect([await runOne(current), await kv.count()]).toEqual(['c 1', 0])
+  }
+)

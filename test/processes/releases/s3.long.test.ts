@@ -5,7 +5,7 @@ import { fixedPorts } from '../../../cluster/process-cluster.ts'
 import { runCommand } from '../command.ts'
 import { startS3Cluster } from '../files/s3-node.ts'
 import { NodeSandbox } from '../harness.ts'
-import { CURRENT_BUILD, releasedBuild } from '../released.ts'
+import { CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../released.ts'
 
 const Bucket = 'documents'
 const Body = 'x'.repeat(9_000)
@@ -25,7 +25,7 @@ async function expectFolders(s3: S3): Promise<void> {
 }
 
 test('S3 works during an update, and released programs keep tags', async ({ skip }) => {
-  const program = (releasedBuild(3) ?? skip()).programUrl
+  const program = (releasedBuild(LATEST_RELEASE) ?? skip()).programUrl
   await using sandbox = new NodeSandbox()
   const options = { partitions: 16, program, portsOf: await fixedPorts(3) }
   const { cluster, clientOf } = await startS3Cluster(sandbox, options)
@@ -37,13 +37,11 @@ test('S3 works during an update, and released programs keep tags', async ({ skip
   await uploadThrough(current, old, 'c/1')
   await expectFolders(current)
   const at = { Bucket, Key: 'tagged' }
-  const put = () => current.putObject({ ...at, Body, Tagging: 'a=1' })
-  await expect(put()).rejects.toThrow('keymesh cluster upgrade')
+  await current.putObject({ ...at, Body, Tagging: 'a=1' })
 
   for (const i of [1, 2]) await cluster.update(i, CURRENT_BUILD.programUrl)
   const args = ['cluster', 'upgrade', '--seed', cluster.seeds.join(), '--timeout', '60s']
   expect(await runCommand(args)).toMatchObject({ code: 0 })
-  await expect.poll(put).toHaveProperty('ETag')
   await expectFolders(current)
 
   // `cluster.run` uses the released command line.

@@ -21,6 +21,11 @@ const LARGE_FILE = '0123456'.repeat(50_000)
 /** Stored in several pages. */
 const LARGE_LIST = Array.from({ length: 2_000 }, (_, i) => `item ${i}`)
 
+const APP = { prefix: 'app/' }
+
+/** The cursors of a snapshot and of a watch, for the same state. */
+type Cursors = Readonly<Record<'moment' | 'watch', string>>
+
 /** Writes and checks one example of each kind of data, with the library and command of a build. */
 export class SampleData {
   readonly kv: ClientModule.KeyMesh
@@ -100,6 +105,35 @@ export class SampleData {
     const headers = { authorization: `Bearer ${token}` }
     equal((await fetch(`${url}/v1/kv/app/0`, { headers })).status, 200)
     equal((await fetch(`${url}/v1/kv/counter`, { headers })).status, 403)
+  }
+
+  /** Call it between `write` and `change`, in a cluster with history. */
+  async takeCursors(): Promise<Cursors> {
+    const snapshot = await this.kv.snapshot(APP)
+    await snapshot.close()
+    ok(snapshot.cursor, 'the snapshot has no cursor')
+    for await (const { cursor } of this.kv.watch(APP))
+      return { moment: snapshot.cursor, watch: cursor }
+    throw new Error('the watch has ended without an event')
+  }
+
+  /** Checks that the cursors show the result of `write`, and lead to that of `change`. */
+  async checkHistory({ moment, watch }: Cursors): Promise<void> {
+    const { kv } = this
+    const snapshot = await kv.snapshot({ at: moment })
+    deepEqual(await snapshot.getMany([...KEYS, 'deleted']), Array(KEYS.length + 1).fill('first'))
+    await snapshot.close()
+    const expected = KEYS.map((key) => `${key} was first`).sort()
+    const describe = (
+      event: ClientModule.KeyEvent<unknown> | ClientModule.Change<unknown>
+    ): string[] => (event.type === 'put' ? [`${event.key} was ${event.previous?.value}`] : [])
+    const [fed, watched]: [string[], string[]] = [[], []]
+    for await (const { events } of kv.changes({ ...APP, from: moment }))
+      if (fed.push(...events.flatMap(describe)) >= KEYS.length) break
+    deepEqual(fed.sort(), expected)
+    for await (const event of kv.watch({ ...APP, from: watch, previous: true }))
+      if (watched.push(...describe(event)) >= KEYS.length) break
+    deepEqual(watched.sort(), expected)
   }
 
   /** Runs a `keymesh` command, and returns its output. */

@@ -139,7 +139,7 @@ test('counters keep their type even if the stored map predates the upgrade', () 
   fixture.run(100)
   const { disk, server } = fixture.node(2)
   const map = server?.membership.map as ClusterMap
-  expect(map.clusterVersion).toBe(4)
+  expect(map.clusterVersion).toBe(5)
   saveMap(disk, { ...map, clusterVersion: 1 })
   for (const node of fixture.nodes) node.kill()
   expect(recover(fixture, 2).map.clusterVersion).toBeGreaterThanOrEqual(2)

@@ -123,12 +123,12 @@ function upgradeEntry({ sim }: SimulatedCluster): Uint8Array {
 }
 
 test('a new cluster starts at the highest version that all nodes support', () => {
-  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([4, 4, 4])
-  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 3 })
+  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([5, 5, 5])
+  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 4 })
   for (const node of mixed.nodes.slice(0, 2)) node.version = undefined
   mixed.boot()
   expect(mixed.runTo(20_000, () => mixed.isHealthy)).toBe(true)
-  expect(mixed.nodes.map(versionOf)).toEqual([3, 3, 3])
+  expect(mixed.nodes.map(versionOf)).toEqual([4, 4, 4])
 })
 
 test('nodes update and roll back under load until the cluster is upgraded', () => {
@@ -277,11 +277,11 @@ test('a node that is too old is rejected, and both sides log the reason', () => 
   const log = new RecordingLogger()
   const cluster = startCluster('too old', 4, 1, { logger: log })
   const late = cluster.nodes[3] as SimulatedNode
-  late.version = 3
+  late.version = 4
   late.boot()
   cluster.run(5_000)
   expect(late.server?.membership.isMember).toBe(false)
-  const versions = /refused node runs version 3, and the cluster runs version 4/
+  const versions = /refused node runs version 4, and the cluster runs version 5/
   expect(log.of('peer refused')).toContainEqual({
     peer: 'node4',
     reason: expect.stringMatching(versions)
@@ -297,7 +297,7 @@ test('removed nodes of an incompatible version leave the members ready', () => {
   const [members, leaving] = [cluster.nodes.slice(0, 3), cluster.nodes.slice(3)]
   for (const node of leaving) {
     node.kill(false)
-    node.version = 6
+    node.version = 7
     node.boot()
   }
   cluster.run(3_000)

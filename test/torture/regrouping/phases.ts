@@ -39,6 +39,8 @@ function phase(name: string, run: (operator: Operator) => Promise<void>): Fault 
 }
 
 async function update(operator: Operator): Promise<void> {
+  // A cluster that formed before version 4 still has this placement.
+  await operator.run('cluster', 'set', 'placement', 'partitions')
   for (let node = 0; node < TOPOLOGY.nodes; node++) {
     await operator.update(node)
     await operator.awaitSettled(

@@ -1,6 +1,5 @@
 import type { Random } from '../../../base/platform/random.ts'
 import type { OperatorChange } from '../../../base/protocol/cluster-operation.ts'
-import { HISTORY_SINCE } from '../../../base/protocol/formats.ts'
 import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import { historyBytesOf, historyMsOf } from '../../../base/protocol/history.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -34,12 +33,9 @@ const SHORT_PAUSE_MS: DurationRange = [100, 2_000]
 const LEAD_MS: DurationRange = [1, 3_000]
 const TIMEOUT_MS = 3_000
 
-/** By default, most seeds that begin with a rolling update keep it, and so have no history. */
 export function drawHistory(sim: Simulator, modes?: readonly HistoryMode[]): HistoryShape {
   const random = sim.random.fork('history mode')
-  const suitable: readonly HistoryMode[] = startsOutdated(sim)
-    ? ['off', 'off', 'off', 'upgraded']
-    : ['off', 'on', 'trimmed', 'switched']
+  const suitable = HISTORY_MODES.filter((mode) => mode !== 'upgraded' || startsOutdated(sim))
   const mode = pick(random, modes ?? suitable)
   if (mode === 'on' || mode === 'switched') return { mode, history: FULL_HISTORY }
   if (mode !== 'trimmed') return { mode }
@@ -61,8 +57,7 @@ export class HistoryFaults {
     this.#mode = mode
     this.#random = cluster.sim.random.fork('history settings')
     this.#process = cluster.sim.spawn('history settings')
-    if (mode === 'upgraded') upgrades.startUpdated(HISTORY_SINCE - 1)
-    else if (mode !== 'off') upgrades.disable()
+    if (mode === 'upgraded') upgrades.startUpdated()
   }
 
   start(): void {
@@ -70,7 +65,7 @@ export class HistoryFaults {
     if (this.#random.below(3) > 0) this.#repeat(SHORT_PAUSE_MS, () => this.#advanceStamps())
     if (this.#mode === 'switched') this.#repeat(PAUSE_MS, () => this.#request(this.#drawChange()))
     if (this.#mode === 'upgraded')
-      this.#repeat(SHORT_PAUSE_MS, () => this.#request(stepToHistory(this.#cluster)))
+      this.#repeat(SHORT_PAUSE_MS, () => this.#request(this.#stepToUpgradedHistory()))
   }
 
   stop(): void {
@@ -97,6 +92,12 @@ export class HistoryFaults {
     return { type: 'set', settings: isOn ? { historyMs: pick(this.#random, ages) } : FULL_HISTORY }
   }
 
+  #stepToUpgradedHistory(): OperatorChange | undefined {
+    return newestMap(this.#cluster)?.clusterVersion === PROTOCOL_VERSION
+      ? stepToHistory(this.#cluster)
+      : { type: 'upgrade', version: PROTOCOL_VERSION }
+  }
+
   #request(change: OperatorChange | undefined): void {
     if (change === undefined) return
     this.count++
@@ -104,13 +105,13 @@ export class HistoryFaults {
   }
 }
 
-/** The next change that a cluster needs in order to keep all history, if any. */
+/** The change that a cluster needs in order to keep all history, if any. */
 export function stepToHistory(cluster: SimulatedCluster): OperatorChange | undefined {
   const map = newestMap(cluster)
-  if (map === undefined || map.clusterVersion < HISTORY_SINCE)
-    return { type: 'upgrade', version: PROTOCOL_VERSION }
   const isFull =
-    historyMsOf(map) === FULL_HISTORY.historyMs && historyBytesOf(map) === FULL_HISTORY.historyBytes
+    map !== undefined &&
+    historyMsOf(map) === FULL_HISTORY.historyMs &&
+    historyBytesOf(map) === FULL_HISTORY.historyBytes
   return isFull ? undefined : { type: 'set', settings: FULL_HISTORY }
 }
 

@@ -1,8 +1,6 @@
-import { HISTORY_SINCE } from '../../../../src/base/protocol/formats.ts'
 import type { Stamp } from '../../../../src/base/protocol/stamp.ts'
 import type { SimulatedCluster } from '../../../../src/testing/simulation/cluster.ts'
 import { requestChange, stepToHistory } from '../../../../src/testing/simulation/faults/history.ts'
-import { newestMap } from '../../../../src/testing/simulation/invariants/placement.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
 import { clientCaller, contextOf, withChecks } from '../../harness/callers.ts'
 import { settle } from '../../harness/liveness.ts'
@@ -81,7 +79,7 @@ export class HistoryWorkload implements Workload {
   /** After the faults, turns the history on and demands that every kind of read succeeds. */
   finish(): void {
     const { cluster } = this.#reference
-    if (canHaveHistory(cluster)) this.#readAll()
+    this.#readAll()
     this.#feed.close()
     settle(cluster, FINISHED_MS_MAX, () => (this.#isIdle ? undefined : 'a snapshot does not end'))
   }
@@ -147,17 +145,4 @@ export class HistoryWorkload implements Workload {
     const spec = { context, map, prefix: workers.oneOf(PREFIXES), at, pauseMs, onEnd }
     new CheckedSnapshot(this.#reference, spec).start()
   }
-}
-
-/** An upgrade needs a link to every member. */
-function canHaveHistory(cluster: SimulatedCluster): boolean {
-  const { clusterVersion = 0, nodes = [] } = newestMap(cluster) ?? {}
-  const { intactNodes } = cluster
-  const isLinked = (id: string): boolean =>
-    intactNodes.some(({ name }) => name === id) &&
-    intactNodes.every(({ server }) => server?.versions.of(id) !== undefined)
-  return (
-    clusterVersion >= HISTORY_SINCE ||
-    nodes.every(({ id, state }) => state === 'removed' || isLinked(id))
-  )
 }

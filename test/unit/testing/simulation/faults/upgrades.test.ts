@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
 import { SimulatedCluster } from '../../../../../src/testing/simulation/cluster.ts'
 import { Upgrades } from '../../../../../src/testing/simulation/faults/upgrades.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
@@ -9,19 +10,21 @@ function drawRun(version: number): { cluster: SimulatedCluster; upgrades: Upgrad
   for (let seed = 0; seed < 100; seed++) {
     const cluster = new SimulatedCluster(new Simulator(`upgrades ${seed}`), SHAPE)
     const upgrades = new Upgrades(cluster)
-    if (cluster.nodes[0]?.initialClusterVersion === version) return { cluster, upgrades }
+    if (cluster.nodes[0]?.version === version) return { cluster, upgrades }
   }
   throw new Error(`no run starts at version ${version}`)
 }
 
-test.for([2, 3])('some runs serve current clients at version %i, and then upgrade', (version) => {
+test('some runs serve current clients at the previous version, and then upgrade', () => {
+  const version = PROTOCOL_VERSION - 1
   const { cluster, upgrades } = drawRun(version)
   const seenByClient = () => cluster.clients[0]?.router.view?.map.clusterVersion
   cluster.boot()
   cluster.runTo(3_000, () => cluster.isHealthy && seenByClient() !== undefined)
   expect([cluster.isHealthy, seenByClient()]).toEqual([true, version])
   upgrades.start()
-  const isUpgraded = () => cluster.nodes.every(({ server }) => server?.versions.cluster === 4)
+  const isUpgraded = () =>
+    cluster.nodes.every(({ server }) => server?.versions.cluster === PROTOCOL_VERSION)
   expect(cluster.runTo(200_000, isUpgraded)).toBe(true)
   expect(cluster.network.malformed).toEqual([])
 })
