@@ -189,7 +189,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/messages.ts',
-        from: 'return this.requests.onReceiving(peer)',
+        from: 'return requestFrames.onReceiving(peer)',
         to: 'return'
       }
     ]

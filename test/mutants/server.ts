@@ -67,7 +67,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/messages.ts',
-        from: 'this.bootChecks.isPending(peer) &&',
+        from: 'bootChecks.isPending(peer) &&',
         to: 'false &&'
       }
     ]

@@ -13,7 +13,6 @@ import type { Replica } from '../replication/replica.ts'
 import { ACCESS_METRICS } from './access/metrics.ts'
 import type { Caller } from './cluster/peer-links.ts'
 import { HEALTH_METRICS } from './health/metrics.ts'
-import { readinessProblems } from './health/readiness.ts'
 import { GROUP_METRICS, type MetricsSource, replicaMax, replicaSum } from './replica-metrics.ts'
 import { INPUT_METRICS } from './requests/input-metrics.ts'
 import { OUTPUT_METRICS } from './requests/output-metrics.ts'
@@ -282,7 +281,7 @@ const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
     }
   ),
   gauge('keymesh_ready', 'Whether /readyz returns 200 (1) or not (0).', ({ server }) =>
-    readinessProblems(server).length === 0 ? 1 : 0
+    server.readiness.problems.length === 0 ? 1 : 0
   ),
   gauge(
     'keymesh_map_epoch',

@@ -4,7 +4,6 @@ import { writeFenced } from '../../client/operations/transactions/fenced-write.t
 import { runTransaction } from '../../client/operations/transactions/transaction.ts'
 import { openWatch } from '../../client/operations/watches/initial-watcher.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
-import { readinessProblems } from '../../core/server/health/readiness.ts'
 import { createLocalContext } from '../../core/server/local-client.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import type { Backend } from './backend.ts'
@@ -52,7 +51,7 @@ export function createBackend(server: NodeServer): NodeBackend {
     updateMap: (map) => server.maps.learn(map),
     clusterId: () => server.membership.map?.clusterId ?? '',
     time: () => server.time.now(),
-    notReadyReasons: () => readinessProblems(server),
+    notReadyReasons: () => server.readiness.problems,
     metrics: () => ''
   }
 }

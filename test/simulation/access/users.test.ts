@@ -13,7 +13,6 @@ import { createCallContext } from '../../../src/client/operations/call-context.t
 import type { LockOutcome } from '../../../src/client/operations/locks/lock-renewal.ts'
 import { openWatch } from '../../../src/client/operations/watches/initial-watcher.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
-import { readinessProblems } from '../../../src/core/server/health/readiness.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { IDENTITY_KEY, roleOf, tokenOf, USERS, userOf } from '../../unit/core/auth/users.ts'
@@ -305,7 +304,9 @@ test('the audit log has logins, writes, refusals and changes, and can be require
   secured.isAuditDiskFull = true
   expect(secured.codeOf(ada, put('ada/{k}1'))).toBe('ok')
   expect(secured.codeOf(ada, put('ada/{k}2'))).toBe('unavailable')
-  expect(secured.servers.flatMap(readinessProblems)).toContain('the audit log cannot be written')
+  expect(secured.servers.flatMap(({ readiness }) => readiness.problems)).toContain(
+    'the audit log cannot be written'
+  )
   secured.isAuditDiskFull = false
   secured.cluster.run(200)
   expect(secured.codeOf(ada, put('ada/{k}3'))).toBe('ok')

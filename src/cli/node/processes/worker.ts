@@ -9,7 +9,6 @@ import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { changeCluster } from '../../../client/operations/cluster/cluster-admin.ts'
 import { machinesOf } from '../../../core/placement/planner.ts'
 import { isRemovedError } from '../../../core/server/cluster/map-manager.ts'
-import { readinessProblems } from '../../../core/server/health/readiness.ts'
 import type { NodeServer } from '../../../core/server/node.ts'
 import { candidateNodes } from '../../../core/state/cluster.ts'
 import { StoreNeedsRestart } from '../../../core/storage/errors.ts'
@@ -78,7 +77,7 @@ class NodeWorker {
     if (message.type === 'scrape') {
       void node.metrics().then((text) => send({ type: 'metrics', text }))
     } else if (message.type === 'probe') {
-      send({ type: 'readiness', problems: readinessProblems(node.server) })
+      send({ type: 'readiness', problems: node.server.readiness.problems })
     } else if (message.type === 'metrics') {
       this.#scrape?.resolve(message.text)
       this.#scrape = undefined

@@ -24,6 +24,8 @@ const INDEXES_MAX = 8
  * majority contradicts it, or if no digest can reach a majority.
  */
 export class ConsistencyCheck {
+  /** The interval of `tick`. */
+  readonly everyMs = 10_000
   readonly #host: ReplicaHost
   readonly #options: ConsistencyCheckOptions
   readonly #claims = new Map<GroupId, LruMap<Index, Claims>>()
@@ -33,7 +35,7 @@ export class ConsistencyCheck {
     this.#options = options
   }
 
-  /** Broadcasts the digests of the local replicas. Call every few seconds. */
+  /** Broadcasts the digests of the local replicas. */
   tick(): void {
     const own: DigestClaim[] = []
     for (const replica of this.#host.replicas()) {

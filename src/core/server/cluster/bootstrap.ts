@@ -1,14 +1,20 @@
 import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster-map.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
+import type { Part } from '../part.ts'
 import type { NodeDeps } from '../ports.ts'
 import type { ClusterClock } from './cluster-clock.ts'
 import type { Formation } from './formation.ts'
+import type { MapExchange } from './map-exchange.ts'
+import type { MapManager } from './map-manager.ts'
 import { createBootstrapMap, type NodeLocation } from './membership.ts'
 import type { Versions } from './versions.ts'
 
 interface BootstrappingNode {
   readonly deps: NodeDeps
   readonly formation: Formation
+  readonly mapExchange: MapExchange
+  readonly maps: MapManager
   readonly time: ClusterClock
   readonly versions: Versions
   readonly services: Pick<ReplicaServices, 'flusher' | 'host'>
@@ -19,29 +25,42 @@ interface BootstrappingNode {
  * before the map exists. Otherwise a crash could leave log entries of a time that no node knows,
  * and the nodes would choose another one from wall clocks that may have been set since.
  */
-export class Bootstrap {
+export class Bootstrap implements Part {
   readonly #node: BootstrappingNode
-  readonly #onFormed: (map: ClusterMap) => void
+  readonly #location: () => NodeLocation
   #time: 'unset' | 'storing' | 'stored' = 'unset'
 
-  constructor(node: BootstrappingNode, onFormed: (map: ClusterMap) => void) {
+  constructor(node: BootstrappingNode, location: () => NodeLocation) {
     this.#node = node
-    this.#onFormed = onFormed
+    this.#location = location
   }
 
-  tick(location: NodeLocation): void {
+  onNodeUp(peer: NodeId): void {
+    this.#node.formation.onLinkChange(peer)
+  }
+
+  onNodeDown(peer: NodeId): void {
+    this.#node.formation.onLinkChange(peer)
+  }
+
+  tick(): void {
     const { deps, formation, time, services } = this.#node
-    const nodes = formation.tick(location)
+    const nodes = formation.tick(this.#location())
     if (nodes === undefined || this.#time === 'storing') return
-    if (this.#time === 'stored') this.#onFormed(this.#mapOf(nodes))
+    if (this.#time === 'stored') this.#form(this.#mapOf(nodes))
     else if (time.bootstrap(nodes, deps.transport.self)) {
       this.#time = 'storing'
       services.flusher.flush(() => {
         this.#time = 'stored'
         // Formation decides again, because a cluster may have found this node meanwhile.
-        if (!services.host.isStopped) this.tick(location)
+        if (!services.host.isStopped) this.tick()
       })
     }
+  }
+
+  #form(map: ClusterMap): void {
+    this.#node.maps.onClusterFormed()
+    this.#node.mapExchange.publish(map)
   }
 
   #mapOf(nodes: readonly NodeRecord[]): ClusterMap {

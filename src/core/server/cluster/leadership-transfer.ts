@@ -6,7 +6,9 @@ import { nodesInLeaderZones } from '../../../base/protocol/log-placement.ts'
 import { firstSiblings } from '../../placement/log-leaders.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { DiskMonitor } from '../data/disk-monitor.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
+import type { Part } from '../part.ts'
 import type { PeerLinks } from './peer-links.ts'
 
 /** A preferred leader must be connected for this long before leadership returns to it. */
@@ -23,13 +25,17 @@ const TRANSFERS_MAX = 8
 const HANDOVER_MS_MAX = 2_000
 const HANDOVER_POLL_MS = 50
 
-interface EvictorDeps {
+interface TransferDeps {
   readonly health: { hasSlowDisk(node: NodeId): boolean }
   readonly host: ReplicaHost
   readonly peerLinks: PeerLinks
 }
 
-interface BalancerDeps extends EvictorDeps {
+interface EvictorDeps extends TransferDeps {
+  readonly diskMonitor: Pick<DiskMonitor, 'level'>
+}
+
+interface BalancerDeps extends TransferDeps {
   readonly detector: FailureDetector
   readonly membership: { readonly map: ClusterMap | undefined }
 }
@@ -40,9 +46,15 @@ interface BalancerDeps extends EvictorDeps {
  * halves of a large log gather at one leader. A leader with a slow disk transfers to any replica
  * with a good one.
  */
-export class LeaderBalancer {
+export class LeaderBalancer implements Part {
+  /**
+   * It must differ from the check-quorum period, or balancing could always run just after that
+   * check, when all followers look inactive.
+   */
+  readonly everyMs = 1_100
+  readonly onlyWhileServing = true
   readonly #detector: FailureDetector
-  readonly #health: EvictorDeps['health']
+  readonly #health: TransferDeps['health']
   readonly #host: ReplicaHost
   readonly #peerLinks: PeerLinks
   readonly #membership: BalancerDeps['membership']
@@ -61,7 +73,6 @@ export class LeaderBalancer {
     this.#clock = clock
   }
 
-  /** Call it about once a second. */
   tick(): void {
     const now = this.#clock.monotonic()
     const linked = new Set(this.#detector.relayedNodes)
@@ -155,15 +166,17 @@ function isAboutToLeave({ raft, locations }: LogReplica, voter: NodeId): boolean
 }
 
 /** Moves all leaders off this node before it stops or while its disk space is low. */
-export class LeaderEvictor {
-  readonly #health: EvictorDeps['health']
+export class LeaderEvictor implements Part {
+  readonly onlyWhileServing = true
+  readonly #disk: EvictorDeps['diskMonitor']
+  readonly #health: TransferDeps['health']
   readonly #host: ReplicaHost
   readonly #peerLinks: PeerLinks
   readonly #clock: Clock
   readonly #timers: Timers
 
   constructor(
-    { health, host, peerLinks }: EvictorDeps,
+    { diskMonitor, health, host, peerLinks }: EvictorDeps,
     { clock, timers }: { readonly clock: Clock; readonly timers: Timers }
   ) {
     this.#health = health
@@ -171,6 +184,11 @@ export class LeaderEvictor {
     this.#peerLinks = peerLinks
     this.#clock = clock
     this.#timers = timers
+    this.#disk = diskMonitor
+  }
+
+  tick(): void {
+    if (this.#disk.level !== 'ok') this.transferAll()
   }
 
   /** Transfers leadership where possible. Calls `done` when finished, or after at most 2 s. */

@@ -93,6 +93,7 @@ interface GroupReport {
  * the leader of the system group it also runs the placement driver, which changes the map.
  */
 export class PlacementLoop {
+  readonly onlyWhileServing = true
   readonly #deps: PlacementLoopDeps & NodeChecks & Pick<DelayHealth, 'isTooSlowToMerge'>
   readonly #membershipChanger: MembershipChanger
   readonly #driver = new PlacementDriver()

@@ -68,7 +68,7 @@ export class RelayProgress {
     }
   }
 
-  onLinkDown(peer: NodeId): void {
+  onNodeDown(peer: NodeId): void {
     this.#noticeAt.delete(peer)
     this.#arrivedAt.delete(peer)
   }

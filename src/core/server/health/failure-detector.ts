@@ -44,7 +44,7 @@ export class FailureDetector {
     this.#relayed.delete(peer)
   }
 
-  onLinkDown(peer: NodeId): void {
+  onNodeDown(peer: NodeId): void {
     this.#linked.delete(peer)
   }
 

@@ -1,13 +1,85 @@
-import type { NodeServer } from '../node.ts'
+import type { AccessControl } from '../../auth/access-control.ts'
+import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { ClusterClock } from '../cluster/cluster-clock.ts'
+import type { Formation } from '../cluster/formation.ts'
+import type { LinkLog } from '../cluster/link-log.ts'
+import type { MapManager } from '../cluster/map-manager.ts'
+import { locationOf, type Membership } from '../cluster/membership.ts'
+import type { Part } from '../part.ts'
+import type { NodeDeps } from '../ports.ts'
+import { addressReason, leaderlessReason } from './startup.ts'
+
+interface ReadinessDeps {
+  readonly access: AccessControl
+  readonly deps: NodeDeps
+  readonly formation: Formation
+  readonly host: ReplicaHost
+  readonly linkLog: LinkLog
+  readonly maps: MapManager
+  readonly membership: Membership
+  readonly stopping: boolean
+  readonly time: ClusterClock
+}
 
 /**
- * The reasons for which /readyz fails. A draining node still serves requests, but it fails the
- * check so that load balancers stop using it.
+ * Decides whether a load balancer should send requests to this node. A node with a full disk or a
+ * damaged replica stays ready: it still serves some requests, and a load balancer could otherwise
+ * run out of nodes.
  */
-export function readinessProblems(server: NodeServer): readonly string[] {
-  const { notReadyReasons, membership, access } = server
-  if (access.audit?.refusesRequests) return [...notReadyReasons, 'the audit log cannot be written']
-  const state = membership.record?.state
-  const isDraining = state === 'draining' || state === 'removing'
-  return isDraining ? [...notReadyReasons, 'this node is being drained'] : notReadyReasons
+export class Readiness implements Part {
+  /** Whether the node has been ready at some time since it started. */
+  wasReady = false
+  readonly #node: ReadinessDeps
+  /** The monotonic time at which the node finished opening its replicas. */
+  #openAt = Number.POSITIVE_INFINITY
+
+  constructor(node: ReadinessDeps) {
+    this.#node = node
+  }
+
+  tick(now: number): void {
+    if (this.#node.maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
+    this.wasReady ||= this.reasons.length === 0
+  }
+
+  /** Why the node is not ready; empty when it is ready. */
+  get reasons(): readonly string[] {
+    const { deps, formation, host, linkLog, maps, membership, stopping, time } = this.#node
+    const reasons: string[] = []
+    if (stopping) reasons.push('this node is stopping')
+    if (!membership.isMember) {
+      reasons.push('this node belongs to no cluster yet')
+      reasons.push(...formation.waitsFor.map((blocker) => `waiting for ${blocker}`))
+    }
+    if (membership.isMember && !maps.isOpen)
+      reasons.push('the replicas of this node are being opened')
+    if (this.#isRefused) reasons.push(...linkLog.reasons)
+    else if (time.isWaiting) reasons.push('this node waits for the cluster time')
+    const openMs = deps.clock.monotonic() - this.#openAt
+    let reason = leaderlessReason(host.logs(), openMs)
+    if (!this.wasReady) reason ??= addressReason(membership.record, locationOf(deps), openMs)
+    return reason === undefined ? reasons : [...reasons, reason]
+  }
+
+  /**
+   * The reasons for which /readyz fails. A draining node still serves requests, but it fails the
+   * check so that load balancers stop using it.
+   */
+  get problems(): readonly string[] {
+    const { reasons } = this
+    const { membership, access } = this.#node
+    if (access.audit?.refusesRequests) return [...reasons, 'the audit log cannot be written']
+    const state = membership.record?.state
+    const isDraining = state === 'draining' || state === 'removing'
+    return isDraining ? [...reasons, 'this node is being drained'] : reasons
+  }
+
+  /** Whether so many members refuse this node that it cannot be part of a majority. */
+  get #isRefused(): boolean {
+    const { membership, linkLog } = this.#node
+    if (!membership.isMember) return true
+    const members = membership.map?.nodes.filter(({ state }) => state !== 'removed') ?? []
+    const refusing = members.filter(({ id }) => linkLog.isRefusedBy(id))
+    return refusing.length > (members.length - 1) / 2
+  }
 }

@@ -1,0 +1,112 @@
+import { Malformed } from '../../base/protocol/bytes.ts'
+import { JOINT_CONSENSUS_SINCE } from '../../base/protocol/formats.ts'
+import { FRAME_HEAD_BYTES_MAX } from '../../base/protocol/limits.ts'
+import { asBytes, asTuple } from '../../base/protocol/msgpack.ts'
+import {
+  decodeCloseRequest,
+  decodeConfirm,
+  decodeConfirmReply,
+  decodeDigests,
+  decodeIndexQuery,
+  decodeIndexReply,
+  decodeSnapshotChunk,
+  decodeSnapshotReply,
+  decodeStalenessQuery,
+  decodeStalenessReply,
+  encodeConfirmReply,
+  encodeIndexReply
+} from '../../base/protocol/node-messages.ts'
+import { decodeConfiguration, decodeGroupMessages } from '../raft/codec.ts'
+import type { Entry } from '../raft/types.ts'
+import { checkEntry } from '../state/log-entry.ts'
+import type { Relays } from './cluster/relays.ts'
+import type { Versions } from './cluster/versions.ts'
+import type { ReplicaServices } from './data/replica-services.ts'
+import type { LocalReplicas } from './data/replicas/local-replicas.ts'
+import type { FrameHandler, FrameHandlers } from './part.ts'
+
+interface ReplicaFramesDeps {
+  readonly bootNonce: number
+  readonly localReplicas: LocalReplicas
+  readonly relays: Relays
+  readonly services: ReplicaServices
+  readonly versions: Versions
+}
+
+/** Decodes the frames that replicas exchange, and passes them to the replicas of this node. */
+export function replicaFrames(node: ReplicaFramesDeps): FrameHandlers {
+  const { host, consistencyCheck, incoming, repairs, snapshots } = node.services
+  const onRepair: FrameHandler = (peer, frame) => repairs.onFrame(peer, frame)
+  const onRemoval: FrameHandler = (peer, { kind, head }) =>
+    node.localReplicas.onRemovalFrame(peer, kind, head)
+  return {
+    raft(peer, { head, body }) {
+      const [, batch] = asTuple(head, 2)
+      const messages = decodeGroupMessages(asBytes(batch, FRAME_HEAD_BYTES_MAX), body)
+      for (const { message } of messages) {
+        if (message.type === 'append') checkEntries(message.entries, node.versions.own)
+      }
+      for (const { group, message } of messages) host.getLog(group)?.receive(peer, message)
+    },
+    ...readFrames(node),
+    snapshot: (peer, { head, body }) => incoming.chunk(peer, decodeSnapshotChunk(head, body)),
+    snapshotReply: (_, { head }) => snapshots.reply(decodeSnapshotReply(head)),
+    digests: (peer, { head }) => consistencyCheck.onDigests(peer, decodeDigests(head)),
+    rowQuery: onRepair,
+    rowReply: onRepair,
+    snapshotRequest: onRepair,
+    removalQuery: onRemoval,
+    removalReply: onRemoval
+  }
+}
+
+/**
+ * The frames by which replicas learn that their state is current. A reply with another nonce is
+ * from before this node restarted, and is ignored.
+ */
+function readFrames({ services, relays, bootNonce }: ReplicaFramesDeps): FrameHandlers {
+  const { host, staleness } = services
+  return {
+    confirm(peer, { head }) {
+      const { nonce, round, groups } = decodeConfirm(head)
+      const failed = groups.filter((query) => !host.confirmLeader(query)).map(({ group }) => group)
+      relays.send(peer, encodeConfirmReply({ nonce, round, failed }))
+    },
+    confirmReply(peer, { head }) {
+      const { nonce, round, failed } = decodeConfirmReply(head)
+      if (nonce === bootNonce) host.onConfirmReply(peer, round, failed)
+    },
+    indexQuery(peer, { head }) {
+      const query = decodeIndexQuery(head)
+      const { nonce, id } = query
+      host.indexQueries.answer(query, (index) => {
+        relays.send(peer, encodeIndexReply({ nonce, id, index }))
+      })
+    },
+    indexReply(_, { head }) {
+      const { nonce, id, index } = decodeIndexReply(head)
+      if (nonce === bootNonce) host.indexQueries.onReply(id, index)
+    },
+    closeRequest(_, { head }) {
+      const { group, stamp } = decodeCloseRequest(head)
+      const replica = host.get(group)
+      if (replica !== undefined) host.closer.onRequest(replica, stamp)
+    },
+    staleness: (peer, { head }) => staleness.onQuery(peer, decodeStalenessQuery(head)),
+    stalenessReply(_, { head }) {
+      const progress = decodeStalenessReply(head)
+      if (progress.nonce === bootNonce) staleness.onReport(progress)
+    }
+  }
+}
+
+/** Rejects unreadable entries on receipt; once committed, they would stop the replica. */
+function checkEntries(entries: readonly Entry[], version: number): void {
+  for (const { kind, data } of entries) {
+    if (kind === 'command') checkEntry(data, version)
+    else if (kind === 'configuration' && version < JOINT_CONSENSUS_SINCE) {
+      if (decodeConfiguration(data).joint !== undefined)
+        throw new Malformed(`version ${version} does not support joint configurations`)
+    }
+  }
+}
