@@ -52,6 +52,8 @@ export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays'> {
     readonly degraded: number
     /** The number of partitions with a replica that is not current; absent if there are none. */
     readonly lagging?: number
+    /** The number of partitions with a replica that has discarded its data; absent if none has. */
+    readonly discarded?: number
     readonly withoutLeader: readonly number[]
   }
   /** Present while splits or merges of logs are due or running. */
@@ -61,6 +63,8 @@ export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays'> {
   readonly system: ClusterStatus['system']['state']
   /** The nodes with a replica that is not current; absent if there are none. */
   readonly lagging?: readonly string[]
+  /** The nodes with a replica that has discarded its data; absent if there are none. */
+  readonly discarded?: readonly string[]
   readonly load?: LoadSummary
   /** Absent while history is off. */
   readonly history?: HistorySummary
@@ -68,6 +72,8 @@ export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays'> {
 
 export const LOGS_CHANGING = 'logs are being split or merged'
 
+const DISCARDED_HINT =
+  'a replica has deleted its data to make room for a snapshot; if it stays empty, free disk space'
 const NAME_LENGTH = 8
 const LISTED_LINKS_MAX = 5
 
@@ -131,11 +137,11 @@ const isSpare = ({ spare, state }: ClusterStatus['nodes'][number]): boolean =>
 
 function formatSummary(summary: Summary): readonly string[] {
   const { state, clusterId, epoch, replicas, nodes, partitions, moves } = summary
-  const { clusterVersion, upgradeTo, brokenLinks = [], lagging = [], load } = summary
+  const { clusterVersion, upgradeTo, brokenLinks = [], load } = summary
   const { warnings = [], delays = [] } = summary
   const advised = [...warnings, ...delays].flatMap(({ node }) => node ?? [])
-  const { down, withoutRoom, stalled = [], spares = [] } = nodes
-  const problems = { down, 'low on disk space': withoutRoom, 'disk stalled': stalled, lagging }
+  const { spares = [] } = nodes
+  const problems = nodesByProblem(summary)
   const listed = [...Object.values(problems), ...brokenLinks, spares, advised].flat()
   const name = shortNames([...listed, ...Object.keys(load?.nodes ?? {})])
   const nodeProblems = Object.entries(problems)
@@ -170,10 +176,22 @@ function formatSummary(summary: Summary): readonly string[] {
     ...(state === 'degraded' && nodes.up >= replicas ? nodes.down : []).map(
       (id) => `hint        if ${name(id)} will not return: keymesh cluster remove ${name(id)}`
     ),
+    ...(summary.discarded ? [`hint        ${DISCARDED_HINT}`] : []),
     ...formatAdvice('warning', warnings, name),
     ...formatAdvice('waiting', delays, name),
     ...(load === undefined ? [] : formatLoad(load, name))
   ]
+}
+
+function nodesByProblem(summary: Summary): Readonly<Record<string, readonly string[]>> {
+  const { nodes, lagging = [], discarded = [] } = summary
+  return {
+    down: nodes.down,
+    'low on disk space': nodes.withoutRoom,
+    'disk stalled': nodes.stalled ?? [],
+    'data discarded': discarded,
+    lagging: lagging.filter((node) => !discarded.includes(node))
+  }
 }
 
 function headlineOf(summary: Summary): string {
@@ -186,7 +204,7 @@ function headlineOf(summary: Summary): string {
 
 export function describeProblems(summary: Summary): readonly string[] {
   const { nodes, partitions, system, brokenLinks } = summary
-  const { withoutLeader, degraded, lagging } = partitions
+  const { withoutLeader, degraded, lagging = 0, discarded = 0 } = partitions
   const problems: string[] = []
   if (withoutLeader.length > 0) {
     problems.push(
@@ -202,9 +220,10 @@ export function describeProblems(summary: Summary): readonly string[] {
     problems.push(`${pluralize(nodes.stalled.length, 'disk is', 'disks are')} stalled`)
   if (brokenLinks !== undefined)
     problems.push(`${pluralize(brokenLinks.length, 'link is', 'links are')} broken`)
-  if (lagging !== undefined)
-    problems.push(`${pluralize(lagging, 'partition has', 'partitions have')} a lagging replica`)
-  else if (summary.lagging !== undefined) problems.push('the system group has a lagging replica')
+  const have = (count: number): string => pluralize(count, 'partition has', 'partitions have')
+  if (discarded > 0) problems.push(`${have(discarded)} a replica without data`)
+  if (lagging > discarded) problems.push(`${have(lagging - discarded)} a lagging replica`)
+  if (lagging === 0 && summary.lagging) problems.push('the system group has a lagging replica')
   if (degraded > 0) {
     problems.push(
       `${pluralize(degraded, 'partition has', 'partitions have')} fewer replicas than configured`
@@ -261,13 +280,13 @@ export function partitionsResult(status: ClusterStatus): CommandResult {
   const name = shortNodeNames(status)
   const states = new Map(status.nodes.map(({ id, state }) => [id, state]))
   const isShared = status.partitions.some(({ partition, log }) => log !== partition)
-  const replicasOf = ({ replicas, moving, lagging }: Partition): string => {
+  const replicasOf = ({ replicas, moving, lagging, discarded }: Partition): string => {
     const labels = replicas.map(({ node, voter }) => {
       const state = states.get(node) ?? 'gone'
       const notes = [
         ...(state === 'up' ? [] : [state]),
         ...(voter ? [] : ['learner']),
-        ...(lagging?.includes(node) ? ['lagging'] : []),
+        ...(discarded?.includes(node) ? ['discarded'] : lagging?.includes(node) ? ['lagging'] : []),
         ...(moving === undefined || moving.to.includes(node) ? [] : ['leaving'])
       ]
       return notes.length === 0 ? name(node) : `${name(node)} (${notes.join(', ')})`
@@ -304,8 +323,7 @@ export function summarize(status: ClusterStatus): Summary {
   const brokenLinks = nodes.flatMap(({ id, unlinked = [] }) =>
     unlinked.filter((other) => id < other).map((other) => [id, other] as const)
   )
-  const laggingNodes = [...new Set(groups.flatMap((group) => group.lagging ?? []))]
-  const lagging = partitions.filter((partition) => partition.lagging !== undefined).length
+  const behind = summarizeBehind(status)
   const leaving = nodes.filter(({ state }) => state === 'draining' || state === 'removing').length
   const logs = new Set(partitions.map(({ log }) => log)).size
   const withoutRoom = nodes.filter(({ disk }) => disk !== 'ok').map(({ id }) => id)
@@ -333,13 +351,28 @@ export function summarize(status: ClusterStatus): Summary {
       withLeader: partitions.length - withoutLeader.length,
       logs,
       degraded,
-      ...(lagging > 0 && { lagging }),
+      ...behind.partitions,
       withoutLeader
     },
     moves,
     system: system.state,
-    ...(laggingNodes.length > 0 && { lagging: laggingNodes })
+    ...behind.nodes
   }
+}
+
+type Behind = 'lagging' | 'discarded'
+
+/** The replicas that are not current: the number of their partitions, and their nodes. */
+function summarizeBehind(status: ClusterStatus) {
+  const partitions: Partial<Record<Behind, number>> = {}
+  const nodes: Partial<Record<Behind, readonly string[]>> = {}
+  for (const kind of ['lagging', 'discarded'] as const) {
+    const { length } = status.partitions.filter((partition) => partition[kind] !== undefined)
+    const ids = new Set([status.system, ...status.partitions].flatMap((group) => group[kind] ?? []))
+    if (length > 0) partitions[kind] = length
+    if (ids.size > 0) nodes[kind] = [...ids]
+  }
+  return { partitions, nodes }
 }
 
 /**

@@ -1,5 +1,6 @@
 // The reasons and remedies in the status, which the command line and the console both show.
 
+import { formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/health/delays.ts'
 import type { FullTable, SharedTable } from '../../base/protocol/health/full-tables.ts'
@@ -78,7 +79,27 @@ export function warningsOf(view: ClusterView, nodes: readonly NodeStatus[]): rea
   const tables = [...(view.reports ?? [])].flatMap(([node, { fullTables = [] }]) =>
     fullTables.map((full) => fullTableWarning(node, full))
   )
-  return [...nodes.flatMap(slowDiskWarning), ...zoneWarnings(view), ...tables]
+  return [
+    ...nodes.flatMap(slowDiskWarning),
+    ...zoneWarnings(view),
+    ...tables,
+    ...historyWarnings(view)
+  ]
+}
+
+/** Each leader reports what it has dropped. The warning names the node that was short of space. */
+function historyWarnings({ reports }: ClusterView): readonly Warning[] {
+  const drops = [...(reports?.values() ?? [])].flatMap(({ space }) => space?.historyDrops ?? [])
+  const remedy = 'free space on that node or enlarge its disk, or lower the setting history-size'
+  return Array.from(
+    Map.groupBy(drops, ({ node }) => node),
+    ([node, all]) => {
+      const size = formatRoundedSize(all.reduce((sum, { bytes }) => sum + bytes, 0))
+      const cause = `node ${node} was short of disk space`
+      const reason = `the oldest ${size} of the history were dropped early, because ${cause}`
+      return { type: 'history-dropped', node, reason, remedy }
+    }
+  )
 }
 
 function fullTableWarning(node: NodeId, full: FullTable): Warning {

@@ -86,7 +86,7 @@ export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] 
 }
 
 function groupReader(
-  { leaders, moving }: ClusterView,
+  { leaders, moving, reports }: ClusterView,
   majorities: Majorities
 ): (placement: Placement, targetReplicas: number) => GroupStatus {
   const moves = new Map(moving.map((move) => [move.group, move]))
@@ -104,11 +104,15 @@ function groupReader(
     const liveReplicas = replicas.filter((it) => it.voter && majorities.isReachable(it.node)).length
     const voters = serves ? [...new Set(majorities.votersOf(placement).flat())] : []
     const lagging = voters.filter((node) => majorities.isLagging(node, group))
+    const discarded = replicas.flatMap(({ node, voter }) =>
+      voter && reports?.get(node)?.space?.discarded.includes(logOf(placement)) ? node : []
+    )
     const status = {
       leader,
       replicas,
       liveReplicas,
       ...(lagging.length > 0 && { lagging }),
+      ...(discarded.length > 0 && { discarded }),
       state
     } as const
     if (move === undefined) return status
@@ -131,12 +135,15 @@ function nodesOf(
   const reachable = map.nodes
     .filter(({ id, state }) => state !== 'removed' && majorities.isReachable(id))
     .map(({ id }) => id)
-  const problemsOf = (id: NodeId): Pick<NodeStatus, 'stalled' | 'slowSyncMs' | 'unlinked'> => {
-    const slowSyncMs = reports?.get(id)?.slowSyncMs
+  const problemsOf = (
+    id: NodeId
+  ): Pick<NodeStatus, 'stalled' | 'discarded' | 'slowSyncMs' | 'unlinked'> => {
+    const { slowSyncMs, space } = reports?.get(id) ?? {}
     const others = reachable.includes(id) ? reachable : []
     const unlinked = others.filter((other) => !majorities.areLinked(id, other))
     return {
       ...(majorities.isStalled(id) && { stalled: true }),
+      ...(space !== undefined && space.discarded.length > 0 && { discarded: true }),
       ...(slowSyncMs !== undefined && { slowSyncMs }),
       ...(unlinked.length > 0 && { unlinked })
     }

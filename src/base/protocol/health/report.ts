@@ -2,11 +2,14 @@ import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import type { GroupId, LogId, NodeId } from '../ids.ts'
 import { type Delay, readDelay, writeDelay } from './delays.ts'
 import { type FullTable, readFullTable, writeFullTable } from './full-tables.ts'
+import { readSpaceReport, type SpaceReport, writeSpaceReport } from './space.ts'
 
 /**
  * The first version that reads the times of syncs and flushes, delays, snapshots and full tables.
  */
 export const SYNC_TIMES_SINCE = 4
+/** The first version that reads the sections at the end of a report. */
+export const SECTIONS_SINCE = 5
 
 /** The bounds of the time that a disk has recently taken for a sync, in whole ms. */
 export interface SyncTime {
@@ -48,6 +51,7 @@ export interface HealthReport {
   /** The snapshots that it is sending. */
   readonly snapshots?: readonly SnapshotTransfer[]
   readonly fullTables?: readonly FullTable[]
+  readonly space?: SpaceReport | undefined
 }
 
 /** The report that is assumed for a linked node of an older version. */
@@ -71,13 +75,14 @@ const FLAGS = {
   flush: 64,
   lists: 128
 } as const
+const SECTION_TAGS = { space: 1 } as const
 
 /**
  * Layout: flags u8 · count, node ids · count, unlinked nodes ·
  * count, lagging groups · count, moving groups (group · count, sets (count, nodes)) ·
  * verifiedEpoch · leastMs, mostMs · slowSyncMs · count, delays · flushMs · count, snapshots (id,
- * log, node) · count, full tables. The parts from verifiedEpoch on are present if their flags are
- * set; the last two share one. A node is an index into the ids. Readers ignore any further bytes.
+ * log, node) · count, full tables · sections. The parts from verifiedEpoch to the full tables are
+ * present if their flags are set; the last two share one. A node is an index into the ids.
  */
 export function encodeHealthReport(report: HealthReport, reader: number): Uint8Array {
   const { isStalled, isStopping, unlinked, lagging, voters, verifiedEpoch = 0 } = report
@@ -121,7 +126,25 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
   for (const { id, log, node } of snapshots) writer.varint(id).varint(log).varint(indexOf(node))
   if (hasLists) writer.varint(fullTables.length)
   for (const full of fullTables) writeFullTable(writer, full)
+  if (reader >= SECTIONS_SINCE) writeSections(writer, report)
   return writer.finish()
+}
+
+/** Layout of each section: tag u8 · content with its length. Readers skip unknown tags. */
+function writeSections(writer: ByteWriter, { space }: HealthReport): void {
+  const section = (tag: number, write: (content: ByteWriter) => void): void => {
+    const content = new ByteWriter(64)
+    write(content)
+    writer.u8(tag).bytes(content.finish())
+  }
+  if (space) section(SECTION_TAGS.space, (content) => writeSpaceReport(content, space))
+}
+
+function readSections(reader: ByteReader): Partial<HealthReport> {
+  const sections = new Map<number, ByteReader>()
+  while (reader.remaining > 0) sections.set(reader.u8(), new ByteReader(reader.bytes()))
+  const space = sections.get(SECTION_TAGS.space)
+  return { ...(space && { space: readSpaceReport(space) }) }
 }
 
 /** Throws Malformed. */
@@ -154,6 +177,7 @@ export function decodeHealthReport(bytes: Uint8Array): HealthReport {
     ...(has(FLAGS.lists) && {
       snapshots: list(readTransfer),
       fullTables: list(() => readFullTable(reader))
-    })
+    }),
+    ...readSections(reader)
   }
 }

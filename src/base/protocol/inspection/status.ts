@@ -130,6 +130,7 @@ export const NODE = object(
     weight: described(number, 'The capacity relative to other nodes; absent if it is 1.'),
     spare: described(flag, 'Present only while the setting `spares` keeps the node empty.'),
     stalled: described(flag, 'Present only while the disk of the node does not finish its writes.'),
+    discarded: described(flag, 'Present only while a replica on the node has discarded its data.'),
     slowSyncMs: described(
       count,
       'The time of a sync. Present only while the disk is much slower than those of its peers.'
@@ -167,6 +168,11 @@ const groupOptions = {
     list(node),
     'The voters that are over 3 s behind the leader; absent if there are none.'
   ),
+  discarded: described(
+    list(node),
+    'The voters that have deleted their data to make room for a snapshot, and have yet to get ' +
+      'it; absent if there are none.'
+  ),
   moving: described(
     object({
       to: described(list(node), 'The destination nodes of the move.'),
@@ -182,7 +188,7 @@ const advice = {
 }
 
 const warning = object(
-  { type: choice(['slow-disk', 'critical-zone', 'full-table']), ...advice },
+  { type: choice(['slow-disk', 'critical-zone', 'full-table', 'history-dropped']), ...advice },
   { node, zone: text }
 )
 

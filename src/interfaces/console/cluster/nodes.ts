@@ -53,6 +53,7 @@ export function nodeNames(cluster: ClusterStatus | undefined, identity?: Identit
 export function stateOf(node: NodeStatus): { tone: 'ok' | 'warn' | 'bad' | 'busy'; label: string } {
   if (!node.reachable) return { tone: 'bad', label: 'down' }
   if (node.stalled) return { tone: 'bad', label: 'disk stalled' }
+  if (node.discarded) return { tone: 'warn', label: 'data discarded' }
   if (node.unlinked !== undefined) return { tone: 'warn', label: 'link broken' }
   if (node.state === 'draining' && node.replicas === 0) return { tone: 'ok', label: 'drained' }
   if (node.state !== 'up') return { tone: 'busy', label: node.state }

@@ -73,6 +73,12 @@ function problemOf(
   const unlinked = members.filter((node) => node.unlinked !== undefined)
   if (unlinked.length > 0)
     return [`a link is broken between ${names(unlinked)}`, 'Check the firewall and the addresses.']
+  const discarded = members.filter((node) => node.discarded)
+  if (discarded.length > 0)
+    return [
+      `replicas on ${names(discarded)} have deleted their data to make room for a snapshot`,
+      risk
+    ]
   const full = members.filter(({ disk }) => disk !== 'ok')
   if (full.length > 0)
     return [

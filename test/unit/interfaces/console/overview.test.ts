@@ -40,6 +40,9 @@ test('a cluster whose nodes all run shows its other problems', () => {
   expect(headline({ system: { ...cluster.system, lagging: ['n2'] } })).toBe(
     'replicas lag on node-2.'
   )
+  expect(headline(nodes({}, {}, { disk: 'low', discarded: true }))).toBe(
+    'replicas on node-2 have deleted their data to make room for a snapshot.'
+  )
   const warnings = [{ type: 'slow-disk', node: 'n1', reason: 'n1 is slow', remedy: '' }] as const
   expect(headline({ health: 'healthy', warnings })).toBe('node-1 is slow.')
   expect(headline({})).toBe('replicas are missing.')

@@ -22,10 +22,10 @@ const REPORT = {
   ])
 }
 
-test('a report survives its encoding, also with fields of a later version', () => {
+test('a report survives its encoding, also with a section of a later version', () => {
   const bytes = encodeHealthReport(REPORT, 4)
   expect(decodeHealthReport(bytes)).toEqual(REPORT)
-  expect(decodeHealthReport(Uint8Array.of(...bytes, 9))).toEqual(REPORT)
+  expect(decodeHealthReport(Uint8Array.of(...bytes, 99, 1, 9))).toEqual(REPORT)
 })
 
 test('a truncated report or an unknown node is malformed', () => {
@@ -63,3 +63,19 @@ test('times, delays, snapshots and full tables are sent only to readers of versi
   expect(decodeHealthReport(encodeHealthReport(report, 4))).toEqual(report)
   expect(encodeHealthReport(report, 3)).toEqual(encodeHealthReport(REPORT, 3))
 })
+
+test.each([undefined, 'frozen', 0, 2 ** 40] as const)(
+  'disk space is reported only to readers of version 5, with the history limit %s',
+  (historyLimit) => {
+    const sizes = { dataBytes: 2 ** 40, historyDiskBytes: 300, historyBytes: 900, copiedBytes: 5 }
+    const space = {
+      discarded: [1, 300],
+      footprints: [{ log: 7, ...sizes }],
+      historyDrops: [{ node: 'e', bytes: 70_000 }],
+      historyLimit
+    }
+    const report = { ...REPORT, space }
+    expect(decodeHealthReport(encodeHealthReport(report, 5))).toEqual(report)
+    expect(encodeHealthReport(report, 4)).toEqual(encodeHealthReport(REPORT, 4))
+  }
+)
