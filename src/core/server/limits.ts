@@ -1,7 +1,8 @@
+import type { RowMemoryLimits } from '../storage/cache/row-memory.ts'
 import { VALUE_LIMITS, type ValueLimits } from '../storage/values/separated-store.ts'
 
 /** Tuning parameters that may differ between nodes and restarts. NODE_LIMITS has the defaults. */
-export interface NodeLimits extends ValueLimits {
+export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   readonly tickMs: number
   /** The node warns if a Redis database that is kept in one partition exceeds this size on disk. */
   readonly redisDatabaseBytesMax: number
@@ -111,6 +112,8 @@ export const NODE_LIMITS: NodeLimits = {
   flushMs: 1_000,
   flushBytes: 2 * MIB,
   unflushedBytesMax: 96 * MIB,
+  // Followers drop appends from this size on, so only copies of stored rows go far beyond it.
+  rowMemoryBytesMax: 2 * 96 * MIB,
   admittedBytesMax: 64 * MIB,
   queuedWriteBytesMax: 32 * MIB,
   inputBytesMax: 128 * MIB,
@@ -207,6 +210,7 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
   return {
     ...NODE_LIMITS,
     unflushedBytesMax: scale(unflushedBytesMax),
+    rowMemoryBytesMax: scale(NODE_LIMITS.rowMemoryBytesMax),
     admittedBytesMax: scale(NODE_LIMITS.admittedBytesMax),
     queuedWriteBytesMax: Math.min(NODE_LIMITS.queuedWriteBytesMax, 2 * scale(inputBytesMax)),
     inputBytesMax: scale(inputBytesMax),

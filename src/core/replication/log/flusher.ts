@@ -81,7 +81,7 @@ export class Flusher {
     this.#durable.set(log, applied)
   }
 
-  /** The approximate memory used by changes that are not in the store yet. */
+  /** The approximate size of the changes that are not in the store yet. */
   get unflushedBytes(): number {
     return this.#cache.dirtyBytes + this.#writingBytes
   }
@@ -131,7 +131,7 @@ export class Flusher {
       return
     }
     this.#lastFlushAt = this.#options.clock.monotonic()
-    if (!this.#host.diskSpace.fits(this.#cache.dirtyBytes)) {
+    if (!this.#host.diskSpace.fits(this.#cache.flushSpaceBytes)) {
       this.truncator.truncate()
       done()
       return

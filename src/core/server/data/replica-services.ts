@@ -109,6 +109,7 @@ function openCache(
     onFault,
     valueDisk,
     valueLimits: limits,
+    rowMemoryLimits: limits,
     isIntact: isIntactRow,
     keyFilterMisses: limits.keyFilterMisses,
     hashSeed: random.fork('cache').below(2 ** 32),

@@ -1,6 +1,7 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
-import type { KeyRange } from '../../../base/platform/state-store.ts'
+import { type KeyRange, PAGE_BYTES } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
+import { OffloadedRow } from '../values/offloaded-row.ts'
 import type { Slot } from './record-cache.ts'
 
 /** A key without its group prefix, and its new value, which is undefined for a delete. */
@@ -20,6 +21,11 @@ const INSERTS_MAX = 128
 export class ChangeOrder {
   #sorted: Slot[] = []
   #unsorted: Slot[] = []
+  readonly #valueOf: (slot: Slot) => Uint8Array | undefined
+
+  constructor(read: (slot: Slot) => Uint8Array | undefined) {
+    this.#valueOf = read
+  }
 
   /** A slot may be added again. */
   add(slot: Slot): void {
@@ -31,21 +37,26 @@ export class ChangeOrder {
     this.#unsorted = [...slots]
   }
 
-  /** A copy of the first changes in `range`, up to the first of the two limits. */
+  /**
+   * A copy of the first changes in `range`, up to the first of the two limits, or up to a page of
+   * offloaded rows. Throws DiskFault.
+   */
   first({ gte, lt, reverse }: KeyRange, putsMax: number, deletesMax: number): FirstChanges {
     this.#sort()
     const [from, to] = [this.#countBelow(gte), this.#countBelow(lt)]
     const step = reverse ? -1 : 1
     const changes: Change[] = []
     let puts = 0
+    let loadedBytes = 0
     for (let at = reverse ? to - 1 : from; at >= from && at < to; at += step) {
       const slot = this.#sorted[at] as Slot
       const hasEffect = slot.value !== undefined || slot.mayBeStored
       if (!hasEffect || slot === this.#sorted[at - step]) continue
-      if (puts === putsMax || changes.length - puts === deletesMax) {
+      if (puts === putsMax || changes.length - puts === deletesMax || loadedBytes >= PAGE_BYTES) {
         return { changes, last: changes.at(-1)?.[0] }
       }
-      changes.push([slot.key, slot.value])
+      changes.push([slot.key, this.#valueOf(slot)])
+      if (slot.value instanceof OffloadedRow) loadedBytes += slot.value.length
       if (slot.value !== undefined) puts++
     }
     return { changes, last: undefined }

@@ -15,16 +15,19 @@ import {
   stateKey,
   statePrefix
 } from '../store-keys.ts'
+import { OffloadedRow, type RowWrite } from '../values/offloaded-row.ts'
 import { ChangeOrder } from './change-order.ts'
 import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
 import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
 import { isCacheable, type RecordCache, RecordMap, type Slot, slotBytes } from './record-cache.ts'
+import { HeldRows, type RowMemory } from './row-memory.ts'
 
 const NONE: readonly Slot[] = []
 
 export interface GroupCacheDeps {
   readonly store: StateStore
   readonly cache: RecordCache
+  readonly rowMemory: RowMemory
   readonly keyOrderBudget: KeyOrderBudget
   readonly keyFilterBudget: KeyFilterBudget
   readonly largeRowSizes: LargeRowSizes
@@ -41,9 +44,10 @@ export class GroupCache implements Table {
   readonly group: GroupId
   readonly keyOrder: KeyOrderCache
   /** The changes of the next flush and of the one in progress. */
-  readonly unflushed: ChangeOrder = new ChangeOrder()
+  readonly unflushed: ChangeOrder = new ChangeOrder((slot) => this.#valueOf(slot))
   readonly #store: StateStore
   readonly #records: RecordMap
+  readonly #rowMemory: RowMemory
   readonly #storedKeys: KeyFilter
   readonly #largeRowSizes: LargeRowSizes
   readonly #isIntact: GroupCacheDeps['isIntact']
@@ -61,6 +65,9 @@ export class GroupCache implements Table {
   #flushNumber = 1
   /** The changes of the flush in progress. */
   #flushing: readonly Slot[] | undefined
+  /** The values of those two lists. A slot in both has only its newer value. */
+  #dirtyRows: HeldRows
+  #flushingRows: HeldRows
   /**
    * The last key that a lookup did not find in the store. Must be reset whenever the store changes.
    */
@@ -79,6 +86,9 @@ export class GroupCache implements Table {
     this.keyOrder = new KeyOrderCache(deps.keyOrderBudget)
     this.#store = store
     this.#records = new RecordMap(deps.cache)
+    this.#rowMemory = deps.rowMemory
+    this.#dirtyRows = new HeldRows(deps.rowMemory)
+    this.#flushingRows = new HeldRows(deps.rowMemory)
     this.#storedKeys = new KeyFilter(deps.keyFilterBudget)
     this.#largeRowSizes = deps.largeRowSizes
     this.#isIntact = deps.isIntact
@@ -113,17 +123,22 @@ export class GroupCache implements Table {
     return this.#dirtyBlockBytes
   }
 
+  /** The part of `dirtyBytes` that is not in memory. */
+  get offloadedBytes(): number {
+    return this.#dirtyRows.offloadedBytes
+  }
+
   get dirty(): boolean {
     return !this.#switching && !this.#isAbandoned && this.#dirty.length > 0
   }
 
   get(key: Uint8Array, part: RecordPart = 'whole'): Uint8Array | undefined {
     const slot = this.#records.find(key)
-    if (slot !== undefined) return slot.value
+    if (slot !== undefined) return this.#valueOf(slot)
     if (this.quarantine?.covers(key)) return this.#getQuarantined(key, part)
     if (isHistoryKey(key)) return this.#getUncached(key, isBlockKey(key))
     if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
-    const stored = this.#store.get(stateKey(this.#prefix, key))
+    const stored = this.#readStored(key)
     if (stored === undefined) {
       this.#missingKey = key
       this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
@@ -140,12 +155,27 @@ export class GroupCache implements Table {
   }
 
   #getUncached(key: Uint8Array, mustExist: boolean): Uint8Array | undefined {
-    const stored = this.#store.get(stateKey(this.#prefix, key))
+    const stored = this.#readStored(key)
     if (stored === undefined ? mustExist : !this.#isIntact(key, stored))
       throw this.reportBadRow(key)
     return stored
   }
 
+  #readStored(key: Uint8Array): Uint8Array | undefined {
+    const storeKey = stateKey(this.#prefix, key)
+    const stored = this.#store.get(storeKey)
+    if (stored !== undefined) this.#rowMemory.onRead(this.group, storeKey, stored)
+    return stored
+  }
+
+  #valueOf({ key, value }: Slot): Uint8Array | undefined {
+    if (!(value instanceof OffloadedRow)) return value
+    const row = value.read()
+    if (row === undefined) throw this.reportBadRow(key)
+    return row
+  }
+
+  /** Throws DiskFault. */
   set(key: Uint8Array, value: Uint8Array | undefined): void {
     if (this.#switching) panic(`group ${this.group} was changed while its state is being replaced`)
     if (this.#dirty.length === 0) this.#onDirty()
@@ -153,7 +183,10 @@ export class GroupCache implements Table {
     this.quarantine?.onWritten(key)
     const slot = this.#records.find(key)
     const before = slot?.value?.length
-    const added = this.#records.set(key, value, this.#flushNumber)
+    if (slot?.flush === this.#flushNumber && slot.value) this.#dirtyRows.delete(slot.value)
+    const row = value && this.#rowMemory.offloadIfFull(this.group, value)
+    if (row !== undefined) this.#dirtyRows.add(row)
+    const added = this.#records.set(key, row, this.#flushNumber)
     if (isBlockKey(key)) this.#dirtyBlockBytes += (value?.length ?? 0) - (added ? 0 : (before ?? 0))
     if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - (before ?? 0)
     else {
@@ -168,10 +201,14 @@ export class GroupCache implements Table {
   }
 
   /** Starts a flush by appending the changes to `batch`. */
-  freeze(batch: StateWrite[]): void {
+  freeze(batch: RowWrite[]): void {
     assert(this.#flushing === undefined, 'a flush is already in progress')
     const slots = this.#dirty
     this.#flushing = slots
+    const emptyRows = this.#flushingRows
+    this.#flushingRows = this.#dirtyRows
+    this.#dirtyRows = emptyRows
+    this.#rowMemory.forgetLastRead()
     this.#dirty = []
     this.#dirtyBytes = 0
     this.#dirtyBlockBytes = 0
@@ -200,6 +237,7 @@ export class GroupCache implements Table {
     if (this.quarantine?.isEmpty) this.quarantine = undefined
     this.#flushing = undefined
     this.unflushed.reset(this.#dirty)
+    this.#flushingRows.clear()
   }
 
   isIntact(key: Uint8Array, record: Uint8Array): boolean {
@@ -254,6 +292,8 @@ export class GroupCache implements Table {
     this.#switching = false
     this.#isAbandoned = false
     this.quarantine = undefined
+    this.#rowMemory.forgetLastRead()
+    this.#dirtyRows.clear()
   }
 
   pointerWrite(pointer: { generation: Generation; live: boolean }): StateWrite {

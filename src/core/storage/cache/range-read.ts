@@ -13,7 +13,7 @@ import { keyAfter } from '../../../base/protocol/scan.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { PREFIX_BYTES, rangeAfter, rangeUpTo, stateKey, subKeyOf } from '../store-keys.ts'
-import type { Change } from './change-order.ts'
+import type { Change, FirstChanges } from './change-order.ts'
 import type { GroupCache } from './group-cache.ts'
 import { isCacheable, keyOfText } from './record-cache.ts'
 
@@ -101,11 +101,12 @@ function readStored(
   options: RangeOptions,
   done: RangeCallback
 ): void {
-  const { range, limit, project } = options
+  const { range, project } = options
   const { reverse = false } = range
   const order = reverse ? descending : ascending
-  const deletesMax = options.isOnlyPage ? Infinity : Math.max(limit, DELETES_PER_PAGE)
-  const { changes, last: lastChanged } = group.unflushed.first(range, limit, deletesMax)
+  const unflushed = firstChanges(group, options)
+  if (unflushed instanceof DiskFault) return done(unflushed, EMPTY_PAGE)
+  const { changes, last: lastChanged } = unflushed
   const budget = new ReadBudget(options, changes)
   const endFill = beginFill(group, options, changes)
   const stored = storedRange(group, rangeUpTo(range, lastChanged), changes)
@@ -141,6 +142,18 @@ function readStored(
     })
   }
   read(stored, 1)
+}
+
+function firstChanges(
+  { unflushed }: GroupCache,
+  { range, limit, isOnlyPage }: RangeOptions
+): FirstChanges | DiskFault {
+  try {
+    return unflushed.first(range, limit, isOnlyPage ? Infinity : Math.max(limit, DELETES_PER_PAGE))
+  } catch (error) {
+    if (!(error instanceof DiskFault)) throw error
+    return error
+  }
 }
 
 /**

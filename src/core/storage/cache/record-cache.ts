@@ -1,12 +1,13 @@
 import { stateSlab, transientSlab } from '../../../base/protocol/slab.ts'
 import { isHistoryKey } from '../../state/row-keys.ts'
+import { OffloadedRow, type UnflushedRow } from '../values/offloaded-row.ts'
 import { hashKey, KeyTable } from './key-table.ts'
 
 export interface Slot {
   key: Uint8Array
   readonly hash: number
   /** Undefined if the key was deleted. */
-  value: Uint8Array | undefined
+  value: UnflushedRow | undefined
   /** The number of the flush that writes `value`, or 0 if it was read from the store. */
   flush: number
   /**
@@ -27,7 +28,10 @@ const RECORD_BYTES_MAX = 4 * 1024
 /** The least that the slab allocates between two rotations of all groups. */
 const ROTATION_BYTES_MIN = 1024 * 1024
 
-export const isCacheable = (record: Uint8Array): boolean => record.length <= RECORD_BYTES_MAX
+export const isCacheable = ({ length }: UnflushedRow): boolean => length <= RECORD_BYTES_MAX
+
+const staysCached = (value: UnflushedRow | undefined): value is Uint8Array =>
+  value !== undefined && isCacheable(value) && !(value instanceof OffloadedRow)
 
 /** Converts a key to a Map key with one character per byte (0.1 µs for 28 bytes). */
 export function keyText(key: Uint8Array): string {
@@ -91,7 +95,7 @@ export class RecordMap {
    * Stores a change, without copying, for the flush with the number `flush`. If this is the key's
    * first change for that flush, returns its slot, which the caller adds to its dirty list.
    */
-  set(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot | undefined {
+  set(key: Uint8Array, value: UnflushedRow | undefined, flush: number): Slot | undefined {
     const slot = this.find(key)
     if (slot === undefined) return this.#add(key, value, flush)
     if (slot.flush <= this.#durable) this.#addBytes(-slotBytes(slot))
@@ -106,8 +110,7 @@ export class RecordMap {
     let bytes = 0
     for (const slot of slots) {
       if (slot.flush > flush) continue
-      if (slot.value === undefined || !isCacheable(slot.value) || isHistoryKey(slot.key))
-        this.#evict(slot)
+      if (!staysCached(slot.value) || isHistoryKey(slot.key)) this.#evict(slot)
       else bytes += slotBytes(slot)
     }
     this.#addBytes(bytes)
@@ -133,7 +136,7 @@ export class RecordMap {
     this.#addBytes(-this.#cleanBytes)
   }
 
-  #add(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot {
+  #add(key: Uint8Array, value: UnflushedRow | undefined, flush: number): Slot {
     const slot = {
       key,
       hash: this.#lastHash,
@@ -152,7 +155,7 @@ export class RecordMap {
     slot.isRecent = true
     // Copy the record, so that it does not keep an otherwise unused block of the slab alive.
     slot.key = stateSlab.copy(slot.key)
-    if (slot.value !== undefined && isCacheable(slot.value)) slot.value = stateSlab.copy(slot.value)
+    if (staysCached(slot.value)) slot.value = stateSlab.copy(slot.value)
   }
 
   #evict(slot: Slot): void {

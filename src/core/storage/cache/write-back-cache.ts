@@ -29,6 +29,7 @@ import {
   subKeyOf,
   VERSION_KEY
 } from '../store-keys.ts'
+import type { RowWrite } from '../values/offloaded-row.ts'
 import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from '../values/separated-store.ts'
 import { FlushedRows } from './flushed-rows.ts'
 import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
@@ -43,6 +44,12 @@ import {
   readRange
 } from './range-read.ts'
 import { RecordCache } from './record-cache.ts'
+import {
+  openRowMemory,
+  ROW_MEMORY_LIMITS,
+  type RowMemory,
+  type RowMemoryLimits
+} from './row-memory.ts'
 import { StaleDataCleaner } from './store-cleanup.ts'
 import { WriteQueue } from './write-queue.ts'
 
@@ -50,10 +57,12 @@ export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 type Done = (fault: DiskFault | undefined) => void
 
 export interface WriteBackCacheOptions {
-  /** Holds the files of large values. */
+  /** Holds the files of large values, and the spill files. */
   readonly valueDisk: Disk
   /** Default VALUE_LIMITS. */
   readonly valueLimits?: ValueLimits
+  /** Default ROW_MEMORY_LIMITS. */
+  readonly rowMemoryLimits?: RowMemoryLimits
   /**
    * Called when a background read or write fails; the node must then stop. Also called with
    * StateDamaged for a record that is not intact, before its read fails with the same fault.
@@ -123,6 +132,7 @@ export class WriteBackCache {
   readonly #queue: WriteQueue
   readonly #cleaner: StaleDataCleaner
   readonly #recordCache: RecordCache
+  readonly #rowMemory: RowMemory
   readonly #keyOrderBudget = new KeyOrderBudget(KEY_ORDER_BYTES)
   readonly #largeRowSizes = new LargeRowSizes()
   readonly #keyFilterBudget: KeyFilterBudget
@@ -161,6 +171,10 @@ export class WriteBackCache {
           `this one knows ${supported}. Start the version that wrote it, or a newer one.`
       )
     }
+    this.#rowMemory = openRowMemory(store, options.valueDisk, {
+      ...(options.valueLimits ?? VALUE_LIMITS),
+      ...(options.rowMemoryLimits ?? ROW_MEMORY_LIMITS)
+    })
     this.#versionWritten = version
     this.#version = Math.max(1, version)
     this.compactions = new CompactionScheduler(rows, onFault, (range) =>
@@ -180,7 +194,7 @@ export class WriteBackCache {
     })
   }
 
-  /** The approximate memory used by the changes since the last flush. */
+  /** The approximate size of the changes since the last flush, in memory or offloaded. */
   get dirtyBytes(): number {
     let bytes = 0
     for (const group of this.#dirty) bytes += this.#group(group).dirtyBytes
@@ -192,6 +206,16 @@ export class WriteBackCache {
     let bytes = 0
     for (const group of this.#dirty) bytes += this.#group(group).dirtyBlockBytes
     return bytes
+  }
+
+  /**
+   * The size to pass to `DiskSpace.fits` for the next flush. That allows for LevelDB writing each
+   * byte twice, but an offloaded row is written once, to a value file.
+   */
+  get flushSpaceBytes(): number {
+    let offloadedBytes = 0
+    for (const group of this.#dirty) offloadedBytes += this.#group(group).offloadedBytes
+    return this.dirtyBytes - offloadedBytes / 2
   }
 
   /** The size of the state on disk, or Infinity until it has been estimated. */
@@ -269,7 +293,7 @@ export class WriteBackCache {
     assert(!this.#flushing, 'a flush is already in progress')
     const frozen = this.dirtyGroups.map((group) => this.#group(group))
     this.#dirty.clear()
-    const batch: StateWrite[] = [...nodeRecords]
+    const batch: RowWrite[] = [...nodeRecords]
     for (const group of frozen) group.freeze(batch)
     if (batch.length === 0) {
       for (const group of frozen) group.onFlushed()
@@ -471,6 +495,7 @@ export class WriteBackCache {
       const deps = {
         store: this.#store,
         cache: this.#recordCache,
+        rowMemory: this.#rowMemory,
         keyOrderBudget: this.#keyOrderBudget,
         keyFilterBudget: this.#keyFilterBudget,
         largeRowSizes: this.#largeRowSizes,
@@ -503,7 +528,7 @@ export class WriteBackCache {
     })
   }
 
-  #write(batch: StateWrite[], done: Done): void {
+  #write(batch: RowWrite[], done: Done): void {
     if (this.#versionWritten < this.#version) {
       this.#versionWritten = this.#version
       batch.push({ key: VERSION_KEY, value: Uint8Array.of(this.#version) })

@@ -1,21 +1,25 @@
 import type { DiskFault } from '../../../base/platform/disk.ts'
-import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
+import type { RowWrite } from '../values/offloaded-row.ts'
 
 type Done = (fault: DiskFault | undefined) => void
 
+interface Store {
+  write(batch: readonly RowWrite[], done: Done): void
+}
+
 /** Writes one batch at a time. After a fault, all queued and later writes fail with it. */
 export class WriteQueue {
-  readonly #store: StateStore
-  readonly #waiting: (readonly [readonly StateWrite[], Done])[] = []
+  readonly #store: Store
+  readonly #waiting: (readonly [readonly RowWrite[], Done])[] = []
   #busy = false
   #fault: DiskFault | undefined
   #onIdle: (() => void) | undefined
 
-  constructor(store: StateStore) {
+  constructor(store: Store) {
     this.#store = store
   }
 
-  write(batch: readonly StateWrite[], done: Done): void {
+  write(batch: readonly RowWrite[], done: Done): void {
     if (this.#fault !== undefined) {
       done(this.#fault)
       return

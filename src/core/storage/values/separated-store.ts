@@ -21,6 +21,7 @@ import {
 } from '../store-keys.ts'
 import { Collector } from './collector.ts'
 import { LiveBytes } from './live-bytes.ts'
+import { OffloadedRow, type RowWrite, type UnflushedRow } from './offloaded-row.ts'
 import {
   decodeReference,
   encodeReference,
@@ -57,7 +58,7 @@ interface SeparatedStoreOptions {
 }
 
 /** The last write of a batch to a key whose old or new value may be large. */
-interface LargeWrite extends StateWrite {
+interface LargeWrite extends RowWrite {
   readonly replaced: Reference | undefined
 }
 
@@ -79,6 +80,8 @@ const NO_BYTES = new Uint8Array(0)
  *
  * Blocks of the history count as large at any size. They are deleted in the order in which they
  * were written, so their files become empty without any copying.
+ *
+ * So do offloaded rows, which are read one by one. A batch would have them all in memory.
  *
  * The store's own records, whose keys begin with a zero byte, always stay in `rows`.
  */
@@ -182,7 +185,7 @@ export class SeparatedStore implements StateStore {
     return view
   }
 
-  write(batch: readonly StateWrite[], done: Done): void {
+  write(batch: readonly RowWrite[], done: Done): void {
     this.#exclusively((end) => this.#write(batch, end, false), done)
   }
 
@@ -234,17 +237,19 @@ export class SeparatedStore implements StateStore {
   }
 
   /** `isMove` means that each value comes from a value file, and belongs in one at any size. */
-  #write(batch: readonly StateWrite[], done: Done, isMove: boolean): void {
+  #write(batch: readonly RowWrite[], done: Done, isMove: boolean): void {
     if (this.#isClosed) return
     const rows: StateWrite[] = []
     const large = new Map<string, LargeWrite>()
     if (!attempt(() => this.#split(batch, rows, large, isMove), done)) return
     const writes = [...large.values()]
     const separated = writes.filter((write) => this.#isSeparated(write, isMove))
-    const values = separated.map(({ value }) => value as Uint8Array)
+    const values = separated.map(({ value }) => value as UnflushedRow)
     this.#files.append(values, (fault, references) => {
       if (fault !== undefined) return done(fault)
       const placed = new Map(separated.map((write, i) => [write, references[i] as Reference]))
+      for (const [{ value }, at] of placed)
+        if (value instanceof OffloadedRow) value.onCopied(this.#files.readerOf(at))
       for (const write of writes) addRows(rows, write, placed.get(write))
       this.#rows.write(rows, (failed) => {
         if (failed === undefined) {
@@ -258,7 +263,7 @@ export class SeparatedStore implements StateStore {
 
   /** Sorts the writes of `batch` into `rows`, which are stored as they are, and `large`. */
   #split(
-    batch: readonly StateWrite[],
+    batch: readonly RowWrite[],
     rows: StateWrite[],
     large: Map<string, LargeWrite>,
     isMove: boolean
@@ -275,13 +280,13 @@ export class SeparatedStore implements StateStore {
       else if (this.#isSeparated(write, isMove) || (hasFiles && this.#mayReplaceLarge(write))) {
         large.set(keyText(key), { ...write, replaced: this.#referenceAt(key) })
         hasLargeRows ||= !isBlock
-      } else rows.push(write)
+      } else rows.push(write as StateWrite)
     }
   }
 
-  #isSeparated({ key, value }: StateWrite, isMove: boolean): boolean {
+  #isSeparated({ key, value }: RowWrite, isMove: boolean): boolean {
     if (value === undefined || key[0] === 0) return false
-    if (isMove) return true
+    if (isMove || value instanceof OffloadedRow) return true
     const isLarge = value.length >= this.#options.limits.largeValueBytes
     return this.#isEnabled && (isLarge || isBlockKey(key, PREFIX_BYTES) || isReference(value))
   }
@@ -290,7 +295,7 @@ export class SeparatedStore implements StateStore {
    * Looking up every key would slow small writes down, so this trusts `replacedBytes`. A reader of
    * `rows` reports the size of the reference. The collector finds the values that are missed.
    */
-  #mayReplaceLarge({ key, value, replacedBytes }: StateWrite): boolean {
+  #mayReplaceLarge({ key, value, replacedBytes }: RowWrite): boolean {
     if (key[0] === 0) return false
     if (!replacedBytes || isBlockKey(key, PREFIX_BYTES)) return value === undefined
     return (
@@ -333,9 +338,10 @@ function addRows(rows: StateWrite[], write: LargeWrite, at: Reference | undefine
   const replacedBytes = replaced === undefined ? write.replacedBytes : REFERENCE_BYTES
   if (replaced !== undefined)
     rows.push({ key: valueIndexKey(replaced.file, key), value: undefined })
-  if (at === undefined || value === undefined) rows.push({ key, value, replacedBytes })
+  const bytes = value instanceof OffloadedRow ? value.head : value
+  if (at === undefined || bytes === undefined) rows.push({ key, value: bytes, replacedBytes })
   else {
-    rows.push({ key, value: encodeReference(key, value, at), replacedBytes })
+    rows.push({ key, value: encodeReference(key, bytes, at), replacedBytes })
     rows.push({ key: valueIndexKey(at.file, key), value: NO_BYTES })
   }
 }

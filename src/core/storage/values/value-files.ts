@@ -8,6 +8,7 @@ import {
 import { StateDamaged } from '../../state/damage.ts'
 import { StoreDamaged } from '../errors.ts'
 import { groupOfStateKey, subKeyOf } from '../store-keys.ts'
+import { OffloadedRow, type UnflushedRow } from './offloaded-row.ts'
 import { decodeReference, type FileNumber, type Reference } from './reference.ts'
 
 type Done = (fault: DiskFault | undefined) => void
@@ -62,7 +63,7 @@ export class ValueFiles {
 
   /** Calls `done` once the values are durable, at once if there are none. Must not overlap. */
   append(
-    values: readonly Uint8Array[],
+    values: readonly UnflushedRow[],
     done: (fault: DiskFault | undefined, references: readonly Reference[]) => void
   ): void {
     const references: Reference[] = []
@@ -75,7 +76,7 @@ export class ValueFiles {
   }
 
   /** Appends the next values to one file, and adds them to `references`. */
-  #appendSome(values: readonly Uint8Array[], references: Reference[], done: Done): void {
+  #appendSome(values: readonly UnflushedRow[], references: Reference[], done: Done): void {
     const isNew = !this.#isLastOpen
     if (isNew) this.last++
     const file = this.last
@@ -84,8 +85,11 @@ export class ValueFiles {
     const end = Math.min(this.#fileBytes, offset + BYTES_PER_SYNC_MAX)
     try {
       for (const value of values.slice(references.length)) {
-        output.append(value)
-        references.push({ file, offset, length: value.length, checksum: crc32(value) })
+        const isOffloaded = value instanceof OffloadedRow
+        // A damaged row keeps its checksum, and is then repaired like any other damaged value.
+        output.append(isOffloaded ? (value.read() ?? new Uint8Array(value.length)) : value)
+        const checksum = isOffloaded ? value.checksum : crc32(value)
+        references.push({ file, offset, length: value.length, checksum })
         offset += value.length
         if (offset >= end) break
       }
@@ -102,6 +106,11 @@ export class ValueFiles {
       }
       if (attempt(() => output.close(), done)) finish()
     })
+  }
+
+  /** Returns a function that reads the value without checking it, and throws DiskFault. */
+  readerOf({ file, offset, length }: Reference): () => Uint8Array {
+    return () => this.#disk.read(valueFileName(file), offset, length)
   }
 
   /** Throws DiskFault. */

@@ -8,6 +8,10 @@ import { KeyFilterBudget } from '../../../../../src/core/storage/cache/key-filte
 import { KeyOrderBudget } from '../../../../../src/core/storage/cache/key-order-cache.ts'
 import { RecordCache } from '../../../../../src/core/storage/cache/record-cache.ts'
 import {
+  openRowMemory,
+  ROW_MEMORY_LIMITS
+} from '../../../../../src/core/storage/cache/row-memory.ts'
+import {
   type GroupView,
   type StateEntry,
   WriteBackCache
@@ -19,6 +23,7 @@ import {
   stateKey,
   statePrefix
 } from '../../../../../src/core/storage/store-keys.ts'
+import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'
@@ -73,12 +78,16 @@ test('reads see every write immediately, flushed or not', () => {
 })
 
 test('a key that never reached the store gets no tombstone', () => {
-  const { store } = new CacheHarness('tombstones')
+  const { store, disk } = new CacheHarness('tombstones')
   const noFilters = { store, hashSeed: 0, missesMin: Infinity, bytesMax: 0, onFault: () => {} }
   const deps = {
     keyFilterBudget: new KeyFilterBudget(noFilters),
     keyOrderBudget: new KeyOrderBudget(0),
     cache: new RecordCache(0),
+    rowMemory: openRowMemory({ salvage: () => undefined }, disk, {
+      ...VALUE_LIMITS,
+      ...ROW_MEMORY_LIMITS
+    }),
     isIntact: () => true,
     onDirty: () => {},
     onDamage: () => {},
