@@ -10,7 +10,8 @@ import {
   readSecretSetting,
   type Setting,
   type SettingValues,
-  type Sources
+  type Sources,
+  setting
 } from './settings.ts'
 
 export const JSON_OUTPUT = flag('json', 'print results and errors as JSON on standard output')
@@ -37,6 +38,16 @@ export const CONSISTENCY = choice(
   ['strong', 'session', 'eventual'],
   'how up to date the read must be (default strong)'
 )
+
+/** A moment is exact, so it satisfies any consistency from the environment or the file. */
+export const READ_AT: Setting = {
+  ...setting(
+    'at',
+    'WHEN',
+    'read this moment of the history: 10m, a time with its zone, or a cursor'
+  ),
+  excludes: CONSISTENCY.name
+}
 
 export interface ConnectionSettings {
   /** If undefined, the client library connects to its default seed address. */

@@ -1,6 +1,6 @@
 import { ACCESS_COMMANDS, ACCESS_GROUPS } from './access/commands.ts'
 import { BACKUP_COMMANDS } from './backup/commands.ts'
-import { CLIENT_SETTINGS, CONSISTENCY, JSON_OUTPUT } from './client-settings.ts'
+import { CLIENT_SETTINGS, CONSISTENCY, JSON_OUTPUT, READ_AT } from './client-settings.ts'
 import {
   type CliCommand,
   type ClientCommand,
@@ -135,10 +135,11 @@ const get: ClientCommand = {
   args: [KEY],
   summary: 'print the value of a key',
   description: 'Prints the value byte for byte. Exits with 1 if the key does not exist.',
-  options: options([...CLIENT_SETTINGS, CONSISTENCY], [BASE64URL]),
+  options: options([...CLIENT_SETTINGS, CONSISTENCY], [READ_AT, BASE64URL]),
   examples: [
     'keymesh get user:1',
-    'keymesh get user:1 --json  # with its revision and remaining TTL'
+    'keymesh get user:1 --json  # with its revision and remaining TTL',
+    'keymesh get user:1 --at 10m  # as it was ten minutes ago'
   ],
   run: async (invocation) => (await import('./keys/get-put-delete.ts')).get(invocation)
 }
@@ -186,7 +187,7 @@ const scan: ClientCommand = {
   summary: 'list keys and values in byte order',
   description: `Prints one line per key in byte order: the key, a tab and the value. Text with
 control characters is quoted, and binary data is shown by its length; --json
-prints both exactly. A scan is not a snapshot.`,
+prints both exactly. Without --at, a scan is not a snapshot.`,
   options: options(
     [...CLIENT_SETTINGS, CONSISTENCY],
     [
@@ -197,6 +198,7 @@ prints both exactly. A scan is not a snapshot.`,
       flag('keysOnly', 'omit the values'),
       flag('count', 'print only the number of keys'),
       flag('reverse', 'list in descending order'),
+      READ_AT,
       BASE64URL_OUTPUT
     ]
   ),

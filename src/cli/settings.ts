@@ -28,6 +28,8 @@ export interface Setting {
   /** Allows an empty or blank value. */
   readonly mayBeEmpty?: true
   readonly isPath?: true
+  /** The name of a setting that must not be given as a flag together with this one. */
+  readonly excludes?: string
 }
 
 /** A parsed value. Counts and durations (in ms) are numbers, and switches are booleans. */
@@ -63,7 +65,9 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
   const fromFile = path === undefined ? new Map() : readConfigFile(path, spec.fileSettings)
   const values = new Map<string, SettingValue>()
   for (const setting of settings) {
-    const { name } = setting
+    const { name, excludes } = setting
+    if (excludes !== undefined && flags[name] !== undefined && flags[excludes] !== undefined)
+      fail(`--${kebab(name)} cannot be combined with --${kebab(excludes)}`)
     const isFlagOnly = spec.flags.includes(setting)
     const variable = isFlagOnly ? undefined : readVariable(environment, name)
     const [value, source] =

@@ -6,9 +6,11 @@ import type { Entry } from '../../client/key-api.ts'
 import { type DeleteRangeOutcome, deleteRange } from '../../client/operations/scans/delete-range.ts'
 import { toPromise } from '../../client/promises.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
+import { readKeyAt } from '../../layers/backup/key-at-moment.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient, withRouter } from '../connection.ts'
 import { argumentBytes, NO_PREFIX, parseKey, parseKeyPart, readStdinValue } from '../input.ts'
+import { momentOption } from '../moment-option.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 
@@ -23,11 +25,15 @@ export async function get({
   const [name = ''] = args
   const key = parseKey(name, values.get('base64url') === true)
   const consistency = (values.get('consistency') as Consistency | undefined) ?? 'strong'
-  const entry = await withClient(connection, signal, (kv, call) =>
-    kv.getEntry(key, { ...call, consistency })
-  )
+  const entry = await withClient(connection, signal, async (kv, call) => {
+    const at = await momentOption(kv, { values, signal }, 'at')
+    if (at !== undefined) return await readKeyAt(kv, key, { at, signal })
+    return await kv.getEntry(key, { ...call, consistency })
+  })
   if (entry !== undefined) return getResult(name, entry)
-  throw errorOf(failure('not_found', `there is no key ${JSON.stringify(name)}`))
+  const missing = `no key ${JSON.stringify(name)}`
+  const message = values.has('at') ? `there was ${missing} at that moment` : `there is ${missing}`
+  throw errorOf(failure('not_found', message))
 }
 
 export function getResult(name: string, entry: Entry<Uint8Array>): CommandResult {

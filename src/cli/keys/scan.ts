@@ -1,10 +1,12 @@
 import { Buffer } from 'node:buffer'
-import type { Consistency, CountOptions, KeyMesh, ScanOptions } from '../../client/api.ts'
-import type { Entry, KeyEntry } from '../../client/key-api.ts'
+import type { Consistency } from '../../client/api.ts'
+import type { CallOptions, Entry, KeyEntry, Range } from '../../client/key-api.ts'
+import type { Snapshot, SnapshotScanOptions } from '../../client/snapshot-api.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
+import { momentOption } from '../moment-option.ts'
 import type { Invocation, StreamedResult } from '../result.ts'
 import { type CommandResult, EXIT } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
@@ -12,28 +14,46 @@ import { jsonList, type ListFormat, lines, printItems } from '../streamed-output
 import { formatBytes } from '../table.ts'
 
 type ScanItem = Entry<Uint8Array> | KeyEntry
+type Keys = Pick<Snapshot<Uint8Array>, 'scan' | 'count'>
 
 /** Prints entries as they arrive. */
 export async function scan(invocation: Invocation): Promise<StreamedResult | CommandResult> {
-  const { values, connection, signal } = invocation
+  const { values } = invocation
   const isBase64url = values.get('base64url') === true
   const range = parseRange(values, isBase64url)
-  const consistency = (values.get('consistency') as Consistency | undefined) ?? 'strong'
-  if (values.get('count') === true) return await count(invocation, { ...range, consistency })
+  if (values.get('count') === true) return await count(invocation, range)
   const isJson = values.get('json') === true
   const format = isJson ? jsonFormat(isBase64url) : textFormat(isBase64url)
-  return await withClient(connection, signal, async (kv, call) => {
-    const entries = startScan(kv, values, { ...range, ...call, consistency })
-    return await printItems(entries, format)
+  return await withKeys(invocation, range, (keys, options) =>
+    printItems(startScan(keys, values, options), format)
+  )
+}
+
+/** Runs `work` on the current keys, or on a snapshot of the moment that `--at` names. */
+function withKeys<T>(
+  invocation: Invocation,
+  range: Range,
+  work: (keys: Keys, options: Range & CallOptions) => Promise<T>
+): Promise<T> {
+  const { values, connection, signal } = invocation
+  return withClient(connection, signal, async (kv, call) => {
+    const at = await momentOption(kv, invocation, 'at')
+    if (at === undefined) {
+      const consistency = (values.get('consistency') as Consistency | undefined) ?? 'strong'
+      const options = { ...range, ...call, consistency }
+      return await work(kv, options)
+    }
+    await using snapshot = await kv.snapshot({ prefix: range.prefix ?? '', at, ...call })
+    return await work(snapshot, { ...range, ...call })
   })
 }
 
-async function count(invocation: Invocation, range: CountOptions): Promise<CommandResult> {
-  const { values, connection, signal } = invocation
+async function count(invocation: Invocation, range: Range): Promise<CommandResult> {
+  const { values } = invocation
   if (values.has('limit') || values.get('reverse') === true || values.get('keysOnly') === true)
     throw new InvalidOptions('--count cannot be combined with --limit, --reverse or --keys-only')
-  const keys = await withClient(connection, signal, (kv, call) => kv.count({ ...range, ...call }))
-  return { json: () => ({ count: keys }), plain: () => String(keys), exitCode: EXIT.done }
+  const total = await withKeys(invocation, range, (keys, options) => keys.count(options))
+  return { json: () => ({ count: total }), plain: () => String(total), exitCode: EXIT.done }
 }
 
 function jsonFormat(isBase64url: boolean): ListFormat<ScanItem> {
@@ -59,19 +79,19 @@ function base64url(bytes: Uint8Array): string {
 }
 
 function startScan(
-  kv: KeyMesh<Uint8Array>,
+  keys: Keys,
   values: SettingValues,
-  options: ScanOptions
+  options: SnapshotScanOptions
 ): AsyncIterableIterator<ScanItem> {
   const limit = values.get('limit') as number | undefined
   const reverse = values.get('reverse') === true
   const scanOptions = { ...options, ...(limit === undefined ? {} : { limit }), reverse }
-  if (values.get('keysOnly') === true) return kv.scan({ ...scanOptions, keysOnly: true })
-  return kv.scan({ ...scanOptions, keysOnly: false })
+  if (values.get('keysOnly') === true) return keys.scan({ ...scanOptions, keysOnly: true })
+  return keys.scan({ ...scanOptions, keysOnly: false })
 }
 
-function parseRange(values: SettingValues, isBase64url: boolean): ScanOptions {
-  const range: ScanOptions = {}
+function parseRange(values: SettingValues, isBase64url: boolean): Range {
+  const range: Range = {}
   for (const name of ['prefix', 'start', 'end'] as const) {
     const text = values.get(name) as string | undefined
     if (text !== undefined) range[name] = parseKeyPart(`--${name}`, text, isBase64url)

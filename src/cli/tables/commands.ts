@@ -1,4 +1,4 @@
-import { CLIENT_SETTINGS } from '../client-settings.ts'
+import { CLIENT_SETTINGS, READ_AT } from '../client-settings.ts'
 import { type CliCommand, options } from '../command-spec.ts'
 import { anyText, count, flag } from '../settings.ts'
 
@@ -75,7 +75,7 @@ problem remains. Programs may write meanwhile.`,
     description: `Copies the tables that the query names into a temporary SQLite database, and
 runs the query there. The copy is read-only, shows all tables at one moment,
 and must fit on this machine's disk.`,
-    options: options(CLIENT_SETTINGS, [PREFIX]),
+    options: options(CLIENT_SETTINGS, [PREFIX, READ_AT]),
     examples: ["keymesh sql 'SELECT status, count(*) FROM orders GROUP BY status'"],
     run: async (invocation) => (await import('./sql.ts')).sql(invocation)
   }

@@ -1,21 +1,32 @@
 import { Buffer } from 'node:buffer'
 import process from 'node:process'
 import type { StatementSync } from 'node:sqlite'
+import { utf8Text } from '../../base/protocol/bytes.ts'
+import { invalid } from '../../base/protocol/errors.ts'
 import { internalsOf } from '../../client/internals.ts'
 import type { CallOptions } from '../../client/key-api.ts'
+import type { At } from '../../client/operations/moments/moment-cursor.ts'
 import { partitionCount, scanTarget } from '../../client/scan.ts'
 import { rowJson } from '../../interfaces/http/row-json.ts'
 import { readConsistently, type View } from '../../layers/backup/moments/consistent-read.ts'
 import { WHOLE_SCAN } from '../../layers/backup/scan-batches.ts'
-import { type Descriptor, readCatalogue, type Store } from '../../layers/tables/catalogue.ts'
+import {
+  CATALOGUE,
+  DESCRIPTOR_CODEC,
+  type Descriptor,
+  isDescriptor,
+  readCatalogue,
+  type Store
+} from '../../layers/tables/catalogue.ts'
 import { Layout } from '../../layers/tables/layout.ts'
 import { ROW_CODEC, type Row } from '../../layers/tables/row.ts'
 import { tableDropped } from '../../layers/tables/stored-table.ts'
 import { isFence } from '../../layers/tables/tombstones.ts'
+import { momentOption } from '../moment-option.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { jsonList, printItems } from '../streamed-output.ts'
-import { escapeControls, formatTable } from '../table.ts'
+import { escapeControls, formatBytes, formatTable } from '../table.ts'
 import {
   COPY_NOTICE,
   checkQuery,
@@ -24,6 +35,8 @@ import {
   SqliteCopy
 } from './sqlite-copy.ts'
 import { withStore } from './store.ts'
+
+const PAST_COPY_NOTICE = 'SQL runs on a read-only local copy of the moment given with --at'
 
 type Cells = readonly unknown[]
 
@@ -36,8 +49,8 @@ export async function sql(invocation: Invocation): Promise<StreamedResult> {
   // Node.js would warn that its SQLite module is experimental, which a user cannot act on.
   process.removeAllListeners('warning')
   const query = checkQuery(invocation.args[0] ?? '')
-  const copied = await withStore(invocation, (store, options) =>
-    copyTables(store, query, options)
+  const copied = await withStore(invocation, async (store, options) =>
+    copyTables(store, query, await momentOption(store, invocation, 'at'), options)
   ).catch((error: unknown) => Promise.reject(explainSqlError(error)))
   using copy = copied.copy
   const { statement } = copied
@@ -47,7 +60,8 @@ export async function sql(invocation: Invocation): Promise<StreamedResult> {
   invocation.signal.throwIfAborted()
   const taken = new Set<string>()
   const names = statement.columns().map(({ name }) => distinctName(name, taken))
-  const notice = `${COPY_NOTICE}; ${copy.rowCount} ${copy.rowCount === 1 ? 'row' : 'rows'} copied`
+  const source = invocation.values.has('at') ? PAST_COPY_NOTICE : COPY_NOTICE
+  const notice = `${source}; ${copy.rowCount} ${copy.rowCount === 1 ? 'row' : 'rows'} copied`
   if (invocation.values.get('json') === true) {
     const format = (cells: Cells): string =>
       rowJson(Object.fromEntries(names.map((name, i) => [name, cells[i]])))
@@ -65,8 +79,13 @@ export async function sql(invocation: Invocation): Promise<StreamedResult> {
   return { type: 'streamed', exitCode: EXIT.done }
 }
 
-async function copyTables(store: Store, query: string, options: CallOptions): Promise<Copied> {
-  const catalogue = await readCatalogue(store, options)
+async function copyTables(
+  store: Store,
+  query: string,
+  at: At | undefined,
+  options: CallOptions
+): Promise<Copied> {
+  const current = at === undefined ? await readCatalogue(store, options) : undefined
   const { context, namespace } = internalsOf(store, 'sql')
   const layouts = new Map<string, Layout>()
   async function* rowsOf(view: View, name: string, descriptor: Descriptor): AsyncIterable<Row> {
@@ -81,22 +100,45 @@ async function copyTables(store: Store, query: string, options: CallOptions): Pr
   const load = async (view: View): Promise<Copied> => {
     copy?.[Symbol.dispose]()
     copy = new SqliteCopy(query)
-    const tables = Array.from(catalogue, ([name, descriptor]) => ({
-      name,
-      columns: columnsOf(descriptor),
-      rows: () => rowsOf(view, name, descriptor)
-    }))
+    const tables = Array.from(
+      current ?? (await catalogueIn(view, store)),
+      ([name, descriptor]) => ({
+        name,
+        columns: columnsOf(descriptor),
+        rows: () => rowsOf(view, name, descriptor)
+      })
+    )
     return { copy, statement: await copy.prepare(tables) }
   }
   const use = async (copied: Copied, view: View): Promise<Copied> => {
-    // A table that exists before and after the moment was not partly dropped in it.
-    for (const [name, layout] of layouts)
+    // A table that exists before and after the moment was not partly dropped in it. A past
+    // moment has its own catalogue, from which a table is removed before any of its rows.
+    for (const [name, layout] of at === undefined ? layouts : [])
       if (isFence(await store.get(layout.versionKey(0), options))) throw tableDropped(name)
     if (view.type === 'live') printMessage(`the copy does not show one moment: ${view.reason}`)
     return copied
   }
-  const [prefix, { signal }] = [namespace.fullKey('r/'), options]
-  return await readConsistently(store, { prefix, needsPages: false, signal, load, use })
+  const [prefix, { signal }] = [
+    namespace.range({ prefix: at === undefined ? 'r/' : '' }).prefix,
+    options
+  ]
+  return await readConsistently(store, { prefix, needsPages: false, at, signal, load, use })
+}
+
+/** Like `readCatalogue`, but it has the tables that `view` shows. */
+async function catalogueIn(view: View, store: Store): Promise<Map<string, Descriptor>> {
+  const { context, namespace } = internalsOf(store, 'sql')
+  const target = scanTarget(namespace, { prefix: CATALOGUE }, partitionCount(context))
+  const nameStart = namespace.fullKey(CATALOGUE).length
+  const tables = new Map<string, Descriptor>()
+  for await (const batch of await view.scan({ ...WHOLE_SCAN, ...target }))
+    for (const { key, value } of batch) {
+      const name = utf8Text(key.subarray(nameStart))
+      if (name === undefined || !isDescriptor(value))
+        throw invalid(`at that moment, the key ${formatBytes(key)} did not describe a table`)
+      tables.set(name, DESCRIPTOR_CODEC.decode(value))
+    }
+  return tables
 }
 
 const columnsOf = ({ columns, key, indexes }: Descriptor): readonly string[] => [

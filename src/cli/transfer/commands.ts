@@ -1,4 +1,4 @@
-import { CLIENT_SETTINGS } from '../client-settings.ts'
+import { CLIENT_SETTINGS, READ_AT } from '../client-settings.ts'
 import { type CliCommand, options } from '../command-spec.ts'
 import { anyText, choice, flag, type Setting, setting } from '../settings.ts'
 
@@ -16,7 +16,8 @@ const exportCommand: CliCommand = {
 import. It shows all keys at one moment, and omits leased keys.`,
   options: options(CLIENT_SETTINGS, [
     anyText('prefix', 'P', 'export only keys that begin with P'),
-    format('output format (default jsonl, unless FILE ends in .csv)')
+    format('output format (default jsonl, unless FILE ends in .csv)'),
+    READ_AT
   ]),
   examples: [
     'keymesh export --prefix user: users.jsonl',

@@ -37,7 +37,7 @@ export const PREFIX_DEFAULT = 'tables/'
 export const LAYOUT: LayerLayout = { name: 'tables', format: 1, sections: ['c/', 'i/', 'r/', 'v/'] }
 export const DESCRIPTOR_CODEC: Codec<Descriptor> = json()
 
-const CATALOGUE = 'c/'
+export const CATALOGUE = 'c/'
 const SHARDS_DEFAULT = 8
 /** Matches the part of a key that all rows of a table, or all keys of an index, have in common. */
 export const SHARED_PREFIX = /^(?:[rv]\/([^/]+)\/\{\1\.(?=\d+\})|i\/[^/]+\/\d+\/(?=[bu]?\{))/

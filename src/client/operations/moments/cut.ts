@@ -22,6 +22,8 @@ export type BackupContext = Pick<CallContext, 'call' | 'clock' | 'timers' | 'ran
 
 export interface CutOptions extends BackupKind {
   readonly partitions: number
+  /** Cuts only these groups. `Moment.cuts` then has one cut for each of them, in this order. */
+  readonly groups?: readonly GroupId[]
   readonly prefix: Uint8Array
   /** The timeout of each request. */
   readonly timeoutMs: number
@@ -111,7 +113,7 @@ export class ClusterCut {
   constructor(context: BackupContext, options: CutOptions) {
     this.#context = context
     this.#options = options
-    this.#groups = allGroups(options.partitions)
+    this.#groups = options.groups ?? allGroups(options.partitions)
     this.#ref = this.#newRef()
   }
 
