@@ -8,7 +8,6 @@ import { type ClusterOptions, SimulatedCluster } from '../../src/testing/simulat
 import type { SimulatedNode } from '../../src/testing/simulation/node.ts'
 import { Simulator, UNIX_START } from '../../src/testing/simulation/simulator.ts'
 import { scaled } from '../scale.ts'
-import { requestChange } from './harness/cluster.ts'
 
 // Goal: a key expires after its TTL, whatever the wall clocks of the nodes show.
 
@@ -430,19 +429,6 @@ test('nodes that join with fast clocks take the time of the first', () => {
   expectExactTransfers(cluster)
 })
 
-test('an upgrade ends the skew that a cluster of version 2 has kept', () => {
-  const cluster = startCluster('upgrade', 3, { version: 2, wallErrors: [0, 0, 4_000] })
-  for (const node of cluster.nodes) node.version = undefined
-  restart(cluster)
-  const spread = (): number => {
-    const times = cluster.nodes.map(({ server }) => server?.time.now() ?? 0)
-    return Math.max(...times) - Math.min(...times)
-  }
-  expect(spread()).toBeGreaterThan(3_900)
-  expect(requestChange(cluster, { type: 'upgrade', version: 4 })).toBe('')
-  expect(cluster.runTo(2_500, () => spread() < 10)).toBe(true)
-})
-
 test.each([0.9, 1.1])('a clock that runs at %d times the speed builds up no skew', (rate) => {
   const cluster = startCluster('drift', 3, { rates: [1, 1, rate] })
   cluster.run(20_000)
@@ -485,7 +471,7 @@ test('a sole replica starts no TTL before its rebooted node has the time', () =>
 })
 
 test('an idempotency key survives a jump of all clocks during an update', () => {
-  const cluster = startCluster('update', 3, { version: 2 })
+  const cluster = startCluster('update', 3, { version: 4 })
   const increment = (): CallOutcome => {
     const notAfter = (leader(cluster).server?.time.now() ?? 0) + 60_000
     const idempotency = { key: utf8('request'), digest: new Uint8Array(DIGEST_BYTES), notAfter }
@@ -497,7 +483,7 @@ test('an idempotency key survives a jump of all clocks during an update', () => 
     node.kill()
     node.restartMachine()
     shiftAll(cluster, 2 * HOUR_MS)
-    node.version = 3
+    node.version = undefined
     node.boot()
     cluster.run(4_000)
     transferTo(cluster, node)

@@ -47,15 +47,15 @@ export interface ClusterOptions {
   /** Initial rebalancing settings. Setting them enables membership faults. */
   readonly moves?: FormationOptions['moves']
   readonly partitions: number
-  /** The least number of logs, from cluster version 3 on. Default: one for each partition. */
+  /** The least number of logs. Default: one for each partition. */
   readonly logs?: number | undefined
-  /** The settings `placement` and `spares`, from cluster version 4 on. Default: `sets`. */
+  /** The settings `placement` and `spares`. Default: `sets`. */
   readonly placement?: PlacementName | undefined
   /** Whether faults change `placement`. */
   readonly changesPlacement?: boolean
   /** Whether faults change `logs`. */
   readonly changesLogs?: boolean
-  /** From cluster version 4 on. Default: off. */
+  /** Default: off. */
   readonly history?: Pick<ClusterSettings, 'historyMs' | 'historyBytes'> | undefined
   readonly clients: number
   readonly limits: Partial<NodeLimits>

@@ -8,7 +8,7 @@ import { currentPolicyOf } from '../../../src/cli/access/changes.ts'
 import { policyCall } from '../../../src/client/auth/administration.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { IDENTITY_KEY, roleOf, USERS, userOf } from '../../unit/core/auth/users.ts'
+import { IDENTITY_KEY, USERS } from '../../unit/core/auth/users.ts'
 import { RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { SecuredCluster } from './secured-cluster.ts'
 
@@ -92,21 +92,6 @@ test('a refused node with --bootstrap forms no cluster of its own', () => {
   })
   emptied.boot()
   expect(cluster.runTo(15_000, () => emptied.server?.membership.isMember === true)).toBe(false)
-})
-
-test('approved joins, rates and issuers wait for cluster version 4', () => {
-  const secured = new SecuredCluster('version 3', { version: 3 }).enable()
-  const token = { ...userOf('ada').token, issuerKey: IDENTITY_KEY }
-  const role = roleOf('ada', { rate: 1 })
-  const changes: readonly PolicyChange[] = [
-    APPROVED,
-    admit('node4'),
-    { type: 'role set', role },
-    { type: 'user token', name: 'ada', token },
-    { type: 'user add', user: { name: 'shop', roles: [], token }, identityKey: IDENTITY_KEY },
-    { type: 'user import', policy: { ...USERS, roles: [role] } }
-  ]
-  for (const change of changes) expect(secured.change(change), change.type).toMatch(/version 4/)
 })
 
 test('a recovered cluster needs a new approval for each node', () => {

@@ -10,7 +10,6 @@ import { MultipartUpload } from '../../../src/layers/files/multipart.ts'
 import { Store, StoreState } from '../../../src/layers/files/store.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { ONE_NODE, runProgram } from '../client/program.ts'
 import { contentOf, recount, toArray } from '../files/workload.ts'
 import { copyRawKeys, endUploadLeases, entriesOf, rawOf, restore, save } from './stores-fixture.ts'
 
@@ -273,13 +272,6 @@ scenario('tags come back, also if nothing else has changed', async (kv, files) =
 })
 
 scenario('a change of tags stops neither a repair nor an immediate delete', repairAndDeleteTagged)
-
-test('nor does it in a cluster of version 3, where chunks are deleted first', () =>
-  runProgram('tags', { ...ONE_NODE, version: 3 }, async ({ clients: [kv] }) => {
-    const files = await openFiles(kv, { grace })
-    const expected = await repairAndDeleteTagged(kv, files)
-    expect(await contentsOf(files)).toEqual(expected)
-  }))
 
 async function repairAndDeleteTagged(kv: KeyMesh, files: Files) {
   const store = storeOf(kv)

@@ -376,13 +376,11 @@ test.for(['former', 'unknown', 'unreachable'])(
   }
 )
 
-test('clients and clusters of version 1 cannot inspect', async () => {
+test('clients cannot inspect', async () => {
   const { call } = await start('client')
   expect(call({ kind: 'inspect', node: 'node2', body: utf8('{"type":"stats"}') })).toMatchObject({
     failure: { message: 'only nodes may send this command' }
   })
-  const { inspect } = await start('old', 3, { version: 1 })
-  await expect(inspect(readHistory)).rejects.toThrow('keymesh cluster upgrade')
 })
 
 test('locks are listed with their limits and leased keys', async () => {

@@ -1,5 +1,4 @@
 import { expect, test } from 'vitest'
-import { JOINT_CONSENSUS_SINCE } from '../../../src/base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { Configuration } from '../../../src/core/raft/types.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
@@ -116,24 +115,21 @@ test.each(MOMENTS)(
   }
 )
 
-test.each([JOINT_CONSENSUS_SINCE - 1, JOINT_CONSENSUS_SINCE])(
-  'a group of version %i does not shrink to voters whose disks hang',
-  (version) => {
-    const cluster = startCluster('shrinks', 5, 0, { replicas: 5, partitions: 1, version })
-    fill(cluster, KEYS)
-    // The planner keeps the first three replicas.
-    const [, second, third] = nodesOf(cluster, PARTITION)
-    for (const node of [second, third]) {
-      node?.markAbsent('hung-disk')
-      node?.disk.hangSyncs()
-    }
-    expect(requestChange(cluster, { type: 'set', settings: { replicas: 3 } })).toBe('')
-    cluster.run(3_000)
-    const placed = leaderOf(cluster, PARTITION)?.locations.placement.members.map(({ node }) => node)
-    expect(placed?.slice(1)).toEqual([second?.name, third?.name])
-    expectToServe(cluster)
+test('a group does not shrink to voters whose disks hang', () => {
+  const cluster = startCluster('shrinks', 5, 0, { replicas: 5, partitions: 1 })
+  fill(cluster, KEYS)
+  // The planner keeps the first three replicas.
+  const [, second, third] = nodesOf(cluster, PARTITION)
+  for (const node of [second, third]) {
+    node?.markAbsent('hung-disk')
+    node?.disk.hangSyncs()
   }
-)
+  expect(requestChange(cluster, { type: 'set', settings: { replicas: 3 } })).toBe('')
+  cluster.run(3_000)
+  const placed = leaderOf(cluster, PARTITION)?.locations.placement.members.map(({ node }) => node)
+  expect(placed?.slice(1)).toEqual([second?.name, third?.name])
+  expectToServe(cluster)
+})
 
 test('a joint configuration is left after all nodes have restarted', () => {
   const cluster = startCluster('restarts', 2, 0, { replicas: 1, partitions: 1 })
@@ -173,19 +169,4 @@ test('a single replica becomes three although it has no link to one of the other
   runToChange(cluster, PARTITION, 1)
   settle(cluster, 30_000, () => placementProblem(cluster))
   expect(missingKeys(cluster, KEYS)).toEqual([])
-})
-
-test('a move uses no joint configuration before the upgrade', () => {
-  const version = JOINT_CONSENSUS_SINCE - 1
-  const cluster = startCluster('older', 4, 0, { partitions: 1, version })
-  const [, , from] = nodesOf(cluster, PARTITION)
-  expect(requestChange(cluster, { type: 'drain', node: from?.name ?? '' })).toBe('')
-  const voterCounts: number[] = []
-  for (let change = 0; change < 3; change++) {
-    runToChange(cluster, PARTITION, 1)
-    const { members = [], joint } = leaderOf(cluster, PARTITION)?.raft.configuration ?? {}
-    expect(joint).toBe(undefined)
-    voterCounts.push(members.filter(({ voter }) => voter).length)
-  }
-  expect(voterCounts).toEqual([3, 4, 3])
 })

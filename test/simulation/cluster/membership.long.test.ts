@@ -1,5 +1,4 @@
 import { expect, test } from 'vitest'
-import { REPAIR_IN_PLACE_SINCE } from '../../../src/base/protocol/formats.ts'
 import { groupOfPartition, type NodeId } from '../../../src/base/protocol/ids.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -76,20 +75,6 @@ test('the cluster and the system group grow from one node to five', () => {
   const replicas = cluster.nodes.filter(({ server }) => server?.host.get(0) !== undefined)
   expect(replicas.length).toBe(5)
   expect(missingKeys(cluster, 20)).toEqual([])
-})
-
-test('before the upgrade, a damaged replica is replaced on the same node', () => {
-  const cluster = startCluster('renews', 3, 0, { version: REPAIR_IN_PLACE_SINCE - 1 })
-  fill(cluster, 20)
-  const host = cluster.nodes[0]?.server?.host
-  const before = host?.get(3)
-  host?.logOf(3)?.markDamaged('planted')
-  cluster.run(30_000)
-  const after = host?.get(3)
-  expect(after?.id).toBeGreaterThan(before?.id ?? 0)
-  expect(after?.tryRead()).toBeDefined()
-  expect(missingKeys(cluster, 20)).toEqual([])
-  expect(cluster.divergence).toBe(undefined)
 })
 
 test('an unreachable node is replaced, and gets replicas again on return', () => {

@@ -124,12 +124,6 @@ longTest('a weight moves leaders and replicas, and survives a restart of its nod
   expect(missingKeys(cluster, 20)).toEqual([])
 })
 
-test('leader zones and weights need the upgrade', () => {
-  const cluster = startCluster('gate', 1, 0, { version: 2, zones: 1, replicas: 1, partitions: 1 })
-  for (const change of [setZones('zone1'), { type: 'weight', node: 'node1', weight: 2 } as const])
-    expect(requestChange(cluster, change)).toMatch('needs version 3')
-})
-
 for (const seed of seeds(12)) {
   longTest(`placement settles after preferences change under random faults: seed ${seed}`, () => {
     const sim = new Simulator(`preferences ${seed}`)

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
 import { decodeClusterView } from '../../../src/base/protocol/cluster-view.ts'
-import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { countCopies, type Layout } from '../../../src/core/placement/layout.ts'
@@ -37,20 +36,14 @@ function expectLogs(cluster: SimulatedCluster, count: number): void {
   expect(missingKeys(cluster, KEYS)).toEqual([])
 }
 
-test('an older cluster gets sets only after the upgrade, and on request', () => {
-  const cluster = startCluster('gate', 1, 0, { version: 3, replicas: 1, partitions: 1 })
-  for (const node of cluster.nodes) {
-    node.kill()
-    node.version = PROTOCOL_VERSION
-    node.boot()
-  }
-  const spares = { type: 'set', settings: { spares: false } } as const
-  const splitSize = { type: 'set', settings: { splitBytes: 2 ** 30 } } as const
-  for (const change of [USE_SETS, spares, splitSize, { type: 'regroup' } as const])
-    expect(requestChange(cluster, change)).toMatch('needs cluster version 4')
-  expect(requestChange(cluster, { type: 'upgrade', version: PROTOCOL_VERSION })).toBe('')
+test('a cluster that places each partition separately gets sets on request', () => {
+  const cluster = startCluster('request', 1, 0, {
+    placement: 'partitions',
+    replicas: 1,
+    partitions: 1
+  })
   cluster.run(500)
-  expect(mapOf(cluster).settings.placement).toBeUndefined()
+  expect(mapOf(cluster).settings.placement).not.toBe('sets')
   expect(requestChange(cluster, USE_SETS)).toBe('')
   cluster.run(500)
   expect(mapOf(cluster).settings.placement).toBe('sets')

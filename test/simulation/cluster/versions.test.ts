@@ -1,11 +1,10 @@
 import { expect, test } from 'vitest'
 import { COUNTER } from '../../../src/base/protocol/attributes.ts'
-import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../src/base/protocol/command.ts'
 import { decodeFrame } from '../../../src/base/protocol/frame.ts'
 import { CLIENT_HELLO, decodeHello, encodeHello } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { decodeRead } from '../../../src/base/protocol/read.ts'
 import { decodeReply, encodeRequest, type Request } from '../../../src/base/protocol/request.ts'
 import {
@@ -109,7 +108,7 @@ function load(cluster: SimulatedCluster): () => { failed: readonly string[]; wri
 const versionOf = ({ server }: SimulatedNode): number | undefined =>
   server?.membership.map?.clusterVersion
 
-const UPGRADE = { type: 'upgrade', version: 2 } as const
+const UPGRADE = { type: 'upgrade', version: 5 } as const
 
 /** Returns the leader of the system group. */
 const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined =>
@@ -132,30 +131,30 @@ test('a new cluster starts at the highest version that all nodes support', () =>
 })
 
 test('nodes update and roll back under load until the cluster is upgraded', () => {
-  const cluster = startCluster('there and back', 3, 0, { version: 1 })
+  const cluster = startCluster('there and back', 3, 0, { version: 4 })
   fill(cluster, 20)
   const stop = load(cluster)
   const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
-  replace(cluster, first, 2)
-  replace(cluster, second, 2)
-  replace(cluster, second, 1)
-  replace(cluster, first, 1)
-  for (const node of cluster.nodes) replace(cluster, node, 2)
-  expect(cluster.nodes.map(versionOf)).toEqual([1, 1, 1])
+  replace(cluster, first, 5)
+  replace(cluster, second, 5)
+  replace(cluster, second, 4)
+  replace(cluster, first, 4)
+  for (const node of cluster.nodes) replace(cluster, node, 5)
+  expect(cluster.nodes.map(versionOf)).toEqual([4, 4, 4])
   third.kill(false)
   cluster.run(1_000)
   expect(requestChange(cluster, UPGRADE)).toMatch(
-    /stays at version 1.* node3 is down.*cluster remove/
+    /stays at version 4.* node3 is down.*cluster remove/
   )
-  third.version = 1
+  third.version = 4
   third.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  expect(requestChange(cluster, UPGRADE)).toContain('node3 runs version 1')
-  expect(cluster.nodes.map(versionOf)).toEqual([1, 1, 1])
-  replace(cluster, third, 2)
+  expect(requestChange(cluster, UPGRADE)).toContain('node3 runs version 4')
+  expect(cluster.nodes.map(versionOf)).toEqual([4, 4, 4])
+  replace(cluster, third, 5)
   expect([requestChange(cluster, UPGRADE), requestChange(cluster, UPGRADE)]).toEqual(['', ''])
   cluster.run(100)
-  expect(cluster.nodes.map(versionOf)).toEqual([2, 2, 2])
+  expect(cluster.nodes.map(versionOf)).toEqual([5, 5, 5])
   const { failed, written } = stop()
   expect(failed).toEqual([])
   expect(written).toBeGreaterThan(100)
@@ -163,11 +162,11 @@ test('nodes update and roll back under load until the cluster is upgraded', () =
   expect(cluster.network.malformed).toEqual([])
   third.markDiskLost('its program is too old for its data')
   third.kill(false)
-  third.version = 1
+  third.version = 4
   third.boot()
   expect([third.server, third.fault?.message]).toEqual([
     undefined,
-    expect.stringMatching(/version 2.*this one knows 1/)
+    expect.stringMatching(/version 5.*this one knows 4/)
   ])
 })
 
@@ -196,69 +195,25 @@ function readByReleased(cluster: SimulatedCluster, name: string): readonly unkno
   return answers
 }
 
-test('records get attributes after the upgrade and old clients can read them', () => {
-  const cluster = startCluster('attributes', 3, 0, { version: 1, partitions: 1 })
+test('a client of version 1 reads a counter without its attributes', () => {
+  const cluster = startCluster('attributes', 3, 0, { partitions: 1 })
   const send = (operation: CallOperation): CallOutcome =>
     awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
-  const write = (operation: DataOperation): CallOutcome => send({ kind: 'mutate', operation })
-  const count = (name: string) => write({ type: 'increment', key: utf8(name), by: 1 })
-  const attributesOf = (name: string): unknown => {
-    const outcome = send({ kind: 'get', key: utf8(name), consistency: 'strong' })
-    if (!outcome.ok || outcome.kind !== 'get' || outcome.record === undefined) return outcome
-    return [outcome.record.attributes, utf8Text(outcome.record.value)]
-  }
-  expect(count('n')).toMatchObject({ ok: true })
-  const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
-  replace(cluster, first, 2)
-  replace(cluster, second, 2)
-  expect(count('n')).toMatchObject({ ok: true })
-  expect(attributesOf('n')).toEqual([undefined, '2'])
-  replace(cluster, third, 2)
-  expect(count('n')).toMatchObject({ ok: true })
-  expect(attributesOf('n')).toEqual([undefined, '3'])
-  const page = { type: 'put', key: utf8('page'), value: utf8('p'), contentEncoding: 'br' } as const
-  expect(write(page)).toMatchObject({ failure: { code: 'too_few_nodes' } })
-
-  expect(requestChange(cluster, UPGRADE)).toBe('')
-  cluster.run(100)
-  expect(attributesOf('n')).toEqual([undefined, '3'])
-  expect(count('n')).toMatchObject({ ok: true })
-  expect(write(page)).toMatchObject({ ok: true })
-  expect(attributesOf('n')).toEqual([COUNTER, '4'])
-  expect(attributesOf('page')).toEqual([{ contentEncoding: 'br' }, 'p'])
-  // The attributes survive a restart.
-  for (const node of [first, second, third]) replace(cluster, node, 2)
-  expect(attributesOf('n')).toEqual([COUNTER, '4'])
-  expect(cluster.network.malformed).toEqual([])
+  const key = utf8('n')
+  send({ kind: 'mutate', operation: { type: 'increment', key, by: 4 } })
+  cluster.run(500)
+  expect(send({ kind: 'get', key, consistency: 'strong' })).toMatchObject({
+    record: { attributes: COUNTER }
+  })
   expect(readByReleased(cluster, 'n')).toEqual([
     { record: { value: utf8('4'), revision: expect.any(Number) } }
   ])
 })
 
-test('an increment has a TTL or bounds only after the upgrade', () => {
-  const cluster = startCluster('bounds', 3, 0, { version: 2, partitions: 1 })
-  const send = (operation: CallOperation): CallOutcome =>
-    awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
-  const codes = (): string[] =>
-    [{ ttlMs: 60_000 }, { min: 0 }, { max: 9 }].flatMap((options) => {
-      const operation = { type: 'increment', key: utf8('n'), by: 1, ...options } as const
-      const alone = send({ kind: 'mutate', operation })
-      const batch = send({ kind: 'transact', checks: [], writes: [operation], inOrder: false })
-      return [alone, batch].map((outcome) => (outcome.ok ? 'ok' : outcome.failure.code))
-    })
-  expect(new Set(codes())).toEqual(new Set(['too_few_nodes']))
-  for (const node of cluster.nodes) replace(cluster, node, 3)
-  expect(new Set(codes())).toEqual(new Set(['too_few_nodes']))
-  expect(requestChange(cluster, { type: 'upgrade', version: 3 })).toBe('')
-  cluster.run(1_000)
-  expect(new Set(codes())).toEqual(new Set(['ok']))
-  expect(cluster.network.malformed).toEqual([])
-})
-
 test('an upgrade under an old leader fails and names that node', () => {
-  const cluster = startCluster('old leader', 3, 0, { version: 1 })
+  const cluster = startCluster('old leader', 3, 0, { version: 4 })
   const leader = leaderOf(cluster)
-  for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 2)
+  for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 5)
   expect(leader?.server?.host.get(SYSTEM_GROUP)?.isLeader).toBe(true)
   const [client] = cluster.clients
   const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
@@ -267,7 +222,7 @@ test('an upgrade under an old leader fails and names that node', () => {
   expect(outcome).toMatchObject({
     failure: {
       code: 'too_few_nodes',
-      message: expect.stringContaining(`node ${leader?.name} runs version 1`)
+      message: expect.stringContaining(`${leader?.name} runs version 4`)
     }
   })
   expect(cluster.network.malformed).toEqual([])
@@ -311,23 +266,23 @@ test('removed nodes of an incompatible version leave the members ready', () => {
 })
 
 test('a node that is rolled back during the upgrade is rejected', () => {
-  const cluster = startCluster('slips through', 3, 0, { version: 1 })
-  for (const node of cluster.nodes) replace(cluster, node, 2)
+  const cluster = startCluster('slips through', 3, 0, { version: 4 })
+  for (const node of cluster.nodes) replace(cluster, node, 5)
   const [, , third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   // Simulate a rollback right after the leader has checked the versions.
   const group = leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)
   third.kill(false)
-  third.version = 1
+  third.version = 4
   expect(group?.raft.propose(upgradeEntry(cluster)).accepted).toBe(true)
   third.boot()
   cluster.run(5_000)
-  expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([2, 2])
-  expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 2')
+  expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([5, 5])
+  expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 5')
 })
 
 test('the simulated network records a new format that is used too early', () => {
-  const cluster = startCluster('too early', 3, 0, { version: 1 })
-  leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)?.raft.propose(upgradeEntry(cluster))
+  const cluster = startCluster('too early', 3, 0, { version: 4 })
+  leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)?.raft.propose(upgradeEntry(cluster).with(0, 5))
   cluster.run(1_000)
   expect(cluster.network.malformed.length).toBeGreaterThan(0)
 })

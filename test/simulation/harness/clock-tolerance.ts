@@ -1,4 +1,3 @@
-import { CLOCK_QUERIES_SINCE } from '../../../src/base/protocol/formats.ts'
 import { SKEW_MS_MAX } from '../../../src/core/server/cluster/clock-readings.ts'
 import { SLEW_RATE } from '../../../src/core/server/cluster/cluster-clock.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
@@ -31,9 +30,7 @@ export function clockToleranceOf({ nodes }: SimulatedCluster): ClockTolerance {
 
 /** Describes the nodes' times if they differ by more than a network without faults explains. */
 export function clockDivergence(cluster: SimulatedCluster): string | undefined {
-  const times = cluster.intactNodes.flatMap(({ server }) =>
-    server !== undefined && server.versions.cluster >= CLOCK_QUERIES_SINCE ? server.time.now() : []
-  )
+  const times = cluster.intactNodes.flatMap(({ server }) => server?.time.now() ?? [])
   const roundTripMs = 2 * cluster.network.knobs.latencyMs[1]
   const driftMs = clockToleranceOf(cluster).driftRate * CORRECTION_MS_MAX
   return spreadOf(times) > roundTripMs + driftMs + ROUNDING_MS ? times.join(', ') : undefined

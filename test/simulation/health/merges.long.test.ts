@@ -22,13 +22,8 @@ function start(more: Partial<ClusterOptions> = {}) {
   return { cluster, follower, leader, merge, isMerged }
 }
 
-test.each([
-  [200, 4],
-  [600, 4],
-  [600, 3],
-  [5_000, 4]
-])('syncs that have just risen to %i ms delay no write at version %i', (ms, version) => {
-  const { cluster, follower, leader, merge, isMerged } = start({ version })
+test.each([200, 600, 5_000])('syncs that have just risen to %i ms delay no write', (ms) => {
+  const { cluster, follower, leader, merge, isMerged } = start()
   merge()
   setSyncMs([follower], ms)
   expect(writeFor(cluster, leader, 15_000)).toBeLessThan(PUT_MS_MAX)

@@ -79,21 +79,6 @@ test('a disk that is faster than the links keeps its leader', () => {
   expect([ledBy(leader).length, slowNodes(cluster)]).toEqual([1, []])
 })
 
-test('disks are compared only after the upgrade', () => {
-  const { cluster, leader } = start(3, { version: 3 })
-  for (const node of cluster.nodes) {
-    node.kill()
-    node.version = 4
-    node.boot()
-    cluster.run(10_000)
-  }
-  setSyncMs([leader], 200)
-  cluster.run(HANDOVER_MS_MAX)
-  expect([ledBy(leader).length, slowNodes(cluster)]).toEqual([1, []])
-  expect(requestChange(cluster, { type: 'upgrade', version: 4 })).toBe('')
-  expect(cluster.runTo(HANDOVER_MS_MAX, () => ledBy(leader).length === 0)).toBe(true)
-})
-
 test('leadership does not return to a slow disk when its node restarts', () => {
   const { cluster, leader } = start(3)
   const leadsAfterRestart = (syncMs: number): boolean => {

@@ -1,6 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { SYNC_TIMES_SINCE } from '../../../src/base/protocol/health/report.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import { NODE_LIMITS, type NodeLimits } from '../../../src/core/server/limits.ts'
@@ -75,10 +74,8 @@ export function checkProgressOnSlowDisks(
 
 function canHandOver({ intactNodes }: SimulatedCluster, node: SimulatedNode): boolean {
   const others = intactNodes.filter((other) => other !== node).map(({ name }) => name)
-  return ledBy(node).some(
-    ({ raft, clusterVersion }) =>
-      clusterVersion >= SYNC_TIMES_SINCE &&
-      raft.configuration.members.some((member) => member.voter && others.includes(member.node))
+  return ledBy(node).some(({ raft }) =>
+    raft.configuration.members.some((member) => member.voter && others.includes(member.node))
   )
 }
 

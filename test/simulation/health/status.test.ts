@@ -45,15 +45,14 @@ test('without a majority the cluster is unavailable before its leaders step down
   ])
 })
 
-test.for([2, 3])('at cluster version %i a restarted node counts once it is current', (version) => {
-  const cluster = startHealthy(3, { version })
+test('a restarted node counts once it is current', () => {
+  const cluster = startHealthy(3)
   const node = nodeOf(cluster, 3)
   // The client has to ask the node through another one.
   cluster.network.setFirewall('client1', [node.name])
   cluster.clients[0]?.restart()
   node.kill()
   fill(cluster, 20)
-  node.version = version + 1
   node.disk.syncDelayMs = 1_500
   node.boot()
   cluster.runTo(10_000, () => statusAt(cluster, 1).nodes[2]?.reachable === true)

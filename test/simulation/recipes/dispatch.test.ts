@@ -87,19 +87,3 @@ test('polls say why the leader cannot read their queue, until it can', () => {
   const rejection = 'unavailable: the leader cannot read the queue: no rows'
   expect([events, dispatcher.pollCount]).toEqual([['timeout', rejection, rejection], 1])
 })
-
-test('a cluster of the previous version refuses leases, semaphores and workers', () => {
-  const cluster = startCluster('version', 1, 0, { ...SINGLE, version: 2 })
-  add(cluster, 'pending', ['a'])
-  const lock = { key: utf8('k'), guard: false }
-  const slot = { ...lock, shared: true, limit: 2, wait: false, ttlMs: 1_000, owner: '' }
-  const checks = [{ type: 'lock', ...lock, token: 1, leasedKey: lock.key }] as const
-  const operations: CallOperation[] = [
-    { kind: 'mutate-lock', operation: { type: 'acquire', ...slot } },
-    { kind: 'transact', checks, writes: [], inOrder: false },
-    POLL
-  ]
-  for (const operation of operations)
-    expect(call(cluster, operation)).toMatchObject({ failure: { code: 'too_few_nodes' } })
-  expect(cluster.network.malformed).toEqual([])
-})

@@ -218,15 +218,3 @@ test('a database that outgrows its partition is reported once', () => {
   cluster.run(12_000)
   expect(warnings).toMatchObject([{ database: 0, advice: expect.stringContaining('--spread') }])
 })
-
-test('a cluster of version 1 refuses Redis commands', () => {
-  const cluster = startCluster('redis version', 3, 0, { partitions: 1, version: 1 })
-  for (const node of cluster.nodes) {
-    node.kill()
-    node.version = undefined
-    node.boot()
-  }
-  for (const reply of new Connection(cluster).pipeline(['set k v', 'mget {a} {b}'])) {
-    expect(reply).toMatch(/keymesh cluster upgrade/)
-  }
-})

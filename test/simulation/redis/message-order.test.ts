@@ -4,7 +4,7 @@ import { GAP_WAIT_MS } from '../../../src/interfaces/redis/executor/message-orde
 import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
-import { requestChange, restartUpdated, startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../harness/cluster.ts'
 import { Connection, homeLeader } from './connection.ts'
 
 const SCRIPT =
@@ -20,7 +20,6 @@ const counted = (channel: string, length: number): string[] =>
 /** Four nodes. The test's connections avoid the leader of database 0, so that it can fail. */
 function start(seed: string, options: Partial<ClusterOptions> = {}) {
   const cluster = startCluster(seed, 4, 0, { partitions: 4, ...options })
-  if (options.version !== undefined) restartUpdated(cluster)
   cluster.run(2_500)
   const { leader, others } = homeLeader(cluster)
   const nodes = others as [SimulatedNode, SimulatedNode, SimulatedNode]
@@ -135,17 +134,4 @@ longTest('messages that are lost with their node delay the next ones only once',
   other.run(count('n'))
   cluster.run(50)
   expect([received[2], restarted]).toEqual([['n 2', 'n plain', 'n 3'], ['n 3']])
-})
-
-longTest('no message is lost during the upgrade, and later ones are in order', () => {
-  const { cluster, connect, received, load, expectInOrder } = start('upgrade', { version: 3 })
-  load([count('n', '{c}'), count('n')], 4)
-  expect(connect(0).service.broadcast.serial).toBe(0)
-  load([count('n')], 40, () =>
-    expect(requestChange(cluster, { type: 'upgrade', version: 4 })).toBe('')
-  )
-  const all = [...counted('n', 264), ...counted('{c}', 12)].sort()
-  for (const messages of received) expect(messages.toSorted()).toEqual(all)
-  load([count('{a}'), count('{a}', '{b}')], 6)
-  expectInOrder(['{a}', '{b}'])
 })

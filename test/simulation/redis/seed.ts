@@ -53,14 +53,10 @@ export function runRedisSeed(seed: number): number {
   moments?.stop()
   settle(cluster, SETTLED_MS_MAX, unanswered)
   moments?.finish()
-  // A cluster that was never upgraded refuses all Redis commands.
-  const hasRedis = cluster.intactNodes.some(({ server }) => server?.versions.cluster !== 1)
-  if (hasRedis) workload.readAll()
+  workload.readAll()
   settle(cluster, SETTLED_MS_MAX, unanswered)
-  if (hasRedis) {
-    checkKeyCounts(cluster)
-    checkFrozenNode(cluster, sim.random.fork('frozen'))
-  }
+  checkKeyCounts(cluster)
+  checkFrozenNode(cluster, sim.random.fork('frozen'))
   const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...shape.limits }
   awaitQuiescence(cluster, logBytesMax + segmentBytes)
   const [malformed] = cluster.network.malformed

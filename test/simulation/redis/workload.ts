@@ -1,5 +1,4 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { SECTIONS_SINCE } from '../../../src/base/protocol/formats.ts'
 import { DATABASES } from '../../../src/base/protocol/redis/databases.ts'
 import type { Reply } from '../../../src/client/redis/reply.ts'
 import { updateSettings, withPlacement } from '../../../src/client/redis/settings.ts'
@@ -124,9 +123,7 @@ export class RedisWorkload implements Workload {
     }
     const isSwapped = workers.random.below(2) === 0
     const { server } = workers.oneOf(this.#cluster.nodes)
-    // Before the upgrade, these commands scan and are not atomic.
-    const mayFlush =
-      pair.database > SPREAD_DATABASE && (server?.versions.cluster ?? 0) >= SECTIONS_SINCE
+    const mayFlush = pair.database > SPREAD_DATABASE
     const rare = mayFlush && workers.random.below(3) > 0 ? 'wholeDatabase' : 'anyType'
     const type = workers.random.below(mayFlush ? 4 : 8) === 0 ? rare : pair.type
     const call = workers.oneOf(this.#callsOf(pair, type, isSwapped))

@@ -15,12 +15,11 @@ const namesOf = (count: number): string[] => Array.from({ length: count }, (_, i
 const KEYS = namesOf(12)
 
 test.each([
-  { keys: 12, logs: 1, version: 4, trips: 1 },
-  { keys: 1_024, logs: 1, version: 4, trips: 1 },
-  { keys: 12, logs: 2, version: 4, trips: 2 },
-  { keys: 12, logs: 1, version: 3, trips: 2 }
-])('$keys keys in $logs logs take $trips round trips in version $version', (shape) => {
-  const fixture = new ReadFixture(3, { logs: shape.logs, version: shape.version })
+  { keys: 12, logs: 1, trips: 1 },
+  { keys: 1_024, logs: 1, trips: 1 },
+  { keys: 12, logs: 2, trips: 2 }
+])('$keys keys in $logs logs take $trips round trips', (shape) => {
+  const fixture = new ReadFixture(3, { logs: shape.logs })
   const [stored, keys] = [KEYS.slice(1), namesOf(shape.keys)]
   for (const key of stored) fixture.put(key, key)
   const expected = keys.map((key) => (stored.includes(key) ? key : undefined))

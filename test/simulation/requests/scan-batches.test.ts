@@ -144,20 +144,6 @@ test('a merged scan skips no key when large values end the pages at different ke
   expect(entries.map(({ key }) => utf8Text(key)).sort()).toEqual(keys.slice(0, entries.length))
 })
 
-test('a cluster of version 2 gets no merged scan', () => {
-  const cluster = startCluster('version 2', 1, 0, { replicas: 1, version: 2 })
-  fill(cluster, 12)
-  expect(cluster.clients[0]?.router.mergeableGroups(QUERY)).toEqual([])
-  expect(scan(cluster, QUERY)).toBe(10)
-})
-
-test('a cluster of version 1 gets one request for each partition', () => {
-  const cluster = startCluster('old', 1, 0, { replicas: 1, version: 1 })
-  fill(cluster, 12)
-  const requests = recordRequests(cluster)
-  expect([scan(cluster, QUERY), requests.length]).toEqual([10, 8])
-})
-
 test('every page of a batch needs permission', () => {
   const secured = new SecuredCluster('batches').enable()
   const ada = secured.connect('ada')

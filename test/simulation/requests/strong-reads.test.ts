@@ -177,12 +177,6 @@ test('a silent follower fails no read, and is not taken for the leader', () => {
   expect(requestLog.finished).toBe(before)
 })
 
-test('a cluster of version 3 serves strong reads only at the leader', () => {
-  const fixture = new ReadFixture(3, { version: 3, limits: { busyPercent: 0 } })
-  expect(fixture.get('warm', routerOf(fixture.followersOf('k')[0]))).toBe('up')
-  expect(sharesOfBursts(fixture)).toEqual([0, 0])
-})
-
 test('a distant follower does not send each of its reads to the leader too', () => {
   const fixture = new ReadFixture(3)
   const { cluster } = fixture

@@ -218,7 +218,7 @@ test('a discarded state returns the space of its value files', () => {
 })
 
 test('a node catches up before the cluster is upgraded', () => {
-  const fixture = new Fixture('mixed', { version: 3 })
+  const fixture = new Fixture('mixed', { version: 4 })
   const [node] = fixture.followers
   node.version = undefined
   fixture.outrun([node])
@@ -332,16 +332,13 @@ test('a node that is too small for its share is tried ever more rarely, until it
   fixture.until(() => placementProblem(cluster) === undefined)
 })
 
-test.each([2, 4])(
-  'the system group leaves its leader although all other disks are low, in version %i',
-  (version) => {
-    const { cluster, leader, followers } = new Fixture('low successor', { version })
-    for (const node of followers) limitStore(node, 0.9 * LIMITS.diskLowBytes)
-    // A new leader then needs more than a tick to change the voters.
-    for (const { disk } of cluster.nodes) disk.syncDelayMs = 80
-    cluster.run(5_000)
-    expect(requestChange(cluster, { type: 'set', settings: { replicas: 1 } })).toBe('')
-    expect(requestChange(cluster, { type: 'drain', node: leader.name })).toBe('')
-    expect(cluster.runTo(20_000, () => !serverOf(leader).host.get(SYSTEM_GROUP))).toBe(true)
-  }
-)
+test('the system group leaves its leader although all other disks are low', () => {
+  const { cluster, leader, followers } = new Fixture('low successor')
+  for (const node of followers) limitStore(node, 0.9 * LIMITS.diskLowBytes)
+  // A new leader then needs more than a tick to change the voters.
+  for (const { disk } of cluster.nodes) disk.syncDelayMs = 80
+  cluster.run(5_000)
+  expect(requestChange(cluster, { type: 'set', settings: { replicas: 1 } })).toBe('')
+  expect(requestChange(cluster, { type: 'drain', node: leader.name })).toBe('')
+  expect(cluster.runTo(20_000, () => !serverOf(leader).host.get(SYSTEM_GROUP))).toBe(true)
+})

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { equalBytes, utf8 } from '../../../src/base/protocol/bytes.ts'
-import { REPAIR_IN_PLACE_SINCE, ROW_REPAIR_SINCE } from '../../../src/base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { CLUSTER_MAP_KEY, dataKey } from '../../../src/core/state/row-keys.ts'
@@ -56,6 +55,11 @@ function flipBit(node: SimulatedNode, row = dataKey(KEY)): void {
   const isRow = (key: Uint8Array): boolean => key[0] === 1 && equalBytes(subKeyOf(key), row)
   node.markDiskLost('rot')
   expect(node.store.damageTable(seededRandom('rot'), ['value'], isRow)).toBe(true)
+}
+
+function markBeyondRowRepair(node: SimulatedNode): void {
+  node.markDiskLost('rot')
+  node.server?.services.damaged.mark(GROUP, 'planted')
 }
 
 /** Expects that each node gets rows or a snapshot without a restart, and that all data is right. */
@@ -145,17 +149,14 @@ test.each<[string, CallOperation]>([
   expect(leader.server?.host.get(SYSTEM_GROUP)?.damage).toBeUndefined()
 })
 
-test.each([REPAIR_IN_PLACE_SINCE, ROW_REPAIR_SINCE])(
-  'a follower of version %i that meets a damaged row in a write is rebuilt',
-  (version) => {
-    const cluster = start('follower', 3, { version })
-    restartAll(cluster)
-    const [follower] = followersOf(cluster) as [SimulatedNode]
-    flipBit(follower)
-    expect(call(cluster, put(KEY, 'v0'))).toMatchObject({ ok: true })
-    expectRebuilt(cluster, [follower])
-  }
-)
+test('a follower that meets a damaged row in a write is rebuilt', () => {
+  const cluster = start('follower')
+  restartAll(cluster)
+  const [follower] = followersOf(cluster) as [SimulatedNode]
+  flipBit(follower)
+  expect(call(cluster, put(KEY, 'v0'))).toMatchObject({ ok: true })
+  expectRebuilt(cluster, [follower])
+})
 
 test('an eventual read that meets a damaged row is answered by another replica', () => {
   const cluster = start('eventual')
@@ -271,17 +272,14 @@ test.each([1, 3])(
 )
 
 test('two damaged replicas hand their latest entries to the intact one', () => {
-  const cluster = start('two of three', 3, { version: REPAIR_IN_PLACE_SINCE })
+  const cluster = start('two of three')
   restartAll(cluster)
   const leader = leaderOf(cluster)
   const [follower, behind] = followersOf(cluster) as [SimulatedNode, SimulatedNode]
   behind.kill(false)
   expect(call(cluster, put(utf8('latest'), 'value'))).toMatchObject({ ok: true })
   cluster.run(1_500)
-  for (const node of [leader, follower]) {
-    node.kill(false)
-    flipBit(node)
-  }
+  for (const node of [leader, follower]) markBeyondRowRepair(node)
   bootStopped(cluster)
   expectRebuilt(cluster, [leader, follower])
   const outcome = call(cluster, { kind: 'get', key: utf8('latest'), consistency: 'strong' })
@@ -302,12 +300,13 @@ test('if a row is damaged on all replicas, none serves it and none is deleted', 
 
 test('a damaged replica completes a majority, and its log stays bounded meanwhile', () => {
   const limits = { logBytesMax: 20_000, segmentBytes: 4_096 }
-  // In this version, the rebuild waits until the third node is back.
-  const cluster = start('majority', 3, { limits, version: REPAIR_IN_PLACE_SINCE - 1 })
+  const cluster = start('majority', 3, { limits })
   restartAll(cluster)
   const [damaged, down] = followersOf(cluster) as [SimulatedNode, SimulatedNode]
   down.kill(false)
-  flipBit(damaged)
+  markBeyondRowRepair(damaged)
+  // The snapshots that would repair it are lost until it restarts.
+  Object.assign(damaged.server?.services.incoming ?? {}, { chunk: () => {} })
   expect(call(cluster, put(KEY, 'v0'))).toMatchObject({ ok: true })
   for (let i = 0; i < 100; i++) {
     expect(call(cluster, put(utf8('large'), 'x'.repeat(1_000)))).toMatchObject({ ok: true })

@@ -52,8 +52,7 @@ test.each(LOG_COUNTS)('keys are deleted and renewed, with %i logs', async (logs)
 })
 
 test('a low leader holds no write for a follower that cannot catch up', async () => {
-  // Nodes of this version do not report that their disk hangs.
-  await runProgram('hung follower', { nodes: 3, partitions: 1, version: 2 }, async (program) => {
+  await runProgram('hung follower', { nodes: 3, partitions: 1 }, async (program) => {
     const { clients, cluster, runtime } = program
     const hung = cluster.nodes.find(({ server }) => !server?.host.get(1)?.isLeader)
     hung?.disk.hangSyncs()
@@ -85,16 +84,6 @@ test('a transaction is refused if only the disk of a participant is low', async 
     await makeLow(program, others)
     const puts = [0, 1, 2, 3].map((partition) => ({ put: keyIn(partition, 'k'), value: 1 }))
     await expect(program.clients[0].batch(puts)).rejects.toThrow(REFUSED)
-  })
-})
-
-test('before the upgrade, allowLowDisk makes an ordinary transaction', async () => {
-  await runProgram('older', { ...ONE_NODE, version: 3 }, async (program) => {
-    const write = () =>
-      program.clients[0].txn({ ops: [{ put: 'a', value: 1 }] }, { allowLowDisk: true })
-    await write()
-    await makeLow(program)
-    await expect(write()).rejects.toThrow(REFUSED)
   })
 })
 

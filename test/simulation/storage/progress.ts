@@ -1,7 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
-import { REPAIR_IN_PLACE_SINCE } from '../../../src/base/protocol/formats.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
@@ -48,8 +47,7 @@ export function checkProgressOnLowDisks(
     const node = pick(random, dispensable)
     const others = nodes.filter((other) => other !== node)
     const keepsMajority = Math.min(replicas, nodes.length) >= 3 && !cluster.isElastic
-    if (shape.isTiny && keepsMajority && map.clusterVersion >= REPAIR_IN_PLACE_SINCE)
-      checkCatchUp(cluster, node)
+    if (shape.isTiny && keepsMajority) checkCatchUp(cluster, node)
     else if (others.length >= replicas) checkDrain(cluster, node, pick(random, others))
   }
   checkCleanup(cluster, nodes)

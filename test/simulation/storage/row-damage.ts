@@ -1,7 +1,6 @@
 import { unreachable } from '../../../src/base/platform/assert.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
 import { concatBytes, utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { ROW_REPAIR_SINCE } from '../../../src/base/protocol/formats.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
@@ -54,7 +53,7 @@ export function damageRow({ store, disk }: SimulatedNode, key: Uint8Array, kind:
 export function checkRepairOfAllReplicas(cluster: SimulatedCluster, random: Random): void {
   const nodes = cluster.intactNodes
   const map = nodes[0]?.server?.membership.map
-  if (map === undefined || map.clusterVersion < ROW_REPAIR_SINCE) return
+  if (map === undefined) return
   const seesLowDisk = ({ server }: SimulatedNode): boolean =>
     nodes.some(({ name }) => server?.diskMonitor.levelOf(name) !== 'ok')
   settle(cluster, REPAIRED_MS_MAX, () =>

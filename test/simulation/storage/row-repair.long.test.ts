@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { ROW_REPAIR_SINCE } from '../../../src/base/protocol/formats.ts'
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import { StateDamaged } from '../../../src/core/state/damage.ts'
 import { META_KEY, SESSION_PREFIX } from '../../../src/core/state/row-keys.ts'
@@ -9,7 +8,7 @@ import { prefixRange, VALUE_INDEX_PREFIX } from '../../../src/core/storage/store
 import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import { verifiableRanges } from '../../../src/testing/simulation/disk-state.ts'
-import { requestChange, startCluster } from '../harness/cluster.ts'
+import { startCluster } from '../harness/cluster.ts'
 import { link, shapeNodes } from '../links/shapes.ts'
 import { hasFlushedRelease, LogsFixture, logsOn, serverOf } from '../logs/fixture.ts'
 import {
@@ -240,21 +239,6 @@ test.each([0, 3, 8])('all nodes find damage %i ms into a split', (ms) => {
   for (const [i, node] of fixture.cluster.nodes.entries())
     serverOf(node).services.damaged.onFault(new StateDamaged(i + 1, 'EIO'))
   fixture.expectLogs(2)
-})
-
-test('during an update a snapshot repairs a replica, and rows do from the upgrade on', () => {
-  const fixture = new Fixture({ version: ROW_REPAIR_SINCE - 1 })
-  const { cluster, nodes } = fixture
-  nodes[0].version = undefined
-  fixture.restartAll((node, i) => i < 2 && damage(node, keyIn(2, i)))
-  expect(fixture.expectIntact()).toBe(2)
-  for (const node of nodes) node.version = undefined
-  fixture.restartAll((node, i) => damage(node, keyIn(2, i)))
-  cluster.run(5_000)
-  expect(nodes.every(isDamaged)).toBe(true)
-  expect(requestChange(cluster, { type: 'upgrade', version: ROW_REPAIR_SINCE })).toBe('')
-  expect(fixture.expectIntact()).toBe(0)
-  expect(cluster.network.malformed).toEqual([])
 })
 
 test('a scrub finds rows that nobody reads', () => {

@@ -67,32 +67,28 @@ test('each cursor resumes within a transaction whose previous values take severa
     }
   }))
 
-test.each([
-  [4, 'number', 'keymesh cluster set history'],
-  [3, 'undefined', 'keymesh cluster upgrade']
-])(
-  'in version %i without history, time is %s and the options say why they fail',
-  (version, type, advice) =>
-    runProgram('off', { ...ONE_NODE, version }, async ({ clients: [kv], cluster, runtime }) => {
-      for (const options of [
-        { previous: true },
-        { since: new Date(1) },
-        { previous: true, initial: true }
-      ])
-        await expect(kv.watch(options as object).next()).rejects.toThrow(advice)
-      const watch = kv.watch({})
-      const from = (await watch.next()).value.cursor
-      await kv.put('k', 1)
-      const [event] = await take(watch, 1)
-      expect(typeof event?.time).toBe(type)
-      for (const node of cluster.nodes) {
-        node.stop()
-        while (node.server !== undefined) await runtime.sleep(100)
-        node.boot()
-      }
-      expect((await take(kv.watch({ from }), 1))[0]?.time).toBe(event?.time)
-    })
-)
+test('without history, events have a time, and the options say why they fail', () =>
+  runProgram('off', ONE_NODE, async ({ clients: [kv], cluster, runtime }) => {
+    for (const options of [
+      { previous: true },
+      { since: new Date(1) },
+      { previous: true, initial: true }
+    ])
+      await expect(kv.watch(options as object).next()).rejects.toThrow(
+        'keymesh cluster set history'
+      )
+    const watch = kv.watch({})
+    const from = (await watch.next()).value.cursor
+    await kv.put('k', 1)
+    const [event] = await take(watch, 1)
+    expect(typeof event?.time).toBe('number')
+    for (const node of cluster.nodes) {
+      node.stop()
+      while (node.server !== undefined) await runtime.sleep(100)
+      node.boot()
+    }
+    expect((await take(kv.watch({ from }), 1))[0]?.time).toBe(event?.time)
+  }))
 
 test('invalid options are refused at once', () =>
   runProgram('invalid', ONE_NODE, ({ clients: [kv] }) => {

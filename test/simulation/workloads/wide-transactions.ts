@@ -1,7 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { Failure } from '../../../src/base/protocol/errors.ts'
-import { LOCK_SETS_SINCE } from '../../../src/base/protocol/formats.ts'
 import type { ReadRecord } from '../../../src/base/protocol/read.ts'
 import { readSnapshot } from '../../../src/client/operations/transactions/snapshot-read.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
@@ -20,10 +19,7 @@ const OPTIONS = { timeoutMs: 20_000 }
  * writers that never pause, and so does every write. Method: the writers keep a total of 0.
  */
 export function checkNobodyStarves(cluster: SimulatedCluster, random: Random): void {
-  const clients = cluster.clients.filter(
-    ({ router }) => (router.view?.map.clusterVersion ?? 0) >= LOCK_SETS_SINCE
-  )
-  if (clients.length === 0) return
+  const { clients } = cluster
   cluster.network.resetLatency()
   const pick = <T>(from: readonly T[]): T => from[random.below(from.length)] as T
   const context = () => routerContext(pick<SimulatedClient>(clients).router)

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { CommandOutcome, Transact } from '../../../../src/core/two-phase-commit/coordinator.ts'
-import { Harness, SESSION, type SentCommand, transfer } from './harness.ts'
+import { Harness, idempotentTransfer, SESSION, type SentCommand, transfer } from './harness.ts'
 
 // Under lost, duplicate and late commands, leader changes and retries, a transaction applies once
 // in all groups or in none, and its client gets the true outcome. Each transaction adds a distinct
@@ -54,7 +54,12 @@ class Run {
   /** Commands sent over the network, which may deliver them again at any time. */
   readonly copies: SentCommand[] = []
   readonly #recorded = new Set<SentCommand>()
+  readonly #commandOf: typeof transfer
   #acked = 0
+
+  constructor(commandOf: typeof transfer) {
+    this.#commandOf = commandOf
+  }
 
   act(next: Action): void {
     const { harness } = this
@@ -115,7 +120,7 @@ class Run {
     const seq = this.started.length + 1
     if (seq > SEQ_MAX) return
     const by = 10 ** (seq - 1)
-    const command = transfer(seq, GROUPS, { by, inOrder, ackedUpTo: this.#acked })
+    const command = this.#commandOf(seq, GROUPS, { by, inOrder, ackedUpTo: this.#acked })
     const one: Started = { command, outcomes: [] }
     this.started.push(one)
     this.#submit(one)
@@ -176,25 +181,22 @@ const isCommitted = (outcomes: CommandOutcome): boolean =>
 
 const isDefinite = (outcomes: CommandOutcome): boolean => outcomes.type === 'result'
 
-const PROTOCOLS: Readonly<Record<string, (term: number) => boolean>> = {
-  COMMIT: () => false,
-  DECIDE: () => true,
-  'both, by term': (term) => term % 2 === 0
+const PROTOCOLS: Readonly<Record<string, typeof transfer>> = {
+  COMMIT: idempotentTransfer,
+  DECIDE: transfer,
+  'both in turn': (seq, ...rest) => (seq % 2 === 0 ? transfer : idempotentTransfer)(seq, ...rest)
 }
 
 test.each(Object.entries(PROTOCOLS))(
   'a transaction applies once or nowhere: %s',
-  (_, canDecide) => {
+  (_, commandOf) => {
     let committed = 0
     let aborted = 0
     let unknown = 0
     fc.assert(
       fc.property(fc.array(act, { minLength: 20, maxLength: 120, size: 'max' }), (actions) => {
-        const run = new Run()
-        for (const next of actions) {
-          run.harness.canDecide = canDecide(run.harness.term)
-          run.act(next)
-        }
+        const run = new Run(commandOf)
+        for (const next of actions) run.act(next)
         run.finish()
         for (const { outcomes } of run.started) {
           if (outcomes.some(isCommitted)) committed++

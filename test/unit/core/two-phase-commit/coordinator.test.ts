@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import type { CommandOutcome } from '../../../../src/core/two-phase-commit/coordinator.ts'
-import { Harness, refused, SESSION, transfer } from './harness.ts'
+import { Harness, idempotentTransfer, refused, SESSION, transfer } from './harness.ts'
 
 // A coordinator decides once, reports only decided outcomes and cleans up, even if commands are
 // lost, rejected or delayed. The tests deliver each command to real state machines by hand.
@@ -29,7 +29,7 @@ function settle(harness: Harness): void {
 
 test('a transaction is prepared, committed, resolved and forgotten', () => {
   const harness = new Harness()
-  const outcomes = harness.begin(transfer(1, [1, 2, 3]))
+  const outcomes = harness.begin(idempotentTransfer(1, [1, 2, 3]))
   expect(harness.inFlight).toEqual(['create@1', 'prepare@2', 'prepare@3'])
   harness.take('prepare', 3).deliver()
   harness.take('create').deliver()
@@ -55,9 +55,9 @@ test('a transaction is prepared, committed, resolved and forgotten', () => {
 })
 
 test('a failed part aborts the transaction, and the reason is reported once', () => {
-  for (const first of ['create', 'prepare'] as const) {
+  for (const first of ['create', 'prepare', 'no create'] as const) {
     const harness = new Harness()
-    const command = transfer(1, [1, 2, 3])
+    const command = (first === 'no create' ? transfer : idempotentTransfer)(1, [1, 2, 3])
     const [own, second, third] = command.operation.parts
     if (own === undefined || second === undefined || third === undefined) throw new Error('parts')
     const parts = [own, { ...second, checks: ABSENT }, third]
@@ -83,7 +83,7 @@ test("if the anchor's part fails, the prepared parts are released", () => {
   const parts = [{ ...own, checks: ABSENT }, other]
   const outcomes = harness.begin({ ...command, operation: { ...command.operation, parts } })
   harness.take('prepare').deliver()
-  harness.take('create').deliver()
+  harness.take('decide').deliver()
   expect(results(outcomes)).toEqual([{ type: 'aborted', why: 'moved' }])
   settle(harness)
   expectSettled(harness, undefined)
@@ -136,7 +136,7 @@ test('no PREPARE is sent after a synchronous rejection', () => {
   harness.immediateOutcome = ({ operation }) => {
     return operation.type === 'create' ? refused('overloaded') : undefined
   }
-  const outcomes = harness.begin(transfer(1, [1, 2, 3]))
+  const outcomes = harness.begin(idempotentTransfer(1, [1, 2, 3]))
   harness.immediateOutcome = undefined
   expect(outcomes).toEqual([refused('overloaded')])
   expect(harness.inFlight).toEqual([])
@@ -165,15 +165,26 @@ test('retries of an active transaction get the same outcome', () => {
   expectSettled(harness, '1')
 })
 
-test.each(['create', 'prepare', 'commit', 'resolve', 'forget', 'abort'] as const)(
-  'a transaction recovers from a lost %s or a lost reply to it',
-  (type) => {
+test.each([
+  ...(['prepare', 'decide', 'decline', 'resolve', 'forget'] as const).map((type) => ({
+    type,
+    protocol: 'DECIDE',
+    commandOf: transfer
+  })),
+  ...(['create', 'prepare', 'commit', 'resolve', 'forget', 'abort'] as const).map((type) => ({
+    type,
+    protocol: 'COMMIT',
+    commandOf: idempotentTransfer
+  }))
+])(
+  'with $protocol, a transaction recovers from a lost $type or a lost reply to it',
+  ({ type, commandOf }) => {
     for (const how of ['lose', 'loseReply', 'refuse'] as const) {
       const harness = new Harness()
-      const command = transfer(1, [1, 2, 3])
-      // To lose an ABORT, the test must first cause one.
+      const command = commandOf(1, [1, 2, 3])
+      // To lose an ABORT or a DECLINE, the test must first cause one.
       const outcomes = harness.begin(command)
-      if (type === 'abort') harness.take('prepare', 3).refuse()
+      if (type === 'abort' || type === 'decline') harness.take('prepare', 3).refuse()
       let lost = 0
       for (let i = 0; i < 40; i++) {
         const next = harness.sent.shift()
@@ -201,7 +212,7 @@ test.each(['create', 'prepare', 'commit', 'resolve', 'forget', 'abort'] as const
 
 test('a deposed leader reports unknown, and the next leader aborts', () => {
   const harness = new Harness(2)
-  const outcomes = harness.begin(transfer(1, [1, 2]))
+  const outcomes = harness.begin(idempotentTransfer(1, [1, 2]))
   harness.take('create').deliver()
   harness.take('prepare').deliver()
   const { sent } = harness
@@ -222,9 +233,8 @@ test('the next leader finishes a committed transaction and answers a retry', () 
   const harness = new Harness(2)
   const command = transfer(1, [1, 2])
   harness.begin(command)
-  harness.take('create').deliver()
   harness.take('prepare').deliver()
-  harness.take('commit').loseReply()
+  harness.take('decide').loseReply()
   harness.changeLeader()
   expect(harness.begin(command)).toMatchObject([{ result: { type: 'transacted' } }])
   settle(harness)
@@ -233,7 +243,7 @@ test('the next leader finishes a committed transaction and answers a retry', () 
 
 test('a retry that finds a pending record of an earlier term is aborted', () => {
   const harness = new Harness(2)
-  const command = transfer(1, [1, 2])
+  const command = idempotentTransfer(1, [1, 2])
   harness.begin(command)
   harness.take('create').deliver()
   harness.take('prepare').deliver()
@@ -264,7 +274,7 @@ test.each([
   ['overloaded', { type: 'unknown' }]
 ])('a retry gets unknown while a forgotten transaction is resolved after %s', (code, outcome) => {
   const harness = new Harness(2)
-  const command = transfer(1, [1, 2])
+  const command = idempotentTransfer(1, [1, 2])
   const first = harness.begin(command)
   harness.immediateOutcome = ({ operation: { type } }) =>
     type === 'abort' ? { type: 'result', result: { type: 'gone' }, applied: 9 } : undefined
@@ -276,7 +286,7 @@ test.each([
 
 test('an abort is forgotten even if a participant is unreachable', () => {
   const harness = new Harness()
-  const outcomes = harness.begin(transfer(1, [1, 2, 3]))
+  const outcomes = harness.begin(idempotentTransfer(1, [1, 2, 3]))
   for (const type of ['create', 'prepare'] as const) harness.take(type).deliver()
   harness.take('prepare', 3).loseReply()
   harness.take('abort').deliver()
@@ -307,7 +317,7 @@ test('only resolved records are forgotten, in batches', () => {
   const harness = new Harness(2)
   for (let seq = 1; seq <= 3; seq++) {
     harness.begin(transfer(seq, [1, 2], { ackedUpTo: 0 }))
-    for (const type of ['create', 'prepare', 'commit'] as const) harness.take(type).deliver()
+    for (const type of ['prepare', 'decide'] as const) harness.take(type).deliver()
     if (seq < 3) harness.take('resolve').deliver()
   }
   harness.tick(1_000)
@@ -326,7 +336,6 @@ test('only resolved records are forgotten, in batches', () => {
 
 test('DECIDE waits for all votes, and its record lets the next leader finish', () => {
   const harness = new Harness()
-  harness.canDecide = true
   const outcomes = harness.begin(transfer(1, [1, 2, 3]))
   harness.take('prepare', 2).deliver()
   expect(harness.inFlight).toEqual(['prepare@3'])
@@ -342,7 +351,6 @@ test('DECIDE waits for all votes, and its record lets the next leader finish', (
 
 test('DECIDE does not commit a transaction that a participant has pushed', () => {
   const harness = new Harness()
-  harness.canDecide = true
   const command = transfer(1, [1, 2])
   const outcomes = harness.begin(command)
   harness.take('prepare').deliver()

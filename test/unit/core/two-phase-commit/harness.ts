@@ -4,6 +4,7 @@ import {
   decodeCommand,
   type Operation
 } from '../../../../src/base/protocol/command.ts'
+import { DIGEST_BYTES } from '../../../../src/base/protocol/idempotency.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type { Check, Part, TransactionRef } from '../../../../src/base/protocol/transaction.ts'
 import { lookupResult } from '../../../../src/core/replication/replies.ts'
@@ -82,7 +83,6 @@ export class Harness {
   now = 0
   /** All anchors share this term. */
   term = 1
-  canDecide = false
   readonly groups: ReadonlyMap<GroupId, StateMachine>
   readonly tables = new Map<GroupId, MapTable>()
   sent: SentCommand[] = []
@@ -123,7 +123,7 @@ export class Harness {
     const term = (): number => this.term
     return {
       group,
-      canDecide: this.canDecide,
+      canDecide: true,
       get term() {
         return term()
       },
@@ -233,4 +233,13 @@ export function transfer(
   const parts = groups.map((group): Part => ({ group, knownApplied: 0, checks, writes }))
   const numbers = { session: SESSION, seq, ackedUpTo, knownApplied: 0 }
   return { ...numbers, operation: { type: 'transact', inOrder, parts } }
+}
+
+/** Like `transfer`, with an idempotency key. The anchor then uses CREATE and COMMIT, not DECIDE. */
+export function idempotentTransfer(...args: Parameters<typeof transfer>): Transact {
+  const command = transfer(...args)
+  const key = utf8(`request ${command.seq}`)
+  const idempotency = { key, digest: new Uint8Array(DIGEST_BYTES), notAfter: 60_000 }
+  const idempotent = { idempotency, responseData: new Uint8Array(0) }
+  return { ...command, operation: { ...command.operation, idempotent } }
 }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { AnchoredTransaction } from '../../../../src/base/protocol/transaction.ts'
 import type { CommandOutcome } from '../../../../src/core/two-phase-commit/coordinator.ts'
-import { Harness, SESSION, transfer } from './harness.ts'
+import { Harness, idempotentTransfer, SESSION } from './harness.ts'
 
 // A query returns an outcome read after the call, and only the anchor's decision resolves a part.
 
@@ -52,7 +52,7 @@ test('a call from a callback starts a new query', () => {
 /** Leaves parts in groups 2 and 3 without a coordinator, with or without a record. */
 function orphaned(isCreated: boolean): Harness {
   const harness = new Harness()
-  harness.begin(transfer(1, [1, 2, 3]))
+  harness.begin(idempotentTransfer(1, [1, 2, 3]))
   for (const group of [2, 3]) harness.take('prepare', group).loseReply()
   const create = harness.take('create')
   if (isCreated) create.loseReply()
@@ -73,7 +73,7 @@ test.each([true, false])(
     expect(harness.group(2).transactions.counts.parts).toBe(0)
     expect(harness.value(2)).toBeUndefined()
     // The stored abort rejects a late retry.
-    const late = harness.begin(transfer(1, [1, 2, 3]))
+    const late = harness.begin(idempotentTransfer(1, [1, 2, 3]))
     expect(late).toMatchObject([{ result: { type: 'aborted', why: 'ended' } }])
     expect(harness.resolver.pushed).toBe(1)
   }
@@ -98,7 +98,7 @@ test('a failed push leaves the part, and the next push tries again', () => {
 
 test('pushing a committed transaction commits the part', () => {
   const harness = new Harness()
-  harness.begin(transfer(1, [1, 2]))
+  harness.begin(idempotentTransfer(1, [1, 2]))
   for (const type of ['create', 'prepare', 'commit'] as const) harness.take(type).deliver()
   harness.sent = []
   harness.resolver.push(REF, 2)

@@ -57,7 +57,6 @@ test('a failed status query means unknown', () => {
 
 test('a late copy of a forgotten transaction is not reported as pending', () => {
   const harness = new Harness()
-  harness.canDecide = true
   const node = serviceWith(() => () => {})
   const anchor = { group: 1, state: harness.group(1) }
   const command = transfer(1, [1, 2])

@@ -143,20 +143,3 @@ test.each(['ada', 'bob/1'])('%s overloads the node, and other users are served',
   tables.cluster.run(200)
   expect(others.flat()).toEqual(['ok', 'ok', 'overloaded'])
 })
-
-test.each([1, 4])(
-  'the upgrade enlarges the tables on all replicas (%i partitions)',
-  (partitions) => {
-    const tables = new Tables({ nodes: 3, replicas: 3, partitions, version: 3 })
-    const admitted = (principal: string) => tables.admitted(principal, 25, (i) => backup(tables, i))
-    const open = () =>
-      tables.cluster.nodes.map(({ server }) => server?.host.get(GROUP)?.state.backups.all.length)
-    admitted('ada')
-    tables.cluster.run(500)
-    expect(open()).toEqual([16, 16, 16])
-    tables.upgrade()
-    admitted('root')
-    tables.restart()
-    expect(open()).toEqual([32, 32, 32])
-  }
-)

@@ -77,11 +77,3 @@ test('visitors and a greedy user do not displace the idle session of a backend',
   expect([count, byPrincipal.sessions.total, byPrincipal.results.total]).toEqual([46, 46, 46])
   expect(sendAll()).toEqual(['ok', 'session_expired', 'session_expired'])
 })
-
-test('before the upgrade, the leader neither evicts sessions nor stores principals', () => {
-  const tables = new Tables({ stateLimits, version: 3 })
-  const lock = { key: utf8('k'), guard: false, shared: true, wait: false, ttlMs: 60_000, owner: '' }
-  expect(tables.admitted('ada', 80, () => tables.command({ type: 'acquire', ...lock }))).toBe(80)
-  tables.cluster.run(CLOSED_MS_MIN + 1_000)
-  expect([tables.state.sessions.count, tables.state.locks.byPrincipal.total]).toEqual([80, 0])
-})

@@ -6,8 +6,6 @@ import {
   encodeCommand,
   type Operation
 } from '../../../../../src/base/protocol/command.ts'
-import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
-import { SYSTEM_GROUP } from '../../../../../src/base/protocol/ids.ts'
 import type { Request } from '../../../../../src/base/protocol/request.ts'
 import { policyCall } from '../../../../../src/client/auth/administration.ts'
 import type { CallOperation } from '../../../../../src/client/routing/types.ts'
@@ -62,14 +60,6 @@ export class Tables {
     cluster.run(downMs)
     for (const node of cluster.nodes) node.boot()
     cluster.run(6_000)
-  }
-
-  upgrade(): void {
-    for (const node of this.cluster.nodes) node.version = PROTOCOL_VERSION
-    this.restart()
-    const change = { type: 'upgrade', version: PROTOCOL_VERSION } as const
-    const operation = { type: 'change-cluster', change } as const
-    this.#change({ kind: 'mutate', group: SYSTEM_GROUP, operation })
   }
 
   #change(call: CallOperation): void {

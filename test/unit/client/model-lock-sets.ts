@@ -1,0 +1,74 @@
+import type { Cancel } from '../../../src/base/platform/clock.ts'
+import {
+  decodeLockSetStatus,
+  encodeLockSetRequest,
+  type LockSetRequest,
+  type LockSetStatus
+} from '../../../src/base/protocol/lock-set.ts'
+import type { Work } from '../../../src/base/protocol/transaction.ts'
+import type { Responder } from '../../../src/core/replication/replies.ts'
+import { LockSets } from '../../../src/core/replication/writes/lock-sets.ts'
+import type { Write } from '../../../src/core/replication/writes/write.ts'
+import type { Process } from '../../../src/testing/simulation/simulator.ts'
+
+const TICK_MS = 100
+
+/** The real lock sets of a leader that has neither prepared parts nor writes under way. */
+export class ModelLockSets {
+  readonly #server: Process
+  readonly #sets: LockSets
+  #stopTicking: Cancel | undefined
+
+  constructor(server: Process) {
+    const now = (): number => server.clock.monotonic()
+    const leader = {
+      mayServe: true,
+      clock: { peek: () => Math.ceil(now()) },
+      log: { isCurrent: true },
+      writes: {},
+      state: {
+        applied: { index: 0 },
+        locks: {},
+        transactions: { blockerOfLockSet: () => undefined }
+      }
+    }
+    this.#server = server
+    this.#sets = new LockSets(leader as unknown as ConstructorParameters<typeof LockSets>[0], now)
+  }
+
+  handle(request: LockSetRequest, done: (status: LockSetStatus | undefined) => void): void {
+    this.#sets.handle(encodeLockSetRequest(request), {
+      respond: ({ body }) => done(body.length === 0 ? undefined : decodeLockSetStatus(body)),
+      isExpired: () => false
+    })
+    this.#tickWhileHeld()
+  }
+
+  /** Calls `commit` once no older lock set conflicts with `work`, unless the call ends before. */
+  admit(work: Work, isExpired: Responder['isExpired'], commit: () => void): void {
+    const submit = (write: Write): void => {
+      if (isExpired(this.#server.clock.monotonic())) return
+      const blocker = this.#sets.blockerOf(work, write.responder)
+      if (blocker !== undefined) return this.#sets.waitFor(blocker, write)
+      commit()
+      this.#sets.onCommit(work)
+    }
+    const parts = [{ ...work, group: 1, knownApplied: 0 }]
+    const operation = { type: 'transact', inOrder: false, parts } as const
+    const command = { session: '', seq: 0, ackedUpTo: 0, knownApplied: 0, operation }
+    submit({
+      bytes: new Uint8Array(0),
+      command,
+      responder: { respond: () => {}, isExpired },
+      submit
+    })
+  }
+
+  #tickWhileHeld(): void {
+    this.#stopTicking ??= this.#server.timers.after(TICK_MS, () => {
+      this.#stopTicking = undefined
+      this.#sets.tick()
+      if (this.#sets.all.length > 0) this.#tickWhileHeld()
+    })
+  }
+}
