@@ -156,5 +156,25 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
         to: 'false'
       }
     ]
+  },
+  {
+    id: 'M4001',
+    detectedBy: 'test/processes/node/visitors.test.ts',
+    description: "a visitor may release another's lock",
+    edits: [
+      {
+        file: 'src/core/server/access/lock-owners.ts',
+        from: 'entry.principal === principal',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M4002',
+    detectedBy: 'test/processes/node/visitors.test.ts',
+    description: 'a visitor may name a grant that does not exist yet',
+    edits: [
+      { file: 'src/core/server/access/lock-owners.ts', from: 'id.number <= counter', to: 'true' }
+    ]
   }
 ]

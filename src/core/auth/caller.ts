@@ -30,6 +30,8 @@ export interface Credentials {
   readonly principal: string
   /** Returns the permissions under the current policy, or why the caller is not authenticated. */
   readonly resolve: () => Permissions | Failure
+  /** Set for a visitor, whose locks must not last much longer than its token. */
+  readonly lockTtlMsMax?: number
 }
 
 export const NOT_FOR_VISITORS = failure(
@@ -78,11 +80,14 @@ export class Caller {
   readonly #context: CallerContext
   readonly #counters: Counters
   readonly #resolve: Credentials['resolve']
+  readonly #lockTtlMsMax: number
   #permissions: Permissions | Failure
   #generation: number
   #lastRange = { id: '', at: 0 }
 
-  constructor(context: CallerContext, { user, principal, resolve }: Credentials, origin: Origin) {
+  constructor(context: CallerContext, credentials: Credentials, origin: Origin) {
+    const { user, principal, resolve, lockTtlMsMax = Number.POSITIVE_INFINITY } = credentials
+    this.#lockTtlMsMax = lockTtlMsMax
     this.user = user
     this.principal = principal
     this.issuer = issuerOf(principal)
@@ -129,13 +134,23 @@ export class Caller {
   authorize(action: Action, requestId = ''): Failure | undefined {
     if (action.category === 'read' || action.category === 'write') this.#counters.requests++
     const isExcluded = this.issuer !== undefined && action.excludesVisitors
-    const refusal = isExcluded ? NOT_FOR_VISITORS : this.check(action.needs)
+    const refusal = isExcluded
+      ? NOT_FOR_VISITORS
+      : (this.check(action.needs) ?? this.#checkTtl(action))
     if (refusal !== undefined) {
       this.recordRefusal(action, refusal, requestId)
       return refusal
     }
     const isBlocked = this.#context.audit?.refusesRequests === true && action.category !== 'other'
     return isBlocked ? NOT_AUDITED : undefined
+  }
+
+  #checkTtl({ lockTtlMs = 0 }: Action): Failure | undefined {
+    if (lockTtlMs <= this.#lockTtlMsMax) return undefined
+    const message =
+      `the lock has a ttl of ${lockTtlMs} ms; the maximum for this visitor token is ` +
+      `${this.#lockTtlMsMax} ms. Use a shorter ttl and renew the lock, or issue a longer token`
+    return failure('forbidden', message)
   }
 
   /** Requests per second, or undefined if there is no limit. */

@@ -24,6 +24,8 @@ export interface Action {
   readonly needs: readonly Need[]
   /** Whether visitors are refused, whatever their prefixes. */
   readonly excludesVisitors?: boolean
+  /** The longest TTL that the call gives to a lock. */
+  readonly lockTtlMs?: number
   /** What a `change` does, for the audit log. It must contain no secret. */
   readonly details?: Readonly<Record<string, unknown>>
   /** The encoded Redis commands of the call. `Caller.withKeys` finds their keys. */

@@ -167,18 +167,18 @@ export function rangeAction(call: string, span: KeySpan): Action {
  * A `guard` is a transaction's pessimistic lock on a key. It needs the `read` permission if it is
  * shared, and `write` otherwise. All other locks need `lock`.
  */
-export function acquireAction({
-  key,
-  guard,
-  shared
-}: LockName & { readonly shared: boolean }): Action {
-  if (!guard) return lockAction('acquire', 'write', [{ key, guard }])
+export function acquireAction(
+  lock: LockName & { readonly shared: boolean; readonly ttlMs: number }
+): Action {
+  const { key, guard, shared, ttlMs: lockTtlMs } = lock
+  if (!guard) return { ...lockAction('acquire', 'write', [{ key, guard }]), lockTtlMs }
   const permission = shared ? 'read' : 'write'
   return {
     call: 'transaction',
     category: 'other',
     needs: [{ permission, key }],
-    excludesVisitors: shared
+    excludesVisitors: shared,
+    lockTtlMs
   }
 }
 
@@ -221,8 +221,10 @@ function actionOfCommand(operation: Operation): Action {
       return { call: 'close', category: 'other', needs: [] }
     case 'acquire':
       return acquireAction(operation)
-    case 'renew':
-      return lockAction(operation.type, 'other', operation.entries)
+    case 'renew': {
+      const lockTtlMs = Math.max(...operation.entries.map(({ ttlMs = 0 }) => ttlMs))
+      return { ...lockAction(operation.type, 'other', operation.entries), lockTtlMs }
+    }
     case 'release':
     case 'leave':
       return lockAction(operation.type, operation.guard ? 'other' : 'write', [operation])

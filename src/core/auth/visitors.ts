@@ -33,6 +33,12 @@ const VERIFIED_TOKENS_MAX = 10_000
 const PENDING_LOGINS_MAX = 1_024
 /** How far an issuer's clock may be ahead. A token would be valid for that much longer. */
 const CLOCK_SKEW_MS_MAX = 5 * 60_000
+/**
+ * A visitor's lock may have this TTL, or the whole lifetime of its token if that is longer. The
+ * time that the token has left cannot be the limit, because a page holds its locks across a
+ * refresh.
+ */
+const SHORT_LOCK_TTL_MS = 60_000
 
 const refusal = (reason: string): Failure =>
   failure('unauthenticated', `the visitor token ${reason}`)
@@ -115,7 +121,8 @@ export class Visitors {
       return permissions
     }
     const principal = visitorPrincipal(first.name, claims.sub)
-    return { user: principal, principal, resolve }
+    const lockTtlMsMax = Math.max(SHORT_LOCK_TTL_MS, (claims.exp - claims.iat) * 1_000)
+    return { user: principal, principal, resolve, lockTtlMsMax }
   }
 }
 

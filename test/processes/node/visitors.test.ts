@@ -4,7 +4,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { VISITOR_HEADER } from '../../../src/client/auth/visitor-token.ts'
 import { openClient } from '../../../src/client/connect.ts'
 import { mirror } from '../../../src/client/mirror.ts'
-import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { Accounts } from '../../../src/core/auth/accounts.ts'
 import { Visitors } from '../../../src/core/auth/visitors.ts'
 import type { IssueOptions } from '../../../src/layers/tokens/index.ts'
@@ -84,6 +84,75 @@ test("a visitor's transaction never keeps out the writer of a key that it reads"
   })
   expect(await kv.get('ada/eve/seen')).toBe(6)
   expect(node.server.access.refusals.forbidden).toBeGreaterThan(refusals)
+})
+
+test("a visitor cannot release, renew or lease with another's lock", async () => {
+  const lock = ['ada/cards/']
+  const annToken = await visitorToken({ subject: 'ann', lock, write: ['ada/cards/{1}/ann'] })
+  const bobToken = await visitorToken({ subject: 'bob', lock, write: ['ada/cards/{1}/bob'] })
+  await using backend = await open(userToken('ada'))
+  await using ann = await open(annToken)
+  await using bob = await open(bobToken)
+  const held = await ann.lock('ada/cards/{1}')
+  await ann.put('ada/cards/{1}/ann', 'editing', { lease: held })
+  const path = '/v1/locks/ada/cards/%7B1%7D'
+  const foreign = /^403 .*the lock was not granted to ada\/bob/
+  const renewal = JSON.stringify({ token: held.token, ttl: 1_000 })
+  expect(await http(bobToken, `DELETE ${path}?token=${held.token}`)).toMatch(foreign)
+  expect(await http(bobToken, `PUT ${path}`, renewal)).toMatch(foreign)
+  // Such a number could become the token of a grant that is on its way.
+  expect(await http(bobToken, `DELETE ${path}?token=${held.token + 99}`)).toMatch(foreign)
+  const fence = { key: held.key, token: held.token }
+  await expect(bob.put('ada/cards/{1}/bob', 1, { lease: fence })).rejects.toMatchObject(FORBIDDEN)
+  await bob.put('ada/cards/{1}/bob', 1, { fence })
+  expect(await backend.get('ada/cards/{1}/ann')).toBe('editing')
+  // Another device of the same visitor may release the lock, and so may a user.
+  expect(await http(annToken, `DELETE ${path}?token=${held.token}`)).toMatch(/^200/)
+  expect(await http(annToken, `DELETE ${path}?token=${held.token}`)).toContain('lock_lost')
+  const { token } = JSON.parse((await http(bobToken, `POST ${path}`, '{}')).slice(4))
+  expect(await http(userToken('ada'), `DELETE ${path}?token=${token}`)).toMatch(/^200/)
+})
+
+test("a visitor cannot end or await another's place in a queue, or commit with its lock", async () => {
+  const [key, value] = [utf8('ada/eve/seat'), utf8('')]
+  const seeds = seedsFor('WebSocket')
+  const routerOf = async (subject: string) =>
+    (await openClient({ seeds, token: await visitorToken({ subject }), timeout: 60_000 })).router
+  const [ann, bob] = [await routerOf('ann'), await routerOf('bob')]
+  const call = (router: typeof ann, operation: CallOperation) =>
+    new Promise<CallOutcome>((done) => router.call(operation, { timeoutMs: 5_000 }, done))
+  const acquire = async (): Promise<number> => {
+    const mode = { guard: true, shared: false, wait: true, ttlMs: 30_000, owner: '' }
+    const operation = { type: 'acquire', key, ...mode } as const
+    const { result } = (await call(ann, { kind: 'mutate-lock', operation })) as {
+      result: { token?: number; ticket?: number }
+    }
+    return result.token ?? result.ticket ?? 0
+  }
+  const [token, ticket] = [await acquire(), await acquire()]
+  const checks = [{ type: 'lock', key, guard: true, token }] as const
+  const calls: readonly CallOperation[] = [
+    { kind: 'await-grant', key, guard: true, number: ticket },
+    { kind: 'mutate-lock', operation: { type: 'leave', key, guard: true, ticket } },
+    { kind: 'transact', checks, writes: [{ type: 'put', key, value }], inOrder: false }
+  ]
+  for (const operation of calls)
+    expect(await call(bob, operation), operation.kind).toMatchObject({ failure: FORBIDDEN })
+  for (const operation of calls.slice(1))
+    expect(await call(ann, operation), operation.kind).toMatchObject({ ok: true })
+  for (const router of [ann, bob]) await new Promise<void>((done) => router.close(done))
+})
+
+test("a visitor's lock has at most the lifetime of its token, or a minute", async () => {
+  const [short, long] = [await visitorToken({ ttl: 30_000 }), await visitorToken({ ttl: 600_000 })]
+  const tooLong = /^403 .*has a ttl of 60001 ms; the maximum for this visitor token is 60000 ms/
+  expect(await http(short, 'POST /v1/locks/ada/eve/a', '{"ttl":60001}')).toMatch(tooLong)
+  const granted = await http(short, 'POST /v1/locks/ada/eve/a', '{"ttl":60000}')
+  const renewal = JSON.stringify({ token: JSON.parse(granted.slice(4)).token, ttl: 60_001 })
+  expect(await http(short, 'PUT /v1/locks/ada/eve/a', renewal)).toMatch(tooLong)
+  await using kv = await open(long)
+  await expect(kv.lock('ada/eve/b', { ttl: 700_000 })).rejects.toMatchObject(FORBIDDEN)
+  await kv.lock('ada/eve/b', { ttl: 600_000 })
 })
 
 test("a token ends with its issuer's token", async () => {
