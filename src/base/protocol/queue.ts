@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
-import type { ListedQueue, QueueList } from './inspection/api.ts'
+import type { QueueList } from './inspection/api.ts'
 import { readKey } from './key-operation.ts'
 
 /**
@@ -26,10 +26,6 @@ export const JOB_KEYS = {
 } as const
 
 export type QueueReport = Omit<QueueList, 'time'>
-
-/** Sorts the queues with the most jobs first, and equal ones by name. */
-export const byBacklog = (a: ListedQueue, b: ListedQueue): number =>
-  b.pending + b.dead - (a.pending + a.dead) || (a.prefix + a.name < b.prefix + b.name ? -1 : 1)
 
 /** Jobs per request. */
 export const JOBS_MAX = 256

@@ -1,8 +1,9 @@
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ListedQueue } from '../../base/protocol/inspection/api.ts'
+import { listQueues, selectFairly } from '../../base/protocol/inspection/queue-selection.ts'
 import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
-import { byBacklog, JOB_KEYS, type QueueReport } from '../../base/protocol/queue.ts'
+import { JOB_KEYS, type QueueReport } from '../../base/protocol/queue.ts'
 import type { Replica } from '../../core/replication/replica.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import { changedKey, hasShortHeader, type KeyChange, withoutValue } from '../../core/state/keys.ts'
@@ -11,8 +12,9 @@ import { bytesOf } from './dispatcher.ts'
 import { JobCounter, type KeyRead, parseCountedKey } from './job-counter.ts'
 import { QueueSearch } from './queue-search.ts'
 
-/** Per node. */
-const QUEUES_MAX = 10_000
+/** Per node. At the higher number, it forgets queues until the lower one is left. */
+const QUEUES_KEPT = 10_000
+const QUEUES_MAX = 11_000
 /** An empty queue is forgotten when it has had neither a job nor a worker for this long. */
 const IDLE_MS = 600_000
 const REFRESH_MS = 1_000
@@ -65,7 +67,7 @@ export class QueueStatistics {
     if (isQueue) this.#counterOf(this.#partitionOf(replica), text)
   }
 
-  /** Returns the `limit` queues with the most jobs. It reads no keys. */
+  /** Returns at most `limit` queues. It reads no keys. */
   report(limit: number, replicas: readonly Replica[] = this.#ledReplicas()): QueueReport {
     this.#isMonitored = true
     const time = this.#node.time.now()
@@ -80,7 +82,7 @@ export class QueueStatistics {
       if (knowsAll && counted.length === partition.queues.size) missingPartitions--
     }
     const total = queues.length
-    return { queues: queues.sort(byBacklog).slice(0, limit), total, missingPartitions }
+    return { queues: listQueues(queues, limit), total, missingPartitions }
   }
 
   tick(now: number): void {
@@ -151,15 +153,27 @@ export class QueueStatistics {
     }
     const names = namesOf(bytesOf(prefix))
     if (names === undefined) return undefined
-    if (this.#queueCount >= QUEUES_MAX) {
-      partition.hasOverflowed = true
-      return undefined
-    }
+    if (this.#queueCount >= QUEUES_MAX) this.#makeRoom()
     const counter = new JobCounter(prefix)
     partition.queues.set(prefix, { ...names, counter, usedAt: this.#refreshedAt })
     this.#queueCount++
     this.#waiting.set(counter, partition)
     return counter
+  }
+
+  /** Refusing new queues instead would let one writer keep all others from being counted. */
+  #makeRoom(): void {
+    const all = [...this.#partitions.values()].flatMap(({ queues }) => [...queues.values()])
+    const kept = new Set(selectFairly(all, QUEUES_KEPT))
+    for (const partition of this.#partitions.values()) {
+      for (const [prefix, queue] of partition.queues) {
+        if (kept.has(queue)) continue
+        partition.queues.delete(prefix)
+        partition.hasOverflowed = true
+        this.#waiting.delete(queue.counter)
+      }
+    }
+    this.#queueCount = kept.size
   }
 
   #readNext(): void {

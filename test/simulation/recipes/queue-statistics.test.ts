@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { JobCounter, parseCountedKey } from '../../../src/interfaces/queues/job-counter.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { longTest } from '../../long-test.ts'
 import { awaitResult, startCluster } from '../harness/cluster.ts'
 
 const idAt = (time: number): string =>
@@ -84,4 +85,40 @@ test('a counter is exact although jobs change during its reads, and reads each k
   }
   expect([counter.counts.pending, counter.firstDueAt]).toEqual([times.size, Math.min(...times)])
   expect(keysRead).toBeLessThan(2_100)
+})
+
+const deadLetters = (from: number, namespaceOf: (i: number) => string): string[] =>
+  Array.from({ length: 1_000 }, (_, i) => `${namespaceOf(i)}queue/{q${from + (i >> 1)}}/dead/${i}`)
+
+test.each([
+  ['one namespace', () => 'app/home/ann/'],
+  ['many namespaces', (i: number) => `app/home/ann/${i >> 1}`],
+  ['nested namespaces', (i: number) => `app/home/ann/${'a'.repeat(i >> 1)}`]
+])('queues below one prefix do not displace the others from the report: %s', (_, namespaceOf) => {
+  const cluster = startCluster('crowd', 1, 0, { partitions: 1 })
+  const real = [
+    'queue/{charges}/dead/x',
+    'app/queue/{mail}/dead/x',
+    'app/home/bob/queue/{b}/dead/x'
+  ]
+  write(cluster, 'put', ...real)
+  write(cluster, 'put', ...deadLetters(0, namespaceOf))
+  const report = () => cluster.nodes[0]?.features?.queues.statistics.report(20)
+  cluster.run(2_000)
+  expect(report()?.total).toBe(503)
+  const names = report()?.queues.map(({ name }) => name)
+  expect([names?.length, names?.slice(-3)]).toEqual([20, ['b', 'mail', 'charges']])
+})
+
+longTest('a new queue is counted although another prefix has more than a node keeps', () => {
+  const cluster = startCluster('overflow', 1, 0, { partitions: 1 })
+  const crowd = (batch: number) => deadLetters(500 * batch, () => 'home/ann/')
+  for (let batch = 0; batch < 23; batch++) write(cluster, 'put', ...crowd(batch))
+  write(cluster, 'put', 'queue/{charges}/dead/x')
+  for (let batch = 23; batch < 27; batch++) write(cluster, 'put', ...crowd(batch))
+  cluster.run(60_000)
+  const report = cluster.nodes[0]?.features?.queues.statistics.report(2)
+  expect(report?.queues[1]).toMatchObject({ name: 'charges', dead: 1 })
+  expect(report?.total).toBeLessThanOrEqual(11_000)
+  expect(report?.missingPartitions).toBe(1)
 })

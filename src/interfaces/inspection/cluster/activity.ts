@@ -7,8 +7,8 @@ import type {
   SlowRequests,
   TransactionList
 } from '../../../base/protocol/inspection/api.ts'
+import { listQueues } from '../../../base/protocol/inspection/queue-selection.ts'
 import { partitionOf, partitionOfPrefix } from '../../../base/protocol/partitioning.ts'
-import { byBacklog } from '../../../base/protocol/queue.ts'
 import { LISTED_KEYS_MAX } from '../node/transactions.ts'
 import { LOCK_ORDERS } from '../ordering.ts'
 import { type KeyText, keyBytes, type LockFilter, type Reports } from '../queries.ts'
@@ -109,10 +109,10 @@ export async function readTransactions(
 export async function readQueues(survey: Survey, limit: number): Promise<QueueList> {
   const queryFor = (groups: readonly GroupId[]) => ({ groups, limit })
   const { reports, missing } = await survey.groups(survey.allGroups, 'queues', queryFor)
-  const queues = reports.flatMap((report) => report.queues).sort(byBacklog)
+  const queues = reports.flatMap((report) => report.queues)
   return {
     time: survey.deps.time(),
-    queues: queues.slice(0, limit),
+    queues: listQueues(queues, limit),
     total: reports.reduce((sum, { total }) => sum + total, 0),
     missingPartitions: reports.reduce((sum, one) => sum + one.missingPartitions, missing.length)
   }
