@@ -1,3 +1,4 @@
+import type { BarrierId } from './barrier.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { readSession, SESSION_BYTES, type SessionId, writeSession } from './ids.ts'
 import { INTERNAL_CODECS, type InternalOperation } from './internal-operations.ts'
@@ -20,6 +21,8 @@ export interface Command {
   readonly ackedUpTo: number
   readonly knownApplied: number
   readonly operation: Operation
+  /** The write barrier that the sender holds. It needs cluster version 5. */
+  readonly barrier?: BarrierId | undefined
 }
 
 export type Operation =
@@ -48,16 +51,21 @@ const CODEC = new UnionCodec<Operation>({
     read: () => ({ type: 'close-session' })
   }
 })
-const COMMAND_VERSION = 1
+const PLAIN_VERSION = 1
+const VERSION_WITH_BARRIER = 2
 
-/** Layout: version u8 · session 16 bytes · seq, ackedUpTo, knownApplied varints · operation. */
+/**
+ * Layout: version u8 · session 16 bytes · seq, ackedUpTo, knownApplied varints · operation · in
+ * version 2, the id of a barrier.
+ */
 export function encodeCommand(command: Command): Uint8Array {
-  const { operation } = command
+  const { operation, barrier } = command
   const writer = new ByteWriter(CODEC.size(operation) + 64)
-  writer.u8(COMMAND_VERSION)
+  writer.u8(barrier === undefined ? PLAIN_VERSION : VERSION_WITH_BARRIER)
   writeSession(writer, command.session)
   writer.varint(command.seq).varint(command.ackedUpTo).varint(command.knownApplied)
   CODEC.write(writer, operation)
+  if (barrier !== undefined) writeSession(writer, barrier)
   return writer.finish()
 }
 
@@ -68,14 +76,18 @@ export function decodeCommand(bytes: Uint8Array): Command {
       `the command has ${bytes.length} bytes; the maximum is ${COMMAND_BYTES_MAX}`
     )
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== COMMAND_VERSION) throw new Malformed('unknown command version')
+  const version = reader.u8()
+  if (version !== PLAIN_VERSION && version !== VERSION_WITH_BARRIER)
+    throw new Malformed('unknown command version')
   const session = readSession(reader)
   const seq = reader.varint()
   const ackedUpTo = reader.varint()
   const knownApplied = reader.varint()
   const operation = CODEC.read(reader)
+  const barrier = version === VERSION_WITH_BARRIER ? readSession(reader) : undefined
   reader.end()
-  return { session, seq, ackedUpTo, knownApplied, operation }
+  const command = { session, seq, ackedUpTo, knownApplied, operation }
+  return barrier === undefined ? command : { ...command, barrier }
 }
 
 export function sessionOf(bytes: Uint8Array): SessionId | undefined {

@@ -1,4 +1,5 @@
 import { BACKUP_CODECS, type BackupOperation } from './backup/operation.ts'
+import { BARRIER_CODEC, type BarrierStep } from './barrier.ts'
 import { CLUSTER_CODEC, type ClusterOperation } from './cluster-operation.ts'
 import { HISTORY_CODEC, type HistoryOperation } from './history-operation.ts'
 import {
@@ -45,6 +46,7 @@ export type InternalOperation =
   | SweepSections
   | ClusterOperation
   | BackupOperation
+  | BarrierStep
   | LogOperation
   | HistoryOperation
 
@@ -60,6 +62,7 @@ export const INTERNAL_CODECS: Codecs<InternalOperation> = {
   ...EVALUATION_CODECS,
   ...SECTION_CODECS,
   ...BACKUP_CODECS,
+  barrier: BARRIER_CODEC,
   history: HISTORY_CODEC,
   sweep: SWEEP_CODEC,
   'change-cluster': CLUSTER_CODEC,

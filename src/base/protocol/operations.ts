@@ -1,3 +1,4 @@
+import { BARRIERS_SINCE } from './barrier.ts'
 import { type Operation, operationTypeOf } from './command.ts'
 import type { DataOperation } from './key-operation.ts'
 import { isDataOperation, WRITES } from './key-operation.ts'
@@ -130,6 +131,8 @@ export const OPERATIONS = {
   'purge-backup': { ...INTERNAL, since: 2, space: 'frees' },
   'begin-restore': { ...CLIENT, since: 2 },
   restore: { ...CLIENT, since: 2 },
+  // The writes that wait for a barrier must not keep it from being renewed or lowered.
+  barrier: { ...DECISION, since: BARRIERS_SINCE, sender: 'client' },
 
   evaluate: { ...CLIENT, since: 2, traffic: 'writes' },
   'store-batch': { ...ADMITTED, since: 2 },

@@ -2,6 +2,7 @@ import process from 'node:process'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { timeOfMoment } from '../../base/protocol/moment.ts'
 import { DATABASES } from '../../base/protocol/redis/databases.ts'
+import { createCallContext } from '../../client/operations/call-context.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { homePrefix, spreadPrefix } from '../../client/redis/key-layout.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
@@ -12,7 +13,7 @@ import { SCOPE_KINDS } from '../../layers/backup/scope.ts'
 import { selectionOf } from '../../layers/backup/selection.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { confirm } from '../confirm.ts'
-import { clientOn, withRouter } from '../connection.ts'
+import { withRouter } from '../connection.ts'
 import { NO_PREFIX } from '../input.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
@@ -34,12 +35,15 @@ interface Job extends Invocation {
   readonly coversAllKeys: boolean
   readonly copies: boolean
   readonly moment: { readonly time: string; readonly cursor: string }
-  readonly tally: { keysRead: number; skipped: number }
+  readonly tally: { keysRead: number; skipped: number; readonly skips: string[] }
 }
 
 const LISTED_DEFAULT = 100
 const NO_UNDO =
   'this cannot be undone, because the history no longer reaches back to the start of the restore'
+const OTHER_WRITERS =
+  'other programs wrote to the selection during the restore, so a transaction may have lost a ' +
+  'part. Stop them, or run "keymesh cluster upgrade", which lets a restore keep them out. Then run'
 
 /** `keymesh restore --at WHEN`. */
 export async function restoreMoment(invocation: Invocation): Promise<CommandResult> {
@@ -48,12 +52,12 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
   const copies = choices.some(isCopy)
   const deletesOthers = values.get('deleteOthers') === true || !copies
   const coversAllKeys = choices.some(({ selection }) => selection.to.length === 0)
-  const tally = { keysRead: 0, skipped: 0 }
+  const tally = { keysRead: 0, skipped: 0, skips: [] as string[] }
   const onRead = (keys: number): void => {
     tally.keysRead += keys
   }
   const onSkipped = (message: string): void => {
-    tally.skipped++
+    if (tally.skipped++ < LISTED_DEFAULT) tally.skips.push(message)
     printMessage(message)
   }
   return await withRouter(connection, signal, async (router) => {
@@ -63,7 +67,7 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
     const moment = { time, cursor: formatMomentCursor(target.cluster, stamp) }
     return await withCuts(router, signal, (openCut) => {
       const restore = new MomentRestore({
-        ...{ ...target, context: router, kv: clientOn(router, target.timeoutMs), openCut },
+        ...{ ...target, context: createCallContext(router), openCut },
         ...{ stamp, choices, deletesOthers, onRead, onSkipped }
       })
       return run({ ...invocation, router, target, restore, coversAllKeys, copies, moment, tally })
@@ -128,30 +132,47 @@ async function isConfirmed({ values, signal }: Job, effect: string): Promise<boo
 }
 
 async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
-  const { router, target, restore, values, moment, connection, signal, tally } = job
-  const undoCursor = formatMomentCursor(target.cluster, await stampOf(router, target, 'now'))
-  const undo = undoCommand(values, undoCursor, job.copies)
-  const repeat = repeatCommand(values, moment.cursor)
-  const advice = `finish it with "${repeat}", or undo it with "${undo}"`
-  // A process that is killed cannot say this afterwards, and "10m" would then be another moment.
-  if (!connection.isQuiet) printMessage(`if the restore is interrupted, ${advice}`)
-  for (const warning of await restore.placements.apply(router, target.timeoutMs))
-    printMessage(warning)
-  const done = new ChangeSummary()
-  await withProgress({ label: 'restoring', ...connection }, (progress) => {
-    Object.defineProperty(progress, 'fraction', { get: () => done.total / (planned.total || 1) })
-    return restore.run(done.add)
-  }).catch((error: unknown) => Promise.reject(incomplete('restore', error, signal, advice)))
+  const { router, target, restore, values, moment, tally } = job
+  const warnings = [...(await restore.placements.apply(router, target.timeoutMs))]
+  for (const warning of warnings) printMessage(warning)
+  const { done, undoing, isExact } = await writeChanges(job, planned)
   const { skipped } = tally
   const rest = skipped > 0 ? `; ${formatCount(skipped, 'item')} could not be restored` : ''
-  const undoing = (await isDropped(router, target, undoCursor)) ? undefined : { undoCursor, undo }
-  const warnings = undoWarnings(job, done)
-  const ending = undoing === undefined ? NO_UNDO : [...warnings, `to undo this: ${undo}`].join('\n')
+  const canUndo = !(await isDropped(router, target, undoing.undoCursor))
+  const notes = canUndo ? [...undoWarnings(job, done)] : [NO_UNDO]
+  if (!isExact) notes.unshift(`${OTHER_WRITERS} "${repeatCommand(values, moment.cursor)}"`)
+  const outcome = `restored ${moment.time}: ${done.describe('past')}${rest}`
   return {
-    json: () => ({ ...moment, dryRun: false, ...done.counts, skipped, ...undoing }),
-    plain: () => `restored ${moment.time}: ${done.describe('past')}${rest}\n${ending}`,
-    exitCode: skipped > 0 ? EXIT.no : EXIT.done
+    json: () => ({
+      ...{ ...moment, dryRun: false, ...done.counts, skipped, ...(canUndo && undoing) },
+      warnings: [...tally.skips, ...warnings, ...notes]
+    }),
+    plain: () =>
+      [outcome, ...notes, ...(canUndo ? [`to undo this: ${undoing.undo}`] : [])].join('\n'),
+    exitCode: skipped > 0 || !isExact ? EXIT.no : EXIT.done
   }
+}
+
+async function writeChanges(job: Job, planned: ChangeSummary) {
+  const { router, target, restore, values, moment, connection, signal } = job
+  const done = new ChangeSummary()
+  const undoing = { undoCursor: '', undo: '' }
+  let advice: string | undefined
+  const beforeWrites = async (): Promise<void> => {
+    undoing.undoCursor = formatMomentCursor(target.cluster, await stampOf(router, target, 'now'))
+    undoing.undo = undoCommand(values, undoing.undoCursor, job.copies)
+    const repeat = repeatCommand(values, moment.cursor)
+    advice = `finish it with "${repeat}", or undo it with "${undoing.undo}"`
+    // A process that is killed cannot say this afterwards, and "10m" would then be another moment.
+    if (!connection.isQuiet) printMessage(`if the restore is interrupted, ${advice}`)
+  }
+  const isExact = await withProgress({ label: 'restoring', ...connection }, (progress) => {
+    Object.defineProperty(progress, 'fraction', { get: () => done.total / (planned.total || 1) })
+    return restore.run({ beforeWrites, onChange: done.add })
+  }).catch((error: unknown) => {
+    throw advice === undefined ? error : incomplete('restore', error, signal, advice)
+  })
+  return { done, undoing, isExact }
 }
 
 function undoWarnings({ copies }: Job, done: ChangeSummary): readonly string[] {

@@ -31,7 +31,7 @@ interface LastCommand {
  */
 export class Session {
   readonly id: SessionId
-  #next = 1
+  #next: number
   /** For each group, the sequence numbers of the unfinished mutations, in ascending order. */
   readonly #live = new Map<GroupId, Set<number>>()
   /**
@@ -41,7 +41,8 @@ export class Session {
   readonly #last = new Map<GroupId, LastCommand>()
 
   /** The id begins with the hex digits of `prefix`. */
-  constructor(random: Random, prefix = '') {
+  constructor(random: Random, prefix = '', firstSeq = 1) {
+    this.#next = firstSeq
     this.id = prefix + hex(random.bytes(16)).slice(prefix.length)
   }
 

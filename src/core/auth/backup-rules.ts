@@ -6,6 +6,7 @@ import type {
   RewindBackup
 } from '../../base/protocol/backup/operation.ts'
 import type { BackupQuery } from '../../base/protocol/backup/query.ts'
+import type { BarrierStep } from '../../base/protocol/barrier.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Action, Need } from './permissions.ts'
 
@@ -24,7 +25,7 @@ export const RECORD_BACKUP: Action = {
  * needs `admin`, because it raises the revisions of all keys.
  */
 export function backupAction(
-  request: Exclude<BackupOperation, PurgeBackup | RewindBackup> | BackupQuery
+  request: Exclude<BackupOperation, PurgeBackup | RewindBackup> | BackupQuery | BarrierStep
 ): Action {
   switch (request.type) {
     case 'backup':
@@ -47,6 +48,12 @@ export function backupAction(
         category: 'change',
         needs: [ADMIN, { permission: 'write', span: spanOfPrefix(request.prefix) }]
       }
+    case 'barrier': {
+      const spans = request.prefixes.map(spanOfPrefix)
+      const writes = spans.map((span): Need => ({ permission: 'write', span }))
+      const category = request.step === 'raise' ? 'write' : 'other'
+      return { call: 'restore', category, needs: [ADMIN, ...writes] }
+    }
     case 'restore': {
       const writes = request.records.map(({ key }): Need => ({ permission: 'write', key }))
       return { call: 'restore', category: 'write', needs: [ADMIN, ...writes] }

@@ -1,7 +1,10 @@
+import type { BarrierId } from '../../base/protocol/barrier.ts'
 import type { Operation } from '../../base/protocol/command.ts'
 import type { AnchoredTransaction, Work } from '../../base/protocol/transaction.ts'
+import type { KeyAccess } from '../state/barriers.ts'
 import { runsBesideChunks } from '../state/redis/chunked-write.ts'
 import type { StateMachine } from '../state/state-machine.ts'
+import type { GroupClock } from './log/group-clock.ts'
 import type { Responder } from './replies.ts'
 import type { HeldSet } from './writes/claims.ts'
 
@@ -16,6 +19,8 @@ export type Obstacle =
   | { readonly type: 'expiry' }
   /** A backup has paused the writes, to find one moment in all partitions. */
   | { readonly type: 'backup' }
+  /** A restore has raised a write barrier around a key. */
+  | { readonly type: 'barrier'; readonly id: BarrierId }
   /** An older transaction has locked a key in the leader's memory. */
   | { readonly type: 'lock-set'; readonly set: HeldSet }
   /** A prepared transaction holds a key or a lock. */
@@ -27,12 +32,7 @@ export const CHUNKS = { type: 'chunks' } as const
 export const EXPIRY = { type: 'expiry' } as const
 const BACKUP = { type: 'backup' } as const
 
-/** What a writer is about to do in one partition. */
-export interface Access {
-  /** The operation to propose. A Redis command that is still being evaluated has none. */
-  readonly operation?: Operation
-  /** The keys that it checks and writes here. */
-  readonly work?: Work | undefined
+export interface Access extends KeyAccess {
   /** Identifies a write that has waited before, and so keeps its place among the lock sets. */
   readonly responder?: Responder
 }
@@ -40,6 +40,7 @@ export interface Access {
 /** The members of Replica that can stand in the way of a write. */
 export interface ObstacleSources {
   readonly state: StateMachine
+  readonly clock: GroupClock
   readonly expiryPause: { stops(operation: Operation): boolean }
   readonly writePause: { stops(operation: Operation): boolean }
   readonly lockSets: { blockerOf(work: Work, responder?: Responder): HeldSet | undefined }
@@ -55,7 +56,12 @@ export function obstacleOf(replica: ObstacleSources, access: Access): Obstacle |
   if (state.chunks.pending && !(operation && runsBesideChunks(operation))) return CHUNKS
   if (operation && expiryPause.stops(operation)) return EXPIRY
   if (operation && writePause.stops(operation)) return BACKUP
-  const set = work && lockSets.blockerOf(work, responder)
+  if (state.barriers.all.length > 0) {
+    const barrier = state.barriers.blockerOf(access, replica.clock.peek())
+    if (barrier !== undefined) return { type: 'barrier', id: barrier.id }
+  }
+  // The holder of a barrier would wait for the locks of transactions that wait for the barrier.
+  const set = work && access.barrier === undefined ? lockSets.blockerOf(work, responder) : undefined
   if (set !== undefined) return { type: 'lock-set', set }
   if (!state.transactions.holdsAny) return undefined
   const ref = awaitedTransaction(state, access)

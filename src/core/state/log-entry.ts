@@ -1,3 +1,4 @@
+import { BARRIERS_SINCE } from '../../base/protocol/barrier.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import type { Command } from '../../base/protocol/command.ts'
 import { decodeCommand } from '../../base/protocol/command.ts'
@@ -145,7 +146,8 @@ export function checkEntry(bytes: Uint8Array, version = PROTOCOL_VERSION): void 
     throw new Malformed(`version ${version} does not support the format of the entry`)
   const commands = takeCommands(bytes, body)
   for (const command of isOlderVersion(version) ? commands : []) {
-    if (command !== undefined && commandSince(command.operation) > version)
+    if (command === undefined) continue
+    if (Math.max(commandSince(command.operation), command.barrier ? BARRIERS_SINCE : 1) > version)
       throw new Malformed(
         `version ${version} does not support this ${command.operation.type} command`
       )

@@ -20,9 +20,10 @@ export function commitInOneEntry(
   operation: Transact,
   states: readonly StateMachine[]
 ): ApplyResult {
-  for (const { transactions, chunks } of states) {
+  for (const [i, { transactions, chunks, barriers }] of states.entries()) {
     if (chunks.pending) return SKIPPED
     if (transactions.part(command) ?? transactions.record(command)) return SKIPPED
+    if (barriers.admit(command, transactions, operation.parts[i]) !== undefined) return SKIPPED
   }
   const { session, seq, ackedUpTo } = command
   const admissions: Admission[] = []

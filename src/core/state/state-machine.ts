@@ -11,6 +11,7 @@ import type { Index, Term } from '../raft/types.ts'
 import { Backups } from './backup/backups.ts'
 import { Restores } from './backup/restores.ts'
 import { BackupRows } from './backup/rows.ts'
+import { Barriers } from './barriers.ts'
 import { ClusterMapState } from './cluster.ts'
 import type { ExpiryIndex } from './expiry-index.ts'
 import { PartitionHistory } from './history/partition-history.ts'
@@ -51,8 +52,8 @@ export type ApplyResult =
   /** A transaction or pessimistic lock blocks the command. Retry when the blocker has ended. */
   | { readonly type: 'blocked'; readonly by: Blocker }
   /**
-   * The log no longer writes the partition, chunks are pending, or two phases are needed. A
-   * postponed command needs only another entry.
+   * The log no longer writes the partition, chunks are pending, a barrier is in the way, or two
+   * phases are needed. A postponed command needs only another entry.
    */
   | { readonly type: 'skipped'; readonly isPostponed?: true }
 
@@ -114,6 +115,7 @@ export class StateMachine {
   readonly leases: Leases
   readonly backups: Backups
   readonly restores: Restores
+  readonly barriers: Barriers
   readonly chunks: ChunkedWrite
   #applied: LogPosition
   #counter: number
@@ -144,6 +146,7 @@ export class StateMachine {
     this.history = new PartitionHistory({ ...options, hash: this.#hash, stamps, time })
     const backupRows = new BackupRows(options.table, this.#hash)
     this.backups = new Backups(options.table, backupRows, time, limits)
+    this.barriers = new Barriers(backupRows, time)
     this.#keys = new Keys(this.backups, this.#hash, this.history, {
       count: meta?.keys ?? 0,
       appliedIndex: meta?.index ?? 0,
@@ -439,6 +442,9 @@ export class StateMachine {
       return { type: 'result', result: runDecision(this, command, operation, this.#nextContext()) }
     if (isExpiry(operation))
       return { type: 'result', result: runExpiry(this.#parts, operation, this.#nextContext()) }
+    const barred = this.barriers.admit(command, this.transactions)
+    if (barred === 'waits') return { type: 'skipped' }
+    if (barred !== undefined && isEvaluation(operation)) return { type: 'result', result: barred }
     if (isEvaluation(operation)) return this.#runEvaluation(operation, this.#nextContext())
     if (operation.type === 'change-log') return { type: 'skipped' }
     if (operation.type === 'history') {
@@ -449,7 +455,7 @@ export class StateMachine {
       return this.#endSessions(command.session, operation)
     const admission = this.admit(command)
     if ('type' in admission) return admission
-    const result = this.#execute(command, operation, admission.context)
+    const result = barred ?? this.#execute(command, operation, admission.context)
     if ('by' in result) return { type: 'blocked', by: result.by }
     // Store only final results. A retry of an undecided transaction is recognized by its prepared
     // state instead.
@@ -518,6 +524,8 @@ export class StateMachine {
       case 'flush-sections':
         this.databases.flush(operation.sections, context.number)
         return DONE
+      case 'barrier':
+        return this.#system ? NOT_A_PARTITION : this.barriers.run(operation, this.transactions)
       case 'tick':
         return DONE
       case 'register-node':

@@ -170,6 +170,11 @@ export class Transactions {
     return held.map((one) => ({ ...one, intent: this.intentOn(one.key) }))
   }
 
+  /** A prepared transaction that will write a key in one of the spans. */
+  writerIn(spans: readonly KeySpan[]): AnchoredTransaction | undefined {
+    return this.#prepared.writerIn(spans)?.ref
+  }
+
   /** The transaction that must be decided before `key` may expire. */
   holderOf(key: Uint8Array): AnchoredTransaction | undefined {
     return this.#prepared.holderOf(key)?.ref

@@ -18,6 +18,7 @@ export interface MomentOptions {
   readonly scope?: Scope
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
+  readonly beforeWrites?: () => Promise<void>
   /** Is called for each change while the restore writes. */
   readonly onChange?: () => void
 }
@@ -43,17 +44,23 @@ export async function restoreToMoment<V>(client: KeyMesh<V>, options: MomentOpti
   const { stamp } = await findMoment(context, { map, timeoutMs, at }, signal)
   const [planned, changes, skipped]: [string[], string[], string[]] = [[], [], []]
   const onSkipped = (message: string): void => void skipped.push(message)
-  const request = { context, kv, map, stamp, choices, timeoutMs, signal, onSkipped }
+  const request = { context, map, stamp, choices, timeoutMs, signal, onSkipped }
   return await withCuts(context, signal, async (openCut) => {
     const restore = new MomentRestore({ ...request, openCut, deletesOthers: true })
     await restore.open()
     await restore.check((change) => planned.push(lineOf(change)))
-    const undoCursor = String(await momentOf(kv))
-    await restore.run((change) => {
-      changes.push(lineOf(change))
-      options.onChange?.()
+    let undoCursor = ''
+    const isExact = await restore.run({
+      async beforeWrites() {
+        undoCursor = String(await momentOf(kv))
+        await options.beforeWrites?.()
+      },
+      onChange(change) {
+        changes.push(lineOf(change))
+        options.onChange?.()
+      }
     })
-    return { planned: planned.sort(), changes: changes.sort(), skipped, undoCursor }
+    return { planned: planned.sort(), changes: changes.sort(), skipped, undoCursor, isExact }
   })
 }
 

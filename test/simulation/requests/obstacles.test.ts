@@ -121,6 +121,8 @@ const OBSTACLES = {
   },
   backup: (f: Fixture) =>
     f.send({ type: 'backup', step: 'begin', id: 'b'.repeat(32), prefix: KEY, pauseMs: 2_000 })(),
+  barrier: (f: Fixture) =>
+    f.send({ type: 'barrier', step: 'raise', id: 'b'.repeat(32), prefixes: [KEY] })(),
   'lock-set': (f: Fixture) => {
     const locks = { shared: [], exclusive: [KEY], spans: [], priority: { time: 1, id: 1 } }
     f.call({ kind: 'lock-set', group: f.group, request: { type: 'acquire', number: 0, ...locks } })
@@ -166,20 +168,20 @@ const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
 }
 
 const REACTIONS = `
-  path                          chunks  expiry  backup     lock-set  intent  logged-lock
-  put                           waits   runs    waits      waits     waits   waits
-  transaction in one partition  waits   runs    waits      waits     waits   aborts
-  anchor within a log           waits   runs    waits      waits     aborts  two-phase
-  participant within a log      waits   runs    two-phase  aborts    aborts  two-phase
-  PREPARE                       waits   runs    waits      aborts    aborts  aborts
-  Redis write                   waits   runs    waits      waits     waits   waits
-  start of a sweep              waits   waits   runs       runs      runs    runs
-  strong get                    waits   waits   runs       runs      waits   runs
-  session get                   waits   waits   runs       runs      waits   runs
-  eventual get                  runs    runs    runs       runs      runs    runs
-  strong scan                   waits   waits   runs       runs      waits   runs
-  eventual scan                 waits   runs    runs       runs      runs    runs
-  Redis read                    waits   waits   runs       runs      waits   runs`
+  path                          chunks  expiry  backup     barrier  lock-set  intent  logged-lock
+  put                           waits   runs    waits      waits    waits     waits   waits
+  transaction in one partition  waits   runs    waits      waits    waits     waits   aborts
+  anchor within a log           waits   runs    waits      waits    waits     aborts  two-phase
+  participant within a log      waits   runs    two-phase  waits    aborts    aborts  two-phase
+  PREPARE                       waits   runs    waits      aborts   aborts    aborts  aborts
+  Redis write                   waits   runs    waits      waits    waits     waits   waits
+  start of a sweep              waits   waits   runs       runs     runs      runs    runs
+  strong get                    waits   waits   runs       runs     runs      waits   runs
+  session get                   waits   waits   runs       runs     runs      waits   runs
+  eventual get                  runs    runs    runs       runs     runs      runs    runs
+  strong scan                   waits   waits   runs       runs     runs      waits   runs
+  eventual scan                 waits   runs    runs       runs     runs      runs    runs
+  Redis read                    waits   waits   runs       runs     runs      waits   runs`
 
 const [HEAD = [], ...ROWS] = REACTIONS.trim()
   .split('\n')
@@ -197,6 +199,7 @@ test.each([
   ['chunks', 'waits'],
   ['expiry', 'runs'],
   ['backup', 'waits'],
+  ['barrier', 'waits'],
   ['lock-set', 'waits']
 ] as const)('beside %s, a write whose logged lock is released %s', (name, reaction) => {
   const fixture = new Fixture(name)

@@ -2,6 +2,7 @@ import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
+import type { Barrier } from '../../state/backup/rows.ts'
 import { keyText, transactionName } from '../../state/row-keys.ts'
 import type { Obstacle } from '../obstacles.ts'
 import { keepsWaiting, type ReplyContent, type Responder, rejected } from '../replies.ts'
@@ -34,7 +35,8 @@ export interface Blockage {
 
 /**
  * The requests that the leader of a partition holds back, in one queue for each cause. IntentWaits,
- * LockWaits, WritePause, ChunkDriver and ExpiryPause decide when a wait ends.
+ * LockWaits, WritePause, ChunkDriver, ExpiryPause and `releaseAtEndedBarriers` decide when a wait
+ * ends.
  */
 export class HeldRequests {
   readonly #group: GroupId
@@ -44,10 +46,11 @@ export class HeldRequests {
     intent: new Map(),
     'logged-lock': new Map(),
     backup: new Map(),
+    barrier: new Map(),
     chunks: new Map(),
     expiry: new Map()
   }
-  readonly #counts = { intent: 0, 'logged-lock': 0, backup: 0, chunks: 0, expiry: 0 }
+  readonly #counts = { intent: 0, 'logged-lock': 0, backup: 0, barrier: 0, chunks: 0, expiry: 0 }
   readonly #reasons = Object.keys(this.#queues) as readonly Reason[]
 
   constructor(group: GroupId, now: () => number) {
@@ -70,8 +73,8 @@ export class HeldRequests {
   }
 
   /**
-   * Adds a request to the queue of its cause. Rejects it if too many wait for transactions or for
-   * locks. Admission control limits those that wait for anything else.
+   * Adds a request to the queue of its cause. Rejects it if too many wait for transactions, locks
+   * or barriers. Admission control limits those that wait for anything else.
    */
   hold(cause: Cause, request: HeldRequest): void {
     const { responder } = request
@@ -84,6 +87,12 @@ export class HeldRequests {
         if (this.#counts['logged-lock'] < WAITING_MAX) this.#add(cause, keyText(cause.key), request)
         else responder.respond(tooManyWaiting(this.#group, 'locks'))
         return
+      case 'barrier':
+        if (this.#counts.barrier >= WAITING_MAX)
+          return responder.respond(tooManyWaiting(this.#group, 'a restore'))
+        probe('replication: a write waits for a barrier')
+        this.#add(cause, cause.id, request)
+        return responder.park?.()
       case 'chunks':
       case 'expiry':
         probe('replication: a request waits for a long write')
@@ -121,6 +130,14 @@ export class HeldRequests {
     }
   }
 
+  /** Lets the writes go on whose barrier was lowered, or has no lease at the group time `time`. */
+  releaseAtEndedBarriers(barriers: readonly Barrier[], time: number): void {
+    for (const id of [...this.#queues.barrier.keys()]) {
+      if (!barriers.some((one) => one.id === id && time < one.expiresAt))
+        this.release('barrier', id)
+    }
+  }
+
   /** Drops the requests that have ended, and parks the others. Call it at each tick. */
   dropExpired(): void {
     for (const reason of this.#reasons) {
@@ -143,7 +160,10 @@ export class HeldRequests {
   }
 }
 
-export function tooManyWaiting(group: GroupId, what: 'transactions' | 'locks'): ReplyContent {
+export function tooManyWaiting(
+  group: GroupId,
+  what: 'transactions' | 'locks' | 'a restore'
+): ReplyContent {
   const message =
     `${groupName(group)} has reached its limit of ${WAITING_MAX} requests ` +
     `that wait for ${what}`

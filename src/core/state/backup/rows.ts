@@ -13,6 +13,7 @@ import {
   readVersions,
   writeVersions
 } from '../../../base/protocol/backup/query.ts'
+import type { BarrierStep } from '../../../base/protocol/barrier.ts'
 import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { type ClusterId, readSession, writeSession } from '../../../base/protocol/ids.ts'
 import type { PageSet } from '../../../base/protocol/redis/pages.ts'
@@ -53,10 +54,16 @@ export interface StagedPages {
   readonly expiresAt: number
 }
 
+export interface Barrier extends Pick<BarrierStep, 'id' | 'prefixes'> {
+  /** The end of the lease, in group time. */
+  readonly expiresAt: number
+}
+
 export interface Registry {
   backups: readonly OpenBackup[]
   restores: readonly PastRestore[]
   staged: readonly StagedPages[]
+  barriers: readonly Barrier[]
 }
 
 /** A row as it was when a backup began and, if it had an intent, as a commit would write it. */
@@ -69,6 +76,7 @@ export const FLUSHED_ROW = Uint8Array.of(0x64)
 const SAVED_HEAD_BYTES = 9
 const PLAIN_VERSION = 1
 const VERSION_WITH_KINDS = 2
+const VERSION_WITH_BARRIERS = 3
 
 /** The rows under BACKUP_PREFIX. Each begins with its hash, like the record of a key. */
 export class BackupRows {
@@ -82,13 +90,15 @@ export class BackupRows {
     this.#table = table
     this.#hash = hash
     const row = table.get(BACKUP_PREFIX)
-    this.registry = row ? decodeRegistry(row) : { backups: [], restores: [], staged: [] }
+    this.registry = row
+      ? decodeRegistry(row)
+      : { backups: [], restores: [], staged: [], barriers: [] }
   }
 
   saveRegistry(): void {
-    const { backups, restores, staged } = this.registry
+    const { backups, restores, staged, barriers } = this.registry
     this.delete(BACKUP_PREFIX)
-    if (backups.length + restores.length + staged.length === 0) return
+    if (backups.length + restores.length + staged.length + barriers.length === 0) return
     this.add(BACKUP_PREFIX, encodeRegistry(this.registry))
   }
 
@@ -155,10 +165,12 @@ export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
 /**
  * Layout, after the row's hash: version u8 · lists of the open backups, the last 16 restores, and
  * the page sets that are being restored. Version 2 adds `rewoundTo` and the kind to each backup,
- * and is written only while one is not plain.
+ * and is written only while one is not plain. Version 3 also appends the write barriers, and is
+ * written only while there is one.
  */
-function encodeRegistry({ backups, restores, staged }: Registry): Uint8Array {
-  const version = backups.every(isPlainBackup) ? PLAIN_VERSION : VERSION_WITH_KINDS
+function encodeRegistry({ backups, restores, staged, barriers }: Registry): Uint8Array {
+  const oldVersion = backups.every(isPlainBackup) ? PLAIN_VERSION : VERSION_WITH_KINDS
+  const version = barriers.length > 0 ? VERSION_WITH_BARRIERS : oldVersion
   const writer = new ByteWriter().u8(version).varint(backups.length)
   for (const backup of backups) {
     writeBackupRef(writer, backup)
@@ -176,13 +188,19 @@ function encodeRegistry({ backups, restores, staged }: Registry): Uint8Array {
     writeSession(writer, pageSet)
     writer.bytes(key).varint(expiresAt)
   }
+  if (version === VERSION_WITH_BARRIERS) writer.varint(barriers.length)
+  for (const { id, expiresAt, prefixes } of barriers) {
+    writeSession(writer, id)
+    writer.varint(expiresAt).varint(prefixes.length)
+    for (const prefix of prefixes) writer.bytes(prefix)
+  }
   return writer.finish()
 }
 
 function decodeRegistry(row: Uint8Array): Registry {
   const reader = new ByteReader(row.slice(HASH_BYTES))
   const version = reader.u8()
-  if (version !== PLAIN_VERSION && version !== VERSION_WITH_KINDS)
+  if (version < PLAIN_VERSION || version > VERSION_WITH_BARRIERS)
     throw new Malformed('unknown version of the list of backups')
   const readList = <T>(read: () => T): T[] => reader.list(reader.remaining, read)
   const backups = readList(() => ({
@@ -200,6 +218,12 @@ function decodeRegistry(row: Uint8Array): Registry {
   const staged = readList(() => {
     return { pageSet: readSession(reader), key: reader.bytes(), expiresAt: reader.varint() }
   })
+  const readBarrier = (): Barrier => ({
+    id: readSession(reader),
+    expiresAt: reader.varint(),
+    prefixes: readList(() => reader.bytes())
+  })
+  const barriers = version === VERSION_WITH_BARRIERS ? readList(readBarrier) : []
   reader.end()
-  return { backups, restores, staged }
+  return { backups, restores, staged, barriers }
 }

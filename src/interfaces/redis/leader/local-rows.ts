@@ -66,6 +66,7 @@ export class LocalRows implements RowSource {
       case 'chunks':
       case 'expiry':
       case 'backup':
+      case 'barrier':
       case 'lock-set':
       case 'intent':
       case 'logged-lock':

@@ -1,3 +1,4 @@
+import { BARRIERS_SINCE } from '../../../base/protocol/barrier.ts'
 import { equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { errorOf, failure } from '../../../base/protocol/errors.ts'
@@ -6,8 +7,9 @@ import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { KeyMesh } from '../../../client/api.ts'
 import { groupsOf } from '../../../client/arguments.ts'
-import type { BackupContext } from '../../../client/operations/moments/cut.ts'
+import type { CallContext } from '../../../client/operations/call-context.ts'
 import { ScanStream } from '../../../client/operations/scans/scan.ts'
+import { bytesClient } from '../bytes-client.ts'
 import { type Choice, hasChoice } from '../choice.ts'
 import { type Batches, mapBatches } from '../merge.ts'
 import { findMoment, type OpenCut } from '../open-cuts.ts'
@@ -17,14 +19,15 @@ import { batchesOf, WHOLE_SCAN } from '../scan-batches.ts'
 import { describeScope } from '../scope.ts'
 import { quoteKey } from '../selection.ts'
 import { checkTarget, type LocatedStore, locateStores, storeAround } from '../stores/locate.ts'
-import { actionOf, type OnChange } from '../stores/store-restore.ts'
+import { actionOf, type OnChange, type StoreContext } from '../stores/store-restore.ts'
 import { StoreSet } from '../stores/store-set.ts'
+import { changesBetween } from './changes-between.ts'
 import { differencesOf, type KeyPair, recordsOf } from './key-differences.ts'
 import { MomentSource, type SourceOptions } from './moment-source.ts'
+import { WriteBarrier } from './write-barrier.ts'
 
 export interface MomentRequest extends SourceOptions {
-  readonly context: BackupContext
-  readonly kv: KeyMesh<Uint8Array>
+  readonly context: CallContext
   readonly map: ClusterMap
   readonly openCut: OpenCut
   readonly stamp: Stamp
@@ -36,7 +39,14 @@ export interface MomentRequest extends SourceOptions {
   readonly onSkipped: (message: string) => void
 }
 
+export interface RunHooks {
+  /** Runs before the first write, when other writers are already kept out. */
+  readonly beforeWrites: () => Promise<void>
+  readonly onChange: OnChange
+}
+
 interface Part extends Choice {
+  readonly job: StoreContext
   readonly past: MomentSource
   readonly stores: readonly LocatedStore[]
   readonly storeSet: StoreSet
@@ -45,21 +55,29 @@ interface Part extends Choice {
 /**
  * Returns keys and stores to a moment of the history, by writing what differs. Unlike the restore
  * of a file, it raises no counter and ends no lock or watch: the revisions of this cluster stay
- * valid, so these are ordinary writes. Methods reject with KeyMeshError or the signal's reason.
+ * valid, so these are ordinary writes. A barrier keeps other writers out meanwhile, because a
+ * transaction on a restored and an unrestored key would lose one of its writes. Methods reject with
+ * KeyMeshError or the signal's reason.
  */
 export class MomentRestore {
   /** Matters only if keys are copied into an unused Redis database. */
   readonly placements = new RedisPlacements()
   readonly #request: MomentRequest
+  readonly #barrier: WriteBarrier
+  readonly #kv: KeyMesh<Uint8Array>
   readonly #restorer: Restorer
   readonly #parts: Part[] = []
   #onChange: OnChange = () => {}
 
   constructor(request: MomentRequest) {
-    const { context, map, timeoutMs, signal } = request
+    const { context, map, choices, timeoutMs, signal } = request
+    const { partitions } = map.settings
+    const prefixes = choices.map(({ selection }) => selection.to)
     this.#request = request
-    this.#restorer = new Restorer(context, {
-      ...{ cluster: map.clusterId, partitions: map.settings.partitions },
+    this.#barrier = new WriteBarrier(context, { partitions, prefixes, timeoutMs, signal })
+    this.#kv = bytesClient(this.#barrier.context, timeoutMs)
+    this.#restorer = new Restorer(this.#barrier.context, {
+      ...{ cluster: map.clusterId, partitions },
       ...{ prefix: new Uint8Array(0), timeoutMs, ...(signal && { signal }) }
     })
   }
@@ -93,8 +111,47 @@ export class MomentRestore {
     return this.#restorer.authorize()
   }
 
-  /** Must follow `check`. It compares again, because the keys may have changed meanwhile. */
-  async run(onChange: OnChange): Promise<void> {
+  /**
+   * Must follow `check`. It compares again, because the keys may have changed meanwhile. Resolves
+   * with false if other writers may have interfered, which only a cluster without barriers allows.
+   */
+  async run(hooks: RunHooks): Promise<boolean> {
+    if (this.#request.map.clusterVersion >= BARRIERS_SINCE) {
+      await this.#barrier.hold(() => this.#write(hooks))
+      return true
+    }
+    await this.#write(hooks)
+    return await this.#isAtMoment()
+  }
+
+  /** Whether the selection equals the moment, and has stood still while it was compared. */
+  async #isAtMoment(): Promise<boolean> {
+    const { context, map, timeoutMs, signal } = this.#request
+    const since = (await this.#findPresent()).stamp
+    let differs = false
+    this.#onChange = () => {
+      differs = true
+    }
+    for (const part of this.#parts) {
+      for await (const _ of this.#differences(part)) if (differs) return false
+      await new StoreSet(part.job, part.stores).check()
+    }
+    const upTo = (await this.#findPresent()).stamp
+    const query = { since, upTo, partitions: map.settings.partitions, timeoutMs, signal }
+    for (const { selection } of this.#parts) {
+      for await (const changes of changesBetween(context, { ...query, prefix: selection.to }))
+        if (changes.some(({ expired }) => !expired)) return false
+    }
+    return !differs
+  }
+
+  #findPresent() {
+    const { context, map, timeoutMs, signal } = this.#request
+    return findMoment(context, { map, timeoutMs }, signal)
+  }
+
+  async #write({ beforeWrites, onChange }: RunHooks): Promise<void> {
+    await beforeWrites()
     this.#onChange = onChange
     for (const part of this.#parts) {
       await this.#restorer.write(recordsOf(part.past, this.#differences(part)))
@@ -103,9 +160,9 @@ export class MomentRestore {
   }
 
   async #openPart(choice: Choice, onRewind: (fraction: number) => void): Promise<Part> {
-    const { kv, stamp, timeoutMs, signal, deletesOthers, onSkipped } = this.#request
+    const { stamp, timeoutMs, signal, deletesOthers, onSkipped } = this.#request
     const { selection, named } = choice
-    const cluster = { kv, call: { timeout: timeoutMs, ...(signal && { signal }) } }
+    const cluster = { kv: this.#kv, call: { timeout: timeoutMs, ...(signal && { signal }) } }
     // Rows need the descriptor of their table, and files their chunks.
     const store = named?.store.source ?? (await storeAround(cluster, selection.from))?.prefix
     const prefix = store === undefined ? selection.from : utf8(store)
@@ -114,7 +171,7 @@ export class MomentRestore {
     const job = { ...cluster, backup: past, isMoment: true, deletesOthers, onSkipped, onChange }
     if (named !== undefined) await checkTarget(cluster, named.store)
     const stores = named ? [named.store] : await locateStores(job, selection)
-    return { ...choice, past, stores, storeSet: new StoreSet(job, stores) }
+    return { ...choice, job, past, stores, storeSet: new StoreSet(job, stores) }
   }
 
   async #sourceAt(stamp: Stamp, prefix: Uint8Array, onRewind = (_fraction: number) => {}) {
@@ -127,10 +184,9 @@ export class MomentRestore {
   async *#differences(part: Part): Batches<KeyPair> {
     const { context, map, timeoutMs, signal, deletesOthers } = this.#request
     const prefix = part.selection.to
-    const findPresent = () => findMoment(context, { map, timeoutMs }, signal)
     let source: MomentSource | undefined
     const present = async (): Promise<MomentSource> => {
-      source ??= await this.#sourceAt((await findPresent()).stamp, prefix)
+      source ??= await this.#sourceAt((await this.#findPresent()).stamp, prefix)
       return source
     }
     const scanStored = (span: KeySpan) => {
@@ -138,7 +194,7 @@ export class MomentRestore {
       const query = { ...WHOLE_SCAN, groups, span, marksLeases: true }
       return batchesOf(new ScanStream(context, query, { timeoutMs }), signal)
     }
-    const { time } = (await findPresent()).range
+    const { time } = (await this.#findPresent()).range
     yield* mapBatches(differencesOf({ ...part, time, scanStored, present }), (all) => {
       const pairs = all.filter(({ saved }) => deletesOthers || saved !== undefined)
       for (const { key, saved, stored } of pairs)

@@ -139,7 +139,8 @@ function count(
   counter.totals.push([index, total])
 }
 
-function batchWritesOf({ operation }: Command): readonly DataOperation[] {
+function batchWritesOf({ operation }: Command): readonly Pick<DataOperation, 'key'>[] {
+  if (operation.type === 'restore') return operation.records
   if (operation.type === 'store-chunks')
     return operation.chunks.flatMap((chunk) => decodeChunk(chunk).writes)
   return operation.type === 'store-batch' ? operation.writes : []

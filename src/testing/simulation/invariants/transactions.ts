@@ -1,4 +1,4 @@
-import type { BackupOperation } from '../../../base/protocol/backup/operation.ts'
+import type { BackupOperation, Restore } from '../../../base/protocol/backup/operation.ts'
 import { type Command, decodeCommand, sessionOf } from '../../../base/protocol/command.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
@@ -36,7 +36,8 @@ const BLOCKING_MS_MAX = 20_000
 
 /** The operations that this invariant ignores. */
 type Unchecked =
-  | (LockOperation | BackupOperation)['type']
+  | Exclude<(LockOperation | BackupOperation)['type'], 'restore'>
+  | 'barrier'
   | 'claim'
   | 'tick'
   | 'close-session'
@@ -222,6 +223,8 @@ export class TransactionInvariants {
         return this.#onBatch(step, operation)
       case 'store-chunks':
         return this.#onBatch(step, asOneBatch(operation))
+      case 'restore':
+        return this.#onRestore(step, operation)
       case 'flush-sections':
         return this.#onFlush(step, operation)
       case 'transact':
@@ -282,6 +285,21 @@ export class TransactionInvariants {
     const part = partOf(parts, { checks, writes }, results)
     this.#checkFree(parts, 'a batch', part)
     this.#applyParts(this.#of(command), [part])
+  }
+
+  /** The applied records of a restore count as single-key writes. */
+  #onRestore(step: ExecutedCommand, { records }: Restore): void {
+    if (step.result.type !== 'counted') return
+    const { value: count, revision } = step.result
+    for (const record of records.slice(0, count)) {
+      const { key } = record
+      if (record.type === 'put') {
+        const paged = { expiresAt: record.expiresAt, pageSet: undefined, pages: [] }
+        const put = { type: 'put', key, value: record.value, paged } as const
+        this.#onWrite({ ...step, result: { type: 'written', revision } }, put)
+      } else if (record.type === 'delete' && this.keys.revisionOf(keyNameOf(key)) > 0)
+        this.#onWrite({ ...step, result: { type: 'deleted', revision } }, record)
+    }
   }
 
   /** A prepared transaction counts as preceding the flush, although it may commit later. */

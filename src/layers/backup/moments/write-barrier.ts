@@ -1,0 +1,172 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import {
+  BARRIER_LEASE_MS,
+  type BarrierId,
+  type BarrierStep
+} from '../../../base/protocol/barrier.ts'
+import { errorOf, failure } from '../../../base/protocol/errors.ts'
+import { type GroupId, hex } from '../../../base/protocol/ids.ts'
+import { type CallContext, createCallContext } from '../../../client/operations/call-context.ts'
+import { allGroups, cancellable } from '../../../client/operations/moments/call-all.ts'
+import { toPromise } from '../../../client/promises.ts'
+import type { CallOutcome } from '../../../client/routing/types.ts'
+import { runtimeOf } from '../../../client/runtime.ts'
+
+export interface BarrierOptions {
+  readonly partitions: number
+  readonly prefixes: readonly Uint8Array[]
+  /** The timeout of each request. */
+  readonly timeoutMs: number
+  readonly signal?: AbortSignal | undefined
+}
+
+const RENEW_EVERY_MS = BARRIER_LEASE_MS / 10
+/** A barrier that is not lowered in time ends with its lease. */
+const LOWER_TIMEOUT_MS = BARRIER_LEASE_MS / 2
+/** Enough for the barrier of a process that was just killed. */
+const WAIT_FOR_OTHER_MS = 1.5 * BARRIER_LEASE_MS
+
+const ENDED = failure(
+  'unavailable',
+  `other programs wrote to the selection after this one had been paused or cut off for ` +
+    `${BARRIER_LEASE_MS / 1_000} seconds`
+)
+const TAKEN = failure(
+  'conflict',
+  'another restore is writing to these keys, or too many run at once. Nothing was changed; wait ' +
+    'until it has ended'
+)
+
+/**
+ * Keeps all other writers away from the keys with some prefixes, in all partitions, for the time of
+ * one call of `hold`. Methods reject with KeyMeshError or the reason of the signal.
+ */
+export class WriteBarrier {
+  /** Writes through this context pass the barrier, and fail once it has ended. */
+  readonly context: CallContext
+  readonly #base: CallContext
+  readonly #options: BarrierOptions
+  readonly #id: BarrierId
+  /** For each partition that has the barrier, stops its renewals. */
+  readonly #renewals = new Map<GroupId, Cancel>()
+  #state: 'unused' | 'raised' | 'ended' = 'unused'
+
+  constructor(base: CallContext, options: BarrierOptions) {
+    this.#base = base
+    this.#options = options
+    this.#id = hex(base.random.bytes(16))
+    const { clock, timers, random, merging } = base
+    this.context = createCallContext({
+      ...{ clock, timers, call: this.#call },
+      // Clients on the same stream would choose the same ids, such as those of file chunks.
+      random: random.fork(this.#id),
+      ...(merging && { mergeableGroups: merging.mergeableGroups }),
+      get view() {
+        return base.view
+      },
+      get map() {
+        return base.map
+      }
+    })
+  }
+
+  /** Resolves only if nobody else has written to the keys while `work` ran. */
+  async hold<T>(work: () => Promise<T>): Promise<T> {
+    try {
+      await this.#raise()
+      const result = await work().catch(async (error: unknown) => {
+        // The end of the barrier explains a failed write better than the error of that write.
+        const stands = await this.#stands().catch(() => true)
+        throw stands ? error : errorOf(ENDED)
+      })
+      if (!(await this.#stands())) throw errorOf(ENDED)
+      return result
+    } finally {
+      await this.#lower()
+    }
+  }
+
+  readonly #call: CallContext['call'] = (operation, options, done) => {
+    if (this.#state !== 'ended')
+      return this.#base.call(operation, { ...options, barrier: this.#heldId }, done)
+    // A transaction would otherwise be retried until its timeout.
+    this.#base.timers.after(0, () => done({ ok: false, failure: ENDED }))
+    return () => {}
+  }
+
+  get #heldId(): BarrierId | undefined {
+    return this.#state === 'raised' ? this.#id : undefined
+  }
+
+  /** The first partition decides between two restores, which could otherwise each get some. */
+  async #raise(): Promise<void> {
+    const [first, ...others] = allGroups(this.#options.partitions)
+    await this.#raiseIn(first as GroupId)
+    const outcomes = await Promise.allSettled(others.map((group) => this.#raiseIn(group)))
+    for (const outcome of outcomes) if (outcome.status === 'rejected') throw outcome.reason
+    if (this.#state === 'unused') this.#state = 'raised'
+  }
+
+  async #raiseIn(group: GroupId): Promise<void> {
+    const { clock } = this.#base
+    const { signal } = this.#options
+    const deadline = clock.monotonic() + WAIT_FOR_OTHER_MS
+    while (!(await this.#step('raise', group))) {
+      if (clock.monotonic() >= deadline) throw errorOf(TAKEN)
+      await runtimeOf(this.#base).sleep(RENEW_EVERY_MS, signal && { signal })
+    }
+    this.#renewLater(group)
+  }
+
+  /** Each partition has its own schedule, so that one without a leader delays no other. */
+  #renewLater(group: GroupId): void {
+    const { cancel, add } = cancellable(() => {})
+    const onOutcome = (outcome: CallOutcome<'mutate'>): void => {
+      if (this.#renewals.get(group) !== cancel) return
+      if (outcome.ok && outcome.result.type === 'absent') this.#state = 'ended'
+      else this.#renewLater(group)
+    }
+    const renew = (): void => add(this.#send('renew', group, BARRIER_LEASE_MS, onOutcome))
+    this.#renewals.set(group, cancel)
+    add(this.#base.timers.after(RENEW_EVERY_MS, renew))
+  }
+
+  async #stands(): Promise<boolean> {
+    const groups = allGroups(this.#options.partitions)
+    return (await Promise.all(groups.map((group) => this.#step('renew', group)))).every(Boolean)
+  }
+
+  async #lower(): Promise<void> {
+    this.#state = 'ended'
+    const stops = [...this.#renewals.values()]
+    this.#renewals.clear()
+    for (const stop of stops) stop()
+    const lowerIn = (group: GroupId): Promise<unknown> =>
+      new Promise((resolve) => this.#send('lower', group, LOWER_TIMEOUT_MS, resolve))
+    await Promise.all(allGroups(this.#options.partitions).map(lowerIn))
+  }
+
+  async #step(step: BarrierStep['step'], group: GroupId): Promise<boolean> {
+    const { timeoutMs, signal } = this.#options
+    const { result } = await toPromise<CallOutcome<'mutate'>>(signal, (done) =>
+      this.#send(step, group, timeoutMs, done)
+    )
+    return result.type === 'done'
+  }
+
+  /** The steps do not queue, because the holder's own writes may have all slots. */
+  #send(
+    step: BarrierStep['step'],
+    group: GroupId,
+    timeoutMs: number,
+    done: (outcome: CallOutcome<'mutate'>) => void
+  ): Cancel {
+    const { prefixes } = this.#options
+    const operation = { type: 'barrier', step, id: this.#id, prefixes } as const
+    return this.#base.call(
+      { kind: 'mutate', group, operation },
+      { timeoutMs, admitted: true },
+      done
+    )
+  }
+}
