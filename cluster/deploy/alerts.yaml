@@ -104,6 +104,20 @@ groups:
         annotations:
           summary: "the clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
 
+      - alert: KeyMeshClocksSet
+        expr: max by (job) (max_over_time(keymesh_cluster_time_offset_seconds[1h]) - min_over_time(keymesh_cluster_time_offset_seconds[1h])) > 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Most clocks were set by {{ $value | humanizeDuration }}; check that they are right"
+
+      - alert: KeyMeshClusterTime
+        expr: max by (job) (abs(keymesh_cluster_time_unrecorded_seconds)) > 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Cluster time is off by {{ $value | humanizeDuration }}, so dates are refused; see keymesh status"
+
       - alert: KeyMeshLongPauses
         expr: nodejs_eventloop_lag_max_seconds{job="keymesh"} > 0.5
         labels: { severity: warning }

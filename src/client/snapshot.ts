@@ -1,4 +1,6 @@
 import { startsWith } from '../base/protocol/bytes.ts'
+import type { ClusterMap } from '../base/protocol/cluster-map.ts'
+import { dateOf } from '../base/protocol/dates.ts'
 import { invalid } from '../base/protocol/errors.ts'
 import { timeOfMoment } from '../base/protocol/moment.ts'
 import { checkNames, checkOptions, resolveRange } from './arguments.ts'
@@ -26,6 +28,7 @@ import { traceCalls } from './tracing.ts'
 /** What all namespaces of a snapshot share. */
 interface OpenSnapshot {
   readonly lease: SnapshotLease
+  readonly map: ClusterMap
   readonly moment: Moment
   readonly reader: MomentReader
   readonly cursor: string | undefined
@@ -57,7 +60,10 @@ export async function openSnapshot<V>(
   const reader = new MomentReader(lease.context, moment, { timeoutMs, knownUpTo: [] })
   const cursor =
     moment.stamp === undefined ? undefined : formatMomentCursor(clusterId, moment.stamp)
-  return new SnapshotView({ lease, moment, reader, cursor, timeoutMs }, client.namespace)
+  return new SnapshotView(
+    { lease, map: clusterMapOf(client.context), moment, reader, cursor, timeoutMs },
+    client.namespace
+  )
 }
 
 class SnapshotView<V> implements Snapshot<V> {
@@ -68,9 +74,9 @@ class SnapshotView<V> implements Snapshot<V> {
 
   constructor(open: OpenSnapshot, namespace: Namespace<V>) {
     const { stamp, cuts } = open.moment
-    this.time = new Date(
-      stamp === undefined ? Math.max(...cuts.map(({ time }) => time)) : timeOfMoment(stamp)
-    )
+    const time =
+      stamp === undefined ? Math.max(...cuts.map((cut) => cut.time)) : timeOfMoment(stamp)
+    this.time = new Date(dateOf(open.map, time))
     this.cursor = open.cursor
     this.#open = open
     this.#namespace = namespace

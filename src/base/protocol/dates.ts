@@ -43,11 +43,17 @@ export const dateOfStamp = (cluster: Corrected | undefined, stamp: Stamp): numbe
 export const dateOfMoment = (cluster: Corrected | undefined, stamp: Stamp): number =>
   dateOf(cluster, timeOfMoment(stamp))
 
+/** Keeps the result storable, however far it is in the past or the future. */
+export const shiftedExpiry = (expiresAt: number, byMs: number): number =>
+  Math.min(Math.max(1, expiresAt + byMs), Number.MAX_SAFE_INTEGER)
+
 export const isSameOffset = (a: number, b: number): boolean => Math.abs(a - b) <= DATE_TOLERANCE_MS
 
 /** Returns text such as "20m behind the wall clocks", of which cluster time is the subject. */
 export const describeOffset = (offsetMs: number): string =>
-  `${formatRoundedDuration(Math.abs(offsetMs))} ${offsetMs < 0 ? 'ahead of' : 'behind'} the wall clocks`
+  isSameOffset(offsetMs, 0)
+    ? 'in step with the wall clocks'
+    : `${formatRoundedDuration(Math.abs(offsetMs))} ${offsetMs < 0 ? 'ahead of' : 'behind'} the wall clocks`
 
 export function withCorrection<T extends Corrected>(
   cluster: T,

@@ -79,7 +79,7 @@ export async function saveTo(
   const report = await withOutput(path, (write) => run(job, invocation, write))
   const isWhole = prefix.length === 0 && scope === undefined
   if (isWhole && !values.has('at') && report.clusterVersion >= BACKUP_TIMES_SINCE)
-    await recordBackup(invocation, report.header.time)
+    await recordBackup(invocation, report.header.time - (report.header.clockOffsetMs ?? 0))
   return { json: () => reportJson(report), plain: () => reportLine(report), exitCode: EXIT.done }
 }
 

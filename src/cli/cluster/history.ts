@@ -1,8 +1,8 @@
 import { formatDuration, formatRoundedSize, formatSize } from '../../base/platform/units.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { dateOfStamp } from '../../base/protocol/dates.ts'
 import { historyBytesOf, historyMsOf } from '../../base/protocol/history.ts'
 import type { HistoryStatus } from '../../base/protocol/history-status.ts'
-import { timeOfStamp } from '../../base/protocol/stamp.ts'
 import { readHistoryStatus } from '../../client/operations/cluster/history-status.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 
@@ -30,7 +30,7 @@ export async function summarizeHistory(
   if (status === undefined) return limits
   const { bytes, oldest } = status
   if (oldest === Infinity) return { ...limits, bytes }
-  return { ...limits, bytes, from: new Date(timeOfStamp(oldest) + 1).toISOString() }
+  return { ...limits, bytes, from: new Date(dateOfStamp(map, oldest) + 1).toISOString() }
 }
 
 export function formatHistory({ ageMsMax, logBytesMax, from, bytes }: HistorySummary): string {

@@ -1,4 +1,5 @@
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { describeOffset } from '../../base/protocol/dates.ts'
 import { historyMsOf } from '../../base/protocol/history.ts'
 import type { ClusterStatus } from '../../base/protocol/inspection/api.ts'
 import { changingLogs } from '../../base/protocol/log-placement.ts'
@@ -18,7 +19,7 @@ import { fetchUsage, formatUsage, usageJson } from './usage.ts'
 type Partition = ClusterStatus['partitions'][number]
 
 /** The output of `keymesh status --json`. */
-export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays'> {
+export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays' | 'clock'> {
   readonly state: ClusterStatus['health']
   readonly clusterId: string
   readonly epoch: number
@@ -98,11 +99,12 @@ export async function status(invocation: Invocation): Promise<CommandResult> {
 
 export function summarizeView(view: ClusterView): Summary {
   const status = clusterStatus(view)
-  const { warnings, delays } = status
+  const { warnings, delays, clock } = status
   return {
     ...summarize(status),
     ...(warnings && { warnings }),
     ...(delays && { delays }),
+    ...(clock && { clock }),
     ...(hasLogChanges(view.map) && { logsChanging: true }),
     ...(view.loads && { load: summarizeLoad(view) })
   }
@@ -134,6 +136,15 @@ export function statusResult(summary: Summary, needsHealthy = false): CommandRes
 
 const isSpare = ({ spare, state }: ClusterStatus['nodes'][number]): boolean =>
   spare === true && state === 'up'
+
+/** An offset that is not recorded has a warning instead. */
+function formatClock({ clock }: Summary): readonly string[] {
+  if (clock?.correctedAt === undefined) return []
+  const when = new Date(clock.correctedAt).toISOString()
+  return [
+    `clock       dates corrected at ${when}; cluster time is ${describeOffset(clock.offsetMs)}`
+  ]
+}
 
 function formatSummary(summary: Summary): readonly string[] {
   const { state, clusterId, epoch, replicas, nodes, partitions, moves } = summary
@@ -167,6 +178,7 @@ function formatSummary(summary: Summary): readonly string[] {
     ...(summary.logsChanging ? [`pending     ${LOGS_CHANGING}`] : []),
     `replicas    ${replicas} per partition${tooFewNodes}`,
     ...(summary.history ? [`history     ${formatHistory(summary.history)}`] : []),
+    ...formatClock(summary),
     ...(upgradeTo === undefined
       ? []
       : [`version     ${clusterVersion}; to enable ${upgradeTo}, run keymesh cluster upgrade`]),

@@ -1,6 +1,7 @@
 import { parseDuration } from '../../base/platform/units.ts'
 import { CONTENT_ENCODING_PATTERN } from '../../base/protocol/attributes.ts'
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { type Corrected, dateOf } from '../../base/protocol/dates.ts'
 import { KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX } from '../../base/protocol/limits.ts'
 import type { ScanEntry } from '../../base/protocol/scan.ts'
 
@@ -57,11 +58,14 @@ export function refuse(reason: string): never {
 
 export const quote = (text: string): string => JSON.stringify(text.slice(0, QUOTED_LENGTH_MAX))
 
-export function fieldsOf({ key, value, expiresAt, attributes }: ScanEntry): Fields {
+export function fieldsOf(
+  { key, value, expiresAt, attributes }: ScanEntry,
+  map?: Corrected
+): Fields {
   return {
     ...bytesField('key', key),
     ...bytesField('value', value),
-    expiresAt: expiresAt === undefined ? undefined : new Date(expiresAt).toISOString(),
+    expiresAt: expiresAt === undefined ? undefined : new Date(dateOf(map, expiresAt)).toISOString(),
     contentEncoding: attributes?.contentEncoding,
     type: attributes?.isCounter && 'counter'
   }

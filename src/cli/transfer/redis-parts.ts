@@ -1,3 +1,4 @@
+import { type Corrected, clusterTimeOf } from '../../base/protocol/dates.ts'
 import type { ScanEntry } from '../../base/protocol/scan.ts'
 import { toPromise } from '../../client/promises.ts'
 import { replyBytes } from '../../client/redis/codec.ts'
@@ -15,7 +16,7 @@ const PART_BYTES_MAX = 8 * 1024 * 1024
 
 /** Like `RedisDatabase.pages`, but decodes the value here, from its rows at the view's moment. */
 export async function* redisParts(
-  view: View,
+  { view, map }: { readonly view: View; readonly map: Corrected | undefined },
   entry: ScanEntry,
   key: RedisKey,
   signal: AbortSignal
@@ -25,7 +26,7 @@ export async function* redisParts(
     for await (const pages of pagesOf(view.reader, entry, signal)) await spool.add(pages)
   const engine = engineOf({
     head: { bytes: entry.value, expiresAtMs: entry.expiresAt, isEncoded: true },
-    nowMs: view.type === 'cut' ? view.time : Date.now(),
+    nowMs: view.type === 'cut' ? view.time : clusterTimeOf(map, Date.now()),
     page: (number) => spool.get(number)
   })
   for (let cursor: string | undefined = FIRST_CURSOR; cursor !== undefined; ) {

@@ -1,8 +1,10 @@
 import { errorCode } from '../../base/platform/errors.ts'
 import { recordSize } from '../../base/protocol/backup/records.ts'
 import { compareBytes, equalBytes, startsWith, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { clockOffsetOf, shiftedExpiry } from '../../base/protocol/dates.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { MARKER } from '../../client/claim-prefix.ts'
+import { internalsOf } from '../../client/internals.ts'
 import { type BackupHeader, writeBackupFile } from '../../layers/backup/file-format.ts'
 import type { ByteSource } from '../../layers/backup/file-reader.ts'
 import { IndexedBackup } from '../../layers/backup/indexed-backup.ts'
@@ -87,7 +89,8 @@ export class ImportedStores {
     if (stores.length === 0) return
     this.#isOwned = ownerTest(stores)
     const runs: ByteSource[] = []
-    const owned = this.#owned(records, stores)
+    const { map } = internalsOf(cluster.kv, 'an import').context
+    const owned = this.#owned(records, stores, clockOffsetOf(map))
     for await (const run of batched(owned, (put) => recordSize(put) / RUN_BYTES)) {
       const contents = { header: HEADER, users: undefined, records: [sorted(run)] }
       runs.push(await files.temporary('the input', (write) => writeBackupFile(contents, write)))
@@ -131,14 +134,19 @@ export class ImportedStores {
     await checkTarget(cluster, store, { mayEnclose, ...(foreign && { mayHold: true }) })
   }
 
-  async *#owned(records: AsyncIterable<KeyRecord>, stores: readonly LocatedStore[]) {
+  async *#owned(
+    records: AsyncIterable<KeyRecord>,
+    stores: readonly LocatedStore[],
+    offsetMs: number
+  ) {
     const layouts = stores.map(({ target, layer }) => ({
       target,
       prefix: utf8(target),
       sections: layer.layout.sections.map((section) => utf8(target + section))
     }))
-    for await (const { key, value, expiresAt } of records) {
+    for await (const { key, value, expiresAt: date } of records) {
       if (this.#isOwned(key)) {
+        const expiresAt = date === undefined ? undefined : shiftedExpiry(date, -offsetMs)
         yield { type: 'put', key, value, expiresAt } as const
         continue
       }

@@ -30,7 +30,7 @@ export type LoginResult =
 interface AccessControlDeps {
   readonly clock: Clock
   readonly timers: Timers
-  /** The cluster time, which decides when tokens expire. */
+  /** The date in Unix ms, which decides when tokens expire. It jumps when the clocks are set. */
   readonly time: () => number
   /** The tokens that give admin rights on this node's HTTP API. */
   readonly adminToken?: string | readonly string[] | undefined
@@ -172,6 +172,11 @@ export class AccessControl {
     this.audit?.tick()
     const mayExpire = Number.isFinite(this.#nextExpiry)
     if (mayExpire && this.#deps.time() >= this.#nextExpiry) this.#recheck()
+  }
+
+  /** Tokens may have expired, or be valid again and expire later. */
+  onDateChange(): void {
+    this.#recheck()
   }
 
   /** A caller without a token. It may do everything until authentication is enabled. */

@@ -2,6 +2,8 @@
 
 import { formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { describeOffset } from '../../base/protocol/dates.ts'
+import { CLOCK_CORRECTIONS_SINCE } from '../../base/protocol/formats.ts'
 import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/health/delays.ts'
 import type { FullTable, SharedTable } from '../../base/protocol/health/full-tables.ts'
 import { groupName, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
@@ -83,7 +85,8 @@ export function warningsOf(view: ClusterView, nodes: readonly NodeStatus[]): rea
     ...nodes.flatMap(slowDiskWarning),
     ...zoneWarnings(view),
     ...tables,
-    ...historyWarnings(view)
+    ...historyWarnings(view),
+    ...clockWarnings(view)
   ]
 }
 
@@ -109,6 +112,17 @@ function fullTableWarning(node: NodeId, full: FullTable): Warning {
   const usage = `${used} of ${capacity} are in use, ${held} by ${holder}`
   const reason = `${place} is short of room for ${table}: ${usage}`
   return { type: 'full-table', node, reason, remedy: TABLE_REMEDIES[table] }
+}
+
+function clockWarnings({ map, unrecordedOffsetMs }: ClusterView): readonly Warning[] {
+  if (unrecordedOffsetMs === undefined) return []
+  const offset = `cluster time is ${describeOffset(unrecordedOffsetMs)}`
+  const reason = `${offset}; until that is recorded, reads and restores at a date are refused`
+  const next =
+    map.clusterVersion < CLOCK_CORRECTIONS_SINCE
+      ? 'update all nodes and run keymesh cluster upgrade'
+      : 'the system group records it within seconds'
+  return [{ type: 'clock', reason, remedy: `check the clocks; if they are right, ${next}` }]
 }
 
 function slowDiskWarning({ id, slowSyncMs }: NodeStatus): readonly Warning[] {

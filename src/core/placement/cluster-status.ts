@@ -1,5 +1,6 @@
 import type { Placement } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { dateOf } from '../../base/protocol/dates.ts'
 import { historySettingsOf } from '../../base/protocol/history.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ClusterStatus, GroupStatus, NodeStatus } from '../../base/protocol/inspection/api.ts'
@@ -47,6 +48,7 @@ export function clusterStatus(view: ClusterView): ClusterStatus {
     ...(warnings.length > 0 && { warnings }),
     settings: settingsStatus(view),
     ...upgradeOf(view),
+    ...clockOf(view),
     nodes,
     moves: { running: moving.length, waiting },
     ...(delays.length > 0 && { delays }),
@@ -169,6 +171,12 @@ function nodesOf(
 
 const versionOf = (version: number | undefined): { readonly version?: number } =>
   version === undefined ? {} : { version }
+
+function clockOf({ map, unrecordedOffsetMs }: ClusterView): Pick<ClusterStatus, 'clock'> {
+  if (unrecordedOffsetMs !== undefined) return { clock: { offsetMs: unrecordedOffsetMs } }
+  const last = map.clockCorrections?.at(-1)
+  return last ? { clock: { offsetMs: last.offsetMs, correctedAt: dateOf(map, last.at) } } : {}
+}
 
 function upgradeOf({ map, versions }: ClusterView): { readonly upgradeTo?: number } {
   const nodes = map.nodes.filter(({ state }) => state !== 'removed')

@@ -95,6 +95,8 @@ export interface Backend {
   clusterId(): ClusterId
   /** The cluster time in ms since the Unix epoch. */
   time(): number
+  /** What most wall clocks of the cluster show, in Unix ms. */
+  date(): number
   notReadyReasons(): readonly string[]
   /** The node's metrics in the Prometheus text format. */
   metrics(): string
@@ -144,6 +146,7 @@ export const STARTING_BACKEND: Backend = {
   updateMap: () => {},
   clusterId: () => '',
   time: () => 0,
+  date: () => 0,
   notReadyReasons: () => ['this node is starting'],
   metrics: () => ''
 }

@@ -18,7 +18,8 @@ export function contextOf(backend: Backend, trace = ''): CallContext {
   return createCallContext({
     call: (operation, options, done) => backend.call(operation, { ...options, trace }, done),
     mergeableGroups: (query) => backend.mergeableGroups(query),
-    clock: realClock,
+    // The dates of files and jobs must not depend on which node has received the request.
+    clock: { monotonic: realClock.monotonic, wall: () => backend.date() },
     timers: realTimers,
     random,
     get view() {

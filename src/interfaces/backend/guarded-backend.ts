@@ -111,6 +111,7 @@ function uncheckedMethodsOf(backend: Backend) {
     updateMap: (map) => backend.updateMap(map),
     clusterId: () => backend.clusterId(),
     time: () => backend.time(),
+    date: () => backend.date(),
     notReadyReasons: () => backend.notReadyReasons(),
     metrics: () => backend.metrics(),
     machineMetrics: backend.machineMetrics

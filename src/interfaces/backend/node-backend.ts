@@ -51,6 +51,7 @@ export function createBackend(server: NodeServer): NodeBackend {
     updateMap: (map) => server.maps.learn(map),
     clusterId: () => server.membership.map?.clusterId ?? '',
     time: () => server.time.now(),
+    date: () => server.calendar.now(),
     notReadyReasons: () => server.readiness.problems,
     metrics: () => ''
   }

@@ -42,6 +42,7 @@ export class InspectionFeature implements Feature {
       startedAt: clock.monotonic(),
       call: (operation, options, done) => node.localClient.call(operation, options, done),
       time: () => node.time.now(),
+      date: (time) => (time === undefined ? node.calendar.now() : time + node.calendar.offsetMs),
       map: () => node.membership.map,
       view: () => node.view(),
       leaderOf: (group) => node.leaders.leaderOf(group, services.host.get(group)) ?? '',

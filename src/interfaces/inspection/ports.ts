@@ -22,8 +22,10 @@ export interface ClusterDeps {
   readonly call: RequestRouter['call']
   readonly events: EventLog
   readonly traffic: TrafficHistory
-  /** The cluster time. */
+  /** The cluster time, which the reports of the nodes use. */
   time(): number
+  /** The date of a cluster time, by default of the present, for a response. */
+  date(time?: number): number
   map(): ClusterMap | undefined
   /** Takes time for each partition. `map` and `leaderOf` do not. */
   view(): ClusterView | undefined

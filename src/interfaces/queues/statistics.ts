@@ -70,7 +70,7 @@ export class QueueStatistics {
   /** Returns at most `limit` queues. It reads no keys. */
   report(limit: number, replicas: readonly Replica[] = this.#ledReplicas()): QueueReport {
     this.#isMonitored = true
-    const time = this.#node.time.now()
+    const time = this.#node.calendar.now()
     const queues: ListedQueue[] = []
     let missingPartitions = replicas.length
     for (const replica of replicas.filter(leads)) {

@@ -32,6 +32,7 @@ export interface Identity {
  */
 export class Authenticator {
   readonly #access: AccessControl | undefined
+  readonly #backend: Pick<Backend, 'date'>
   readonly #keys: AccessKeys
   readonly #masterKeys: MasterKeys
   /**
@@ -42,6 +43,7 @@ export class Authenticator {
 
   constructor(backend: Backend, masterKeys: MasterKeys) {
     this.#access = backend.access
+    this.#backend = backend
     this.#keys = new AccessKeys(clientOf(backend))
     this.#masterKeys = masterKeys
   }
@@ -75,7 +77,7 @@ export class Authenticator {
   }
 
   async #verify(request: S3Request, form: Form | undefined) {
-    const signature = signatureOf(request, form)
+    const signature = signatureOf(request, form, this.#backend.date())
     const key = await this.#keys.find(signature.keyId)
     if (key === undefined) {
       throw new S3Error(
@@ -97,13 +99,13 @@ function isSigned({ headers, query }: S3Request, form: Form | undefined): boolea
   return Boolean(headers.authorization) || query.has('X-Amz-Algorithm') || query.has('Signature')
 }
 
-function signatureOf(request: S3Request, form: Form | undefined): Signature {
+function signatureOf(request: S3Request, form: Form | undefined, now: number): Signature {
   if (form !== undefined) {
     const parse = form.fields.has('awsaccesskeyid') ? policySignatureV2 : policySignature
     return parse((name) => form.required(name))
   }
   const isV2 = request.headers.authorization === undefined && !request.query.has('X-Amz-Algorithm')
-  return (isV2 ? urlSignatureV2 : requestSignature)(request, Date.now())
+  return (isV2 ? urlSignatureV2 : requestSignature)(request, now)
 }
 
 function login(access: AccessControl, { user }: StoredKey, origin: LoginOrigin): Caller {

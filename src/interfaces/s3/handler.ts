@@ -96,7 +96,7 @@ export class S3Handler {
       transfers,
       budget,
       clusterVersion,
-      time: this.#backend.time()
+      time: this.#backend.date()
     })
   }
 

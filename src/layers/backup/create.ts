@@ -1,4 +1,5 @@
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
+import { type Corrected, clockOffsetOf } from '../../base/protocol/dates.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import type { BackupContext, CutOptions } from '../../client/operations/moments/cut.ts'
@@ -15,6 +16,8 @@ import { entriesOfScope, type UnreadChunk } from './scope-entries.ts'
 
 export interface BackupOptions extends CutOptions {
   readonly cluster: ClusterId
+  /** Gives the backup its date. */
+  readonly map?: Corrected
   /** Saves only this part of the store at `prefix`. */
   readonly scope?: Scope | undefined
   /**
@@ -60,10 +63,12 @@ export async function createBackup(
     if (cuts.some(({ position }, i) => position <= (knownUpTo[i] ?? 0))) {
       throw invalid(REVISIONS_WENT_BACK)
     }
+    const clockOffsetMs = clockOffsetOf(options.map)
     const header = {
       id,
       cluster,
-      time: Math.max(...cuts.map(({ time }) => time)),
+      time: Math.max(0, Math.max(...cuts.map(({ time }) => time)) + clockOffsetMs),
+      ...(clockOffsetMs !== 0 && { clockOffsetMs }),
       counter: Math.max(...cuts.map(({ position }) => position)),
       prefix,
       ...(scope && { scope }),

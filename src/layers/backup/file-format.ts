@@ -18,9 +18,10 @@ import { SCOPE_KINDS, type Scope } from './scope.ts'
 export const MAGIC: Uint8Array = utf8('KeyMesh backup\n')
 /**
  * Only a backup with a scope has version 2. A program that knows no scopes must refuse it, because
- * it would take the file for a backup of the whole prefix.
+ * it would take the file for a backup of the whole prefix. Only a backup with a clock offset has
+ * version 3, because a program that ignored it would restore wrong expiry times.
  */
-export const FORMAT_VERSION = { keys: 1, scoped: 2 } as const
+export const FORMAT_VERSION = { keys: 1, scoped: 2, corrected: 3 } as const
 export const BLOCK = { header: 1, users: 2, records: 3, end: 4 } as const
 export const BLOCK_HEAD_BYTES = 13
 /** The limit for a block's payload, both compressed and uncompressed. */
@@ -36,6 +37,8 @@ export interface BackupHeader {
   readonly cluster: ClusterId
   /** The moment of the backup, in Unix ms. */
   readonly time: number
+  /** The date minus the cluster time, in which the records expire. Unset if it is 0. */
+  readonly clockOffsetMs?: number | undefined
   /** The highest revision counter of any partition. */
   readonly counter: number
   readonly prefix: Uint8Array
@@ -68,7 +71,7 @@ export async function writeBackupFile(
     checksum = crc32(head.written, checksum)
     await write(concatBytes([head.u32(checksum).finish(), payload]))
   }
-  await write(Uint8Array.of(...MAGIC, header.scope ? FORMAT_VERSION.scoped : FORMAT_VERSION.keys))
+  await write(Uint8Array.of(...MAGIC, versionOf(header)))
   await writeBlock(BLOCK.header, encodeHeader(header))
   if (users !== undefined) await writeBlock(BLOCK.users, users)
   const counts = { put: 0, delete: 0, page: 0 }
@@ -91,12 +94,18 @@ export function encodeCounts(counts: RecordCounts): Uint8Array {
   return new ByteWriter().varint(counts.put).varint(counts.delete).varint(counts.page).finish()
 }
 
+function versionOf({ clockOffsetMs, scope }: BackupHeader): number {
+  if (clockOffsetMs !== undefined) return FORMAT_VERSION.corrected
+  return scope === undefined ? FORMAT_VERSION.keys : FORMAT_VERSION.scoped
+}
+
 function encodeHeader(header: BackupHeader): Uint8Array {
   const { id, cluster, time, counter, prefix, scope, base, settledUpTo } = header
   const writer = new ByteWriter()
   writeSession(writer, id)
   writeSession(writer, cluster)
   writer.varint(time).varint(counter).bytes(prefix)
+  if (header.clockOffsetMs !== undefined) writer.signed(header.clockOffsetMs).u8(scope ? 1 : 0)
   if (scope !== undefined) writer.u8(SCOPE_KINDS.indexOf(scope.kind) + 1).text(scope.name)
   writer.u8(base === undefined ? 0 : 1)
   if (base !== undefined) {
@@ -109,13 +118,17 @@ function encodeHeader(header: BackupHeader): Uint8Array {
 
 /** Throws Malformed. */
 export function readHeader(reader: ByteReader, version: number): BackupHeader {
+  const isCorrected = version === FORMAT_VERSION.corrected
+  const hasScope = (): boolean =>
+    isCorrected ? reader.boolean() : version === FORMAT_VERSION.scoped
   const header = {
     id: readSession(reader),
     cluster: readSession(reader),
     time: reader.varint(),
     counter: reader.varint(),
     prefix: reader.bytes(KEY_BYTES_MAX),
-    ...(version === FORMAT_VERSION.scoped ? { scope: readScope(reader) } : {}),
+    ...(isCorrected && { clockOffsetMs: reader.signed() }),
+    ...(hasScope() && { scope: readScope(reader) }),
     base: reader.boolean() ? { id: readSession(reader), path: reader.text() } : undefined,
     settledUpTo: readToEnd(reader, () => reader.varint())
   }

@@ -188,10 +188,10 @@ class BlockReader {
     }
     const version = start[MAGIC.length]
     if (version === undefined) throw this.#truncated('its signature')
-    if (version === FORMAT_VERSION.keys || version === FORMAT_VERSION.scoped) return version
+    if (version >= FORMAT_VERSION.keys && version <= FORMAT_VERSION.corrected) return version
     throw new InvalidBackup(
       `${name} has format version ${version} at byte ${MAGIC.length}; this KeyMesh reads up ` +
-        `to version ${FORMAT_VERSION.scoped}. Use the version of KeyMesh that wrote the file, or ` +
+        `to version ${FORMAT_VERSION.corrected}. Use the version of KeyMesh that wrote the file, or ` +
         'a newer one'
     )
   }

@@ -11,6 +11,7 @@ import type { DatabaseRows, Head, Rows } from '../../../src/interfaces/redis/eng
 /** The engine on rows in memory, without a cluster. */
 export class MemoryEngine implements Rows {
   nowMs = 1_700_000_000_000
+  clockOffsetMs = 0
   /** Each is `DATABASE EVENT KEY`. */
   readonly events: string[] = []
   clusterVersion = 3

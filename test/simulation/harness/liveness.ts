@@ -87,7 +87,7 @@ export function awaitIntactStores(cluster: SimulatedCluster): void {
 const labelled = (what: string, problem: string | undefined): string | undefined =>
   problem === undefined ? undefined : `${what}: ${problem}`
 
-function findNodeProblem(
+export function findNodeProblem(
   { intactNodes }: SimulatedCluster,
   find: (node: SimulatedCluster['nodes'][number]) => string | undefined
 ): string | undefined {

@@ -41,6 +41,7 @@ import { verifyIdempotentWorkload } from '../workloads/verify-idempotent.ts'
 import { WatchWorkload } from '../workloads/watches.ts'
 import { checkNobodyStarves } from '../workloads/wide-transactions.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from './callers.ts'
+import { checkDatesFollowClocks } from './dates.ts'
 import { Firewalls } from './firewalls.ts'
 import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
 import { operationOf, outcomeOf } from './operations.ts'
@@ -96,6 +97,7 @@ export function runSeed(seed: string, chaosMs = CHAOS_MS, choices: SeedChoices =
     run.runWithFaults(chaosMs)
     run.recover()
     run.check()
+    run.checkDates()
   } catch (error) {
     if (!(error instanceof Error)) throw error
     failure = error instanceof Violation ? error.message : (error.stack ?? error.message)
@@ -341,9 +343,20 @@ class SeedScenario {
     return withChecks(this.#cluster, clientCaller(client))
   }
 
-  check(): void {
+  /** Must follow `check`, which is more tolerant once a clock has been set. */
+  checkDates(): void {
+    const random = this.#sim.random.fork('dates')
+    if (random.below(3) === 0) checkDatesFollowClocks(this.#cluster, random)
+    this.#checkFrames()
+  }
+
+  #checkFrames(): void {
     const [malformed] = this.#cluster.network.malformed
     if (malformed !== undefined) throw new Violation(`a node could not read a frame: ${malformed}`)
+  }
+
+  check(): void {
+    this.#checkFrames()
     const strong = this.#history.filter(({ guarantee }) => guarantee === undefined)
     const verdict = checkLinearizable(strong)
     if (verdict.type !== 'linearizable') throw new Violation(verdict.message)

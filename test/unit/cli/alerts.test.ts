@@ -184,6 +184,18 @@ const CASES: Readonly<Record<string, Case>> = {
     summary: 'the clock of a is off by 3s',
     at: '3m'
   },
+  KeyMeshClocksSet: {
+    series: gauge('keymesh_cluster_time_offset_seconds', -20),
+    labels: { job: 'keymesh' },
+    summary: 'Most clocks were set by 20s; check that they are right',
+    at: '3m'
+  },
+  KeyMeshClusterTime: {
+    series: gauge('keymesh_cluster_time_unrecorded_seconds', -20),
+    labels: { job: 'keymesh' },
+    summary: 'Cluster time is off by 20s, so dates are refused; see keymesh status',
+    at: '3m'
+  },
   KeyMeshLongPauses: {
     series: gauge('nodejs_eventloop_lag_max_seconds', 2),
     labels: NODE,

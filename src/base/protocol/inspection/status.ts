@@ -188,7 +188,10 @@ const advice = {
 }
 
 const warning = object(
-  { type: choice(['slow-disk', 'critical-zone', 'full-table', 'history-dropped']), ...advice },
+  {
+    type: choice(['slow-disk', 'critical-zone', 'full-table', 'history-dropped', 'clock']),
+    ...advice
+  },
   { node, zone: text }
 )
 
@@ -204,6 +207,16 @@ const delay = object(
     ...advice
   },
   { node }
+)
+
+const clock = object(
+  { offsetMs: described(integer, 'How far most wall clocks are ahead of cluster time.') },
+  {
+    correctedAt: described(
+      integer,
+      'When the cluster recorded the offset, in ms since the Unix epoch; absent if it has not.'
+    )
+  }
 )
 
 export const STATUS = object(
@@ -231,6 +244,7 @@ export const STATUS = object(
       'Risks that do not affect `health`; absent if there are none.'
     ),
     delays: described(list(delay), 'Why work such as a move or merge waits; absent if none does.'),
+    clock: described(clock, 'Absent unless the wall clocks have been set by over a second.'),
     upgradeTo: described(
       integer,
       'The version that `POST /v1/cluster/upgrade` would set. Present only if all ' +

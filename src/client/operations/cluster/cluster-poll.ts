@@ -89,6 +89,9 @@ function combine(views: Views): PollOutcome {
     waiting: (views.get(leaders[0] ?? '') ?? newest).waiting,
     versions: new Map([...views.keys()].map((node) => [node, versionOf(node, all)])),
     reports: new Map([...views].map(([node, each]) => [node, ownReport(node, each)])),
+    unrecordedOffsetMs: all.find(
+      (one) => one.map.epoch === map.epoch && one.unrecordedOffsetMs !== undefined
+    )?.unrecordedOffsetMs,
     loads: new Map(all.flatMap(({ loads = [] }) => [...loads]))
   }
   return { ok: true, view }

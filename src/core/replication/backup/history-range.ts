@@ -9,6 +9,7 @@ import { ok, type Responder } from '../replies.ts'
 
 interface RangeDeps {
   readonly host: ReplicaHost
+  readonly calendar: { measure(): void; readonly unrecordedOffsetMs: number | undefined }
   map(): ClusterMap | undefined
 }
 
@@ -17,13 +18,17 @@ export function serveHistoryRange(replica: Replica, deps: RangeDeps, responder: 
   replica.read('strong', responder, ({ applied }) => {
     const { time } = deps.host.stamps
     const map = replica.state.clusterMap() ?? deps.map()
+    // A clock may have been set since the last tick.
+    deps.calendar.measure()
     const body = encodeHistoryRange({
       oldest: replica.group === SYSTEM_GROUP ? 0 : replica.state.history.oldestStamp,
       // The stamp of an idle log is old, and keys may have expired since.
       now: Math.max(replica.stamp, momentAt(time)),
       // The log's time stands in while the node doubts its clock.
       time: time || replica.clock.peek(),
-      isEnabled: map !== undefined && historyMsOf(map) > 0
+      isEnabled: map !== undefined && historyMsOf(map) > 0,
+      clockCorrections: deps.map()?.clockCorrections,
+      unrecordedOffsetMs: deps.calendar.unrecordedOffsetMs
     })
     responder.respond(ok(applied, body))
   })

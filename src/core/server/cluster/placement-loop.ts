@@ -22,6 +22,7 @@ import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import { leaderCommand } from '../../replication/replies.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
+import type { Calendar } from './calendar.ts'
 
 const DECIDE_MS = 1_000
 /**
@@ -61,6 +62,7 @@ interface PlacementLoopDeps {
   readonly timers: Timers
   readonly localClient: RequestRouter
   readonly moveTracker: MoveTracker
+  readonly calendar: Pick<Calendar, 'correctionOf'>
   readonly map: () => ClusterMap | undefined
   readonly health: NodeChecks & { slowSyncMsOf(node: NodeId): number | undefined }
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
@@ -238,7 +240,7 @@ export class PlacementLoop {
     const merges = this.#driver.pendingMerges(map)
     this.#delayTracker ??= new DelayTracker()
     this.#delayTracker.update(health, { running: moveTracker.movesIn(map), waiting, merges })
-    const change = this.#driver.decide(health)
+    const change = this.#deps.calendar.correctionOf(map) ?? this.#driver.decide(health)
     if (change !== undefined) this.#propose(change)
   }
 

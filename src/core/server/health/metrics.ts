@@ -61,8 +61,19 @@ export const HEALTH_METRICS: readonly Metric<MetricsSource>[] = [
     'Time of the last backup of all keys, or 0 if there is none. Needs cluster version 4.',
     ({ server }) => {
       const { clusterVersion = 0, lastBackupAt = 0 } = server.membership.map ?? {}
-      return clusterVersion < BACKUP_TIMES_SINCE ? undefined : lastBackupAt / 1_000
+      const date = lastBackupAt === 0 ? 0 : lastBackupAt + server.calendar.offsetMs
+      return clusterVersion < BACKUP_TIMES_SINCE ? undefined : date / 1_000
     }
+  ),
+  gauge(
+    'keymesh_cluster_time_offset_seconds',
+    'How far the wall clocks of a majority are ahead of cluster time; 0 unless they were set.',
+    ({ server }) => server.membership.map && server.calendar.offsetMs / 1_000
+  ),
+  gauge(
+    'keymesh_cluster_time_unrecorded_seconds',
+    'The part of that offset that the cluster has not recorded. Unless it is 0, dates are refused.',
+    ({ server: { calendar } }) => (calendar.offsetMs - calendar.recordedOffsetMs) / 1_000
   ),
   gauge(
     'keymesh_nodes_relayed',

@@ -171,7 +171,7 @@ export class LiveStreams {
   }
 
   #heartbeat(): Buffer {
-    return eventOf('heartbeat', { time: this.#deps.time() })
+    return eventOf('heartbeat', { time: this.#deps.date() })
   }
 }
 

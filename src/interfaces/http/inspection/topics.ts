@@ -155,7 +155,7 @@ export const TOPICS: { readonly [Name in TopicName]: Topic<LiveTopics[Name]> } =
       const waitMs = Math.min(PARTIAL_WAIT_MS, survey.remainingMs)
       const { users, keys, unreachable } = await readUsage(deps, survey.map, waitMs)
       const named = keys.slice(0, limit).map((row) => ({ ...row, key: format(keyText(row.key)) }))
-      return { time: deps.time(), unreachable, users: users.slice(0, limit), keys: named }
+      return { time: deps.date(), unreachable, users: users.slice(0, limit), keys: named }
     }
   },
   changes: {

@@ -1,6 +1,6 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { timeOfStamp } from '../../../base/protocol/stamp.ts'
+import { type Corrected, dateOfStamp } from '../../../base/protocol/dates.ts'
 import { bytesOfChange, type WatchedChange } from '../../../base/protocol/watch.ts'
 import {
   type KeyHistory,
@@ -44,7 +44,8 @@ export function getKeyHistory(
       1,
       changes.reduce((sum, change) => sum + bytesOfChange(change), 0)
     )
-    if (outcome.ok) reply.type('application/json; charset=utf-8').send(jsonStream(bodyOf(outcome)))
+    if (outcome.ok)
+      reply.type('application/json; charset=utf-8').send(jsonStream(bodyOf(outcome, backend.map())))
     else sendError(reply, outcome.failure)
   }
   const start = (remainingMs: number, mayHold: MayHold, finish: Done): Cancel => {
@@ -83,18 +84,24 @@ function countingSender(mayHold: MayHold, onRefused: () => void): PollSender {
     })
 }
 
-function bodyOf({ changes, oldest, isComplete, next }: KeyHistory): object {
+function bodyOf(
+  { changes, oldest, isComplete, next }: KeyHistory,
+  map: Corrected | undefined
+): object {
   const replaced = changes.at(-1)?.previous
-  const versions = (replaced ? [...changes, replaced] : changes).map(versionOf)
-  return { versions, oldest: timeOfStamp(oldest), ...(!isComplete && { next }) }
+  const versions = (replaced ? [...changes, replaced] : changes).map((one) => versionOf(one, map))
+  return { versions, oldest: dateOfStamp(map, oldest), ...(!isComplete && { next }) }
 }
 
-function versionOf(change: Partial<WatchedChange> & Pick<WatchedChange, 'value'>): object {
+function versionOf(
+  change: Partial<WatchedChange> & Pick<WatchedChange, 'value'>,
+  map: Corrected | undefined
+): object {
   const { revision, stamp, value, attributes, expired } = change
   const fields = {
     type: typeOfChange(change),
     revision,
-    time: stamp && timeOfStamp(stamp),
+    time: stamp && dateOfStamp(map, stamp),
     value,
     valueType: valueTypeOf(attributes),
     contentEncoding: attributes?.contentEncoding,

@@ -3,6 +3,7 @@ import type {
   JsonKey,
   LiveTopics,
   LockList,
+  LockParty,
   QueueList,
   SlowRequests,
   TransactionList
@@ -33,9 +34,16 @@ export async function readLocks(
 ): Promise<LockList> {
   const limit = offset + filter.limit
   const { reports, missing, sorted } = await readFirstLocks(survey, { ...filter, limit })
+  const dated = (parties: readonly LockParty[]): LockParty[] =>
+    parties.map((party) => ({ ...party, since: survey.deps.date(party.since) }))
   return {
-    time: survey.deps.time(),
-    locks: sorted.slice(offset, limit).map((lock) => ({ ...lock, key: format(lock.key) })),
+    time: survey.deps.date(),
+    locks: sorted.slice(offset, limit).map((lock) => ({
+      ...lock,
+      key: format(lock.key),
+      holders: dated(lock.holders),
+      queue: dated(lock.queue)
+    })),
     held: reports.reduce((sum, { held }) => sum + held, 0),
     waiting: reports.reduce((sum, { waiting }) => sum + waiting, 0),
     missingPartitions: missing.length
@@ -93,7 +101,7 @@ export async function readTransactions(
   const transactions = oldest.map(([id, parts]) => ({
     id,
     state: states.get(id) ?? parts[0]?.state ?? 'pending',
-    since: Math.min(...parts.map(({ since }) => since)),
+    since: survey.deps.date(Math.min(...parts.map(({ since }) => since))),
     partitions: parts.flatMap(({ partitions }) => partitions).sort((a, b) => a - b),
     keys: parts
       .flatMap(({ keys }) => keys)
@@ -103,7 +111,7 @@ export async function readTransactions(
     blocked: parts.reduce((sum, { blocked }) => sum + blocked, 0),
     blockedMs: Math.round(Math.max(...parts.map(({ blockedMs }) => blockedMs)))
   }))
-  return { time: survey.deps.time(), transactions, missingPartitions: missing.length }
+  return { time: survey.deps.date(), transactions, missingPartitions: missing.length }
 }
 
 export async function readQueues(survey: Survey, limit: number): Promise<QueueList> {
@@ -111,7 +119,7 @@ export async function readQueues(survey: Survey, limit: number): Promise<QueueLi
   const { reports, missing } = await survey.groups(survey.allGroups, 'queues', queryFor)
   const queues = reports.flatMap((report) => report.queues)
   return {
-    time: survey.deps.time(),
+    time: survey.deps.date(),
     queues: listQueues(queues, limit),
     total: reports.reduce((sum, { total }) => sum + total, 0),
     missingPartitions: reports.reduce((sum, one) => sum + one.missingPartitions, missing.length)
@@ -125,13 +133,15 @@ export async function readSlowRequests(
 ): Promise<SlowRequests> {
   const { reports, unreachable } = await survey.allNodes('slow', { limit })
   const requests = [...reports]
-    .flatMap(([node, records]) => records.map((record) => ({ node, ...record })))
+    .flatMap(([node, records]) =>
+      records.map((record) => ({ node, ...record, time: survey.deps.date(record.time) }))
+    )
     .sort((a, b) => b.time - a.time)
     .slice(0, limit)
     .map(({ key, ...request }) =>
       key !== undefined && mayRead(key) ? { ...request, key: format(key) } : request
     )
-  return { time: survey.deps.time(), unreachable, requests }
+  return { time: survey.deps.date(), unreachable, requests }
 }
 
 /**
@@ -156,7 +166,7 @@ export async function readChanges(
     }
   })
   for (const report of reports) for (const [group, at] of report.positions) positions.set(group, at)
-  const time = survey.deps.time()
+  const time = survey.deps.date()
   return {
     changes: reports.flatMap(({ changes }) =>
       changes.map((row) => ({ ...row, time, key: format(row.key) }))

@@ -36,8 +36,8 @@ export async function readEvents(
   const events = all
     .sort((a, b) => b.time - a.time)
     .slice(0, limit)
-    .map((event) => ({ ...event, message: describe(event) }))
-  return { time: deps.time(), unreachable: stats.unreachable, events }
+    .map((event) => ({ ...event, time: deps.date(event.time), message: describe(event) }))
+  return { time: deps.date(), unreachable: stats.unreachable, events }
 }
 
 function describe(event: EventDetails): string {

@@ -28,19 +28,26 @@ export function statsOf(
 ): ClusterStats {
   const all = [...reports.values()]
   return {
-    time: deps.time(),
+    time: deps.date(),
     unreachable,
     rates: ratesOf(all.map(({ counts }) => counts)),
     nodes: Array.from(reports, ([id, report]) => {
       const { counts, lag: _lag, events: _events, slow: _slow, ...figures } = report
       const { reads, writes, transactions } = ratesOf([counts])
-      return { id, ...figures, requests: rounded(reads + writes + transactions) }
+      return {
+        id,
+        ...figures,
+        startedAt: deps.date(figures.startedAt),
+        requests: rounded(reads + writes + transactions)
+      }
     }),
     lag: sumByName(
       all.map(({ lag }) => lag),
       [...reports.keys(), ...unreachable]
     ),
-    downSince: Object.fromEntries(deps.events.downSince)
+    downSince: Object.fromEntries(
+      Array.from(deps.events.downSince, ([node, time]) => [node, deps.date(time)])
+    )
   }
 }
 
@@ -56,9 +63,9 @@ export async function readHistory(survey: Survey): Promise<ClusterHistory> {
   const names = Object.keys(ratesOf([])) as (keyof Rates)[]
   const series = names.map((name) => [name, points.map((point) => point?.[name] ?? null)])
   return {
-    time,
+    time: survey.deps.date(time),
     unreachable,
-    start: firstMinute * MINUTE_MS,
+    start: survey.deps.date(firstMinute * MINUTE_MS),
     stepMs: MINUTE_MS,
     series: Object.fromEntries(series),
     errorCodes: sumByName(all.map(({ errorCodes }) => errorCodes))
@@ -86,7 +93,7 @@ export async function readLoad(survey: Survey): Promise<ClusterLoad> {
         `(${Math.round(bytes / MIB)} MiB): ${OVERSIZED_ADVICE}`
     })
   )
-  return { time: survey.deps.time(), unreachable, requests, ...sizes, warnings }
+  return { time: survey.deps.date(), unreachable, requests, ...sizes, warnings }
 }
 
 export async function readSizes(

@@ -41,6 +41,7 @@ export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {
     replyBytesMax: job.replyBytesMax,
     scriptMsMax: job.scriptMsMax,
     clusterVersion: () => job.clusterVersion,
+    clockOffsetMs: () => job.clockOffsetMs,
     isDiskLow: () => job.spaceProblems !== undefined,
     spaceProblem: (group) => job.spaceProblems?.[group],
     logger: { log: (_level, _event, fields) => (problem = `${fields?.reason}`) },

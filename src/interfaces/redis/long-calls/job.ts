@@ -24,6 +24,7 @@ export interface Job {
   readonly replyBytesMax: number
   readonly scriptMsMax: number
   readonly clusterVersion: number
+  readonly clockOffsetMs: number
   /** See `RunnerDeps.spaceProblem`. By group; undefined if no disk is low. */
   readonly spaceProblems?: readonly (string | undefined)[] | undefined
   /** If the call has only read more keys than this, they are left out of its changes. */

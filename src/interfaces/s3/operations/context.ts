@@ -16,7 +16,7 @@ export interface Context extends S3Request {
   /** The body of a form upload, which has been read up to its file. */
   readonly form: Form | undefined
   readonly clusterVersion: number
-  /** The cluster time in Unix ms, on which nodes agree even if their clocks differ. */
+  /** The date in Unix ms, on which nodes agree even if their clocks differ. */
   readonly time: number
   readonly response: ServerResponse
   readonly transfers: Transfers

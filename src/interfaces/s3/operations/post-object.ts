@@ -29,7 +29,7 @@ export async function postObject(context: Context): Promise<Result> {
   if ((fields.get('bucket') ?? bucket) !== bucket) {
     throw new S3Error('AccessDenied', `the form is for another bucket than ${quote(bucket)}`)
   }
-  const sizes = checkPolicy(form.required('policy'), fields.set('bucket', bucket), Date.now())
+  const sizes = checkPolicy(form.required('policy'), fields.set('bucket', bucket), context.time)
   const redirect = redirectOf(fields)
   const request = { ...context, key, headers: { ...headersOf(fields), ...taggingOf(form) } }
   const file = checkSize(form.readFile(transfers.receive(input)), sizes)

@@ -33,6 +33,7 @@ import {
   actionOf,
   type Change,
   type Counts,
+  clusterTimeNow,
   type StoreJob,
   type StoreRestore
 } from './store-restore.ts'
@@ -226,7 +227,7 @@ export class FilesRestore implements StoreRestore {
   /** Yields the multipart uploads that were running, unless they have expired or become a file. */
   async *#savedUploads(): AsyncGenerator<SavedUpload> {
     const { backup, from } = this.#job
-    const { records, chunks, strong } = this.#store
+    const { chunks, strong } = this.#store
     if (from !== '') return
     for await (const { key, value } of backup.puts(this.#savedKey(MARKS))) {
       const id = idOfKey(new TextDecoder().decode(key))
@@ -235,7 +236,7 @@ export class FilesRestore implements StoreRestore {
       if (!mark?.isOpen || mark.multipart === undefined) continue
       const { path } = mark.multipart
       const lease = await backup.get(this.#savedKey(leaseKey(id)))
-      const ttl = Math.floor((lease?.expiresAt ?? 0) - records.runtime.now())
+      const ttl = Math.floor((lease?.expiresAt ?? 0) - clusterTimeNow(this.#job.kv))
       const file = parseRecord(await chunks.get(fileKey(path), strong))
       if (ttl > 0 && file?.uploadId !== id) yield { id, path, mark, ttl }
     }

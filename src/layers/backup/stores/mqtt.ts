@@ -4,7 +4,13 @@ import { MARKER } from '../../../client/claim-prefix.ts'
 import { bookmarkOf, MESSAGES, RETAINED, STARTS, SUBSCRIPTIONS, WILLS } from '../../aedes/layout.ts'
 import { batched, itemsOf, mergeByKey } from '../merge.ts'
 import type { Put } from '../restore-source.ts'
-import { actionOf, type Counts, type StoreJob, type StoreRestore } from './store-restore.ts'
+import {
+  actionOf,
+  type Counts,
+  clusterTimeNow,
+  type StoreJob,
+  type StoreRestore
+} from './store-restore.ts'
 
 interface Item {
   /** The key within the store. */
@@ -107,7 +113,7 @@ export class MqttRestore implements StoreRestore {
     }
     if (!(await this.#isWanted(name))) return []
     if (expiresAt === undefined) return [{ put: key, value }]
-    const ttl = Math.floor(expiresAt - this.#store.runtime.now())
+    const ttl = Math.floor(expiresAt - clusterTimeNow(this.#job.kv))
     return [ttl > 0 ? { put: key, value, ttl } : { delete: key }]
   }
 

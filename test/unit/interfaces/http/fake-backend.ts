@@ -251,6 +251,10 @@ export class FakeBackend implements Backend {
     return ''
   }
 
+  date(): number {
+    return Date.now()
+  }
+
   time(): number {
     return this.now
   }

@@ -19,6 +19,7 @@ const scriptJob = (source: string): Job => ({
   replyBytesMax: 1_024,
   scriptMsMax: Number.POSITIVE_INFINITY,
   clusterVersion: 3,
+  clockOffsetMs: 0,
   readsMax: 0,
   withLookups: false,
   isResp3: undefined

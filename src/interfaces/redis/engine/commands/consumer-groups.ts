@@ -265,12 +265,13 @@ function xclaim(db: Keyspace, args: Args): Reply {
     if (reader.accept('force')) claim.isForced = true
     else if (reader.accept('justid')) claim.returnsIds = true
     else if (reader.accept('idle', 1)) claim.deliveredAtMs = db.nowMs - readValue('IDLE')
-    else if (reader.accept('time', 1)) claim.deliveredAtMs = readValue('TIME')
+    else if (reader.accept('time', 1)) claim.deliveredAtMs = readValue('TIME') - db.clockOffsetMs
     else if (reader.accept('retrycount', 1)) claim.deliveries = readValue('RETRYCOUNT')
     else if (reader.accept('lastid', 1)) lastId = parseId(reader.next())
     else fail(`ERR Unrecognized XCLAIM option '${reader.next()}'`)
   }
-  if (claim.deliveredAtMs < 0 || claim.deliveredAtMs > db.nowMs) claim.deliveredAtMs = db.nowMs
+  const isValid = claim.deliveredAtMs + db.clockOffsetMs >= 0 && claim.deliveredAtMs <= db.nowMs
+  claim.deliveredAtMs = isValid ? Math.max(0, claim.deliveredAtMs) : db.nowMs
   if (lastId > open.group.lastId) open.group.moveTo(lastId, open.group.entriesRead)
   return claimEntries(db, open, claim, { ids, count: Infinity }).claimed
 }

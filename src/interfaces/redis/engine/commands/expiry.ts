@@ -22,10 +22,11 @@ export const EXPIRY_COMMANDS: readonly Definition[] = [
 ]
 
 export const unitMs = (form: ExpiryForm): number => (form.startsWith('ex') ? 1000 : 1)
+/** The cluster time from which the amounts of `form` count. */
 export const originMs = (db: Keyspace, form: ExpiryForm): number =>
-  form.endsWith('at') ? 0 : db.nowMs
+  form.endsWith('at') ? -db.clockOffsetMs : db.nowMs
 
-/** Parses an expiry time that must be above 0, and returns it as Unix time in milliseconds. */
+/** Parses an expiry time that must be above 0, and returns it as cluster time. */
 export function positiveExpiry(
   db: Keyspace,
   args: Args,
@@ -33,7 +34,7 @@ export function positiveExpiry(
   text: ByteString
 ): number {
   const amount = int64(text)
-  return (amount > 0n ? toUnixMs(db, form, amount) : undefined) ?? failExpiry(args)
+  return (amount > 0n ? toClusterTime(db, form, amount) : undefined) ?? failExpiry(args)
 }
 
 /** Sets the key's expiry time, or deletes the key if that time has passed. */
@@ -54,11 +55,11 @@ export function persist(db: Keyspace, key: ByteString): boolean {
 }
 
 /** Returns undefined on a 64-bit overflow. Times after 2^53 ms, in 285,000 years, are capped. */
-export function toUnixMs(db: Keyspace, form: ExpiryForm, amount: bigint): number | undefined {
+export function toClusterTime(db: Keyspace, form: ExpiryForm, amount: bigint): number | undefined {
   const amountMs = amount * BigInt(unitMs(form))
-  const unixMs = amountMs + BigInt(originMs(db, form))
-  if (!isInt64(amountMs) || !isInt64(unixMs)) return undefined
-  return Math.min(Number(unixMs), Number.MAX_SAFE_INTEGER)
+  const time = amountMs + BigInt(originMs(db, form))
+  if (!isInt64(amountMs) || !isInt64(time + BigInt(db.clockOffsetMs))) return undefined
+  return Math.min(Number(time), Number.MAX_SAFE_INTEGER - Math.max(0, db.clockOffsetMs))
 }
 
 export function failExpiry(args: Args): never {
@@ -76,7 +77,7 @@ function expire(db: Keyspace, args: Args, form: ExpiryForm): Reply {
   if (conditions.includes('gt') && conditions.includes('lt')) {
     fail('ERR GT and LT options at the same time are not compatible')
   }
-  const next = toUnixMs(db, form, int64(amount)) ?? failExpiry(args)
+  const next = toClusterTime(db, form, int64(amount)) ?? failExpiry(args)
   if (!db.has(key)) return 0
   const current = db.expiresAtMs(key) ?? Infinity
   const holds = {

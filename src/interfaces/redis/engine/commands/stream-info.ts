@@ -3,7 +3,7 @@ import { ArgumentReader, fail, integer, NO_SUCH_KEY } from '../arguments.ts'
 import { type Args, type Definition, KEY_AFTER_SUBCOMMAND, reads } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { failSubcommandSyntax, withSubcommands } from '../subcommands.ts'
-import { type ConsumerGroup, UNKNOWN } from '../values/consumer-group.ts'
+import { type ConsumerGroup, shiftTime, UNKNOWN } from '../values/consumer-group.ts'
 import type { Stream } from '../values/stream.ts'
 import { formatId } from '../values/stream-id.ts'
 import { idleMs, openNamedGroup } from './consumer-groups.ts'
@@ -75,7 +75,7 @@ function streamInfo(db: Keyspace, args: Args): Reply {
     'entries-added': stream.entriesAdded,
     'recorded-first-entry-id': formatId(stream.firstId),
     ...(isFull
-      ? contents(stream, count < 0 ? FULL_COUNT_DEFAULT : count || Infinity)
+      ? contents(db, stream, count < 0 ? FULL_COUNT_DEFAULT : count || Infinity)
       : summary(stream))
   })
 }
@@ -89,23 +89,24 @@ function summary(stream: Stream): Fields {
   }
 }
 
-function contents(stream: Stream, count: number): Fields {
+function contents(db: Keyspace, stream: Stream, count: number): Fields {
   return {
     entries: stream.entries.slice(0, count).map(entryReply),
-    groups: stream.groups().map((group) => groupContents(stream, group, count))
+    groups: stream.groups().map((group) => groupContents(db, stream, group, count))
   }
 }
 
-function groupContents(stream: Stream, group: ConsumerGroup, count: number): Reply {
+function groupContents(db: Keyspace, stream: Stream, group: ConsumerGroup, count: number): Reply {
+  const date = (time: number): number => shiftTime(time, db.clockOffsetMs)
   const consumers = group.consumers().map(({ name, seenAtMs, activeAtMs }) =>
     record({
       name,
-      'seen-time': seenAtMs,
-      'active-time': activeAtMs,
+      'seen-time': date(seenAtMs),
+      'active-time': date(activeAtMs),
       'pel-count': group.pendingCount(name),
       pending: group
         .listPending({ consumer: name, count })
-        .map((each) => [formatId(each.id), each.deliveredAtMs, each.deliveries])
+        .map((each) => [formatId(each.id), date(each.deliveredAtMs), each.deliveries])
     })
   )
   return record({
@@ -114,7 +115,7 @@ function groupContents(stream: Stream, group: ConsumerGroup, count: number): Rep
     'pel-count': group.pendingCount(),
     pending: group
       .listPending({ count })
-      .map((each) => [formatId(each.id), each.consumer, each.deliveredAtMs, each.deliveries]),
+      .map((each) => [formatId(each.id), each.consumer, date(each.deliveredAtMs), each.deliveries]),
     consumers
   })
 }

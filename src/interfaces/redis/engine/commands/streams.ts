@@ -142,7 +142,7 @@ function xadd(db: Keyspace, args: Args): Reply {
   }
   const idText = reader.remaining > 0 ? reader.next() : '*'
   const fields = reader.rest()
-  const [lowest, highest] = parseNewId(idText, db.nowMs)
+  const [lowest, highest] = parseNewId(idText, Math.max(0, db.nowMs + db.clockOffsetMs))
   checkTrimOptions(options)
   if (fields.length === 0 || fields.length % 2 === 1) failArity('xadd')
   if (highest === 0n) fail('ERR The ID specified in XADD must be greater than 0-0')

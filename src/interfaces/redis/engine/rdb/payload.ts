@@ -1,4 +1,5 @@
 import { unreachable } from '../../../../base/platform/assert.ts'
+import { shiftedExpiry } from '../../../../base/protocol/dates.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
 import { parseDouble } from '../numbers.ts'
 import { readRange } from '../string-access.ts'
@@ -55,7 +56,7 @@ const PLAIN_QUICKLIST_NODE = 1n
 
 type Value = ByteString | PagedValue
 
-const DECODERS: Readonly<Record<number, (reader: RdbReader) => Value>> = {
+const DECODERS: Readonly<Record<number, (reader: RdbReader, offsetMs: number) => Value>> = {
   [TYPES.string]: (reader) => reader.string(),
   [TYPES.list]: (reader) => toList(reader.list(() => reader.string())),
   [TYPES.quicklist]: (reader) => toList(reader.list(() => readQuicklistNode(reader)).flat()),
@@ -69,9 +70,9 @@ const DECODERS: Readonly<Record<number, (reader: RdbReader) => Value>> = {
   [TYPES.zset]: (reader) => toSortedSet(reader.list(() => [reader.string(), reader.double()])),
   [TYPES.zsetListpack]: (reader) =>
     toSortedSet(readPairs(reader).map(([member, score]) => [member, parseDouble(score) ?? NaN])),
-  [TYPES.stream1]: (reader) => toStream(reader, 1),
-  [TYPES.stream2]: (reader) => toStream(reader, 2),
-  [TYPES.stream]: (reader) => toStream(reader, 3)
+  [TYPES.stream1]: (reader, offsetMs) => toStream(reader, 1, offsetMs),
+  [TYPES.stream2]: (reader, offsetMs) => toStream(reader, 2, offsetMs),
+  [TYPES.stream]: (reader, offsetMs) => toStream(reader, 3, offsetMs)
 }
 
 /** The rows of a value that is only in memory and is never flushed. */
@@ -84,13 +85,22 @@ const NO_ROWS: PageRows = {
   charge: () => {}
 }
 
-export function encodePayload(value: Value): ByteString {
+/** A payload has dates. `offsetMs` is the date minus cluster time. */
+export function encodePayload(value: Value, offsetMs: number): ByteString {
   const type = typeof value === 'string' ? 'string' : value.type
   const hash = typeof value !== 'string' && type === 'hash' ? new Hash(value) : undefined
   const firstMs = hash?.header()?.nextMs ?? Infinity
   if (hash !== undefined && firstMs < Infinity)
-    return seal(TYPES.expiringHash, encodeExpiringHash(hash, firstMs), EXPIRING_HASH_VERSION)
-  return seal(TYPES[type], encodeValue(value), type === 'stream' ? STREAM_VERSION : VERSION)
+    return seal(
+      TYPES.expiringHash,
+      encodeExpiringHash(hash, firstMs, offsetMs),
+      EXPIRING_HASH_VERSION
+    )
+  return seal(
+    TYPES[type],
+    encodeValue(value, offsetMs),
+    type === 'stream' ? STREAM_VERSION : VERSION
+  )
 }
 
 function seal(type: number, body: ByteString, version: number): ByteString {
@@ -99,25 +109,26 @@ function seal(type: number, body: ByteString, version: number): ByteString {
 }
 
 /** Each field has 0, or 1 plus the distance of its expiry time from the first one. */
-function encodeExpiringHash(hash: Hash, firstMs: number): ByteString {
+function encodeExpiringHash(hash: Hash, firstMs: number, offsetMs: number): ByteString {
   const fields = encodeList(hash.entries(), ([, field, text]) => {
     const offset = (hash.expiresAtMs(field) ?? firstMs - 1) - firstMs + 1
     return encodeLength(offset) + encodeString(field) + encodeString(text)
   })
-  return littleEndian(firstMs, 8) + fields
+  return littleEndian(firstMs + offsetMs, 8) + fields
 }
 
-function readExpiringHash(reader: RdbReader): Value {
+function readExpiringHash(reader: RdbReader, offsetMs: number): Value {
   const firstMs = Number(reader.littleEndian(8))
   return toHash(
     reader.list(() => {
       const offset = Number(reader.length())
       return [reader.string(), reader.string(), offset === 0 ? undefined : firstMs + offset - 1]
-    })
+    }),
+    offsetMs
   )
 }
 
-function readExpiringListpack(reader: RdbReader): Value {
+function readExpiringListpack(reader: RdbReader, offsetMs: number): Value {
   reader.littleEndian(8)
   const elements = decodeListpack(reader.string())
   check(elements.length % 3 === 0, 'a listpack of fields with expiry times is incomplete')
@@ -125,7 +136,8 @@ function readExpiringListpack(reader: RdbReader): Value {
     Array.from({ length: elements.length / 3 }, (_, i) => {
       const [field = '', text = '', time] = elements.slice(3 * i, 3 * i + 3)
       return [field, text, time === '0' ? undefined : Number(time)]
-    })
+    }),
+    offsetMs
   )
 }
 
@@ -135,15 +147,15 @@ export function hasValidChecksum(payload: ByteString): boolean {
 }
 
 /** Decodes a DUMP payload into a value in memory, without storing it. Throws `Malformed`. */
-export function decodePayload(payload: ByteString): Value {
+export function decodePayload(payload: ByteString, offsetMs: number): Value {
   const reader = new RdbReader(payload.slice(0, -VERSION_BYTES - CHECKSUM_BYTES))
   const type = reader.byte()
   const decode = DECODERS[type]
   check(decode, `RDB type ${type} is not supported; copy the key with "keymesh import --from"`)
-  return decode(reader)
+  return decode(reader, offsetMs)
 }
 
-function encodeValue(value: Value): ByteString {
+function encodeValue(value: Value, offsetMs: number): ByteString {
   if (typeof value === 'string') return encodeString(value)
   switch (value.type) {
     case 'string':
@@ -163,7 +175,7 @@ function encodeValue(value: Value): ByteString {
         ([score, member]) => encodeString(member) + encodeDouble(score)
       )
     case 'stream':
-      return encodeStream(new Stream(value))
+      return encodeStream(new Stream(value), offsetMs)
     default:
       return unreachable(value.type)
   }
@@ -210,14 +222,14 @@ function toSet(members: readonly ByteString[]): Value {
 
 type HashField = readonly [name: ByteString, text: ByteString, expiresAtMs?: number | undefined]
 
-function toHash(fields: readonly HashField[]): Value {
+function toHash(fields: readonly HashField[], offsetMs = 0): Value {
   const value = emptyValueFor('hash', fields)
   const hash = new Hash(value)
   for (const [name, text, expiresAtMs] of fields) {
     hash.set(name, text)
     if (expiresAtMs === undefined) continue
     check(Number.isSafeInteger(expiresAtMs) && expiresAtMs > 0, 'an expiry time is invalid')
-    hash.setExpiry(name, expiresAtMs)
+    hash.setExpiry(name, shiftedExpiry(expiresAtMs, -offsetMs))
   }
   return value
 }
@@ -232,8 +244,8 @@ function toSortedSet(members: readonly (readonly [ByteString, number])[]): Value
   return value
 }
 
-function toStream(reader: RdbReader, version: StreamVersion): Value {
+function toStream(reader: RdbReader, version: StreamVersion, offsetMs: number): Value {
   const value = new PagedValue('stream', NO_ROWS)
-  readStream(reader, new Stream(value), version)
+  readStream(reader, new Stream(value), version, offsetMs)
   return value
 }

@@ -1,6 +1,6 @@
 import type { ByteString } from '../../../../client/redis/reply.ts'
 import { parseInt64, UINT64_MAX } from '../numbers.ts'
-import type { ConsumerGroup } from '../values/consumer-group.ts'
+import { type ConsumerGroup, shiftTime } from '../values/consumer-group.ts'
 import type { Stream, StreamEntry } from '../values/stream.ts'
 import { type StreamId, toId } from '../values/stream-id.ts'
 import {
@@ -27,7 +27,7 @@ const HAS_SHARED_FIELDS = 2
 export type StreamVersion = 1 | 2 | 3
 
 /** Writes version 3. */
-export function encodeStream(stream: Stream): ByteString {
+export function encodeStream(stream: Stream, offsetMs: number): ByteString {
   const { entries } = stream
   const nodes: StreamEntry[][] = []
   for (let at = 0; at < entries.size; at += NODE_ENTRIES_MAX) {
@@ -38,7 +38,7 @@ export function encodeStream(stream: Stream): ByteString {
     encodeLength(entries.size),
     ...[stream.lastId, stream.firstId, stream.maxDeletedId].map(encodeId),
     encodeLength(stream.entriesAdded),
-    encodeList(stream.groups(), encodeGroup)
+    encodeList(stream.groups(), (group) => encodeGroup(group, offsetMs))
   ].join('')
 }
 
@@ -57,25 +57,29 @@ function encodeNode(entries: readonly StreamEntry[]): ByteString {
   return encodeString(bigEndian(baseId, ID_BYTES)) + encodeString(listpack)
 }
 
-function encodeGroup(group: ConsumerGroup): ByteString {
+function encodeGroup(group: ConsumerGroup, offsetMs: number): ByteString {
+  const encodeTime = (time: number): ByteString => littleEndian(shiftTime(time, offsetMs), 8)
   const pending = encodeList(
     group.listPending({}),
     (each) =>
-      bigEndian(each.id, ID_BYTES) +
-      littleEndian(each.deliveredAtMs, 8) +
-      encodeLength(each.deliveries)
+      bigEndian(each.id, ID_BYTES) + encodeTime(each.deliveredAtMs) + encodeLength(each.deliveries)
   )
   const consumers = encodeList(group.consumers(), ({ name, seenAtMs, activeAtMs }) => {
     const ids = encodeList(group.listPending({ consumer: name }), ({ id }) =>
       bigEndian(id, ID_BYTES)
     )
-    return encodeString(name) + littleEndian(seenAtMs, 8) + littleEndian(activeAtMs, 8) + ids
+    return encodeString(name) + encodeTime(seenAtMs) + encodeTime(activeAtMs) + ids
   })
   const position = encodeId(group.lastId) + encodeLength(group.entriesRead)
   return encodeString(group.name) + position + pending + consumers
 }
 
-export function readStream(reader: RdbReader, stream: Stream, version: StreamVersion): void {
+export function readStream(
+  reader: RdbReader,
+  stream: Stream,
+  version: StreamVersion,
+  offsetMs: number
+): void {
   reader.list(() => readNode(reader, stream))
   const { size } = stream.entries
   check(Number(reader.length()) === size, 'the stream has the wrong length')
@@ -86,7 +90,7 @@ export function readStream(reader: RdbReader, stream: Stream, version: StreamVer
     const [, maxDeletedId] = [readId(reader), readId(reader)]
     stream.setCounters(lastId, toCounter(reader.length()), maxDeletedId)
   }
-  reader.list(() => readGroup(reader, stream, version))
+  reader.list(() => readGroup(reader, stream, version, offsetMs))
 }
 
 function readId(reader: RdbReader): StreamId {
@@ -133,8 +137,13 @@ function readNode(reader: RdbReader, stream: Stream): void {
   }
 }
 
-function readGroup(reader: RdbReader, stream: Stream, version: StreamVersion): void {
-  const readTime = (): number => toCounter(reader.littleEndian(8))
+function readGroup(
+  reader: RdbReader,
+  stream: Stream,
+  version: StreamVersion,
+  offsetMs: number
+): void {
+  const readTime = (): number => shiftTime(toCounter(reader.littleEndian(8)), -offsetMs)
   const [groupName, lastId] = [reader.string(), readId(reader)]
   const entriesRead = version === 1 ? stream.entriesAddedUpTo(lastId) : toCounter(reader.length())
   const group = stream.createGroup(groupName, lastId, entriesRead)

@@ -8,6 +8,10 @@ import { Tree } from './tree.ts'
 /** Stands for a counter or time that is not known. */
 export const UNKNOWN = -1
 
+/** Converts between the stored time of a delivery or a consumer, and its date. */
+export const shiftTime = (time: number, byMs: number): number =>
+  time < 0 ? time : Math.min(Math.max(0, time + byMs), Number.MAX_SAFE_INTEGER)
+
 type Name = ByteString
 type GroupRow = readonly [group: Name, lastId: StreamId, entriesRead: number]
 type ConsumerRow = readonly [group: Name, consumer: Name, seenAtMs: number, activeAtMs: number]

@@ -1,3 +1,4 @@
+import { shiftedExpiry } from '../../../../base/protocol/dates.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
 import type { DictionaryEntry, ScanPage } from './dictionary.ts'
 import { Dictionary, hashOf } from './dictionary.ts'
@@ -41,6 +42,11 @@ export class Hash {
   }
 
   get expiredUpToMs(): number {
+    return this.#hiddenUpTo === 0 ? 0 : this.#hiddenUpTo + this.#value.timeShiftMs
+  }
+
+  /** Unshifted, like the times in the trees. */
+  get #hiddenUpTo(): number {
     return (this.#value.attribute(EXPIRED_UP_TO) ?? 0) as number
   }
 
@@ -85,16 +91,20 @@ export class Hash {
   }
 
   expiresAtMs(name: ByteString): number | undefined {
-    return this.hasExpiries ? this.#byName.get([hashOf(name), name])?.[2] : undefined
+    const stored = this.hasExpiries ? this.#byName.get([hashOf(name), name])?.[2] : undefined
+    return stored === undefined ? undefined : shiftedExpiry(stored, this.#value.timeShiftMs)
   }
 
   /** Requires: the field exists, and the time is after `expiredUpToMs`. */
   setExpiry(name: ByteString, expiresAtMs: number | undefined): void {
     const previous = this.hasExpiries ? this.#byName.delete([hashOf(name), name]) : undefined
     if (previous !== undefined) this.#byTime.delete([previous[2], name])
+    // The shift is lost with the last expiry time, so no unshifted time may remain.
+    if (previous !== undefined && this.#value.timeShiftMs !== 0) this.reclaim(0)
     if (expiresAtMs === undefined) return
-    this.#byName.put([hashOf(name), name, expiresAtMs])
-    this.#byTime.put([expiresAtMs, name])
+    const stored = shiftedExpiry(expiresAtMs, -this.#value.timeShiftMs)
+    this.#byName.put([hashOf(name), name, stored])
+    this.#byTime.put([stored, name])
     // Delete faster than fields can be made to expire.
     this.reclaim(2)
   }
@@ -102,7 +112,8 @@ export class Hash {
   /** Lets the fields expire that are due. */
   expire(nowMs: number): void {
     if (!this.#fields.isHashed) this.#value.setAttribute(0, 0)
-    this.#value.setAttribute(EXPIRED_UP_TO, Math.max(nowMs, this.expiredUpToMs))
+    const upTo = Math.max(nowMs - this.#value.timeShiftMs, this.#hiddenUpTo)
+    this.#value.setAttribute(EXPIRED_UP_TO, upTo)
     this.reclaim()
   }
 
@@ -122,18 +133,20 @@ export class Hash {
     if (!this.hasExpiries) return undefined
     const { size } = this.#byTime
     const hiddenCount = this.#hiddenCount
-    const timeAt = (position: number): number => (this.#byTime.at(position) as ByTime)[0]
+    const shiftMs = this.#value.timeShiftMs
+    const timeAt = (position: number): number =>
+      shiftedExpiry((this.#byTime.at(position) as ByTime)[0], shiftMs)
     return {
       nextMs: hiddenCount < size ? timeAt(hiddenCount) : Infinity,
       lastMs: size === this.#fields.size ? timeAt(size - 1) : Infinity,
       keyMs,
-      hasBacklog: hiddenCount > 0
+      hasBacklog: hiddenCount > 0,
+      shiftMs
     }
   }
 
   get #hiddenCount(): number {
-    const { expiredUpToMs } = this
-    return expiredUpToMs === 0 ? 0 : this.#byTime.upperBound([expiredUpToMs])
+    return this.#hiddenUpTo === 0 ? 0 : this.#byTime.upperBound([this.#hiddenUpTo])
   }
 
   #isHidden(name: ByteString): boolean {

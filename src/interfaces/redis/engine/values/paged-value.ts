@@ -65,6 +65,8 @@ type Overflow = readonly [first: number, count: number]
  */
 export class PagedValue {
   readonly type: ValueType
+  /** `ExpiryHeader.shiftMs`, which is stored before the head. */
+  timeShiftMs = 0
   readonly #rows: PageRows
   #nextPage = 1
   #attributes: Field[] = []
@@ -194,6 +196,7 @@ export class PagedValue {
       }))
       return { kind: 'branch', children }
     }
+    copy.timeShiftMs = this.timeShiftMs
     copy.#attributes = [...this.#attributes]
     copy.#roots.push(...this.#roots.map(copyPage))
     return copy

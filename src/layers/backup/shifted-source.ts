@@ -1,0 +1,37 @@
+import type { BackupRecord } from '../../base/protocol/backup/records.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { clockOffsetOf, shiftedExpiry } from '../../base/protocol/dates.ts'
+import type { BackupHeader } from './file-format.ts'
+import { mapBatches } from './merge.ts'
+import type { RestoreSource } from './restore-source.ts'
+
+/**
+ * Converts the expiry times of a backup to the cluster time of `target`, so that they keep their
+ * dates. `shiftHead` converts those in the head of a Redis value.
+ */
+export function inClusterTimeOf(
+  target: ClusterMap,
+  { source, header }: { readonly source: RestoreSource; readonly header: BackupHeader },
+  shiftHead: (head: Uint8Array, byMs: number) => Uint8Array
+): RestoreSource {
+  const byMs = (header.clockOffsetMs ?? 0) - clockOffsetOf(target)
+  // Its own cluster time is exact, even if the clocks were wrong when the backup was made.
+  if (byMs === 0 || header.cluster === target.clusterId) return source
+  const shift = <T extends BackupRecord>(record: T): T => {
+    if (record.type !== 'put') return record
+    const { expiresAt, attributes, value } = record
+    return {
+      ...record,
+      value: attributes?.pageSet === undefined ? value : shiftHead(value, byMs),
+      expiresAt: expiresAt === undefined ? undefined : shiftedExpiry(expiresAt, byMs)
+    }
+  }
+  return {
+    markers: () => source.markers(),
+    scan: (span) => mapBatches(source.scan(span), (records) => records.map(shift)),
+    async *puts(prefix) {
+      for await (const put of source.puts(prefix)) yield shift(put)
+    },
+    get: (key) => source.get(key).then((put) => put && shift(put))
+  }
+}

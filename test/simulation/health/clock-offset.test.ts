@@ -1,0 +1,107 @@
+import { expect, test } from 'vitest'
+import { seededRandom } from '../../../src/base/platform/random.ts'
+import { decodeClusterView, encodeClusterView } from '../../../src/base/protocol/cluster-view.ts'
+import { downgradeBody } from '../../../src/base/protocol/formats.ts'
+import { decodeHistoryRange, encodeHistoryRange } from '../../../src/base/protocol/history-range.ts'
+import { statusResult, summarizeView } from '../../../src/cli/cluster/status.ts'
+import {
+  areStampsAhead,
+  type MomentOutcome,
+  resolveMoment
+} from '../../../src/client/operations/moments/history-range.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { UNIX_START } from '../../../src/testing/simulation/simulator.ts'
+import { routerOf } from '../backup/cluster-fixture.ts'
+import { awaitResult, requestChange, restartUpdated } from '../harness/cluster.ts'
+import { checkDatesFollowClocks } from '../harness/dates.ts'
+import { nodeOf, poll, serverOf, startHealthy, statusAt } from './fixture.ts'
+
+const HOUR_MS = 3_600_000
+const HISTORY = { historyMs: HOUR_MS, historyBytes: 2 ** 26 }
+const RECORDED_MS = 7_000
+
+const trueDate = ({ sim }: SimulatedCluster): number => Math.round(UNIX_START + sim.now)
+
+/** How far the date of each running node is from the true one, in whole seconds. */
+const errorsOf = (cluster: SimulatedCluster): readonly number[] =>
+  cluster.nodes.flatMap(({ server }) =>
+    server ? Math.round((server.calendar.now() - trueDate(cluster)) / 1_000) || 0 : []
+  )
+
+function resolve(cluster: SimulatedCluster, date: number): MomentOutcome {
+  const query = { map: poll(cluster).map, timeoutMs: 5_000, at: new Date(date) }
+  return awaitResult(cluster, (done) => resolveMoment(routerOf(cluster), query, done))
+}
+
+const statusText = (cluster: SimulatedCluster): string =>
+  `${statusResult(summarizeView(poll(cluster))).plain?.()}`
+
+test.each([1, 3, 6])('the dates of %d nodes follow a bare majority of their clocks', (nodes) => {
+  const cluster = startHealthy(nodes, { history: HISTORY, partitions: 1 })
+  checkDatesFollowClocks(cluster, seededRandom(`dates ${nodes}`))
+  expect(poll(cluster).map.clockCorrections).toHaveLength(2)
+})
+
+test('half of the clocks change nothing, even if the other nodes are down', () => {
+  const cluster = startHealthy(6, { partitions: 1 })
+  for (const number of [1, 2, 3]) nodeOf(cluster, number).setClock(HOUR_MS)
+  cluster.run(RECORDED_MS)
+  for (const number of [4, 5]) nodeOf(cluster, number).kill()
+  cluster.run(RECORDED_MS)
+  expect(errorsOf(cluster)).toEqual([0, 0, 0, 0])
+  expect(statusAt(cluster, 1).clock).toBeUndefined()
+})
+
+test('a correction survives a reboot of all machines, and drift needs no second one', () => {
+  const cluster = startHealthy(3, { partitions: 1 })
+  for (const node of cluster.nodes) node.setClock(-3_000)
+  cluster.run(RECORDED_MS)
+  expect(statusText(cluster)).toMatch(/^clock +dates corrected at .*Z; cluster time is 3s ahead/m)
+  for (const node of cluster.nodes) {
+    node.kill()
+    node.restartMachine()
+    node.boot()
+  }
+  expect(errorsOf(cluster)).toEqual([-3, -3, -3])
+  cluster.run(20_000)
+  const { calendar, deps } = serverOf(cluster, 1)
+  expect(Math.abs(calendar.now() - deps.clock.wall())).toBeLessThan(4)
+  expect(poll(cluster).map.clockCorrections).toHaveLength(1)
+})
+
+test('a cluster of version 4 has the right date at once, and converts dates after the upgrade', () => {
+  const cluster = startHealthy(3, { version: 4, history: HISTORY, partitions: 1 })
+  for (const node of cluster.nodes) node.setClock(HOUR_MS)
+  restartUpdated(cluster)
+  cluster.run(RECORDED_MS)
+  expect(errorsOf(cluster)).toEqual([3_600, 3_600, 3_600])
+  expect(poll(cluster).map.clockCorrections).toBeUndefined()
+  expect(statusText(cluster)).toMatch(
+    /^warning +cluster time is 60m behind .*\nhint .*cluster upgrade/m
+  )
+  expect(resolve(cluster, trueDate(cluster) + HOUR_MS - 1_000)).toMatchObject({
+    failure: { message: expect.stringMatching(/ambiguous.*60m behind.*cluster upgrade/) }
+  })
+  expect(requestChange(cluster, { type: 'upgrade', version: 5 })).toBe('')
+  cluster.run(RECORDED_MS)
+  expect(resolve(cluster, trueDate(cluster) + HOUR_MS - 1_000).ok).toBe(true)
+  const { clock, warnings } = statusAt(cluster, 2)
+  expect([Math.round((clock?.offsetMs ?? 0) / 1_000), warnings]).toEqual([3_600, undefined])
+})
+
+test('a released client gets a map that it can read, and a range in which it refuses dates', () => {
+  const cluster = startHealthy(1, { history: HISTORY, partitions: 1 })
+  const refusesDates = (): boolean => {
+    const outcome = resolve(cluster, serverOf(cluster, 1).calendar.now() - 100)
+    if (!outcome.ok) throw new Error(outcome.failure.message)
+    const body = downgradeBody(4, 'history-range', encodeHistoryRange(outcome.range))
+    expect(body[0]).toBe(1)
+    return areStampsAhead(decodeHistoryRange(body))
+  }
+  expect(refusesDates()).toBe(false)
+  nodeOf(cluster, 1).setClock(HOUR_MS)
+  cluster.run(RECORDED_MS)
+  expect(refusesDates()).toBe(true)
+  const body = downgradeBody(4, 'map', encodeClusterView(poll(cluster), 5))
+  expect(decodeClusterView(body).map.clockCorrections).toBeUndefined()
+})
