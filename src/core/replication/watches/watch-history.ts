@@ -129,13 +129,20 @@ export class History {
   #bytes = 0
   /** Every change after this position is in the history. */
   #compactedUpTo: number
+  /** The key of every change after this position is in the history. */
+  #evictedUpTo: number
 
   constructor(compactedUpTo: number) {
     this.#compactedUpTo = compactedUpTo
+    this.#evictedUpTo = compactedUpTo
   }
 
   get compactedUpTo(): number {
     return this.#compactedUpTo
+  }
+
+  get evictedUpTo(): number {
+    return this.#evictedUpTo
   }
 
   get count(): number {
@@ -161,6 +168,12 @@ export class History {
     block.add(change, stamp)
     this.#count++
     this.#bytes += ENTRY_BYTES + keyLength + recordLength
+  }
+
+  /** Keeps only what tells whether a watch is concerned. The change counts as compacted. */
+  addKeyOnly(change: KeyChange, stamp: Stamp): void {
+    this.add({ ...change, record: undefined }, stamp)
+    this.#compactedUpTo = change.position
   }
 
   /** The changes remain valid until the history changes. */
@@ -190,6 +203,7 @@ export class History {
     this.#count = merged.#count
     this.#bytes = merged.#bytes
     this.#compactedUpTo = after
+    this.#evictedUpTo = after
   }
 
   /** The position of the oldest change, or Infinity if there is none. */
@@ -202,7 +216,7 @@ export class History {
     return this.#blocks.at(-1)?.lastPosition ?? 0
   }
 
-  /** Yields the changes after `position`. Those up to `compactedUpTo` are missing. */
+  /** Yields the changes after `position`. Those up to `compactedUpTo` are missing or incomplete. */
   *after(position: number, upTo = Number.POSITIVE_INFINITY): Iterable<HistoryEntry> {
     let previous = position
     let ordinal = 0
@@ -233,7 +247,8 @@ export class History {
   }
 
   #evictCommand(position: number): void {
-    this.#compactedUpTo = position
+    this.#compactedUpTo = Math.max(this.#compactedUpTo, position)
+    this.#evictedUpTo = position
     for (let block = this.#blocks[0]; block?.positionAt(this.#first) === position; ) {
       this.#count--
       this.#bytes -= block.evict(this.#first)

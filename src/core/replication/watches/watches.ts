@@ -2,6 +2,7 @@ import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import { COMMAND_BYTES_MAX, LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import {
@@ -108,6 +109,8 @@ export class Watches {
    */
   #turnover = 0
   #watchedGroups = 0
+  /** The size of the large records that were added since the last `onApplied`. */
+  #unmatchedBytes = 0
 
   constructor(options: WatchesOptions) {
     this.#options = options
@@ -178,7 +181,7 @@ export class Watches {
     const history = new History(openedAt)
     state.listener = (change, isCreated) => {
       // The rest of a chunked write that began earlier is of no use, or part of a saved history.
-      if (change.position > openedAt) history.add(change, state.stamps.ofChange)
+      if (change.position > openedAt) this.#add(history, change, state.stamps.ofChange)
       if (replica.isLeader)
         for (const listener of this.listeners) listener(replica, change, isCreated)
     }
@@ -187,6 +190,19 @@ export class Watches {
     const progress = { matchedUpTo: replica.position, turnover: 0 }
     const source = { replica, memory: history, pageEnds: new Map() }
     this.#histories.set(replica, { history, source, state, ...progress, ...seen })
+  }
+
+  /**
+   * Changes are evicted only after `onApplied`, but a small entry can touch any number of large
+   * values. Those beyond the node's limit, which could not all stay anyway, are not kept at all.
+   */
+  #add(history: History, change: KeyChange, stamp: Stamp): void {
+    const bytes = change.record?.length ?? 0
+    if (bytes < LARGE_WRITE_BYTES) return history.add(change, stamp)
+    this.#unmatchedBytes += bytes
+    const bytesMax = Math.max(COMMAND_BYTES_MAX, this.#options.limits.nodeHistoryBytesMax)
+    if (this.#unmatchedBytes <= bytesMax) history.add(change, stamp)
+    else history.addKeyOnly(change, stamp)
   }
 
   /** Redirects the pending watches of a removed replica. */
@@ -205,6 +221,7 @@ export class Watches {
 
   /** Called after entries or a snapshot are applied, with all replicas that they have advanced. */
   onApplied(replicas: ReadonlySet<Replica>): void {
+    this.#unmatchedBytes = 0
     const replaced: GroupId[] = []
     for (const replica of replicas) if (this.#followSnapshot(replica)) replaced.push(replica.group)
     for (const group of replaced) this.#completeAll(group)
@@ -385,7 +402,7 @@ export class Watches {
    */
   #completeChanged({ group, position }: Replica, tracked: ReplicaHistory): void {
     const { history, state, matchedUpTo } = tracked
-    const hasGap = matchedUpTo < Math.min(position, history.compactedUpTo)
+    const hasGap = matchedUpTo < Math.min(position, history.evictedUpTo)
     if (hasGap || state.restores.hasBegunSince(matchedUpTo, ALL_KEYS)) {
       this.#completeAll(group)
       return

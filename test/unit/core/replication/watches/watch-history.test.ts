@@ -88,3 +88,15 @@ test('a history does not keep the buffer of a small change alive', () => {
   const arrays = [...history.after(0)].flatMap(({ change: one }) => [one.rowKey, one.record])
   expect(arrays.map((array) => array?.buffer.byteLength)).toEqual([512, 512])
 })
+
+test('a change without its value counts as compacted, but can still be matched', () => {
+  const history = new History(0)
+  history.add(change(1), 0)
+  history.addKeyOnly(change(2), 0)
+  history.add(change(3), 0)
+  expect([history.compactedUpTo, history.evictedUpTo]).toEqual([2, 0])
+  expect(listAfter(history, 0)).toEqual(['1.0', '2.0', '3.0'])
+  history.evictUpTo(1, 0)
+  expect([history.compactedUpTo, history.evictedUpTo]).toEqual([2, 1])
+  expect([...history.copy(3).changes].map(({ position }) => position)).toEqual([3])
+})
