@@ -1,4 +1,5 @@
-/** The time that a thread has spent on anything but waiting for events. It never decreases. */
+/** The time that a thread has spent on anything but waiting for events. It can decrease if the
+ * clock is emulated. */
 export type BusyMs = () => number
 
 /** Measures the share of time in which a thread is busy. */
@@ -21,7 +22,8 @@ export class Utilization {
     const last = this.#last
     if (last?.at === now) return
     const busyMs = this.#busyMs()
-    if (last !== undefined) this.#latest = Math.min(1, (busyMs - last.busyMs) / (now - last.at))
+    const share = last === undefined ? 0 : (busyMs - last.busyMs) / (now - last.at)
+    this.#latest = Math.min(1, Math.max(0, share))
     this.#last = { at: now, busyMs }
   }
 }

@@ -46,6 +46,13 @@ export class Malformed extends Error {
 
 const NO_BYTES = new Uint8Array(0)
 
+/**
+ * The nearest valid varint, and 0 for NaN. Use it for loads, rates, ages, sizes and estimates: a
+ * faulty clock or an empty sample can give them any value, which is no reason to end a node.
+ */
+export const toFigure = (value: number): number =>
+  value > 0 ? Math.min(Math.round(value), Number.MAX_SAFE_INTEGER) : 0
+
 /** Appends primitives to a growing buffer. Integers are LEB128 varints up to 2^53 - 1. */
 export class ByteWriter {
   #buffer: Uint8Array
@@ -97,6 +104,11 @@ export class ByteWriter {
     }
     this.#buffer[this.#length++] = rest
     return this
+  }
+
+  /** Writes any number as a varint; see `toFigure`. */
+  figure(value: number): this {
+    return this.varint(toFigure(value))
   }
 
   /** Writes a safe integer with a separate sign byte, because zigzag encoding would exceed 2^53. */

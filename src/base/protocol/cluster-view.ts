@@ -111,9 +111,9 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   writer.varint(moving.length)
   for (const move of moving) {
     writePlacement(writer, move, nodeIndexes)
-    writer.varint(move.sentBytes)
+    writer.figure(move.sentBytes)
   }
-  writer.varint(view.waiting)
+  writer.figure(view.waiting)
   if (reader >= 2) {
     for (const { id } of view.map.nodes) writer.varint(view.versions?.get(id) ?? 0)
     const { refusal, reports, loads, unrecordedOffsetMs } = view

@@ -12,7 +12,7 @@ export interface HistoryStatus {
 
 /** Layout: version, bytes varints · [oldest varint]. */
 export function encodeHistoryStatus({ version, bytes, oldest }: HistoryStatus): Uint8Array {
-  const writer = new ByteWriter().varint(version).varint(bytes)
+  const writer = new ByteWriter().varint(version).figure(bytes)
   return (oldest === Infinity ? writer : writer.varint(oldest)).finish()
 }
 

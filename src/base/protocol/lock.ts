@@ -367,7 +367,7 @@ export function encodeLockView({ token, waiters, holders, held }: LockView): Uin
   if (held !== undefined) {
     writer
       .varint(held.token)
-      .varint(held.expiresInMs)
+      .figure(held.expiresInMs)
       .u8(held.shared ? 1 : 0)
     writeHolder(writer, held)
     if (held.limit !== undefined) writer.varint(held.limit)
@@ -420,7 +420,7 @@ function readGranted(reader: ByteReader): Granted {
 
 /** Layout: time held in ms (varint) · owner (length-prefixed). */
 function writeHolder(writer: ByteWriter, { owner, heldMs }: LockHolder): void {
-  writer.varint(heldMs).text(owner)
+  writer.figure(heldMs).text(owner)
 }
 
 function readHolder(reader: ByteReader): LockHolder {

@@ -86,7 +86,7 @@ export function encodeMergedReply({ next, pages }: MergedScanReply): Uint8Array 
   else writer.u8(1).bytes(next)
   for (const page of pages) {
     if (page === undefined) writer.u8(0)
-    else writer.u8(1).varint(page.applied).varint(page.waitMs).bytes(page.body)
+    else writer.u8(1).varint(page.applied).figure(Math.ceil(page.waitMs)).bytes(page.body)
   }
   return writer.finish()
 }

@@ -8,7 +8,7 @@ export type PartitionBytes = ReadonlyMap<GroupId, number>
 /** Layout: count, (group, bytes). */
 export function encodePartitionBytes(sizes: PartitionBytes): Uint8Array {
   const writer = new ByteWriter(256).varint(sizes.size)
-  for (const [group, bytes] of sizes) writer.varint(group).varint(Math.round(bytes))
+  for (const [group, bytes] of sizes) writer.varint(group).figure(bytes)
   return writer.finish()
 }
 

@@ -1,4 +1,4 @@
-import { Malformed } from './bytes.ts'
+import { Malformed, toFigure } from './bytes.ts'
 import { CODES, type Code, type RoutingCode } from './errors.ts'
 import { encodeFrame, FRAME } from './frame.ts'
 import type { ClusterId, GroupId, NodeId } from './ids.ts'
@@ -302,7 +302,7 @@ export function encodeReply(
     reply.applied,
     reply.leader,
     reply.epoch,
-    reply.waitMs
+    toFigure(Math.ceil(reply.waitMs))
   ]
   if (stamp) head.push(stamp)
   return encodeFrame(head, reply.body.length === 0 ? [] : [reply.body])

@@ -45,7 +45,7 @@ export function encodePageReplies(pages: readonly PageReply[]): Uint8Array {
   const writer = new ByteWriter(sizeOf(pages))
   for (const page of pages) {
     if (page === undefined) writer.u8(0)
-    else writer.u8(1).varint(page.applied).varint(Math.ceil(page.waitMs)).bytes(page.body)
+    else writer.u8(1).varint(page.applied).figure(Math.ceil(page.waitMs)).bytes(page.body)
   }
   return writer.finish()
 }

@@ -57,3 +57,12 @@ test('the load of a node is unknown while it is down or has just started', () =>
   const older = decodeClusterView(encodeClusterView(poll(cluster), 3))
   expect(Object.values(summarizeLoad(older).nodes)).toEqual([null, null, null])
 })
+
+test('a busy time that decreases counts as idle', () => {
+  const cluster = startHealthy(3)
+  const { process } = nodeOf(cluster, 3)
+  // Under an emulated clock, the idle time of the event loop can advance faster than the clock.
+  if (process !== undefined) process.busyMs = () => -cluster.sim.now
+  cluster.run(3_000)
+  expect(loadsOf(cluster)).toEqual([IDLE, IDLE, IDLE])
+})

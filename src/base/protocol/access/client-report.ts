@@ -23,7 +23,7 @@ export interface ClientReport {
 export function encodeClientReport({ epoch, clients }: ClientReport): Uint8Array {
   const writer = new ByteWriter().varint(epoch)
   writeList(writer, clients, (to, { address, via, connections, idleMs }) =>
-    to.text(address).text(via).varint(connections).varint(idleMs)
+    to.text(address).text(via).figure(connections).figure(idleMs)
   )
   return writer.finish()
 }

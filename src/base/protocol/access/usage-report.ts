@@ -28,9 +28,9 @@ export interface UsageReport {
 export function encodeUsageReport({ users, keys }: UsageReport): Uint8Array {
   const writer = new ByteWriter()
   writeList(writer, users, (to, { user, requests, denied, limited }) =>
-    to.text(user).varint(requests).varint(denied).varint(limited)
+    to.text(user).figure(requests).figure(denied).figure(limited)
   )
-  writeList(writer, keys, (to, { key, perMinute }) => to.bytes(key).varint(perMinute))
+  writeList(writer, keys, (to, { key, perMinute }) => to.bytes(key).figure(perMinute))
   return writer.finish()
 }
 

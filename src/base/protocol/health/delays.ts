@@ -42,7 +42,7 @@ export const isBlocked = ({ cause }: Pick<Delay, 'cause'>): boolean =>
 
 /** Layout: work u8 · cause u8 · count · node id, which may be empty. */
 export function writeDelay(writer: ByteWriter, { work, cause, count, node = '' }: Delay): void {
-  writer.u8(DELAYED_WORK.indexOf(work)).u8(DELAY_CAUSES.indexOf(cause)).varint(count).text(node)
+  writer.u8(DELAYED_WORK.indexOf(work)).u8(DELAY_CAUSES.indexOf(cause)).figure(count).text(node)
 }
 
 /** Throws Malformed. */

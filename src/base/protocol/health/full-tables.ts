@@ -47,7 +47,7 @@ export function writeFullTable(writer: ByteWriter, full: FullTable): void {
   writer.u8(SHARED_TABLES.indexOf(table))
   writer.u8((group === undefined ? 0 : HAS_GROUP) | (isOfVisitors ? OF_VISITORS : 0))
   if (group !== undefined) writer.varint(group)
-  writer.varint(capacity).varint(used).varint(held).text(user)
+  writer.figure(capacity).figure(used).figure(held).text(user)
 }
 
 /** Throws Malformed. */

@@ -12,7 +12,7 @@ export const roundLoad = (figure: number): number => Math.round(figure * SCALE) 
 /** Layout: busy · requests · transactions · twoPhaseCommits, as varints in thousandths. */
 export function writeLoad(writer: ByteWriter, load: NodeLoad): void {
   for (const figure of [load.busy, load.requests, load.transactions, load.twoPhaseCommits])
-    writer.varint(Math.round(figure * SCALE))
+    writer.figure(figure * SCALE)
 }
 
 export function readLoad(reader: ByteReader): NodeLoad {

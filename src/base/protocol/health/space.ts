@@ -1,4 +1,4 @@
-import type { ByteReader, ByteWriter } from '../bytes.ts'
+import { type ByteReader, type ByteWriter, toFigure } from '../bytes.ts'
 import { GROUPS_MAX, ID_BYTES_MAX, NODES_MAX } from '../cluster-map.ts'
 import type { LogId, NodeId } from '../ids.ts'
 
@@ -48,12 +48,12 @@ export function writeSpaceReport(writer: ByteWriter, report: SpaceReport): void 
   for (const log of discarded) writer.varint(log)
   writer.varint(footprints.length)
   for (const { log, dataBytes, historyDiskBytes, historyBytes, copiedBytes } of footprints) {
-    writer.varint(log).varint(dataBytes).varint(historyDiskBytes)
-    writer.varint(historyBytes).varint(copiedBytes)
+    writer.varint(log).figure(dataBytes).figure(historyDiskBytes)
+    writer.figure(historyBytes).figure(copiedBytes)
   }
   writer.varint(historyDrops.length)
-  for (const { node, bytes } of historyDrops) writer.text(node).varint(bytes)
-  writer.varint(limit === undefined ? 0 : limit === 'frozen' ? 1 : limit + 2)
+  for (const { node, bytes } of historyDrops) writer.text(node).figure(bytes)
+  writer.figure(limit === undefined ? 0 : limit === 'frozen' ? 1 : toFigure(limit) + 2)
 }
 
 /** Throws Malformed. */

@@ -61,7 +61,7 @@ function loadBetween(first: Sample, last: Sample): NodeLoad {
   const perSecond = (figure: keyof NodeLoad): number =>
     roundLoad((1_000 * (last[figure] - first[figure])) / (last.at - first.at))
   return {
-    busy: Math.min(1, perSecond('busy')),
+    busy: Math.min(1, Math.max(0, perSecond('busy'))),
     requests: perSecond('requests'),
     transactions: perSecond('transactions'),
     twoPhaseCommits: perSecond('twoPhaseCommits')

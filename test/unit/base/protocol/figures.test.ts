@@ -1,0 +1,82 @@
+import { describe, expect, test } from 'vitest'
+import {
+  decodeClientReport,
+  encodeClientReport
+} from '../../../../src/base/protocol/access/client-report.ts'
+import {
+  decodeUsageReport,
+  encodeUsageReport
+} from '../../../../src/base/protocol/access/usage-report.ts'
+import { ByteReader, ByteWriter } from '../../../../src/base/protocol/bytes.ts'
+import { readLoad, writeLoad } from '../../../../src/base/protocol/health/load.ts'
+import {
+  decodeHealthReport,
+  encodeHealthReport,
+  NO_PROBLEMS
+} from '../../../../src/base/protocol/health/report.ts'
+import {
+  decodeHistoryStatus,
+  encodeHistoryStatus
+} from '../../../../src/base/protocol/history-status.ts'
+import {
+  decodePartitionBytes,
+  encodePartitionBytes
+} from '../../../../src/base/protocol/partition-sizes.ts'
+
+// Goal: no load, rate, age or size fails an assertion, or makes its receiver reject the message.
+
+describe.each([
+  [-3.5, 0],
+  [2.4, 2],
+  [Number.NaN, 0],
+  [Number.NEGATIVE_INFINITY, 0],
+  [Number.POSITIVE_INFINITY, Number.MAX_SAFE_INTEGER]
+])('the figure %d arrives as %d', (sent, received) => {
+  test('in a load', () => {
+    const loadOf = (n: number) => ({ busy: n, requests: n, transactions: n, twoPhaseCommits: n })
+    const writer = new ByteWriter()
+    writeLoad(writer, loadOf(sent / 1_000))
+    expect(readLoad(new ByteReader(writer.finish()))).toEqual(loadOf(received / 1_000))
+  })
+
+  test('in a health report', () => {
+    const reportOf = (n: number) => {
+      const table = { table: 'locks', user: '', isOfVisitors: false } as const
+      const footprint = { dataBytes: n, historyDiskBytes: n, historyBytes: n, copiedBytes: n }
+      return {
+        ...NO_PROBLEMS,
+        syncTime: { leastMs: n, mostMs: n },
+        delays: [{ work: 'move', cause: 'queued', count: n } as const],
+        fullTables: [{ ...table, capacity: n, used: n, held: n }],
+        space: {
+          discarded: [],
+          footprints: [{ log: 1, ...footprint }],
+          historyDrops: [{ node: 'a', bytes: n }]
+        }
+      }
+    }
+    const bytes = encodeHealthReport({ ...reportOf(sent), slowSyncMs: sent, flushMs: sent }, 5)
+    const { slowSyncMs = 0, flushMs = 0, ...rest } = decodeHealthReport(bytes)
+    expect(rest).toMatchObject(reportOf(received))
+    expect([slowSyncMs, flushMs]).toEqual([received, received])
+  })
+
+  test('in the reports of usage and clients', () => {
+    const usageOf = (n: number) => ({
+      users: [{ user: 'ada', requests: n, denied: n, limited: n }],
+      keys: [{ key: Uint8Array.of(1), perMinute: n }]
+    })
+    const clientsOf = (n: number) => ({
+      epoch: 1,
+      clients: [{ address: 'a', via: 'http', connections: n, idleMs: n }]
+    })
+    expect(decodeUsageReport(encodeUsageReport(usageOf(sent)))).toEqual(usageOf(received))
+    expect(decodeClientReport(encodeClientReport(clientsOf(sent)))).toEqual(clientsOf(received))
+  })
+
+  test('in the sizes of partitions and histories', () => {
+    expect(decodePartitionBytes(encodePartitionBytes(new Map([[1, sent]]))).get(1)).toBe(received)
+    const status = encodeHistoryStatus({ version: 1, bytes: sent, oldest: 1 })
+    expect(decodeHistoryStatus(status).bytes).toBe(received)
+  })
+})
