@@ -1,6 +1,12 @@
 import { realClock, systemRandom } from '../base/platform/system.ts'
 import { emitWarning } from '../base/platform/warnings.ts'
-import { errorOf, failure, invalid } from '../base/protocol/errors.ts'
+import type { ClusterView } from '../base/protocol/cluster-view.ts'
+import { errorOf, type Failure, failure, invalid } from '../base/protocol/errors.ts'
+import {
+  isServedVersion,
+  PROTOCOL_VERSION,
+  SERVED_VERSION_MIN
+} from '../base/protocol/handshake.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
 import type { Consistency, KeyMesh, Multiaddr } from './api.ts'
@@ -196,8 +202,8 @@ function waitForClusterMap(
     const fail = (reason: unknown): void => finish(() => router.close(() => reject(reason), 0))
     const onAbort = (): void => fail(signal?.reason)
     const onReady = (): void => {
-      const refusal = router.view?.refusal
-      if (refusal?.code === 'unauthenticated') fail(errorOf(refusal))
+      const refusal = router.view && refusalOf(router.view)
+      if (refusal !== undefined) fail(errorOf(refusal))
       else finish(resolve)
     }
     const stopTimer = router.timers.after(timeoutMs - stalledMs, () =>
@@ -207,6 +213,17 @@ function waitForClusterMap(
     if (signal?.aborted) onAbort()
     else router.start(onReady, (failed) => fail(errorOf(failed)), { waits })
   })
+}
+
+/** Why the client cannot use the cluster. A node of this build upgrades an old cluster itself. */
+function refusalOf({ refusal, map, versions = new Map() }: ClusterView): Failure | undefined {
+  if (refusal?.code === 'unauthenticated') return refusal
+  const isBeingUpgraded = [...versions.values()].includes(PROTOCOL_VERSION)
+  if (isServedVersion(map.clusterVersion) || isBeingUpgraded) return undefined
+  const message =
+    `the cluster runs version ${map.clusterVersion}, but this program needs version ` +
+    `${SERVED_VERSION_MIN}; run "keymesh cluster upgrade" with the program that the nodes run`
+  return failure('too_few_nodes', message)
 }
 
 function timeoutError(timeoutMs: number, problem: string): Error {

@@ -21,7 +21,7 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['storage'],
     ['replication'],
     ['two-phase-commit'],
-    ['placement'],
+    ['migration', 'placement'],
     ['server']
   ],
   layers: [['aedes', 'files', 'queue', 'tables', 'tokens'], ['backup']],

@@ -121,10 +121,10 @@ test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2, 3, 4]))(
     const node = sandbox.start(name, [])
     const url = await node.ready(READY_MS_MAX)
     expect(await readAll(url)).toEqual(written)
+    expect(await encodingOf(url)).toBe('x-own')
     // Version 1 does not mark counters, so msgpack decodes the ASCII digit 7.
     const counter = (): Promise<unknown> => readCounter(node, 'hits')
     expect(await counter()).toBe(version === 1 ? '7'.charCodeAt(0) : 7)
-    expect(await encodingOf(url)).toBe(version === 1 ? null : 'x-own')
     expect(await request(url, 'GET /v1/locks/held')).toMatchObject([
       200,
       null,
@@ -138,7 +138,6 @@ test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2, 3, 4]))(
     expect(await readAll(url)).toEqual(written)
     await request(url, 'POST /v1/kv/hits/increment', { by: 1 })
     expect(await counter()).toBe(8)
-    expect(await encodingOf(url)).toBe('x-own')
     node.kill('SIGTERM')
     expect(await node.exited()).toBe(0)
     const downgraded = sandbox.start(name, [], environment)

@@ -2,12 +2,14 @@ import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Placement } from '../../../base/protocol/cluster-map.ts'
 import { decodeCommand } from '../../../base/protocol/command.ts'
+import { isServedVersion } from '../../../base/protocol/handshake.ts'
 import {
   type GroupId,
   groupName,
   type LogId,
   type NodeId,
-  type ReplicaId
+  type ReplicaId,
+  SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
 import type { LogChange } from '../../../base/protocol/log-change.ts'
 import type { Raft } from '../../raft/raft.ts'
@@ -194,7 +196,7 @@ export class LogReplica implements ReplicaLog {
   }
 
   tick(sendsHeartbeats = false): void {
-    if (this.#isDormant) return
+    if (this.#isSuspended) return
     this.#campaignEagerly()
     this.proposeDeferred()
     this.applyDeferred()
@@ -203,13 +205,18 @@ export class LogReplica implements ReplicaLog {
     this.#afterStep()
   }
 
+  /** Whether it takes no part in Raft. In an old cluster, partitions wait for VersionRaiser. */
+  get #isSuspended(): boolean {
+    return this.#isDormant || (this.group !== SYSTEM_GROUP && !isServedVersion(this.clusterVersion))
+  }
+
   /** Whether it must neither campaign nor accept a leadership transfer. */
   get #isPassive(): boolean {
     return this.#damage !== undefined || this.#deferred.length > 0
   }
 
   campaign(): void {
-    if (this.#isDormant) return
+    if (this.#isSuspended) return
     this.raft.step({ type: 'campaign' })
     this.#deps.markDirty(this)
   }
@@ -250,7 +257,7 @@ export class LogReplica implements ReplicaLog {
   }
 
   receive(from: NodeId, message: Message): void {
-    if (message.to !== this.id || this.#isDormant) return
+    if (message.to !== this.id || this.#isSuspended) return
     if (this.#isPassive && message.type === 'timeout-now') return
     // Drop appends that the disk cannot take. To the leader they look like lost messages, and the
     // entries can still commit if a majority has space.
