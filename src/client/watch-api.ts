@@ -33,6 +33,8 @@ export type Change<V> =
       readonly time?: number
       /** With the option `previous`: the entry before the change, unless the key did not exist. */
       readonly previous?: Entry<V>
+      /** Replaces `previous` if the key existed, but its value was damaged on disk. */
+      readonly previousLost?: true
       readonly cursor: string
     }
   | {
@@ -44,6 +46,7 @@ export type Change<V> =
       readonly expired: boolean
       readonly time?: number
       readonly previous?: Entry<V>
+      readonly previousLost?: true
       readonly cursor: string
     }
   /** All changes up to this cursor have been delivered. */
@@ -57,7 +60,7 @@ export type Change<V> =
       readonly staleness: number
     }
 
-/** A put or a delete in a batch of `changes`. It has `previous` whenever the key existed. */
+/** A put or a delete in a batch of `changes`. If the key existed, it has `previous` or `previousLost`. */
 export type KeyEvent<V> =
   | Omit<Extract<Change<V>, { type: 'put' }>, 'cursor'>
   | Omit<Extract<Change<V>, { type: 'delete' }>, 'cursor'>

@@ -117,13 +117,14 @@ export function decodeEvent<V, T extends V>(
   change: WatchedChange,
   cursor?: string
 ): KeyEvent<T> {
-  const { revision, value, attributes, expired, stamp, previous } = change
+  const { revision, value, attributes, expired, stamp, previous, previousLost } = change
   const decoder = namespace.decoderForStored(change.key)
   const entryOf = (record: WatchedRecord): Entry<T> =>
     decoder.lazyEntry<T>(record, (error) => (cursor === undefined ? error : error.at(cursor)))
   const common = {
     ...(stamp !== undefined && { time: timeOfStamp(stamp) }),
-    ...(previous && { previous: entryOf(previous) })
+    ...(previous && { previous: entryOf(previous) }),
+    ...(previousLost && { previousLost })
   }
   if (value === undefined) {
     const { key, keyBytes } = decoder.keyEntry({ value: NO_VALUE, revision })

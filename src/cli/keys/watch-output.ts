@@ -49,17 +49,19 @@ function jsonOf(event: Change, { isBase64url }: Format): object {
 }
 
 function plainLine(event: Change, { isBase64url, hasTimes }: Format): string {
-  const { key, value, expired, time, previous } = changeOf(event)
+  const { key, value, expired, time, previous, previousLost } = changeOf(event)
   const name = isBase64url ? Buffer.from(key).toString('base64url') : formatBytes(key)
   const fields = [expired ? 'expired' : event.type, name]
   if (hasTimes) fields.unshift(time === undefined ? '-' : new Date(time).toISOString())
   if (value !== undefined) fields.push(formatBytes(value))
   if (previous !== undefined) fields.push(`was ${formatBytes(previous.value)}`)
+  if (previousLost) fields.push('the old value is lost')
   return `${fields.join('\t')}\n`
 }
 
 function changeOf(event: Change): PrintedChange {
-  const { keyBytes: key, revision, time, previous } = event
+  const { keyBytes: key, revision, time, previous, previousLost } = event
   const value = event.type === 'put' ? event.value : undefined
-  return { key, value, revision, expired: event.type === 'delete' && event.expired, time, previous }
+  const expired = event.type === 'delete' && event.expired
+  return { key, value, revision, expired, time, previous, previousLost }
 }

@@ -11,6 +11,7 @@ export interface PrintedChange {
   /** In Unix ms. */
   readonly time: number | undefined
   readonly previous?: { readonly value: Uint8Array; readonly revision: number } | undefined
+  readonly previousLost?: true | undefined
 }
 
 export const typeOfChange = ({ value }: Pick<PrintedChange, 'value'>): 'put' | 'delete' =>
@@ -18,13 +19,14 @@ export const typeOfChange = ({ value }: Pick<PrintedChange, 'value'>): 'put' | '
 
 /** The fields that do not apply are undefined, so `JSON.stringify` omits them. */
 export function changeJson(change: PrintedChange, isBase64url: boolean): object {
-  const { key, value, revision, expired, time, previous } = change
+  const { key, value, revision, expired, time, previous, previousLost } = change
   return {
     key: isBase64url ? Buffer.from(key).toString('base64url') : jsonBytes(key),
     value: value && jsonBytes(value),
     revision,
     expired: expired || undefined,
     time,
-    previous: previous && { value: jsonBytes(previous.value), revision: previous.revision }
+    previous: previous && { value: jsonBytes(previous.value), revision: previous.revision },
+    previousLost
   }
 }

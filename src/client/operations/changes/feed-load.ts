@@ -132,7 +132,7 @@ export class FeedLoad {
     const { start, entries } = this.#chunk
     if (!this.#loader.isUnread(change.key, start)) return false
     if (this.#loader.isUnread(change.key)) return true
-    const { previous: _previous, stamp: _stamp, ...entry } = change
+    const { previous: _previous, previousLost: _lost, stamp: _stamp, ...entry } = change
     if (entry.value === undefined) entries.delete(nameOfKey(entry.key))
     else entries.set(nameOfKey(entry.key), entry)
     return true

@@ -31,8 +31,8 @@ const WATCH_QUERY = {
     type: 'boolean',
     default: false,
     description:
-      'Add `previous`, with `value` and `revision`, to each change of an existing key. Needs ' +
-      'history.'
+      'Add `previous`, with `value` and `revision`, to each change of an existing key, or ' +
+      '`previousLost` if that value was damaged on disk. Needs history.'
   }
 } as const
 

@@ -91,7 +91,8 @@ export function dataOf(text: string, forget = (): void => {}): string | LargeDat
 }
 
 export function fieldsOf(change: WatchedChange, encoding: Encoding): object {
-  const { key, value, revision, expired, stamp, previous } = change
+  const { key, value, revision, expired, stamp, previous, previousLost } = change
   const time = stamp ? timeOfStamp(stamp) : undefined
-  return changeJson({ key, value, revision, expired, time, previous }, encoding !== undefined)
+  const printed = { key, value, revision, expired, time, previous, previousLost }
+  return changeJson(printed, encoding !== undefined)
 }
