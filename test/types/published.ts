@@ -69,6 +69,7 @@ export type Change<V> =
       readonly revision: number
       readonly time?: number
       readonly previous?: Entry<V>
+      readonly previousLost?: true
       readonly cursor: string
     }
   | {
@@ -79,6 +80,7 @@ export type Change<V> =
       readonly expired: boolean
       readonly time?: number
       readonly previous?: Entry<V>
+      readonly previousLost?: true
       readonly cursor: string
     }
   | { readonly type: 'progress'; readonly cursor: string; readonly staleness: number }
@@ -274,7 +276,7 @@ type ChangesOptions = (Range | { key: Key }) & {
   signal?: AbortSignal
 }
 
-type KeyEvent<V> = Omit<KeyEntry, 'expiresIn'> & { time?: number; previous?: Entry<V> } & (
+type KeyEvent<V> = Omit<KeyEntry, 'expiresIn'> & { time?: number; previous?: Entry<V>; previousLost?: true } & (
     | { type: 'put'; value: V }
     | { type: 'delete'; expired: boolean }
   )
