@@ -276,10 +276,11 @@ type ChangesOptions = (Range | { key: Key }) & {
   signal?: AbortSignal
 }
 
-type KeyEvent<V> = Omit<KeyEntry, 'expiresIn'> & { time?: number; previous?: Entry<V>; previousLost?: true } & (
-    | { type: 'put'; value: V }
-    | { type: 'delete'; expired: boolean }
-  )
+type KeyEvent<V> = Omit<KeyEntry, 'expiresIn'> & {
+  time?: number
+  previous?: Entry<V>
+  previousLost?: true
+} & ({ type: 'put'; value: V } | { type: 'delete'; expired: boolean })
 
 type ChangeBatch<V> = { events: readonly KeyEvent<V>[]; time: number; cursor: string } & (
   | { type: 'changes' }

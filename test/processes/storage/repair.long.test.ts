@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { readFileSync, statSync } from 'node:fs'
+import { readdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { fixedPorts, type ProcessCluster } from '../../../cluster/process-cluster.ts'
@@ -10,6 +10,7 @@ import { blocksOf, changeBytes, type FilePart, flipByte, locate } from './file-d
 // Goal: a cluster in which every node has damaged files repairs itself, and loses no key.
 
 const PARTITIONS = 16
+const DAMAGE_REPORTS = 'keymesh_damage_reports_total'
 const GROUPS = Array.from({ length: PARTITIONS }, (_, i) => i + 1)
 /** These go to value files, and make each store large enough to be verified after its start. */
 const LARGE_COUNT = 120
@@ -136,6 +137,42 @@ describe.each([3, 6])('%i nodes', (nodes) => {
       for (const part of parts) flipByte(part)
       return putAll(cluster.urls[0])
     })
+  })
+
+  const filesOf = (node: number, pattern: RegExp): string[] =>
+    readdirSync(stateOf(node))
+      .filter((name) => pattern.test(name))
+      .map((name) => join(stateOf(node), name))
+  const expectRepaired = async (): Promise<void> => {
+    await expect.poll(() => metric(cluster.urls[0] as string, DAMAGE_REPORTS)).toBeGreaterThan(0)
+    await expectIntact(all.map(() => -1))
+  }
+
+  test.each(['stopped', 'running'])('a %s node fetches its deleted values as rows', async (how) => {
+    const url = cluster.urls[0] as string
+    await cluster.stop()
+    await startAll()
+    await putAll(url)
+    await expect.poll(() => locate(stateOf(0), VALUES[0] as Buffer)).toBeDefined()
+    if (how === 'stopped') await cluster.stop()
+    for (const file of filesOf(0, /^value-/)) rmSync(file)
+    if (how === 'stopped') await startAll()
+    else await putAll(url)
+    await expectRepaired()
+    expect(await metric(url, 'keymesh_snapshots_total{event="received"}')).toBe(0)
+  })
+
+  test.each<[string, (file: string) => void]>([
+    ['shortened', (file) => truncateSync(file, statSync(file).size >> 1)],
+    ['deleted', (file) => rmSync(file)]
+  ])('a node whose tables are %s starts, and repairs them from its peers', async (_, damage) => {
+    await cluster.stop()
+    await startAll()
+    await cluster.stop()
+    for (const file of filesOf(0, /^\d+\.ldb$/)) damage(file)
+    await startAll()
+    expect(cluster.nodes[0]?.log).toContain('table lost')
+    await expectRepaired()
   })
 
   test('`recover` gets every key from the damaged disks of all nodes but one', async () => {

@@ -2,19 +2,33 @@ import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault } from '../../../base/platform/disk.ts'
 import { errorMessage } from '../../../base/platform/errors.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { type Logger, silentLogger } from '../../../base/platform/logger.ts'
+import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { syncDirectoryNow } from '../directory-sync.ts'
+import { ALL_STATES } from '../store-keys.ts'
 import { encodeManifest } from '../workarounds/file-writers.ts'
+import { openSafeLevel } from '../workarounds/safe-level.ts'
 import { withStoreLock } from '../workarounds/store-lock.ts'
 import { withNewIndex } from '../workarounds/table-rewrite.ts'
 import { holdsOnlyGroups, isSafeToRead, keysOf } from './block-damage.ts'
 import { isFileError } from './file-errors.ts'
-import { BLOCK_TRAILER_BYTES, checkTable, readManifest, type TableFile } from './file-formats.ts'
+import {
+  BLOCK_TRAILER_BYTES,
+  checkTable,
+  type Manifest,
+  readManifest,
+  type TableFile,
+  tableFile
+} from './file-formats.ts'
 import { currentManifest, fileName, LINK_PREFIX } from './file-names.ts'
 import { hasMarker, removeMarker } from './marker.ts'
+import { rebuildStoreRecords } from './record-rebuild.ts'
 
 /** A block ends with its number of restart points (u32), and its trailer begins with its type. */
 const COUNT_BYTES = 4
+/** Exists from the loss of a table with the store's own records until they are rebuilt. */
+const REBUILD_FILE = 'REBUILD'
+const NO_BYTES = new Uint8Array(0)
 
 interface StoreInspection {
   readonly hasDamagedRows: boolean
@@ -24,24 +38,34 @@ interface StoreInspection {
 
 interface TableInspection {
   readonly hasDamagedRows: boolean
-  /** The contents with which to replace an unusable table. */
-  readonly repaired: Uint8Array | undefined
+  /** Undefined if LevelDB can use the table as it is. */
+  readonly repair?: TableRepair
+}
+
+interface TableRepair {
+  /** Undefined if nothing is left of the table. */
+  readonly replacement?: { readonly table: TableFile; readonly contents: Uint8Array }
+  /** Set if the entries from this key on are lost. */
+  readonly lostFrom?: Uint8Array | undefined
 }
 
 /**
  * Makes damaged tables usable for LevelDB. A damaged index, filter or footer is built anew. A data
  * block on which LevelDB would fail is emptied, and its checksum stays wrong, which tells the node
- * to repair its rows. The store must be closed, because LevelDB caches blocks and errors. Resolves
+ * to repair its rows. A table that is missing or shortened is reduced to what is left, and the
+ * verification of the rows then finds the loss. The store must be closed, because LevelDB caches blocks and errors. Resolves
  * to whether any data block is damaged.
  */
-export async function repairTables(directory: string): Promise<boolean> {
+export async function repairTables(directory: string, logger = silentLogger): Promise<boolean> {
   const { hasDamagedRows, unusable } = inspectStore(directory)
-  if (unusable.length === 0) return hasDamagedRows
   try {
-    await withStoreLock(directory, () => {
-      removeMarker(directory)
-      for (const { number } of unusable) replaceTable(directory, number)
-    })
+    if (unusable.length > 0) {
+      await withStoreLock(directory, () => {
+        removeMarker(directory)
+        for (const { number } of unusable) replaceTable(directory, number, logger)
+      })
+    }
+    if (fs.existsSync(path.join(directory, REBUILD_FILE))) await rebuildRecords(directory)
   } catch (cause) {
     if (!isFileError(cause)) throw cause
     throw new DiskFault(`cannot repair ${directory}: ${errorMessage(cause)}`, { cause })
@@ -59,10 +83,11 @@ function inspectStore(directory: string): StoreInspection {
   let hasDamagedRows = false
   try {
     const manifest = readManifest(readFile(directory, currentManifest(directory)))
+    if (isOutdated(directory, manifest)) return { hasDamagedRows, unusable }
     for (const table of manifest.tables.values()) {
       const found = inspectTable(directory, table)
       hasDamagedRows ||= found.hasDamagedRows
-      if (found.repaired !== undefined) unusable.push(table)
+      if (found.repair !== undefined) unusable.push(table)
     }
     return { hasDamagedRows, unusable }
   } catch (error) {
@@ -73,48 +98,84 @@ function inspectStore(directory: string): StoreInspection {
 
 /** Throws Malformed if the table cannot be repaired. */
 function inspectTable(directory: string, table: TableFile): TableInspection {
-  const file = readFile(directory, fileName(table.number, 'ldb'))
+  const name = fileName(table.number, 'ldb')
+  const file = fs.existsSync(path.join(directory, name)) ? readFile(directory, name) : NO_BYTES
   try {
     return eraseUnsafeBlocks(directory, file, table)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
-    const repaired = withNewIndex(file, table)
-    const resized = { ...table, bytes: repaired.length }
-    return { ...eraseUnsafeBlocks(directory, repaired, resized), repaired }
+    const rebuilt = withNewIndex(file, table)
+    if (!rebuilt) return { hasDamagedRows: false, repair: { lostFrom: table.smallest } }
+    const { contents, largest } = rebuilt
+    const resized = tableFile({ ...table, bytes: contents.length, largest })
+    const lostFrom = equalBytes(largest, table.largest) ? undefined : largest
+    const { hasDamagedRows } = eraseUnsafeBlocks(directory, contents, resized)
+    return { hasDamagedRows, repair: { replacement: { table: resized, contents }, lostFrom } }
   }
 }
 
 /** Changes `file` in memory. Throws Malformed for damage that reaches beyond the rows of groups. */
 function eraseUnsafeBlocks(directory: string, file: Uint8Array, table: TableFile): TableInspection {
   let hasDamagedRows = false
-  let repaired: Uint8Array | undefined
+  let isErased = false
   checkTable(file, table, (_, block) => {
     const keys = keysOf(table, block)
     hasDamagedRows = true
     if (!isSafeToRead(directory, block.bytes, keys)) {
       const trailer = block.offset + block.bytes.length - BLOCK_TRAILER_BYTES
       // LevelDB takes an uncompressed block without restart points for empty.
-      repaired = file.fill(0, trailer - COUNT_BYTES, trailer + 1)
+      file.fill(0, trailer - COUNT_BYTES, trailer + 1)
+      isErased = true
     }
     return holdsOnlyGroups(keys)
   })
-  return { hasDamagedRows, repaired }
+  if (!isErased) return { hasDamagedRows }
+  return { hasDamagedRows, repair: { replacement: { table, contents: file } } }
 }
 
 /**
- * The table keeps its number, which orders those of level 0. After a crash before the manifest has
- * its new size, the footer is not found, and so the index is built once more.
+ * The table keeps its number, which orders those of level 0. The manifest is replaced first: after
+ * a crash between the two steps, the old file does not have the new size, and is repaired once more.
  */
-function replaceTable(directory: string, number: number): void {
+function replaceTable(directory: string, number: number, logger: Logger): void {
   const manifestName = currentManifest(directory)
   const manifest = readManifest(readFile(directory, manifestName))
   const table = manifest.tables.get(number)
-  const repaired = table && inspectTable(directory, table).repaired
-  if (table === undefined || repaired === undefined) return
-  replaceFile(directory, fileName(number, 'ldb'), repaired)
-  if (repaired.length === table.bytes) return
-  manifest.tables.set(number, { ...table, bytes: repaired.length })
-  replaceFile(directory, manifestName, encodeManifest(manifest))
+  const repair = table && inspectTable(directory, table).repair
+  if (table === undefined || repair === undefined) return
+  const name = fileName(number, 'ldb')
+  const { lostFrom, replacement } = repair
+  if (lostFrom !== undefined) {
+    const message = replacement === undefined ? 'table lost' : 'end of a table lost'
+    logger.log('error', message, { file: path.join(directory, name) })
+    if (compareBytes(lostFrom, ALL_STATES.gte) < 0) replaceFile(directory, REBUILD_FILE, NO_BYTES)
+  }
+  if (replacement === undefined) manifest.tables.delete(number)
+  else manifest.tables.set(number, replacement.table)
+  if (lostFrom !== undefined || replacement?.table.bytes !== table.bytes)
+    replaceFile(directory, manifestName, encodeManifest(manifest))
+  if (replacement !== undefined) replaceFile(directory, name, replacement.contents)
+}
+
+async function rebuildRecords(directory: string): Promise<void> {
+  const store = await openSafeLevel(directory)
+  try {
+    await rebuildStoreRecords(store)
+    fs.unlinkSync(path.join(directory, REBUILD_FILE))
+    syncDirectoryNow(directory)
+  } finally {
+    await new Promise<void>((done) => store.close(done))
+  }
+}
+
+/**
+ * Whether the manifest lacks its last records, so that the tables which seem to be missing were
+ * only replaced. LevelDB must then refuse the store, or it would delete the newer tables.
+ */
+function isOutdated(directory: string, { tables, nextFileNumber }: Manifest): boolean {
+  const numbers = fs.readdirSync(directory).map((name) => Number(/^(\d+)\.ldb$/.exec(name)?.[1]))
+  const isMissing = (number: number): boolean => !numbers.includes(number)
+  return numbers.some((number) => number >= nextFileNumber) && [...tables.keys()].some(isMissing)
 }
 
 const readFile = (directory: string, name: string): Uint8Array =>

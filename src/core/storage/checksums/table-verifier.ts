@@ -5,6 +5,7 @@ import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
 import type { TableCheck } from '../../../base/platform/state-store.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { IntervalTree } from '../cache/interval-tree.ts'
+import { StoreDamaged } from '../errors.ts'
 import { damagedFile } from './file-errors.ts'
 import {
   type ConfineDamage,
@@ -207,8 +208,16 @@ function verifyIfPresent(
     checkTable(contents ?? fs.readFileSync(file), table, confine)
     return undefined
   } catch (error) {
-    return errorCode(error) === 'ENOENT' ? undefined : faultOf(file, error)
+    return errorCode(error) === 'ENOENT' ? faultIfInUse(file, table) : faultOf(file, error)
   }
+}
+
+/** A compaction removes a table from the manifest before it deletes the file. */
+function faultIfInUse(file: string, { number }: TableFile): DiskFault | undefined {
+  const tables = tablesIn(path.dirname(file))
+  if (tables instanceof DiskFault) return tables
+  const isInUse = tables.some((table) => table.number === number)
+  return isInUse ? new StoreDamaged(`${file} is missing`) : undefined
 }
 
 function faultOf(file: string, cause: unknown): DiskFault {

@@ -18,7 +18,7 @@ import { BlockDamage } from './block-damage.ts'
 import { CompactionVerifier, verifyLeftovers } from './compaction-verifier.ts'
 import { ignoringFileErrors, isFileError } from './file-errors.ts'
 import { Manifest } from './file-formats.ts'
-import { currentManifest, LINK_PREFIX } from './file-names.ts'
+import { currentManifest, fileName, LINK_PREFIX } from './file-names.ts'
 import { isManifestDamaged, restoreManifest } from './manifest-repair.ts'
 import { readMarker, removeMarker, writeMarker } from './marker.ts'
 import { removeLinks, TableLinks } from './table-links.ts'
@@ -75,7 +75,7 @@ export async function openVerifiedLevel(
   let hasDamage: boolean
   try {
     if (isLarge()) tables = inheritVerification(directory, prefix, links)
-    hasDamage = tables === undefined && (await repairTables(directory))
+    hasDamage = tables === undefined && (await repairTables(directory, options.logger))
     await watching
     store = await openSafeLevel(directory, options)
   } catch (error) {
@@ -118,6 +118,9 @@ function inheritVerification(
     const { compacted } = manifest.append(fs.readFileSync(path.join(directory, name)))
     if (marker.verifiedCount > compacted.length) return undefined
     if (!verifyLeftovers(directory, compacted.slice(marker.verifiedCount))) return undefined
+    for (const { number, bytes } of manifest.tables.values()) {
+      if (fs.statSync(path.join(directory, fileName(number, 'ldb'))).size < bytes) return undefined
+    }
     for (const table of manifest.tables.keys()) links.add(table)
     return new TableVerifier(directory, linkPrefix, manifest, links)
   } catch (error) {

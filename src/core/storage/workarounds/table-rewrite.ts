@@ -56,11 +56,14 @@ export function withoutKeys(
 }
 
 /**
- * Returns the table `file` with a new index, filter and footer. Throws Malformed unless its index
- * or all its data blocks are intact.
+ * Returns the table `file` with a new index, filter and footer. Without its old index, the table
+ * ends before its first block that is damaged or cut off. Returns undefined if no block is left.
  */
-export function withNewIndex(file: Uint8Array, table: TableFile): Uint8Array {
-  return encodeTable(indexedBlocks(file, table) ?? scannedBlocks(file, table))
+export function withNewIndex(file: Uint8Array, table: TableFile): RewrittenTable | undefined {
+  const indexed = indexedBlocks(file, table)
+  const blocks = indexed ?? scannedBlocks(file, table)
+  const largest = indexed ? table.largest : blocks.at(-1)?.separator
+  return largest && { contents: encodeTable(blocks), smallest: table.smallest, largest }
 }
 
 function indexedBlocks(file: Uint8Array, table: TableFile): DataBlock[] | undefined {
@@ -79,12 +82,22 @@ function indexedBlocks(file: Uint8Array, table: TableFile): DataBlock[] | undefi
 function scannedBlocks(file: Uint8Array, { largest }: TableFile): DataBlock[] {
   const blocks: DataBlock[] = []
   for (let offset = 0; ; ) {
+    const block = blockAt(file, offset)
+    if (block === undefined) return blocks
+    blocks.push(block)
+    if (equalBytes(block.separator, largest)) return blocks
+    offset += block.stored.length
+  }
+}
+
+function blockAt(file: Uint8Array, offset: number): DataBlock | undefined {
+  try {
     const stored = leadingBlock(file.subarray(offset))
     const [lastKey] = entriesOf(stored).at(-1) ?? []
-    if (lastKey === undefined) throw new Malformed('the last key of the table is missing')
-    blocks.push(dataBlock(stored, lastKey))
-    if (equalBytes(lastKey, largest)) return blocks
-    offset += stored.length
+    return lastKey && dataBlock(stored, lastKey)
+  } catch (error) {
+    if (error instanceof Malformed) return undefined
+    throw error
   }
 }
 

@@ -139,13 +139,10 @@ function addReplica(
   const { host, damaged, fatal, isClosed } = deps
   const { group } = spec.placement
   const add = (states: LogState): void => {
-    let replica: LogReplica
-    try {
-      replica = openReplica(deps, spec, states)
-    } catch (error) {
-      if (!(error instanceof UnusableData)) throw error
-      return fatal(error)
-    }
+    // The loss of a table can remove a whole flush, or uncover an earlier one.
+    if (spec.origin === 'log' && states.applied.index < spec.known.start.snapshot.index)
+      return openDamaged(spec.known, new StateDamaged(group, 'it is older than its log'))
+    const replica = openReplica(deps, spec, states)
     const serve = (fault?: Error): void => {
       if (fault !== undefined) fatal(fault)
       if (isClosed()) return
@@ -201,8 +198,9 @@ function openVerified(
     const map = deps.bootstrapMap()
     openEach(initialGuests(map, host.group), open, (guests) => {
       const used = guests.find(({ applied }) => applied.index > 0)
-      if (used !== undefined) fatal(missingLog(used.group))
-      else done(initializeStates(map, host, guests))
+      if (used === undefined) done(initializeStates(map, host, guests))
+      else if (spec.origin === 'log') fatal(new StateDamaged(host.group, 'its rows are missing'))
+      else fatal(missingLog(used.group))
     })
   })
 }
@@ -289,12 +287,6 @@ function recoveredStart(
   states: LogState
 ): RaftStart {
   const { applied } = states
-  if (applied.index < start.snapshot.index) {
-    throw new UnusableData(
-      `the state of ${groupName(group)} is older than its log, so part of the data ` +
-        'directory was lost or restored from a copy. Start with an empty data directory to rejoin'
-    )
-  }
   if (!needsReset(start, states)) return { ...start, applied: applied.index }
   // A snapshot has repaired the replica, or the node crashed between installing one and resetting
   // the log. The log's entries do not match the snapshot and are discarded.

@@ -144,7 +144,9 @@ test('a page for a backup shows a row that was lost after the store was verified
 test('the files of an unverified store show whether its damage is confined', async () => {
   const confined = await openDamaged(flipValue, false)
   expect(confined.verification.verifyFiles()).toBeUndefined()
-  const destroyed = await openDamaged((table) => table.fill(0xff, table.length >> 1), false)
+  const directory = copyOf(original, false)
+  const destroyed = await open(directory)
+  changeTable(directory, (table) => table.fill(0xff, table.length >> 1))
   expect(destroyed.verification.verifyFiles()?.message).toMatch(/ldb is damaged.*empty data/)
   await Promise.all([confined, destroyed].map(closeStore))
 })
