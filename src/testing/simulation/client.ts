@@ -1,10 +1,25 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { RequestRouter } from '../../client/routing/request-router.ts'
-import type { CallKind, CallOf, OnOutcome, RouterOptions } from '../../client/routing/types.ts'
+import type {
+  CallKind,
+  CallOf,
+  OnOutcome,
+  RequestOptions,
+  RouterOptions
+} from '../../client/routing/types.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { Process, Simulator } from './simulator.ts'
 
-type ClientOptions = Pick<RouterOptions, 'seeds' | 'version' | 'hasSingleLink'>
+type ClientOptions = Pick<
+  RouterOptions,
+  'seeds' | 'version' | 'hasSingleLink' | 'transactionCallsMax'
+>
+
+/** A number is the timeout in ms of a call without further options. */
+export type CallLimits = number | RequestOptions
+
+export const optionsOf = (limits: CallLimits): RequestOptions =>
+  typeof limits === 'number' ? { timeoutMs: limits } : limits
 
 /** A simulated client process that runs the real RequestRouter. */
 export class SimulatedClient {
@@ -44,13 +59,13 @@ export class SimulatedClient {
    */
   call<Kind extends CallKind>(
     operation: CallOf<Kind>,
-    timeoutMs: number,
+    limits: CallLimits,
     done: OnOutcome<Kind>,
     onKilled: () => void = () => {}
   ): Cancel {
     this.#killCallbacks.add(onKilled)
     const router = this.#router
-    return router.call(operation, { timeoutMs }, (outcome) => {
+    return router.call(operation, optionsOf(limits), (outcome) => {
       // A workload outlives the process, and may still cancel its calls.
       if (router !== this.#router) return
       this.#killCallbacks.delete(onKilled)

@@ -58,6 +58,8 @@ export interface ClusterOptions {
   /** Default: off. */
   readonly history?: Pick<ClusterSettings, 'historyMs' | 'historyBytes'> | undefined
   readonly clients: number
+  /** The limit on concurrent calls of transactions for every second client. */
+  readonly transactionCallsMax?: number
   readonly limits: Partial<NodeLimits>
   readonly stateLimits?: Partial<StateLimits>
   readonly knobs?: Partial<NetworkKnobs>
@@ -131,10 +133,11 @@ export class SimulatedCluster {
     const seeds = names.map(addressOf)
     // A client may be one version ahead of the nodes.
     const version = Math.min((options.version ?? PROTOCOL_VERSION) + 1, PROTOCOL_VERSION)
-    this.clients = Array.from(
-      { length: options.clients },
-      (_, i) => new SimulatedClient(sim, this.network, `client${i + 1}`, { seeds, version })
-    )
+    this.clients = Array.from({ length: options.clients }, (_, i) => {
+      const transactionCallsMax = i % 2 === 0 ? options.transactionCallsMax : undefined
+      const own = { seeds, version, transactionCallsMax }
+      return new SimulatedClient(sim, this.network, `client${i + 1}`, own)
+    })
   }
 
   /** Returns the list of all committed changes. The first call must precede `boot`. */

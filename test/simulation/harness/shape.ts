@@ -81,6 +81,8 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
     placement: placement ?? pick(random.fork('placement'), PLACEMENTS),
     changesPlacement: placement === undefined,
     clients: 2 + random.below(4),
+    // A low limit makes transactions queue.
+    transactionCallsMax: 1 + random.fork('turns').below(4),
     limits: { ...timing, ...scrubs, ...(isTiny && drawTiny(random)) },
     stateLimits: isTiny && random.below(2) === 0 ? drawSessions(random) : {},
     isTiny,
