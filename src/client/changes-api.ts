@@ -15,7 +15,8 @@ export type ChangesOptions = (Range | { key: Key }) & {
   until?: Date | string
   /**
    * Begins with `reset`, a `put` for each key, and `synced`, and does so again instead of failing
-   * with `compacted`. With `from`, it resumes without `reset` if it can.
+   * with `compacted`. With `from`, it resumes without `reset` if it can; the cursor of another
+   * cluster, as after a restore, causes a `reset`.
    */
   initial?: boolean
   /** Stops the feed; the iterator then rejects with `signal.reason`. */

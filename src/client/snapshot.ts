@@ -54,12 +54,11 @@ export async function openSnapshot<V>(
     throw invalid('at is undefined; omit it to read the present')
   const at = checkMoment(options.at, 'at')
   const { prefix } = client.namespace.range(options)
-  const { clusterId } = clusterMapOf(client.context)
+  const map = clusterMapOf(client.context)
   const lease = new SnapshotLease(client, { prefix, at, timeoutMs, signal, onProgress })
   const moment = await lease.open()
   const reader = new MomentReader(lease.context, moment, { timeoutMs, knownUpTo: [] })
-  const cursor =
-    moment.stamp === undefined ? undefined : formatMomentCursor(clusterId, moment.stamp)
+  const cursor = moment.stamp === undefined ? undefined : formatMomentCursor(map, moment.stamp)
   return new SnapshotView(
     { lease, map: clusterMapOf(client.context), moment, reader, cursor, timeoutMs },
     client.namespace

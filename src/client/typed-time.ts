@@ -100,10 +100,10 @@ export async function resolveTypedTime(
     invalid(`${name}: ${quoted} ${problem}; ${describeRange(range)}`)
   if (time.type === 'invalid') throw refusal(time.problem)
   // The start of the current millisecond would miss the writes in it.
-  if (time.ms === 0) return formatMomentCursor(map.clusterId, range.now)
+  if (time.ms === 0) return formatMomentCursor(map, range.now)
   if (areStampsAhead(range)) throw refusal(`is ${STAMPS_AHEAD}`)
   // Unlike a date, a cursor stays exact when the wall clocks are set.
-  return formatMomentCursor(map.clusterId, momentAt(Math.max(1, range.time - time.ms)))
+  return formatMomentCursor(map, momentAt(Math.max(1, range.time - time.ms)))
 }
 
 const refuse = (problem: string): TypedTime => ({ type: 'invalid', problem })

@@ -70,7 +70,8 @@ export type InitialWatchOptions = WatchOptions & {
   /**
    * Begins with `reset`, a `put` for each key, and `synced`. If the watch loses its position, it
    * does so again and never fails with `compacted`. `empty` leaves out the keys, for a program that
-   * reads them itself. With `from`, it resumes without `reset` if it can.
+   * reads them itself. With `from`, it resumes without `reset` if it can; the cursor of another
+   * cluster, as after a restore, causes a `reset`.
    */
   initial: boolean | 'empty'
 }

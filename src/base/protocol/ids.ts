@@ -35,9 +35,15 @@ const SESSION_CACHE_SIZE = 256
 const sessionCache = new Array<CachedSession | undefined>(SESSION_CACHE_SIZE).fill(undefined)
 
 const CLUSTER_ID_BYTES = 16
-/** A cluster id is a version 7 UUID (RFC 9562): its first 12 hex digits are a timestamp. */
+/** The first version in which no two clusters have the same tag; see `clusterTagOf`. */
+const UNIQUE_TAGS_SINCE = 5
+const TAG_DIGITS = 8
 const TIME_DIGITS = 12
-const VERSION_7 = /^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
+/** The id of a cluster formed before version 5 is a version 7 UUID (RFC 9562): the time is first. */
+const TIME_FIRST = /^([0-9a-f]{12})7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
+/** A later id is a version 8 UUID: 12 random digits, these, and the time. */
+const VERSION_8_DIGITS = '80008000'
+const TIME_LAST = new RegExp(`^[0-9a-f]{12}${VERSION_8_DIGITS}([0-9a-f]{12})$`)
 /**
  * The start of the year 2100. A cluster id that seems to have a later timestamp is in the old
  * format, which is fully random.
@@ -88,23 +94,42 @@ export function readSession(reader: ByteReader): SessionId {
 const hexWord = (value: number): string => value.toString(16).padStart(8, '0')
 
 /** `wallMs` is the current Unix time, and `random` must have 16 bytes. */
-export function newClusterId(wallMs: number, random: Uint8Array): ClusterId {
+export function newClusterId(wallMs: number, random: Uint8Array, version: number): ClusterId {
   assert(random.length === CLUSTER_ID_BYTES, `expected 16 random bytes, got ${random.length}`)
+  const time = Math.max(0, Math.floor(wallMs))
+    .toString(16)
+    .padStart(TIME_DIGITS, '0')
+    .slice(-TIME_DIGITS)
+  if (version >= UNIQUE_TAGS_SINCE) return hex(random.subarray(0, 6)) + VERSION_8_DIGITS + time
   const bytes = random.slice()
-  let time = Math.max(0, Math.floor(wallMs))
-  for (let i = 5; i >= 0; i--) {
-    bytes[i] = time % 256
-    time = Math.floor(time / 256)
-  }
   bytes[6] = 0x70 | ((bytes[6] as number) & 0x0f)
   bytes[8] = 0x80 | ((bytes[8] as number) & 0x3f)
-  return hex(bytes)
+  return time + hex(bytes.subarray(6))
+}
+
+export interface VersionedCluster {
+  readonly clusterId: ClusterId
+  readonly clusterVersion: number
+}
+
+/** A regular expression for a result of `clusterTagOf`. */
+export const CLUSTER_TAG_PATTERN = '[0-9a-f]{8}(?:[0-9a-f]{24})?'
+
+/**
+ * The beginning of its id by which a cursor names a cluster. Nodes and clients before version 5
+ * read only tags of 8 digits, so these are used wherever they are random. If the id begins with the
+ * time, all clusters formed within 65 s share them, and the upgraded cluster uses its whole id.
+ */
+export function clusterTagOf({ clusterId, clusterVersion }: VersionedCluster): string {
+  const needsWholeId = clusterVersion >= UNIQUE_TAGS_SINCE && TIME_FIRST.test(clusterId)
+  return needsWholeId ? clusterId : clusterId.slice(0, TAG_DIGITS)
 }
 
 /** When `cluster` was formed (Unix ms), or undefined if its id contains no time. */
 export function formedAt(cluster: ClusterId): number | undefined {
-  if (!VERSION_7.test(cluster)) return undefined
-  const ms = Number.parseInt(cluster.slice(0, TIME_DIGITS), 16)
+  const digits = (TIME_FIRST.exec(cluster) ?? TIME_LAST.exec(cluster))?.[1]
+  if (digits === undefined) return undefined
+  const ms = Number.parseInt(digits, 16)
   return ms < FORMED_AT_MS_MAX ? ms : undefined
 }
 

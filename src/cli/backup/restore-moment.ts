@@ -64,7 +64,7 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
     const target = targetOf(router, invocation)
     const stamp = await stampOf(router, target, String(values.get('at')))
     const time = new Date(timeOfMoment(stamp)).toISOString()
-    const moment = { time, cursor: formatMomentCursor(target.cluster, stamp) }
+    const moment = { time, cursor: formatMomentCursor(target.map, stamp) }
     return await withCuts(router, signal, (openCut) => {
       const restore = new MomentRestore({
         ...{ ...target, context: createCallContext(router), openCut },
@@ -159,7 +159,7 @@ async function writeChanges(job: Job, planned: ChangeSummary) {
   const undoing = { undoCursor: '', undo: '' }
   let advice: string | undefined
   const beforeWrites = async (): Promise<void> => {
-    undoing.undoCursor = formatMomentCursor(target.cluster, await stampOf(router, target, 'now'))
+    undoing.undoCursor = formatMomentCursor(target.map, await stampOf(router, target, 'now'))
     undoing.undo = undoCommand(values, undoing.undoCursor, job.copies)
     const repeat = repeatCommand(values, moment.cursor)
     advice = `finish it with "${repeat}", or undo it with "${undoing.undo}"`

@@ -6,7 +6,8 @@ import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import { backOff } from '../../routing/retry.ts'
 import { type MomentOutcome, resolveMoment } from '../moments/history-range.ts'
-import { type At, formatMomentCursor } from '../moments/moment-cursor.ts'
+import { type At, foreignTagOfMoment, formatMomentCursor } from '../moments/moment-cursor.ts'
+import { refuseForeignCursor } from '../watches/foreign-cursor.ts'
 import {
   isTemporary,
   NO_CURSOR,
@@ -125,6 +126,14 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
     this.#map = map
     const spec = { ...this.#spec, groups: this.#spec.groupsOf(map.settings.partitions) }
     const from = this.#stamp === 0 ? spec.from : this.#cursor
+    const tag = this.#mustLoad ? undefined : foreignTagOfMoment(from, map.clusterId)
+    if (tag !== undefined && !spec.initial) {
+      const cursor = { tag, group: spec.groups[0] as GroupId, timeoutMs: spec.timeoutMs }
+      this.#stopStart = refuseForeignCursor(this.#context, cursor, (failed) => this.#onLost(failed))
+      return
+    }
+    // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
+    this.#mustLoad ||= tag !== undefined
     const query = { ...spec, map, at: this.#mustLoad ? undefined : from }
     this.#stopStart = resolveMoment(this.#context, query, (outcome) => {
       if (this.#isClosed) return
@@ -167,7 +176,7 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   }
 
   get #cursor(): string {
-    return this.#mustLoad ? NO_CURSOR : formatMomentCursor(this.#map.clusterId, this.#stamp)
+    return this.#mustLoad ? NO_CURSOR : formatMomentCursor(this.#map, this.#stamp)
   }
 
   #onEndResolved(end: MomentOutcome, groups: readonly GroupId[]): void {

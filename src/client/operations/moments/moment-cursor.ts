@@ -1,19 +1,23 @@
 import { invalid } from '../../../base/protocol/errors.ts'
-import type { ClusterId } from '../../../base/protocol/ids.ts'
+import {
+  CLUSTER_TAG_PATTERN,
+  type ClusterId,
+  clusterTagOf,
+  type VersionedCluster
+} from '../../../base/protocol/ids.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 
-// The cursor of a moment is m1-CLUSTER-STAMP: the version, the first 8 digits of the cluster id,
+// The cursor of a moment is m1-CLUSTER-STAMP: the version, the result of `clusterTagOf`,
 // and the stamp in base 36.
 
 /** A moment as callers name it: a time or a cursor. */
 export type At = Date | string
 
-const CURSOR_PATTERN = /^m1-([0-9a-f]{8})-([0-9a-z]{1,11})$/
-const CLUSTER_DIGITS = 8
+const CURSOR_PATTERN = new RegExp(`^m1-(${CLUSTER_TAG_PATTERN})-([0-9a-z]{1,11})$`)
 const BASE = 36
 
-export function formatMomentCursor(clusterId: ClusterId, stamp: Stamp): string {
-  return `m1-${clusterId.slice(0, CLUSTER_DIGITS)}-${stamp.toString(BASE)}`
+export function formatMomentCursor(cluster: VersionedCluster, stamp: Stamp): string {
+  return `m1-${clusterTagOf(cluster)}-${stamp.toString(BASE)}`
 }
 
 /** `cluster` is the beginning of the cluster id. */
@@ -23,6 +27,12 @@ export function parseMomentCursor(
   const [, cluster = '', digits = ''] = CURSOR_PATTERN.exec(text) ?? []
   const stamp = Number.parseInt(digits, BASE)
   return Number.isSafeInteger(stamp) ? { cluster, stamp } : undefined
+}
+
+/** The tag of the cluster that wrote `at`, if that is the cursor of another cluster. */
+export function foreignTagOfMoment(at: At | undefined, clusterId: ClusterId): string | undefined {
+  const tag = typeof at === 'string' ? parseMomentCursor(at)?.cluster : undefined
+  return tag === undefined || clusterId.startsWith(tag) ? undefined : tag
 }
 
 /** Checks the option `name`, and copies a Date. Throws invalid_argument. */

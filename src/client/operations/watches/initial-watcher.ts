@@ -3,6 +3,7 @@ import { CODES, type Failure } from '../../../base/protocol/errors.ts'
 import { type BackOffPolicy, backOff } from '../../routing/retry.ts'
 import type { LoadSpec } from './range-loader.ts'
 import type { WatchContext } from './watch-context.ts'
+import { foreignTagOf } from './watch-cursor.ts'
 import { WatchLoad } from './watch-load.ts'
 import { type PollSender, sendOnce } from './watch-polls.ts'
 import { PROGRESS_MS, Watcher, type WatchItem, type WatchSpec } from './watcher.ts'
@@ -90,7 +91,12 @@ export class InitialWatcher implements OpenWatch {
   }
 
   start(): void {
-    this.#watch(this.#spec.from === NO_CURSOR ? undefined : this.#spec.from)
+    const { from = NO_CURSOR } = this.#spec
+    const { map } = this.#context.view ?? {}
+    // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
+    const scope = map && { clusterId: map.clusterId, partitions: map.settings.partitions }
+    const isForeign = scope !== undefined && foreignTagOf(from, scope) !== undefined
+    this.#watch(from === NO_CURSOR || isForeign ? undefined : from)
   }
 
   /** The changes of one command are available together, so a reader that takes all splits none. */

@@ -1,17 +1,20 @@
 import {
-  type ClusterId,
+  CLUSTER_TAG_PATTERN,
+  clusterTagOf,
   type GroupId,
   groupOfPartition,
-  partitionOfGroup
+  partitionOfGroup,
+  type VersionedCluster
 } from '../../../base/protocol/ids.ts'
 import { LOG_NUMBER_MAX } from '../../../base/protocol/limits.ts'
+import { OTHER_CLUSTER } from './foreign-cursor.ts'
 
 // The text format of a watch cursor:
 //
 //   1-CLUSTER-P-POS.POS.…     all P partitions, in order
 //   1-CLUSTER-P-i_POS         partition i only
 //
-// 1 is the version, CLUSTER the first 8 digits of the cluster id; numbers are in base 36. POS is
+// 1 is the version, CLUSTER the result of `clusterTagOf`; numbers are in base 36. POS is
 // the last fully delivered position, or POSITION~COUNT if delivery stopped after the first COUNT
 // changes of POSITION. COUNT includes changes of keys outside the watched span.
 
@@ -22,16 +25,12 @@ export interface WatchPosition {
   readonly count?: number
 }
 
-export const OTHER_CLUSTER = 'the cursor belongs to another cluster'
-
 const VERSION = '1'
-const CLUSTER_DIGITS = 8
 const BASE = 36
-const CURSOR_PATTERN = /^1-([0-9a-f]{8})-([0-9a-z]{1,6})-([0-9a-z._~]+)$/
+const CURSOR_PATTERN = new RegExp(`^1-(${CLUSTER_TAG_PATTERN})-([0-9a-z]{1,6})-([0-9a-z._~]+)$`)
 const POSITION_PATTERN = /^([0-9a-z]{1,11})(?:~([0-9a-z]{1,6}))?$/
 
-export interface WatchScope {
-  readonly clusterId: ClusterId
+export interface WatchScope extends VersionedCluster {
   readonly partitions: number
   /** One group, or the groups of all partitions in ascending order. */
   readonly groups: readonly GroupId[]
@@ -43,16 +42,21 @@ export function formatPosition({ position, count }: WatchPosition): string {
 }
 
 export function formatCursor(scope: WatchScope, positions: readonly string[]): string {
-  const { clusterId, partitions, groups } = scope
-  const head = `${VERSION}-${clusterId.slice(0, CLUSTER_DIGITS)}-${partitions.toString(BASE)}-`
+  const { partitions, groups } = scope
+  const head = `${VERSION}-${clusterTagOf(scope)}-${partitions.toString(BASE)}-`
   const [first] = groups
   if (groups.length === partitions || first === undefined) return head + positions.join('.')
   return `${head}${partitionOfGroup(first).toString(BASE)}_${positions[0]}`
 }
 
-/** Whether `cursor` has the form of a cursor of the given cluster. */
-export function isCursorOf(cursor: string, cluster: ClusterId): boolean {
-  return CURSOR_PATTERN.exec(cursor)?.[1] === cluster.slice(0, CLUSTER_DIGITS)
+/** The tag of the cluster that wrote `cursor`, if it is a watch cursor of another cluster. */
+export function foreignTagOf(
+  cursor: string,
+  { clusterId, partitions }: Pick<WatchScope, 'clusterId' | 'partitions'>
+): string | undefined {
+  const [, tag, count = ''] = CURSOR_PATTERN.exec(cursor) ?? []
+  const isOwn = clusterId.startsWith(tag ?? '') && Number.parseInt(count, BASE) === partitions
+  return isOwn ? undefined : tag
 }
 
 /** Returns an error message if the cursor is not valid for `scope`. */
@@ -60,12 +64,10 @@ export function parseCursor(
   cursor: string,
   scope: WatchScope
 ): ReadonlyMap<GroupId, WatchPosition> | string {
-  const [, cluster, count = '', rest = ''] = CURSOR_PATTERN.exec(cursor) ?? []
-  if (cluster === undefined) return 'the cursor is malformed; pass a cursor returned by a watch'
-  const { clusterId, partitions, groups } = scope
-  if (!clusterId.startsWith(cluster) || Number.parseInt(count, BASE) !== partitions) {
-    return OTHER_CLUSTER
-  }
+  const rest = CURSOR_PATTERN.exec(cursor)?.[3]
+  if (rest === undefined) return 'the cursor is malformed; pass a cursor returned by a watch'
+  if (foreignTagOf(cursor, scope) !== undefined) return OTHER_CLUSTER
+  const { partitions, groups } = scope
   const positions = parsePositions(rest, partitions)
   if (positions === undefined) return 'the cursor is malformed; pass a cursor returned by a watch'
   if (groups.some((group) => !positions.has(group)))

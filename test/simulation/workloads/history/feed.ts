@@ -72,7 +72,7 @@ export class CheckedFeed {
     const host = drawHost(this.#reference.cluster, this.#random)
     if (host?.context.view === undefined) return
     const { context, preferredNode } = host
-    const { clusterId } = host.context.view.map
+    const { map } = host.context.view
     if (this.#random.below(2) === 0) this.#last ??= this.#reference.oldest
     const spec = {
       span: spanOfPrefix(utf8(this.#prefix)),
@@ -80,7 +80,7 @@ export class CheckedFeed {
       timeoutMs: TIMEOUT_MS,
       initial: this.#random.below(2) === 0,
       ...pick(this.#random, [{}, { bufferBytes: 2_000 }]),
-      ...(this.#last !== undefined && { from: formatMomentCursor(clusterId, this.#last) }),
+      ...(this.#last !== undefined && { from: formatMomentCursor(map, this.#last) }),
       ...(preferredNode !== undefined && { preferredNode })
     }
     const isCovered = this.#reference.trackCoverage(() => this.#last ?? 0)

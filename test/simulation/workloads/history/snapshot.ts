@@ -53,7 +53,7 @@ export class CheckedSnapshot {
 
   start(): void {
     const { context, map, at } = this.#spec
-    const cursor = at === undefined ? undefined : formatMomentCursor(map.clusterId, at)
+    const cursor = at === undefined ? undefined : formatMomentCursor(map, at)
     resolveMoment(context, { map, timeoutMs, at: cursor }, (outcome) => {
       if (!outcome.ok) return this.#fail(outcome.failure)
       if (outcome.stamp < this.#stamp)
