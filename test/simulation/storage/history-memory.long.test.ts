@@ -7,11 +7,12 @@ import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { drop } from '../../unit/core/state/partition-fixture.ts'
 import { ONE_NODE } from '../client/program.ts'
+import { awaitResult } from '../harness/cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { HOUR_MS, historyBytesOn, MIB, setSettings } from './history-fixture.ts'
 import { Fixture, KEYS } from './repair-fixture.ts'
 
-// Goal: small commands that copy large values into the history need a bounded amount of memory.
+// Goal: small commands that copy large values into the history do not outrun the flushes.
 
 const deleteOf = (key: string): CallOperation => ({ kind: 'mutate', operation: drop(key) })
 const deletesOf = (keys: readonly string[]): CallOperation => {
@@ -56,6 +57,14 @@ test.each([
   })
   expect(largestGrowth / MIB).toBeLessThan(19)
   expect([keyCountOn(leader), Math.floor(bytes / MIB)]).toEqual([0, KEYS.length])
+})
+
+test('a transaction with more touches than fit its size limit is rejected', () => {
+  const { cluster } = new Fixture(ONE_NODE)
+  const writes = KEYS.slice(0, 9).map((key) => ({ type: 'touch', key: utf8(key) }) as const)
+  const call = { kind: 'transact', checks: [], writes, inOrder: false } as const
+  const outcome = awaitResult(cluster, (done) => cluster.clients[0]?.call(call, 5_000, done))
+  expect(JSON.stringify(outcome)).toContain('the transaction has 9 touches; the maximum is 8')
 })
 
 test('a follower that catches up waits for its flushes', () => {

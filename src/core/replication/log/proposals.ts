@@ -28,6 +28,7 @@ interface Item {
 
 /** The commands of one log entry and their callers, from arrival until the replies are sent. */
 export class Proposal {
+  /** Those of the commands, and of the stored values that they copy into intents. */
   bytes = 0
   /** `index`, `term` and `proposedAt` are set when Raft appends the entry. */
   index: Index = 0

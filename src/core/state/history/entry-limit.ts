@@ -1,8 +1,10 @@
 import type { Operation } from '../../../base/protocol/command.ts'
 import { isDataOperation } from '../../../base/protocol/key-operation.ts'
 
-// A delete of a few bytes can copy a megabyte into the history. So the size of an entry does not
-// bound the memory that its changes need until they are flushed.
+// A delete of a few bytes can copy a megabyte into the history. This rule shortens the time for
+// which one entry of many such commands blocks the event loop. It decides the result of entries
+// that released versions have logged, so it cannot change, and new operations need not join it.
+// Memory does not depend on it; see RowMemory.
 
 /**
  * An entry that has recorded this much postpones its other commands, and a sweep its other keys.
