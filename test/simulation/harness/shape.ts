@@ -71,6 +71,7 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
   const timing =
     random.below(2) === 0 ? { ...elections, ...drawTransactionTimeouts(random) } : elections
   const scrubs = drawScrubs(random.fork('scrubs'))
+  const memory = drawMemory(random.fork('memory'))
   const shape = {
     nodes,
     spares: 0,
@@ -83,7 +84,7 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
     clients: 2 + random.below(4),
     // A low limit makes transactions queue.
     transactionCallsMax: 1 + random.fork('turns').below(4),
-    limits: { ...timing, ...scrubs, ...(isTiny && drawTiny(random)) },
+    limits: { ...timing, ...scrubs, ...memory, ...(isTiny && drawTiny(random)) },
     stateLimits: isTiny && random.below(2) === 0 ? drawSessions(random) : {},
     isTiny,
     moves: undefined
@@ -91,6 +92,14 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
   const fixed = { ...shape, replicasMin: shape.replicas }
   const drawn = random.below(2) === 0 ? fixed : drawElastic(random, fixed)
   return drawLogs(random, drawn.nodes > 3 ? { ...drawn, ...drawDomains(random) } : drawn)
+}
+
+/**
+ * With tiny limits most rows count as large, so every operation then exceeds this limit. Otherwise
+ * only blocks of the history and a few values do.
+ */
+function drawMemory(random: Random): Partial<NodeLimits> {
+  return random.below(4) === 0 ? {} : { rowMemoryBytesMax: random.below(2) * random.below(4_096) }
 }
 
 /** A run with scrubs ends with damage on all nodes. */

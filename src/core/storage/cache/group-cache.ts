@@ -128,6 +128,10 @@ export class GroupCache implements Table {
     return this.#dirtyRows.offloadedBytes
   }
 
+  get unflushedSlots(): ReadonlySet<Slot> {
+    return new Set([...this.#dirty, ...(this.#flushing ?? NONE)])
+  }
+
   get dirty(): boolean {
     return !this.#switching && !this.#isAbandoned && this.#dirty.length > 0
   }

@@ -21,7 +21,9 @@ export const ROW_MEMORY_LIMITS: RowMemoryLimits = {
 }
 
 /** To offload a shorter row would save no memory. */
-const OFFLOADED_BYTES_MIN = 512
+export const offloadedBytesMin = ({ largeValueBytes }: ValueLimits): number =>
+  Math.min(512, largeValueBytes)
+
 const NO_BYTES = new Uint8Array(0)
 
 interface RowMemoryDeps {
@@ -103,7 +105,7 @@ export function openRowMemory(
   const spillLimits = { fileBytes: limits.valueFileBytes, freeBytesMin: 2 * limits.diskFullBytes }
   return new RowMemory({
     bytesMax: limits.rowMemoryBytesMax,
-    rowBytesMin: Math.min(OFFLOADED_BYTES_MIN, limits.largeValueBytes),
+    rowBytesMin: offloadedBytesMin(limits),
     spillFiles: new SpillFiles(disk, spillLimits),
     readStored: (storeKey) => resultUnlessDamaged(() => store.salvage(storeKey))?.value ?? NO_BYTES
   })

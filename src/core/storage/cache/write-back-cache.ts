@@ -29,7 +29,7 @@ import {
   subKeyOf,
   VERSION_KEY
 } from '../store-keys.ts'
-import type { RowWrite } from '../values/offloaded-row.ts'
+import type { RowWrite, UnflushedRow } from '../values/offloaded-row.ts'
 import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from '../values/separated-store.ts'
 import { FlushedRows } from './flushed-rows.ts'
 import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
@@ -216,6 +216,12 @@ export class WriteBackCache {
     let offloadedBytes = 0
     for (const group of this.#dirty) offloadedBytes += this.#group(group).offloadedBytes
     return this.dirtyBytes - offloadedBytes / 2
+  }
+
+  /** The latest value of each row that is not in the store yet. */
+  *unflushedRows(): Iterable<UnflushedRow> {
+    for (const group of this.#groups.values())
+      for (const { value } of group.unflushedSlots) if (value !== undefined) yield value
   }
 
   /** The size of the state on disk, or Infinity until it has been estimated. */

@@ -16,6 +16,7 @@ import { LeaseInvariants } from './leases.ts'
 import { LockInvariants } from './locks.ts'
 import { LogIds } from './log-ids.ts'
 import { MembershipInvariants } from './members.ts'
+import { MemoryInvariants } from './memory.ts'
 import { PartitionInvariants, partitionEntries } from './partitions.ts'
 import { ProcessInvariants } from './process-behaviour.ts'
 import { ReadInvariants } from './reads.ts'
@@ -50,6 +51,7 @@ export class Invariants {
   readonly #members = new MembershipInvariants(this.#durability)
   readonly #reads: ReadInvariants
   readonly #behaviour = new ProcessInvariants()
+  readonly #memory = new MemoryInvariants()
   readonly #corrupted = new Set<NodeId>()
   #nextDurabilityCheck = 0
   readonly #listeners: ReplicaObserver['onApplied'][] = []
@@ -72,7 +74,7 @@ export class Invariants {
     this.#shadows.push(new ShadowLogs(shadows, this.#ids))
   }
 
-  observerOf(node: NodeStorage): ReplicaObserver {
+  observerOf(node: SimulatedNode): ReplicaObserver {
     this.#durability.onOpened(node)
     const viewOf = (log: LogView): LogView => this.#ids.viewOf(log)
     return {
@@ -100,7 +102,10 @@ export class Invariants {
       onConfirm: (log, request) => this.#reads.onConfirm(viewOf(log), request),
       onSend: (group, message) =>
         this.#onSend(node.name, this.#ids.of(group, message.from), message),
-      onExecuted: (log, entry, applied) => this.#onExecuted(node.name, log, entry, applied),
+      onExecuted: (log, entry, applied) => {
+        this.#onExecuted(node.name, log, entry, applied)
+        this.#memory.onExecuted(node)
+      },
       onApplied: (log, entries) => {
         this.#commits.onApplied(viewOf(log), entries)
         const isSnapshot = entries.length === 0 && !this.#corrupted.has(node.name)
