@@ -1,6 +1,8 @@
 import type { Mutant } from './mutant.ts'
 
 const UNDO = 'test/simulation/backup/undo.test.ts'
+const BARRIER = 'test/simulation/backup/barrier.test.ts'
+const WINDOW = 'test/simulation/backup/undo-window.test.ts'
 const READS = 'test/simulation/backup/consistent-read.long.test.ts'
 
 export const UNDO_MUTANTS: readonly Mutant[] = [
@@ -105,6 +107,130 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
         file: 'src/layers/backup/moments/consistent-read.ts',
         from: "error.code === 'unavailable'",
         to: "error.code === 'too_large'"
+      }
+    ]
+  },
+  {
+    id: 'M4600',
+    detectedBy: BARRIER,
+    description: 'a barrier is raised while a prepared transaction can still write',
+    edits: [
+      {
+        file: 'src/core/state/barriers.ts',
+        from: 'return by === undefined ? DONE : { by }',
+        to: 'return DONE'
+      }
+    ]
+  },
+  {
+    id: 'M4601',
+    detectedBy: BARRIER,
+    description: 'the holder of a barrier writes after its end',
+    edits: [
+      {
+        file: 'src/core/state/barriers.ts',
+        from: '      return FENCED\n',
+        to: '      return undefined\n'
+      }
+    ]
+  },
+  {
+    id: 'M4602',
+    detectedBy: BARRIER,
+    description: 'a barrier lets a transaction commit on what it has read',
+    edits: [
+      { file: 'src/core/state/barriers.ts', from: 'keys: [...read, ...writes]', to: 'keys: writes' }
+    ]
+  },
+  {
+    id: 'M4603',
+    detectedBy: BARRIER,
+    description: 'a barrier is not renewed',
+    edits: [
+      {
+        file: 'src/layers/backup/moments/write-barrier.ts',
+        from: '    }\n    this.#renewLater(group)\n',
+        to: '    }\n'
+      }
+    ]
+  },
+  {
+    id: 'M4604',
+    detectedBy: BARRIER,
+    description: 'the state machine lets steps of two-phase commit pass a barrier',
+    edits: [
+      { file: 'src/core/state/barriers.ts', from: "'waits' : GUARDED", to: "'waits' : undefined" }
+    ]
+  },
+  {
+    id: 'M4605',
+    detectedBy: WINDOW,
+    description: 'the parts of a transaction get different origins',
+    edits: [
+      {
+        file: 'src/core/state/history/partition-history.ts',
+        from: " || type === 'resolve'",
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M4606',
+    detectedBy: WINDOW,
+    description: 'an undo reverts the half of a transaction that is in its selection',
+    edits: [
+      {
+        file: 'src/layers/backup/undo/undo.ts',
+        from: 'outside ? outsideObstacle(outside) : ',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M4607',
+    detectedBy: WINDOW,
+    description: 'an undo reverts the writes before a transaction that it has skipped',
+    edits: [
+      {
+        file: 'src/layers/backup/undo/reverter.ts',
+        from: 'states.set(key, { ...state, isBlocked: true })',
+        to: 'states.set(key, { ...state, digest: digestOf(candidate.changes.find((one) => one.key === key)?.previous?.value) })'
+      }
+    ]
+  },
+  {
+    id: 'M4608',
+    detectedBy: WINDOW,
+    description: 'a repeated undo reverts a transaction again',
+    edits: [
+      {
+        file: 'src/layers/backup/undo/undo.ts',
+        from: 'state.reverted + (expired ? 0 : 1)',
+        to: '0'
+      }
+    ]
+  },
+  {
+    id: 'M4609',
+    detectedBy: WINDOW,
+    description: 'an undo overwrites a write that follows its reading of the history',
+    edits: [
+      {
+        file: 'src/layers/backup/undo/reverter.ts',
+        from: "kind: 'transact', checks, writes",
+        to: "kind: 'transact', checks: [], writes"
+      }
+    ]
+  },
+  {
+    id: 'M4610',
+    detectedBy: WINDOW,
+    description: 'an undo takes a unique value from another row',
+    edits: [
+      {
+        file: 'src/layers/backup/undo/revert-work.ts',
+        from: 'owner !== ABSENT && !isSame(owner, id)',
+        to: 'owner === -1'
       }
     ]
   }

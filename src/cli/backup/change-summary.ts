@@ -6,6 +6,8 @@ import { escapeControls, formatBytes } from '../table.ts'
 type Action = Change['action']
 type KindCounts = Partial<Record<Change['kind'], number>>
 
+/** How many changes a report lists without `--limit`. */
+export const LISTED_DEFAULT = 100
 const ACTIONS: readonly Action[] = ['create', 'replace', 'delete']
 
 /** Counts the changes of a restore, and keeps the first few. */

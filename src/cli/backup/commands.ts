@@ -73,7 +73,8 @@ interrupted restore can be run again.
 
 With --at, reads the cluster's history instead of a file. It writes only what
 differs, deletes what was created since, and leaves locks and watches alone.
-It prints the command that undoes it.`,
+Other writers of the selection wait meanwhile. It prints the command that
+undoes it.`,
   options: options(CLIENT_SETTINGS, [
     momentFor('restore'),
     flag('dryRun', 'with --at, list what would change, and write nothing'),
@@ -101,4 +102,31 @@ It prints the command that undoes it.`,
       : (await import('./restore.ts')).restore(invocation)
 }
 
-export const BACKUP_COMMANDS: readonly CliCommand[] = [backup, verify, restore]
+const undo: CliCommand = {
+  kind: 'client',
+  name: 'undo',
+  args: [],
+  summary: 'revert the transactions between two times, and keep later writes',
+  description: `Reverts the writes of plain keys and table rows that the history has between two
+times, while other programs keep writing. Each transaction is reverted whole or
+not at all. One whose keys have changed since, or that also wrote outside the
+selection, is skipped and listed, and the exit code is then 1. An interrupted
+undo can be run again.`,
+  options: options(CLIENT_SETTINGS, [
+    setting('since', 'WHEN', 'the start of the mistake: 10m, a time with its zone, or a cursor'),
+    setting('until', 'WHEN', 'its end, which is excluded (default: now)'),
+    anyText('prefix', 'P', 'revert only transactions whose keys all begin with P'),
+    setting('table', 'NAME', 'revert only this table; P is then the prefix of its store'),
+    flag('dryRun', 'list what would change, and write nothing'),
+    count('limit', 'N', 'list at most N changes and N skipped transactions (default 100)'),
+    flag('yes', 'do not ask for confirmation'),
+    BASE64URL
+  ]),
+  examples: [
+    'keymesh undo --since 20m --until 15m --prefix price/ --dry-run',
+    'keymesh undo --since 2030-01-31T12:00:00Z --until 2030-01-31T12:01:00Z --table orders'
+  ],
+  run: async (invocation) => (await import('./undo.ts')).undo(invocation)
+}
+
+export const BACKUP_COMMANDS: readonly CliCommand[] = [backup, verify, restore, undo]

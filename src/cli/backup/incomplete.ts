@@ -1,11 +1,11 @@
 import { type Code, errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 
 /**
- * Builds the error for an unfinished restore or import. The outcome is unknown, as some keys may be
- * written. `forbidden` and `invalid_argument` keep their code: a rerun would not help.
+ * Builds the error for an unfinished restore, undo or import. The outcome is unknown, as some keys
+ * may be written. `forbidden` and `invalid_argument` keep their code: a rerun would not help.
  */
 export function incomplete(
-  work: 'restore' | 'import',
+  work: 'restore' | 'undo' | 'import',
   cause: unknown,
   signal: AbortSignal,
   remedy = 'run it again to finish it'

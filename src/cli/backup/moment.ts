@@ -5,10 +5,15 @@ import { resolveTypedTime } from '../../client/typed-time.ts'
 import { findMoment } from '../../layers/backup/open-cuts.ts'
 import type { Target } from './target.ts'
 
-/** Rejects with KeyMeshError unless the history has the moment that `--at` names. */
-export async function stampOf(router: RequestRouter, target: Target, text: string): Promise<Stamp> {
+/** Rejects with KeyMeshError unless the history has the moment that the flag `name` gives. */
+export async function stampOf(
+  router: RequestRouter,
+  target: Target,
+  text: string,
+  name = '--at'
+): Promise<Stamp> {
   const { map, timeoutMs, signal } = target
-  const at = await resolveTypedTime(router, { map, timeoutMs, signal, name: '--at', text })
+  const at = await resolveTypedTime(router, { map, timeoutMs, signal, name, text })
   return (await findMoment(router, { map, timeoutMs, at }, signal)).stamp
 }
 

@@ -15,13 +15,21 @@ const REPEATED = [
 
 /** The command that restores the same selection in the same cluster to the moment `cursor`. */
 export function repeatCommand(values: SettingValues, cursor: string): string {
-  const words = REPEATED.flatMap((name) => {
+  return ['keymesh restore --at', cursor, ...repeatedWords(values)].join(' ')
+}
+
+/** The `keymesh undo` with the same selection in the same cluster, between two cursors. */
+export function repeatUndoCommand(values: SettingValues, since: string, until: string): string {
+  return ['keymesh undo --since', since, '--until', until, ...repeatedWords(values)].join(' ')
+}
+
+function repeatedWords(values: SettingValues): readonly string[] {
+  return REPEATED.flatMap((name) => {
     const [flag, value] = [`--${kebab(name)}`, values.get(name) ?? false]
     if (typeof value === 'boolean') return value ? [flag] : []
     const items = name === 'timeout' ? [formatDuration(Number(value))] : [value].flat()
     return items.flatMap((item) => [flag, quoteWord(String(item))])
   })
-  return ['keymesh restore --at', cursor, ...words].join(' ')
 }
 
 /**

@@ -15,6 +15,7 @@ import {
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { COMMAND_BYTES_MAX, FRAME_BODY_BYTES_MAX } from '../../base/protocol/limits.ts'
+import { ORIGINS_SINCE } from '../../base/protocol/origin.ts'
 import { type Stamp, stampAt } from '../../base/protocol/stamp.ts'
 
 /** The data of a command entry: one batch of proposals. */
@@ -30,6 +31,8 @@ export interface EntryBody {
   readonly countsDatabases: boolean
   /** See VersionedLimits. From version 4. */
   readonly hasLargeTables: boolean
+  /** Whether the history records the origin of each change. From version 5. */
+  readonly recordsOrigins: boolean
   /** The group time at which the leader proposed the entry, in Unix ms. */
   readonly time: number
   /** The stamp that the leader proposed; see `entryStamp`. It is 0 before version 4. */
@@ -49,7 +52,7 @@ export interface EntryHead extends Pick<EntryBody, 'time' | 'stamp'> {
 }
 
 /** The last cluster version that changed how entries are applied. */
-const VERSION_MAX = LARGE_TABLES_SINCE
+const VERSION_MAX = ORIGINS_SINCE
 /** The commands of the entries that this node has checked or proposed, until it applies them. */
 const DECODED = new WeakMap<Uint8Array, readonly (Command | undefined)[]>()
 /** This bit of the version byte marks an entry of a shared log. */
@@ -126,6 +129,7 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
     separatesReplies,
     countsDatabases: version >= SECTIONS_SINCE,
     hasLargeTables: version >= LARGE_TABLES_SINCE,
+    recordsOrigins: version >= ORIGINS_SINCE,
     time,
     stamp,
     commands,

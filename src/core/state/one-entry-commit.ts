@@ -32,6 +32,7 @@ export function commitInOneEntry(
     const admission = state.admit({ session, seq, ackedUpTo, knownApplied })
     if ('type' in admission) return i === 0 ? admission : SKIPPED
     admissions.push(admission)
+    state.history.beginCommand(command)
   }
   const result = run(command, operation, states, admissions)
   states[0]?.storeResult(admissions[0] as Admission, seq, result)

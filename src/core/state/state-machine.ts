@@ -307,11 +307,9 @@ export class StateMachine {
   }
 
   /** Call before `run` or `admit`, for the commands of one entry. */
-  beginEntry(
-    { index, term }: LogPosition,
-    { time, flagsCounters, separatesReplies, countsDatabases, hasLargeTables }: EntryBody,
-    stamp: Stamp
-  ): void {
+  beginEntry({ index, term }: LogPosition, body: EntryBody, stamp: Stamp): void {
+    const { time, flagsCounters, separatesReplies, countsDatabases, hasLargeTables } = body
+    this.history.beginEntry(body)
     this.limits.select(hasLargeTables)
     this.#separatesReplies = separatesReplies
     this.#flagsCounters = flagsCounters
@@ -438,6 +436,7 @@ export class StateMachine {
   run(command: Command): ApplyResult {
     const { operation } = command
     if (this.chunks.pending && !runsBesideChunks(operation)) return { type: 'skipped' }
+    this.history.beginCommand(command)
     if (isDecision(operation))
       return { type: 'result', result: runDecision(this, command, operation, this.#nextContext()) }
     if (isExpiry(operation))

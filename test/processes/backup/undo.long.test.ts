@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { z } from 'zod'
 import { connect } from '../../../src/client/connect.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
+import { BANK, Bank } from '../../simulation/backup/bank-fixture.ts'
 import { BIN, runCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { RawClient } from '../redis/raw-client.ts'
@@ -105,6 +106,53 @@ test('a restore names the indexes that its undo keeps', async () => {
   await keymesh(['table', 'drop-index', 'users', 'byEmail'])
   const report = await keymesh(['restore', '--at', at, '--table', 'users'])
   expect(report).toContain('an undo keeps the index users byEmail')
+  await keymesh(['table', 'drop-index', 'users', 'byEmail'])
+  const json = await keymesh(['restore', '--at', at, '--table', 'users', '--json'])
+  expect(JSON.parse(json).warnings).toEqual([expect.stringContaining('an undo keeps the index')])
+})
+
+test('a restore keeps the total of a busy bank', async () => {
+  await using kv = await connect({ seeds: environment.KEYMESH_SEED, timeout: 60_000 })
+  const bank = new Bank(2_000)
+  await bank.setAll(kv)
+  const at = await cursor()
+  await bank.setAll(kv, 1)
+  bank.start(kv, 4, 5)
+  await keymesh(['restore', '--at', at, '--prefix', BANK])
+  await bank.stop()
+  expect(await bank.totalIn(kv)).toBe(bank.total)
+})
+
+test('an undo reverts only the mistake, and lists what it skips', async () => {
+  await using kv = await connect({ seeds: environment.KEYMESH_SEED, timeout: 60_000 })
+  const set = (value: number, ...keys: string[]) => kv.batch(keys.map((put) => ({ put, value })))
+  await set(1, 'price/a', 'price/b', 'price/c', 'price/d')
+  const since = await cursor()
+  await set(0, 'price/a', 'price/b')
+  await set(0, 'price/c', 'price/new')
+  await set(0, 'price/d', 'sale')
+  const undo = ['undo', '--since', since, '--until', await cursor(), '--prefix', 'price/']
+  await set(2, 'price/b')
+  expect(await keymesh(undo, 2)).toContain('or --yes to confirm')
+  expect(JSON.parse(await keymesh([...undo, '--dry-run', '--json']))).toMatchObject({
+    ...{ dryRun: true, reverted: 1, skipped: 2, replace: { key: 1 }, delete: { key: 1 } },
+    skips: [
+      { reason: 'outside', name: 'sale', writes: 1 },
+      { reason: 'changed', name: 'price/b', writes: 2 }
+    ]
+  })
+  const { code, stdout, stderr } = await runCommand([...undo, '--yes'], { environment })
+  expect(stderr).toContain(`finish it with "keymesh undo --since ${since} --until`)
+  expect(String(stdout)).toContain('with 2 writes: key price/b has changed since\n')
+  expect(String(stdout)).toContain(
+    'reverted 1 transaction: replaced 1 key, deleted 1 key; skipped 2'
+  )
+  expect(code).toBe(1)
+  expect(await keymesh(['scan', '--prefix', 'price/'])).toBe(
+    'price/a\t0\nprice/b\t2\nprice/c\t1\nprice/d\t0\n'
+  )
+  await redis('set mistake 1', '+OK')
+  expect(await keymesh(['undo', '--since', since], 2)).toContain('the Redis key')
 })
 
 test('a backup of the past has a deleted file, and can be the base of an increment', async () => {
@@ -142,6 +190,9 @@ test.each([
   ['restore --dry-run file', 2, '--dry-run needs --at'],
   ['changes a --from 10m', 2, 'give a time with --since'],
   ['watch a --from m1-0123abcd-1', 2, 'with --since'],
+  ['undo', 2, '--since is required'],
+  ['undo --since now --prefix typo/', 1, 'no writes of keys below "typo/"'],
+  ['undo --since now --until 1s', 2, '--until is earlier than --since'],
   ['restore', 2, 'give a backup FILE'],
   ['backup --at now --since old new', 2, 'cannot be combined']
 ])('%s is refused', async (command, code, message) => {

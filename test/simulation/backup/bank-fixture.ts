@@ -1,5 +1,6 @@
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { hasCode, isTemporary } from '../../../src/client/promises.ts'
+import type { Snapshot } from '../../../src/client/snapshot-api.ts'
 import { toArray } from '../files/workload.ts'
 
 export const BANK = 'account/'
@@ -25,7 +26,7 @@ export class Bank {
     while (puts.length > 0) await kv.batch(puts.splice(0, 1_000))
   }
 
-  async totalIn(kv: KeyMesh): Promise<number> {
+  async totalIn(kv: Pick<Snapshot, 'scan'>): Promise<number> {
     const entries = await toArray(kv.scan<number>({ prefix: BANK }))
     return entries.reduce((sum, { value }) => sum + value, 0)
   }

@@ -31,6 +31,8 @@ export interface MergeSpec
   readonly upTo?: Stamp | undefined
   /** Defaults to true. */
   readonly previous?: boolean
+  /** See `HistoryQuery`. */
+  readonly details?: boolean
   /** How far to read ahead of the consumer. */
   readonly bufferBytes?: number
 }
@@ -144,7 +146,7 @@ export class ChangeMerger {
   }
 
   #readFrom(since: Stamp): void {
-    const { groups, previous = true, upTo = Infinity } = this.#spec
+    const { groups, previous = true, details, upTo = Infinity } = this.#spec
     const spec = { ...this.#spec, sendPoll: this.#sendPoll, prefersLeaders: true }
     this.#keptUpTo = upTo
     this.#feeds = groups.map((group) => newFeed(group, { position: 0 }))
@@ -159,7 +161,7 @@ export class ChangeMerger {
         this.#onReadable()
       }
     })
-    this.#poller.start(this.#feeds, { since, previous })
+    this.#poller.start(this.#feeds, { since, previous, details })
   }
 
   readonly #sendPoll: PollSender = (poll, send, done) => {

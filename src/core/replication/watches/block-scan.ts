@@ -140,7 +140,7 @@ export class BlockScan {
     if (this.isAtEnd) return false
     if (!this.#splitsPositions && this.mayEnd && this.#budget.bytes <= 0) return false
     this.#last = change
-    this.#contents.offer(copies ? copyOf(change) : change, change.ordinal, change.previous)
+    this.#contents.offer(copies ? copyOf(change) : change, change.ordinal, change)
     return true
   }
 

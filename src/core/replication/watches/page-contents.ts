@@ -1,12 +1,14 @@
 import {
   bytesOfChange,
+  type ChangeDetails,
   type ChangeDraft,
   isWithin,
   type WatchedChange,
   type WatchedRecord,
   type WatchQuery
 } from '../../../base/protocol/watch.ts'
-import { changedKey, changedRecord, decodeRecord } from '../../state/keys.ts'
+import type { RecordedKey } from '../../state/history/changes.ts'
+import { changedKey, changedRecord, decodeRecord, type KeyRecord } from '../../state/keys.ts'
 import type { StampedChange } from './watch-history.ts'
 
 /** What a poll may still return, examine in memory, and read of the stored history. */
@@ -32,8 +34,9 @@ export class PageContents {
     this.#budget = budget
   }
 
-  /** `previous` is the encoded record before the change. */
-  offer(change: StampedChange, ordinal: number, previous?: Uint8Array): void {
+  /** Only a change from the stored history is `recorded`. */
+  offer(change: StampedChange, ordinal: number, recorded?: RecordedKey): void {
+    const previous = recorded?.previous
     const { span, stamps, history } = this.#query
     const { position, revision, expired, stamp } = change
     const key = changedKey(change)
@@ -43,11 +46,18 @@ export class PageContents {
     if (record?.attributes !== undefined) watched.attributes = record.attributes
     if (stamps && stamp > 0) watched.stamp = stamp
     if (history?.previous && previous !== undefined) watched.previous = watchedRecord(previous)
+    if (history?.details && recorded !== undefined) watched.details = detailsOf(recorded, record)
     const bytes = bytesOfChange(watched) + 16
     this.bytes += bytes
     this.#budget.bytes -= bytes
     this.changes.push(watched)
   }
+}
+
+function detailsOf({ origin, previous }: RecordedKey, after: KeyRecord | undefined): ChangeDetails {
+  const before = previous && decodeRecord(previous)
+  const isLeased = (after?.lease ?? before?.lease) !== undefined
+  return { origin, isLeased, expiresAt: after?.expiresAt, previousExpiresAt: before?.expiresAt }
 }
 
 function watchedRecord(encoded: Uint8Array): WatchedRecord {

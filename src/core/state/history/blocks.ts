@@ -17,9 +17,9 @@ import type { PageDifference } from './page-difference.ts'
  * much its entry's stamp exceeds the highest so far · by how much its own is below that · flags u8.
  * Then follow
  *
- *   for a key:    position, ordinal, revision · row key · [record before] · [record after]
- *   for a page:   row key · [bytes before] · [bytes after] · [lengths of the two kept ranges]
- *   for a flush:  section · [floor before] · [floor after]
+ *   for a key:    position, ordinal, revision · row key · [record before] · [record after] ·
+ *   [origin] for a page:   row key · [bytes before] · [bytes after] · [lengths of the two kept
+ *   ranges] for a flush:  section · [floor before] · [floor after]
  */
 
 const FLAG = {
@@ -27,7 +27,10 @@ const FLAG = {
   after: 2,
   expired: 4,
   flushed: 8,
+  /** Only for a page. */
   kept: 16,
+  /** Only for a key. It needs cluster version 5. */
+  origin: 16,
   page: 32,
   flush: 64,
   all: 127
@@ -98,14 +101,15 @@ const presence = (before: unknown, after: unknown): number =>
 export function writeKey(
   writer: ByteWriter,
   { position, revision, rowKey, record, expired }: KeyChange,
-  { ordinal, previous, wasFlushed }: Pick<RecordedKey, 'ordinal' | 'previous' | 'wasFlushed'>
+  recorded: Pick<RecordedKey, 'ordinal' | 'previous' | 'wasFlushed' | 'origin'>
 ): void {
-  writer.u8(
-    presence(previous, record) | (expired ? FLAG.expired : 0) | (wasFlushed ? FLAG.flushed : 0)
-  )
+  const { ordinal, previous, wasFlushed, origin } = recorded
+  const cause = (expired ? FLAG.expired : 0) | (wasFlushed ? FLAG.flushed : 0)
+  writer.u8(presence(previous, record) | cause | (origin === undefined ? 0 : FLAG.origin))
   writer.varint(position).varint(ordinal).varint(revision).bytes(rowKey)
   if (previous !== undefined) writer.bytes(previous)
   if (record !== undefined) writer.bytes(record)
+  if (origin !== undefined) writer.varint(origin)
 }
 
 export function writePage(
@@ -164,6 +168,7 @@ function readKey(reader: ByteReader, flags: number, stamp: Stamp): RecordedKey {
     rowKey: reader.bytes(),
     previous: flags & FLAG.before ? reader.bytes() : undefined,
     record: flags & FLAG.after ? reader.bytes() : undefined,
+    ...(flags & FLAG.origin ? { origin: reader.varint() } : {}),
     expired: (flags & FLAG.expired) !== 0,
     wasFlushed: (flags & FLAG.flushed) !== 0
   }

@@ -1,4 +1,5 @@
 import type { Boundary } from '../../../base/protocol/history-operation.ts'
+import type { Origin } from '../../../base/protocol/origin.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { KeyChange } from '../keys.ts'
@@ -15,6 +16,8 @@ export interface RecordedKey extends KeyChange {
   readonly previous: Uint8Array | undefined
   /** Whether this deletes a record that has been invisible since a flush of its database. */
   readonly wasFlushed: boolean
+  /** Absent before cluster version 5. */
+  readonly origin?: Origin | undefined
 }
 
 /** A change of a page, or of the owner of a page set. */

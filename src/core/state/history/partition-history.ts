@@ -2,12 +2,15 @@ import { assert } from '../../../base/platform/assert.ts'
 import { firstIndex } from '../../../base/platform/binary-search.ts'
 import type { ByteWriter } from '../../../base/protocol/bytes.ts'
 import type { HistoryVersion } from '../../../base/protocol/cluster-map.ts'
+import type { Command } from '../../../base/protocol/command.ts'
 import type { Boundary, HistoryOperation } from '../../../base/protocol/history-operation.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import { type Origin, originOf, SINGLE_COMMAND } from '../../../base/protocol/origin.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { StateDamaged } from '../damage.ts'
 import type { ChangeRecorder, KeyChange } from '../keys.ts'
+import type { EntryBody } from '../log-entry.ts'
 import { type ItemHash, MultisetHash } from '../multiset-hash.ts'
 import { recordHash, sealRecord } from '../record-hash.ts'
 import { blockKey, HISTORY_PREFIX } from '../row-keys.ts'
@@ -60,6 +63,8 @@ export class PartitionHistory implements ChangeRecorder {
   /** The hash of the head in the table. A partition that never had a history has no such row. */
   #storedHash: ItemHash
   #isFlushed = true
+  /** That of the command being applied, or undefined if its entry records none. */
+  #origin: Origin | undefined
 
   /** Throws Malformed. */
   constructor(deps: HistoryDeps) {
@@ -156,12 +161,25 @@ export class PartitionHistory implements ChangeRecorder {
     return decodeBlock(this.#rowOf(block))
   }
 
+  beginEntry({ recordsOrigins }: Pick<EntryBody, 'recordsOrigins'>): void {
+    this.#origin = recordsOrigins ? SINGLE_COMMAND : undefined
+  }
+
+  /** Every command that writes for a transaction has the session and number of that transaction. */
+  beginCommand(command: Command): void {
+    if (this.#origin === undefined || !this.isRecording) return
+    const { type } = command.operation
+    const commits =
+      type === 'transact' || type === 'decide' || type === 'commit' || type === 'resolve'
+    this.#origin = commits ? originOf(command) : SINGLE_COMMAND
+  }
+
   recordKey(change: KeyChange, previous: Uint8Array | undefined, wasFlushed: boolean): void {
     const writer = this.#beginChange()
     const head = this.#head
     head.ordinal = change.position === head.open.position ? head.ordinal + 1 : 0
     head.open.position = change.position
-    writeKey(writer, change, { ordinal: head.ordinal, previous, wasFlushed })
+    writeKey(writer, change, { ordinal: head.ordinal, previous, wasFlushed, origin: this.#origin })
     this.#endChange()
   }
 

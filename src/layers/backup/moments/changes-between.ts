@@ -7,7 +7,8 @@ import { ChangeMerger, type MergeSpec } from '../../../client/operations/changes
 import type { WatchContext } from '../../../client/operations/watches/watch-context.ts'
 import type { Batches } from '../merge.ts'
 
-export interface ChangesQuery extends Pick<MergeSpec, 'since' | 'previous' | 'timeoutMs'> {
+export interface ChangesQuery
+  extends Pick<MergeSpec, 'since' | 'previous' | 'details' | 'timeoutMs'> {
   readonly upTo: Stamp
   readonly prefix: Uint8Array
   readonly partitions: number

@@ -9,7 +9,7 @@ test('an entry body round-trips', () => {
     fc.property(
       fc.maxSafeNat(),
       commands,
-      fc.constantFrom(1, 2, 3, 4),
+      fc.constantFrom(1, 2, 3, 4, 5),
       (time, original, version) => {
         const flagsCounters = version > 1
         expect(decodeBody(encodeBody(time, original, version, 7))).toEqual({
@@ -17,6 +17,7 @@ test('an entry body round-trips', () => {
           separatesReplies: version > 2,
           countsDatabases: version > 2,
           hasLargeTables: version > 3,
+          recordsOrigins: version > 4,
           time,
           stamp: version > 3 ? 7 : 0,
           commands: original
@@ -39,6 +40,6 @@ test('an invalid body throws Malformed', () => {
   const body = encodeBody(5, [Uint8Array.of(1, 2)])
   expect(() => decodeBody(body.subarray(0, body.length - 1))).toThrow(Malformed)
   expect(() => decodeBody(Uint8Array.of(...body, 0))).toThrow(Malformed)
-  expect(() => decodeBody(Uint8Array.of(5, 0, 0))).toThrow(/version/)
+  expect(() => decodeBody(Uint8Array.of(6, 0, 0))).toThrow(/version/)
   expect(() => decodeBody(Uint8Array.of(1, 0, 0xff, 0xff, 0xff, 0xff, 1))).toThrow(Malformed)
 })

@@ -1,0 +1,86 @@
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
+import type { Change } from '../../layers/backup/stores/store-restore.ts'
+import type { Skip, UndoneTransaction } from '../../layers/backup/undo/undo.ts'
+import { formatCount } from '../progress.ts'
+import { escapeControls, formatBytes } from '../table.ts'
+import { ChangeSummary } from './change-summary.ts'
+
+interface ListedSkip {
+  readonly time: string
+  readonly skip: Skip
+  /** The first few of the transaction. */
+  readonly changes: ChangeSummary
+}
+
+const CHANGES_PER_SKIP = 10
+const EXPLANATIONS: Readonly<Record<Skip['reason'], string>> = {
+  changed: 'has changed since',
+  outside: 'is outside the selection',
+  leased: 'was leased to a lock',
+  lost: 'had a damaged value, which the history lacks',
+  too_large: 'and the other keys had more data than one transaction can write',
+  definition: 'defines a table; "keymesh restore --at" can restore that',
+  dropped: 'is in a table that was dropped; "keymesh restore --at" can restore that',
+  index: 'would violate an index of its table'
+}
+
+/** Counts the outcomes of an undo, and keeps the first few. */
+export class UndoReport {
+  readonly counts = { reverted: 0, alreadyReverted: 0, skipped: 0 }
+  readonly #changes: ChangeSummary
+  readonly #skips: ListedSkip[] = []
+  readonly #listedMax: number
+  readonly #timeOf: (stamp: Stamp) => string
+
+  constructor(listedMax: number, timeOf: (stamp: Stamp) => string) {
+    this.#changes = new ChangeSummary(listedMax)
+    this.#listedMax = listedMax
+    this.#timeOf = timeOf
+  }
+
+  add({ stamp, changes, outcome }: UndoneTransaction): void {
+    if (outcome === 'already_reverted') this.counts.alreadyReverted++
+    else if (outcome === 'reverted') {
+      this.counts.reverted++
+      for (const change of changes) this.#changes.add(change)
+    } else if (this.counts.skipped++ < this.#listedMax) {
+      const summary = new ChangeSummary(CHANGES_PER_SKIP)
+      for (const change of changes) summary.add(change)
+      this.#skips.push({ time: this.#timeOf(stamp), skip: outcome, changes: summary })
+    }
+  }
+
+  lines(isDryRun: boolean): readonly string[] {
+    const { reverted, alreadyReverted, skipped } = this.counts
+    const [revert, skip] = isDryRun ? ['would revert', 'would skip'] : ['reverted', 'skipped']
+    const skips = this.#skips.map(({ time, skip: why, changes }) => {
+      const subject = `the transaction of ${time} with ${formatCount(changes.total, 'write')}`
+      return `${skip} ${subject}: ${describe(why)} ${EXPLANATIONS[why.reason]}`
+    })
+    const unlisted = skipped - skips.length
+    const effect = this.#changes.describe(isDryRun ? 'present' : 'past')
+    const facts = [
+      `${revert} ${formatCount(reverted, 'transaction')}${reverted > 0 ? `: ${effect}` : ''}`,
+      ...(skipped > 0 ? [`${skip} ${formatCount(skipped, 'transaction')}`] : []),
+      ...(alreadyReverted > 0 ? [`an earlier undo has reverted ${alreadyReverted}`] : [])
+    ]
+    return [
+      ...(isDryRun ? this.#changes.lines() : []),
+      ...skips,
+      ...(unlisted > 0 ? [`and ${formatCount(unlisted, 'more transaction')}; see --limit`] : []),
+      facts.join('; ')
+    ]
+  }
+
+  json(): object {
+    const skips = this.#skips.map(({ time, skip: { reason, kind, name }, changes }) => ({
+      ...{ time, reason, kind, name: typeof name === 'string' ? name : jsonBytes(name) },
+      ...{ writes: changes.total, changes: changes.json() }
+    }))
+    return { ...this.counts, ...this.#changes.counts, changes: this.#changes.json(), skips }
+  }
+}
+
+const describe = ({ kind, name }: Pick<Change, 'kind' | 'name'>): string =>
+  `${kind} ${typeof name === 'string' ? escapeControls(name) : formatBytes(name)}`

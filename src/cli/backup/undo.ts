@@ -1,0 +1,116 @@
+import process from 'node:process'
+import { dateOfMoment, dateOfStamp } from '../../base/protocol/dates.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import type { Stamp } from '../../base/protocol/stamp.ts'
+import { createCallContext } from '../../client/operations/call-context.ts'
+import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
+import { quoteKey } from '../../layers/backup/selection.ts'
+import { Undo, type WindowSummary } from '../../layers/backup/undo/undo.ts'
+import { InvalidOptions } from '../../node/options.ts'
+import { confirm } from '../confirm.ts'
+import { withRouter } from '../connection.ts'
+import { NO_PREFIX } from '../input.ts'
+import { printMessage } from '../output.ts'
+import { formatCount, withProgress } from '../progress.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { LISTED_DEFAULT } from './change-summary.ts'
+import { incomplete } from './incomplete.ts'
+import { stampOf } from './moment.ts'
+import { readChoice } from './names.ts'
+import { repeatUndoCommand } from './restore-commands.ts'
+import { type Target, targetOf } from './target.ts'
+import { UndoReport } from './undo-report.ts'
+
+interface Job extends Invocation {
+  readonly target: Target
+  readonly since: Stamp
+  readonly until: Stamp
+  readonly prefix: Uint8Array
+  readonly isDryRun: boolean
+}
+
+/** `keymesh undo`. */
+export async function undo(invocation: Invocation): Promise<CommandResult> {
+  const { values, connection, signal } = invocation
+  if (!values.has('since'))
+    throw new InvalidOptions('--since is required; give the time at which the mistake began')
+  const prefix = readChoice(values, { prefix: NO_PREFIX }).selection.from
+  const isDryRun = values.get('dryRun') === true
+  return await withRouter(connection, signal, async (router) => {
+    const target = targetOf(router, invocation)
+    const since = await stampOf(router, target, String(values.get('since')), '--since')
+    const until = await stampOf(router, target, String(values.get('until') ?? 'now'), '--until')
+    if (until < since) throw new InvalidOptions('--until is earlier than --since')
+    const request = { since, until, prefix, isDryRun }
+    const context = createCallContext(router)
+    return await run(
+      { ...invocation, ...request, target },
+      new Undo({ ...target, ...request, context })
+    )
+  })
+}
+
+async function run(job: Job, undoing: Undo): Promise<CommandResult> {
+  const { target, values, connection, signal, isDryRun } = job
+  const { map } = target
+  const summary = await withProgress({ label: 'reading the history', ...connection }, (progress) =>
+    undoing.open((fraction) => {
+      progress.fraction = fraction
+    })
+  )
+  if (summary.writes === 0) throw nothingWritten(job)
+  const cursorOf = (stamp: Stamp): string => formatMomentCursor(map, stamp)
+  const command = repeatUndoCommand(values, cursorOf(job.since), cursorOf(job.until))
+  const window = { since: isoOf(job, job.since), until: isoOf(job, job.until), command }
+  if (!isDryRun && !(await isConfirmed(job, summary))) {
+    const json = () => ({ ...window, dryRun: false, reverted: 0 })
+    return { json, plain: () => 'nothing was changed', exitCode: EXIT.no }
+  }
+  const advice = `finish it with "${command}"`
+  if (!isDryRun && !connection.isQuiet) printMessage(`if the undo is interrupted, ${advice}`)
+  const limit = (values.get('limit') as number | undefined) ?? LISTED_DEFAULT
+  const report = new UndoReport(limit, (stamp) => new Date(dateOfStamp(map, stamp)).toISOString())
+  await withProgress({ label: isDryRun ? 'checking' : 'reverting', ...connection }, (progress) =>
+    undoing.run((transaction) => {
+      report.add(transaction)
+      progress.keys += transaction.changes.length
+      progress.fraction = progress.keys / summary.writes
+    })
+  ).catch((error: unknown) => {
+    throw isDryRun ? error : incomplete('undo', error, signal, advice)
+  })
+  return {
+    json: () => ({ ...window, dryRun: isDryRun, ...report.json() }),
+    plain: () =>
+      [...report.lines(isDryRun), ...(isDryRun ? [`to do this: ${command}`] : [])].join('\n'),
+    exitCode: report.counts.skipped > 0 && !isDryRun ? EXIT.no : EXIT.done
+  }
+}
+
+/** As a restore does, it asks before it deletes anything, and if no selection was given. */
+async function isConfirmed(job: Job, { writes, hasCreations }: WindowSummary): Promise<boolean> {
+  const { values, prefix, signal } = job
+  if (values.get('yes') === true || (!hasCreations && prefix.length > 0)) return true
+  const effect =
+    `this would revert up to ${formatCount(writes, 'write')} of ${describeWindow(job)}` +
+    (hasCreations ? ', and delete the keys that they created' : '')
+  if (process.stdin.isTTY) return await confirm(`${effect}. Continue?`, signal)
+  throw new InvalidOptions(
+    `${effect}. Nothing was changed; add --dry-run to list the changes, or --yes to confirm`
+  )
+}
+
+function nothingWritten(job: Job): Error {
+  const message =
+    `the history has no writes of ${describeWindow(job)}; check the name and the times. ` +
+    '--until excludes the writes of its own millisecond'
+  return errorOf(failure('not_found', message))
+}
+
+function describeWindow(job: Job): string {
+  const keys = job.prefix.length === 0 ? 'any keys' : `keys below ${quoteKey(job.prefix)}`
+  return `${keys} from ${isoOf(job, job.since)} to ${isoOf(job, job.until)}`
+}
+
+const isoOf = ({ target }: Job, moment: Stamp): string =>
+  new Date(dateOfMoment(target.map, moment)).toISOString()
