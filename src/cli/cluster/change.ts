@@ -25,6 +25,7 @@ import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { MoveEstimate } from './move-estimate.ts'
 import { pause } from './poll.ts'
 import { LOGS_CHANGING, shortNames, shortNodeNames } from './status.ts'
 
@@ -33,8 +34,6 @@ type NodeChange = 'drain' | 'undrain' | 'remove'
 const POLL_INTERVAL_MS = 1_000
 /** The timeout of one status poll. It allows for an election, which a replica move can cause. */
 const POLL_TIMEOUT_MS = 30_000
-/** The remaining time is shown only after this delay, because earlier estimates are unreliable. */
-const ESTIMATE_AFTER_MS = 5_000
 
 interface WaitOptions {
   readonly signal: AbortSignal
@@ -199,7 +198,7 @@ async function waitForMoves(
   first: PlacementStatus,
   { signal, showsProgress, isDone }: WaitOptions
 ): Promise<PlacementStatus> {
-  const progress = new MoveProgress(router.clock.monotonic())
+  const progress = new MoveProgress()
   let placement = first
   let previousLine = ''
   while (!isDone(placement)) {
@@ -233,33 +232,23 @@ function describeBlockers(view: ClusterView): readonly string[] {
   return blockers.map((delay) => `${reasonOf(delay, name)} (${delay.remedy})`)
 }
 
-/** Estimates the remaining time of the moves from the duration of the completed ones. */
 export class MoveProgress {
-  readonly #startedAt: number
-  #peakMoves = 0
-
-  constructor(now: number) {
-    this.#startedAt = now
-  }
+  readonly #estimate = new MoveEstimate()
 
   /** Returns a progress line, or '' if no move is left and nothing is blocked. */
-  describe({ view, waiting }: PlacementStatus, now: number): string {
-    const remaining = view.moving.length + waiting.length
+  describe(placement: PlacementStatus, now: number): string {
+    const { view, waiting } = placement
     const blockers = describeBlockers(view)
-    if (remaining === 0) return blockers.join('; ')
-    this.#peakMoves = Math.max(this.#peakMoves, remaining)
-    const copiedBytes = view.moving.reduce((sum, { sentBytes }) => sum + sentBytes, 0)
-    const copied = copiedBytes > 0 ? ` (${formatRoundedSize(copiedBytes)} copied so far)` : ''
-    const completed = this.#peakMoves - remaining
-    const elapsedMs = now - this.#startedAt
+    if (view.moving.length + waiting.length === 0) return blockers.join('; ')
+    const { copiedShare = 0, remainingMs } = this.#estimate.update(placement, now)
+    const sentBytes = view.moving.reduce((sum, move) => sum + move.sentBytes, 0)
+    const sent = sentBytes > 0 ? ` (${formatRoundedSize(sentBytes)} copied so far)` : ''
     const isStuck = delaysOf(view).some(({ work, blocked }) => blocked && work !== 'merge')
-    const canEstimate = completed > 0 && elapsedMs >= ESTIMATE_AFTER_MS && !isStuck
     const counts = [
-      `${view.moving.length} moving${copied}`,
+      `${view.moving.length} moving${sent}`,
       `${waiting.length} waiting`,
-      ...(canEstimate
-        ? [`about ${formatRoundedDuration((elapsedMs / completed) * remaining)} left`]
-        : [])
+      ...(copiedShare > 0 ? [`${Math.floor(100 * copiedShare)}% of the data copied`] : []),
+      ...(remainingMs && !isStuck ? [`about ${formatRoundedDuration(remainingMs)} left`] : [])
     ]
     return [counts.join(', '), ...blockers].join('; ')
   }

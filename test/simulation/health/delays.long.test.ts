@@ -95,7 +95,7 @@ test('a stuck removal names the node that it needs, and promises no time', () =>
   nodeOf(cluster, 3).kill()
   cluster.run(5_000)
   expect(requestChange(cluster, remove)).toBe('')
-  const progress = new MoveProgress(cluster.sim.now)
+  const progress = new MoveProgress()
   progress.describe(placementOf(cluster), cluster.sim.now)
   cluster.run(20_000)
   const placement = placementOf(cluster)

@@ -57,14 +57,31 @@ function at(moving: number, waiting: number, sentBytes = 0): PlacementStatus {
   }
 }
 
-test('the remaining time is estimated once some moves have finished', () => {
-  const progress = new MoveProgress(1_000)
-  expect(progress.describe(at(0, 20), 1_000)).toBe('0 moving, 20 waiting')
-  expect(progress.describe(at(8, 12, 1_048_576), 9_000)).toBe(
+/** The status while the partitions from `first` to 20 have yet to move, eight at a time. */
+function movesFrom(first: number, sentBytes = 0): PlacementStatus {
+  const { view, ...rest } = at(21, 0, sentBytes)
+  const pending = view.moving.slice(first)
+  const waiting = pending.slice(8).map(({ group }) => ({ group, nodes: ['a'] }))
+  return { ...rest, view: { ...view, moving: pending.slice(0, 8) }, waiting }
+}
+
+test('without sizes, the remaining time is estimated once enough moves have finished', () => {
+  const progress = new MoveProgress()
+  expect(progress.describe(movesFrom(1, 1_048_576), 1_000)).toBe(
     '8 moving (8.0 MiB copied so far), 12 waiting'
   )
-  expect(progress.describe(at(8, 2), 31_000)).toBe('8 moving, 2 waiting, about 30s left')
-  expect(progress.describe(at(0, 0), 40_000)).toBe('')
+  expect(progress.describe(movesFrom(5), 31_000)).toBe('8 moving, 8 waiting')
+  expect(progress.describe(movesFrom(13), 61_000)).toBe('8 moving, 0 waiting, about 30s left')
+  expect(progress.describe(movesFrom(13), 71_000)).toBe('8 moving, 0 waiting, about 20s left')
+  expect(progress.describe(movesFrom(13), 95_000)).toBe('8 moving, 0 waiting')
+  expect(progress.describe(movesFrom(21), 96_000)).toBe('')
+})
+
+test.each([1, 2])('the first %i finished moves are no evidence for the others', (first) => {
+  const progress = new MoveProgress()
+  progress.describe(movesFrom(0), 1_000)
+  for (const now of [2_000, 38_000])
+    expect(progress.describe(movesFrom(first), now)).not.toContain('left')
 })
 
 test('placement is settled only when all leaders confirm it and no move waits', () => {

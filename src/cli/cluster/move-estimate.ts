@@ -1,0 +1,89 @@
+import type { PlacementStatus } from '../../base/protocol/cluster-operation.ts'
+import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { type GroupId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { groupsByLog } from '../../base/protocol/log-placement.ts'
+
+const ESTIMATE_AFTER_MS = 5_000
+/** The share of the work that must be done first, if it is measured in bytes or else in moves. */
+const EVIDENCE = { bytes: 0.05, moves: 0.25 }
+/** With less data per partition, the time goes to the steps of a move rather than to copying. */
+const COPY_BYTES_MIN = 64 * 1024
+
+interface Copy {
+  readonly bytes: number
+  readonly copiedBytes: number
+}
+
+export interface Estimate {
+  /** The finished share of all bytes; absent unless the leaders report the sizes. */
+  readonly copiedShare?: number
+  /** Absent until enough work has been seen to finish. */
+  readonly remainingMs?: number
+}
+
+/** Follows the moves of partitions, and extrapolates from their progress so far. */
+export class MoveEstimate {
+  /** Every partition that has had to move, with its size once that is known. */
+  readonly #copies = new Map<GroupId, Copy | undefined>()
+  /** The first progress. The time before it went to planning and to splitting logs. */
+  #first: { readonly at: number; readonly share: number; readonly unit: string } | undefined
+  #last = { at: 0, share: 0 }
+
+  /** Call it with each status. */
+  update({ view, waiting }: PlacementStatus, now: number): Estimate {
+    const pending = new Set([...view.moving, ...waiting].map(({ group }) => group))
+    // The system group is tiny, so its move says nothing about the others.
+    pending.delete(SYSTEM_GROUP)
+    const reported = copiesIn(view)
+    for (const group of pending) {
+      const [known, latest] = [this.#copies.get(group), reported.get(group)]
+      // A snapshot that has arrived is no longer reported, while its move goes on.
+      this.#copies.set(
+        group,
+        latest?.copiedBytes || !known?.copiedBytes ? (latest ?? known) : known
+      )
+    }
+    const copiedShare = this.#copiedShare(pending)
+    const share = copiedShare ?? 1 - pending.size / Math.max(1, this.#copies.size)
+    const remainingMs = this.#remainingMs(share, copiedShare === undefined ? 'moves' : 'bytes', now)
+    return {
+      ...(copiedShare !== undefined && { copiedShare }),
+      ...(remainingMs !== undefined && pending.size > 0 && { remainingMs })
+    }
+  }
+
+  #copiedShare(pending: ReadonlySet<GroupId>): number | undefined {
+    let [total, copied] = [0, 0]
+    for (const [group, copy] of this.#copies) {
+      if (copy === undefined && pending.has(group)) return undefined
+      total += copy?.bytes ?? 0
+      copied += (pending.has(group) ? copy?.copiedBytes : copy?.bytes) ?? 0
+    }
+    return total > COPY_BYTES_MIN * this.#copies.size ? copied / total : undefined
+  }
+
+  #remainingMs(share: number, unit: keyof typeof EVIDENCE, now: number): number | undefined {
+    if (share !== this.#last.share) this.#last = { at: now, share }
+    if (this.#first?.unit !== unit || share < this.#first.share) this.#first = undefined
+    if (share > 0) this.#first ??= { at: now, share, unit }
+    if (this.#first === undefined || share >= 1) return undefined
+    const [doneShare, tookMs] = [share - this.#first.share, this.#last.at - this.#first.at]
+    if (doneShare < EVIDENCE[unit] || tookMs < ESTIMATE_AFTER_MS) return undefined
+    // Moves finish in batches, so time passes without visible progress.
+    const remainingMs = ((1 - share) * tookMs) / doneShare - (now - this.#last.at)
+    return remainingMs > 0 ? remainingMs : undefined
+  }
+}
+
+/** Gives each partition an equal part of its log, which stays right when that log is split. */
+function copiesIn({ map, reports }: ClusterView): ReadonlyMap<GroupId, Copy> {
+  const footprints = [...(reports?.values() ?? [])].flatMap(({ space }) => space?.footprints ?? [])
+  const logs = groupsByLog(map)
+  return new Map(
+    footprints.flatMap(({ log, dataBytes, historyDiskBytes, copiedBytes }) => {
+      const groups = logs.get(log) ?? []
+      const bytes = (dataBytes + historyDiskBytes) / groups.length
+      return groups.map((group) => [group, { bytes, copiedBytes: copiedBytes / groups.length }])
+    })
+  )
+}
