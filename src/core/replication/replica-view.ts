@@ -24,6 +24,8 @@ export interface LogView {
   readonly mayServe: boolean
   /** Whether the state was deleted to make room for a snapshot. The replica counts as damaged. */
   readonly isDiscarded: boolean
+  /** What a follower has stopped for lack of disk space: applying entries, or also storing them. */
+  readonly suspension: 'applying' | 'all' | undefined
   nodeOf(replica: ReplicaId): NodeId | undefined
 }
 

@@ -106,6 +106,11 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'How far back the history of all partitions on this node reaches; 0 while it is off.',
     ({ server }) => historyReachMs(server.host) / 1_000
   ),
+  counter(
+    'keymesh_history_dropped_bytes_total',
+    'History that this node dropped early as a leader, because a disk was short of space.',
+    ({ server }) => server.services.space.drops.totalBytes
+  ),
   gauge(
     'keymesh_history_erasing',
     'Whether history was turned off, and this node has yet to erase the deleted values (1 or 0).',

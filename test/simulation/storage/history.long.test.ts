@@ -1,9 +1,7 @@
 import { expect, test } from 'vitest'
 import { ClusterCut } from '../../../src/client/operations/moments/cut.ts'
-import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import { blockKey, HISTORY_PREFIX } from '../../../src/core/state/row-keys.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { setFreeBytes } from '../../../src/testing/simulation/disk-space.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { ONE_NODE } from '../client/program.ts'
 import { awaitResult, requestChange } from '../harness/cluster.ts'
@@ -31,41 +29,6 @@ test('a log keeps about as much history as its limit', () => {
     expect(historyBytesOn(fixture.leader)).toBeGreaterThan(0.9 * MIB)
   }
   fixture.expectIntact()
-})
-
-test('the history stops growing near a low disk, and yields to that of any voter', () => {
-  const fixture = new Fixture(WITH_HISTORY)
-  const { cluster, leader, nodes } = fixture
-  const write = () => fixture.write(KEYS, 'x'.repeat(12_000))
-  for (let round = 0; round < 3; round++) write()
-  const bytes = historyBytesOn(leader)
-  for (const node of nodes) setFreeBytes(node, 1.5 * NODE_LIMITS.diskLowBytes)
-  cluster.run(500)
-  write()
-  expect(historyBytesOn(leader) / bytes).toBeCloseTo(1, 1)
-  const follower = nodes.find((node) => node !== fixture.leader) as SimulatedNode
-  expect(fileBytesOn(follower)).toBeGreaterThan(2 * MIB)
-  setFreeBytes(follower, NODE_LIMITS.diskLowBytes / 2)
-  expect(cluster.runTo(10_000, () => fileBytesOn(follower) < 1.1 * MIB)).toBe(true)
-})
-
-test('a voter that has died with a low disk limits the history only until replace-after', () => {
-  const fixture = new Fixture(WITH_HISTORY)
-  const { cluster, leader, nodes } = fixture
-  const follower = nodes.find((node) => node !== leader) as SimulatedNode
-  const bytesAfterWrites = (): number => {
-    for (let round = 0; round < 3; round++) fixture.write(KEYS, 'x'.repeat(12_000))
-    return historyBytesOn(leader)
-  }
-  setSettings(fixture, { replaceAfterMs: 30_000 })
-  setFreeBytes(follower, NODE_LIMITS.diskLowBytes / 2)
-  cluster.run(2_000)
-  follower.kill()
-  expect(bytesAfterWrites()).toBeLessThanOrEqual(MIB)
-  cluster.run(30_000)
-  expect(bytesAfterWrites()).toBeGreaterThan(2 * MIB)
-  follower.boot()
-  expect(cluster.runTo(10_000, () => historyBytesOn(leader) <= MIB)).toBe(true)
 })
 
 test('the history survives a split, a merge, a crash of all nodes and a move', () => {
@@ -183,12 +146,4 @@ test.each([ONE_NODE, { nodes: 3 }])('a rewind that meets a lost block fails alon
   const outcome = awaitResult(cluster, (done) => new ClusterCut(router, options).take(done))
   expect(outcome).toMatchObject({ failure: { code: 'compacted' } })
   fixture.expectIntact()
-})
-
-test.each([ONE_NODE, { nodes: 3 }])('disks that fill up at once drop the history: %j', (shape) => {
-  const fixture = new Fixture({ ...shape, ...WITH_HISTORY, limits: { valueFileBytes: MIB / 4 } })
-  const { cluster, nodes } = fixture
-  for (let round = 0; round < 5; round++) fixture.write(KEYS, 'x'.repeat(12_000))
-  for (const node of nodes) setFreeBytes(node, NODE_LIMITS.diskFullBytes / 2)
-  expect(cluster.runTo(10_000, () => nodes.every((node) => fileBytesOn(node) < 2 * MIB))).toBe(true)
 })

@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
-import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
@@ -58,10 +58,7 @@ function isLastRelay({ name, server }: SimulatedNode): boolean {
   return view !== undefined && linksThatNeed(view, new Set([name])).length > 0
 }
 
-/**
- * The node's data takes 70% of the space that snapshots may use. It also gets room for the history
- * that it has missed, because a low disk keeps the last MiB.
- */
+/** The node's data takes 70% of the space that snapshots may use. */
 function checkCatchUp(cluster: SimulatedCluster, node: SimulatedNode): void {
   // One node sends all writes. The session of an idle one may have been evicted, and a write that
   // it sends to the killed leader then has an unknown outcome.
@@ -72,12 +69,9 @@ function checkCatchUp(cluster: SimulatedCluster, node: SimulatedNode): void {
   }
   writeAll()
   const { catchUpBytesMin = 0 } = node.server?.diskMonitor ?? {}
-  const groups = Array.from(node.server?.host.replicas() ?? [], ({ group }) => group)
-  const historyBytes = historyBytesOf(cluster, groups)
   node.kill()
   writeAll()
-  const missedBytes = Math.max(0, historyBytesOf(cluster, groups) - historyBytes)
-  const restore = limitStore(node, catchUpBytesMin + missedBytes + (usedBy(node.store) * 3) / 7)
+  const restore = limitStore(node, catchUpBytesMin + (usedBy(node.store) * 3) / 7)
   node.boot()
   settle(cluster, COPIED_MS_MAX, () => {
     const isBehind = node.server?.health.report.lagging.length !== 0
@@ -86,12 +80,6 @@ function checkCatchUp(cluster: SimulatedCluster, node: SimulatedNode): void {
       : cluster.divergence
   })
   restore()
-}
-
-function historyBytesOf({ intactNodes }: SimulatedCluster, groups: readonly GroupId[]): number {
-  const bytesOf = (group: GroupId): number =>
-    Math.max(...intactNodes.map(({ server }) => server?.host.get(group)?.state.history.bytes ?? 0))
-  return groups.reduce((sum, group) => sum + bytesOf(group), 0)
 }
 
 function checkDrain(cluster: SimulatedCluster, drained: SimulatedNode, low: SimulatedNode): void {

@@ -67,6 +67,9 @@ export class LogReplica implements ReplicaLog {
   readonly largeWrites: LargeWrites
   states: LogState
   isDiscarded = false
+  suspension: ReplicaLog['suspension']
+  /** Even a suspended follower applies the entries up to here, as no snapshot may skip them. */
+  requiredIndex: Index = 0
   /** Whether the host will call `advance` at the end of this turn. Only the host sets this. */
   isDirty = false
   /**

@@ -88,6 +88,19 @@ export class IncomingSnapshots {
     return [...this.#receiving.values()].some(({ space }) => space.isShort)
   }
 
+  /** Whether the last snapshot of some log did not fit on the disk. */
+  get hasLackedRoom(): boolean {
+    return [...this.#findings.values()].some(({ type }) => type === 'too-large')
+  }
+
+  /** Call when snapshots are about to become smaller. Those that wait for space start again. */
+  retryAll(): void {
+    for (const [group, { type }] of this.#findings)
+      if (type === 'too-large') this.#findings.delete(group)
+    for (const [group, { node, receiver }] of this.#receiving)
+      if (receiver.isPaused && this.forget(group)) this.#reply(node, receiver.first, 'refused')
+  }
+
   /** The partitions of the snapshots that are arriving, or whose states are not yet in use. */
   get groups(): ReadonlySet<GroupId> {
     return new Set([...this.#receiving.values()].flatMap(({ manifest }) => manifest.groups))
@@ -304,6 +317,7 @@ export class IncomingSnapshots {
     if (index <= log.states.applied.index || log.raft.term(index) !== splitTerm)
       return this.#deps.flusher.durableIndex(log) >= log.changedAt
     probe('replication: a follower applies a split before a snapshot')
+    log.requiredIndex = index
     log.receive(node, { type: 'heartbeat', from, to, term, commit: index })
     return false
   }

@@ -54,12 +54,20 @@ export interface SnapshotLimits {
   readonly snapshotPageEntries: number
 }
 
+/** How far a transfer is: the partitions that it has sent, and the bytes of the next one. */
+export interface TransferProgress {
+  partitions: number
+  bytes: number
+}
+
 interface SenderDeps {
   /** Returns false if the chunk was not sent; it is then resent after a timeout. */
   readonly send: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   readonly isLinked: (node: NodeId) => boolean
   readonly links: Pick<LinkTimes, 'roundTripMs'>
   readonly isLogFull: () => boolean
+  /** Whether the follower needs a later snapshot, which is smaller. */
+  readonly isOutdated: () => boolean
   readonly limiter: RateLimiter
   readonly now: () => number
   readonly limits: SnapshotLimits
@@ -94,6 +102,7 @@ interface RateLimiterOptions {
 /** Streams one log's flushed state to one follower, using a sliding window. */
 export class SnapshotSender {
   readonly options: SenderOptions
+  readonly progress: TransferProgress = { partitions: 0, bytes: 0 }
   readonly #deps: SenderDeps
   readonly #term: Term
   readonly #metadata: Uint8Array
@@ -169,6 +178,9 @@ export class SnapshotSender {
       // The entries after the snapshot are gone, so the follower would need a second snapshot.
       probe('replication: the log is truncated past a snapshot in transfer')
       this.#end(false)
+    } else if (this.#deps.isOutdated() && !this.#lastSent) {
+      probe('replication: a snapshot starts again with a shorter history')
+      this.#end(false)
     } else if (!this.#deps.isLinked(this.options.node)) {
       this.#disconnectedAt ??= now
       const waitMs = this.#deps.isLogFull() ? SILENCE_MS_MAX : DISCONNECTED_MS_MAX
@@ -231,7 +243,11 @@ export class SnapshotSender {
     let count = 0
     let bytes = 0
     while (count < this.#waiting.length && bytes < snapshotChunkBytes) {
-      bytes += entryBytes(this.#waiting[count++] as StateEntry)
+      const entry = this.#waiting[count++] as StateEntry
+      const endsPartition = entry[0].length === 0
+      bytes += entryBytes(entry)
+      this.progress.partitions += Number(endsPartition)
+      this.progress.bytes = endsPartition ? 0 : this.progress.bytes + entryBytes(entry)
     }
     const page = encodeStatePage(this.#waiting.splice(0, count))
     this.#waitingBytes -= bytes

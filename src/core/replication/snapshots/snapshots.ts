@@ -8,7 +8,12 @@ import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { Flusher } from '../log/flusher.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
-import { RateLimiter, type SnapshotLimits, SnapshotSender } from './snapshot-sender.ts'
+import {
+  RateLimiter,
+  type SnapshotLimits,
+  SnapshotSender,
+  type TransferProgress
+} from './snapshot-sender.ts'
 import { mayUseLowDisk } from './snapshot-space.ts'
 
 interface SnapshotOptions {
@@ -19,6 +24,8 @@ interface SnapshotOptions {
   /** Sends a chunk over the link's channel for bulk data. */
   readonly send: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   readonly isLinked: (node: NodeId) => boolean
+  /** The earliest snapshot of the log that the disk of `node` has room for. */
+  readonly indexMinFor: (log: LogReplica, node: NodeId) => Index
   /** Called if the state that is being sent is damaged or cannot be read. */
   readonly onReadFault: (fault: Error) => void
   readonly limits: SnapshotLimits
@@ -99,6 +106,11 @@ export class Snapshots {
       if (options.replica.group === group) bytes += acknowledgedBytes
     }
     return bytes
+  }
+
+  progressOf(log: LogReplica): readonly TransferProgress[] {
+    const senders = [...this.#sending.values()].filter(({ options }) => options.replica === log)
+    return senders.map(({ progress }) => progress)
   }
 
   get transfers(): readonly SnapshotTransfer[] {
@@ -182,6 +194,7 @@ export class Snapshots {
     const hasLatestLayout = (replica.isCurrent || isVoter) && index >= replica.changedAt
     if (!replica.isLeader || index === 0 || (replica.states.layout && !hasLatestLayout))
       return false
+    if (index < this.#options.indexMinFor(replica, node)) return false
     const level = this.#host.diskSpace.levelOf(node)
     const hasSpace =
       level === 'ok' ||
@@ -222,6 +235,7 @@ export class Snapshots {
         isLinked: this.#options.isLinked,
         links: this.#host.links,
         isLogFull: () => this.#flusher.truncator.isOverLimit,
+        isOutdated: () => metadata.index < this.#options.indexMinFor(replica, node),
         limiter: this.#limiter,
         now: () => this.#options.clock.monotonic(),
         limits: this.#options.limits,

@@ -1,33 +1,23 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { historyBytesOf, historyMsOf } from '../../../base/protocol/history.ts'
 import type { HistoryOperation } from '../../../base/protocol/history-operation.ts'
-import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { resultUnlessDamaged } from '../../state/damage.ts'
 import { type PartitionHistory, TRIM_ROWS_MAX } from '../../state/history/partition-history.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import type { LogView, ReplicaView } from '../replica-view.ts'
-import type { DiskSpace } from '../writes/disk-space.ts'
+import type { HistoryDrops } from '../space/history-drops.ts'
+import type { SpaceLimit, VoterLimits } from '../space/voter-limits.ts'
 import { firstByAge, firstBySize, isOverdue } from './history-limits.ts'
 import type { Plan, Step, SweepJob } from './sweeper.ts'
 
-/** What a log keeps while a disk is low: enough for the readers that follow its latest changes. */
-const LOW_DISK_BYTES_MAX = 1024 * 1024
 /** A step counts as at least this many rows, for the blocks that it reads. */
 const STEP_ROWS_MIN = 32
-/** Below this multiple of the free space of a `low` disk, the history stops growing. */
-const HEADROOM_FACTOR = 2
 const NOTHING: Plan = { next: [], backsOff: true }
 
-type Space = Pick<DiskSpace, 'levelOf' | 'lowBytes' | 'isBehind' | 'fits'> & {
-  readonly usableBytes: number
-  readonly unflushedBytes: number
-}
-
-interface Nodes {
-  /** Whether the node has discarded the state of any log, and still needs a snapshot for it. */
-  hasDiscarded(node: NodeId): boolean
-  /** True for this node too. */
-  isLinked(node: NodeId): boolean
+interface Space {
+  readonly voterLimits: Pick<VoterLimits, 'of'>
+  readonly drops: Pick<HistoryDrops, 'record'>
 }
 
 /** Makes the partitions follow the settings of the history: starts, stops and trims it. */
@@ -35,26 +25,19 @@ export class HistoryTrimming implements SweepJob {
   readonly rowsInFlightMax = 16 * TRIM_ROWS_MAX
   readonly rowsPerTick = 16 * TRIM_ROWS_MAX
   readonly #map: () => ClusterMap | undefined
-  readonly #diskSpace: Space
-  readonly #nodes: Nodes
-  readonly #linkedAt = new Map<NodeId, number>()
+  readonly #space: Space
   #now = 0
-  /** The size of each log's history when the headroom ran out. */
-  readonly #frozenBytes = new WeakMap<LogView, number>()
   /** The results of `firstBySize` in this tick. */
   readonly #bySize = new Map<LogView, ReadonlyMap<PartitionHistory, number>>()
 
-  constructor(map: () => ClusterMap | undefined, diskSpace: Space, nodes: Nodes) {
+  constructor(map: () => ClusterMap | undefined, space: Space) {
     this.#map = map
-    this.#diskSpace = diskSpace
-    this.#nodes = nodes
+    this.#space = space
   }
 
   onTick(now: number): void {
     this.#bySize.clear()
     this.#now = now
-    for (const { id } of this.#map()?.nodes ?? [])
-      if (this.#nodes.isLinked(id)) this.#linkedAt.set(id, now)
   }
 
   begin(replica: ReplicaView): Step | undefined {
@@ -82,7 +65,7 @@ export class HistoryTrimming implements SweepJob {
     if (!history.isRecording) return undefined
     if (firstIntact(state) > history.firstBlock) return trim(replica, () => firstIntact(state))
     const bySize = this.#firstBySize(log, map).get(history)
-    if (bySize !== undefined) return trim(replica, () => bySize)
+    if (bySize !== undefined) return this.#trimBySize(replica, bySize, map)
     const [ageMs, now] = [historyMsOf(map), clock.peek()]
     return isOverdue(history, ageMs, now)
       ? trim(replica, () => firstByAge(history, ageMs, now))
@@ -93,37 +76,25 @@ export class HistoryTrimming implements SweepJob {
     const known = this.#bySize.get(log)
     if (known !== undefined) return known
     const histories = log.states.partitions.map(({ history }) => history)
-    const firsts = firstBySize(histories, Math.min(historyBytesOf(map), this.#spaceFor(log, map)))
+    const bytesMax = this.#spaceLimit(log, map)?.bytesMax ?? historyBytesOf(map)
+    const firsts = firstBySize(histories, bytesMax)
     this.#bySize.set(log, firsts)
     return firsts
   }
 
-  /** Leaves out those that are gone for so long that their last report no longer counts. */
-  #votersOf({ raft }: LogView, { settings }: ClusterMap): readonly NodeId[] {
-    const since = this.#now - settings.replaceAfterMs
-    return raft.configuration.members
-      .filter(({ node, voter }) => voter && (this.#linkedAt.get(node) ?? since) >= since)
-      .map(({ node }) => node)
+  /** The limit that a disk puts on the history of `log`, if it is below the setting. */
+  #spaceLimit(log: LogView, map: ClusterMap): SpaceLimit | undefined {
+    const limit = this.#space.voterLimits.of(log)
+    return limit !== undefined && limit.bytesMax < historyBytesOf(map) ? limit : undefined
   }
 
-  /** The history must not be what makes a disk refuse writes. */
-  #spaceFor(log: LogView, map: ClusterMap): number {
-    const space = this.#diskSpace
-    const voters = this.#votersOf(log, map)
-    // One transaction can record more than a flush has room for, and would then stop all writes.
-    const isFlushBlocked = space.isBehind && !space.fits(space.unflushedBytes)
-    if (isFlushBlocked || voters.some((node) => space.levelOf(node) !== 'ok')) {
-      this.#frozenBytes.set(log, LOW_DISK_BYTES_MAX)
-    } else if (space.usableBytes >= HEADROOM_FACTOR * space.lowBytes) {
-      // Deleting a snapshot that did not fit makes a disk `ok`, but the next one needs that room.
-      const needsRoom =
-        this.#frozenBytes.has(log) && voters.some((node) => this.#nodes.hasDiscarded(node))
-      if (!needsRoom) this.#frozenBytes.delete(log)
-    } else if (!this.#frozenBytes.has(log)) {
-      const bytes = log.states.partitions.reduce((sum, { history }) => sum + history.bytes, 0)
-      this.#frozenBytes.set(log, Math.max(bytes, LOW_DISK_BYTES_MAX))
+  #trimBySize(replica: ReplicaView, first: number, map: ClusterMap): Step {
+    const limit = this.#spaceLimit(replica.log, map)
+    const onDrop = (bytes: number): void => {
+      if (limit === undefined || bytes === 0) return
+      this.#space.drops.record({ node: limit.node, bytes }, limit.bytesMax, this.#now)
     }
-    return this.#frozenBytes.get(log) ?? Number.POSITIVE_INFINITY
+    return trim(replica, () => first, onDrop)
   }
 }
 
@@ -134,13 +105,18 @@ const firstIntact = ({ quarantine }: StateMachine): number => (quarantine?.lastB
 const deletion = (replica: ReplicaView): Step | undefined =>
   replica.state.history.droppedBlocks > 0 ? trim(replica, () => 0) : undefined
 
-function trim(replica: ReplicaView, findFirst: () => number): Step {
+function trim(
+  replica: ReplicaView,
+  findFirst: () => number,
+  onDrop?: (bytes: number) => void
+): Step {
   const { history } = replica.state
   return stepOf(() => {
     // A snapshot may have replaced the state while the step was queued.
     if (history !== replica.state.history) return NOTHING
     const block = Math.max(findFirst(), history.firstBlock)
     const first = history.startOf(Math.min(block, history.openBlock))
+    onDrop?.(first.offset - history.startOf(history.firstBlock).offset)
     const operation = { type: 'history', step: 'trim', first, seals: block > first.block } as const
     return planOf(replica, operation, history.droppedBlocks + first.block - history.firstBlock)
   })

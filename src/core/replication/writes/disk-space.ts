@@ -14,6 +14,9 @@ import { type ReplyContent, rejected } from '../replies.ts'
 /** Enough for the address and the metadata of a service. */
 const REGISTRATION_BYTES_MAX = 4_096
 
+/** A disk stops being `low` at this multiple of `lowBytes`, which prevents flapping. */
+export const LOW_EXIT_FACTOR = 1.25
+
 export interface DiskSpace {
   readonly level: DiskLevel
   /** Whether any node's level is not `ok`. */
@@ -23,6 +26,10 @@ export interface DiskSpace {
   readonly spareBytes: number
   /** Below this many usable bytes, the disk is `low`. */
   readonly lowBytes: number
+  readonly fullBytes: number
+  /** The usable bytes on the disk of the state, which need not be that of the log. */
+  readonly stateUsableBytes: number
+  readonly unflushedBytes: number
   /**
    * The usable bytes that a voter's snapshot must leave, so that the disk does not become `full`.
    */
@@ -129,7 +136,7 @@ function isRenewal(replica: WrittenPartition, operation: Operation): boolean {
 }
 
 /**
- * Whether a follower must drop an append because its disk is full or its store is backlogged. If
+ * Whether a follower must drop an append because its disk lacks room or its store is backlogged. If
  * the leader's disk is full too, or no majority has space, the follower catches up using its disk
  * reserve. It can then become leader, and no uncommitted entry blocks the ones that reads need.
  * This takes limited space, because the leader accepts no writes in either case.
@@ -144,7 +151,11 @@ export function mustDropAppend(log: LogView, message: Message, diskSpace: DiskSp
     message.commit + 1 >= log.raft.status.firstIndex
   )
     return true
-  const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged
+  // Entries that wait for a flush to be applied must not take the space that the flush needs.
+  const isOutrun =
+    diskSpace.level === 'low' && diskSpace.isBehind && log.states.host.history.isRecording
+  const isLow =
+    diskSpace.level === 'full' || diskSpace.isBacklogged || isOutrun || log.suspension === 'all'
   if (!isLow || message.type !== 'append' || log.group === SYSTEM_GROUP) return false
   if (message.entries.every(isNeededByReads)) return false
   if (diskSpace.level !== 'full') return true

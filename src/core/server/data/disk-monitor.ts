@@ -3,7 +3,7 @@ import type { Random } from '../../../base/platform/random.ts'
 import type { StateStore } from '../../../base/platform/state-store.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
-import type { DiskSpace } from '../../replication/writes/disk-space.ts'
+import { type DiskSpace, LOW_EXIT_FACTOR } from '../../replication/writes/disk-space.ts'
 import { DiskReserve } from '../../storage/disk-reserve.ts'
 import type { NodeLimits } from '../limits.ts'
 import type { NodeDeps } from '../ports.ts'
@@ -17,11 +17,7 @@ interface DiskMonitorOptions {
   readonly fatal: (fault: Error) => void
 }
 
-/**
- * To leave the `low` or `full` state, the free space must reach that state's threshold times this
- * factor. This prevents flapping.
- */
-const LOW_EXIT_FACTOR = 1.25
+/** A disk stops being `full` at this multiple of that threshold, which prevents flapping. */
 const FULL_EXIT_FACTOR = 2
 /** A snapshot stays this far above the threshold of `full`, which leaves room for compactions. */
 const CATCH_UP_FACTOR = 1.5
@@ -42,6 +38,7 @@ export class DiskMonitor implements DiskSpace {
   readonly reserve: DiskReserve
   /** Free bytes excluding the reserve; negative while the reserve is in use. */
   usableBytes = Number.POSITIVE_INFINITY
+  stateUsableBytes = Number.POSITIVE_INFINITY
   level: DiskLevel = 'ok'
   /** The bytes of applied changes that are not yet in the store. Updated at each tick. */
   unflushedBytes = 0
@@ -75,6 +72,10 @@ export class DiskMonitor implements DiskSpace {
 
   get lowBytes(): number {
     return this.#options.limits.diskLowBytes
+  }
+
+  get fullBytes(): number {
+    return this.#options.limits.diskFullBytes
   }
 
   get catchUpBytesMin(): number {
@@ -153,8 +154,9 @@ export class DiskMonitor implements DiskSpace {
   }
 
   measure(): number {
-    const free = Math.min(this.disk.space().freeBytes, this.#storeFreeBytes())
-    this.usableBytes = free - (this.reserve.bytesMax - this.reserve.reservedBytes)
+    const owedBytes = this.reserve.bytesMax - this.reserve.reservedBytes
+    this.stateUsableBytes = this.#storeFreeBytes() - owedBytes
+    this.usableBytes = Math.min(this.disk.space().freeBytes - owedBytes, this.stateUsableBytes)
     this.level = this.#nextLevel()
     return this.usableBytes
   }

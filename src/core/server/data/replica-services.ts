@@ -1,6 +1,7 @@
 import type { RestorableFile } from '../../../base/platform/disk.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
+import type { HealthReport } from '../../../base/protocol/health/report.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import {
   type DigestClaim,
@@ -55,6 +56,7 @@ import { NodeRecords } from './records/node-record-source.ts'
 import { LOG_END_KEY, readRecord } from './records/node-records.ts'
 import { SavedHistories } from './records/saved-histories.ts'
 import { openStates } from './replicas/stored-states.ts'
+import { SpaceKeeper } from './space-keeper.ts'
 
 const SWEEP_JOBS = [EXPIRED_KEYS, UNREFERENCED_PAGES, REWINDS, ENDED_BACKUPS, DATABASE_PASSES]
 
@@ -73,6 +75,7 @@ export interface ReplicaServices {
   readonly damaged: DamagedReplicas
   readonly repairs: Repairs
   readonly erasure: Erasure
+  readonly space: SpaceKeeper
   readonly consistencyCheck: ConsistencyCheck
   readonly staleness: StalenessRounds
   readonly histories: SavedHistories
@@ -83,19 +86,19 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly bootNonce: number
   readonly time: ClusterClock
   readonly clockRecord: ClockRecord
-  readonly diskMonitor: DiskSpace & { unflushedBytes: number; readonly usableBytes: number }
+  readonly diskMonitor: DiskSpace & { unflushedBytes: number }
   readonly transactions: TransactionDeps
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
   readonly checkChange: (change: ClusterChange) => string | undefined
-  readonly peerLinks: Pick<PeerLinks, 'link' | 'isDamaged' | 'hasDiscardedAny'>
+  readonly peerLinks: Pick<PeerLinks, 'isDamaged' | 'hasDiscardedAny'>
   readonly relays: Relays
   readonly links: LinkTimes
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
   readonly startQueued: () => boolean
   readonly map: () => ClusterMap | undefined
   readonly files: () => readonly RestorableFile[]
-  readonly isStalled: (peer: NodeId) => boolean
+  readonly reportOf: (peer: NodeId) => HealthReport | undefined
   readonly isClosed: () => boolean
   readonly localReplicas: () => LogListener & PartitionOwners
 }
@@ -136,15 +139,21 @@ export function openReplicaServices(
   const flusher = createFlusher(host, cache, options, deps)
   const startRepairs = (): void => checks.repairs.start()
   const damaged = new DamagedReplicas({ ...options, ...deps, host, cache, flusher, startRepairs })
-  const transfers = createSnapshots({ host, cache, flusher, damaged }, options, deps)
+  const transfers = createSnapshots({ host, cache, flusher, damaged }, () => space, options, deps)
+  const space: SpaceKeeper = createSpaceKeeper(
+    { host, cache, flusher, ...transfers },
+    options,
+    deps
+  )
   const snapshots: Snapshots = transfers.snapshots
   const staleness = createStalenessTracker(host, options, deps)
   const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, host))
-  const trimming = new Sweeper(createTrimming(host, options.transport.self, deps), host)
+  const trimming = new Sweeper(new HistoryTrimming(deps.map, space), host)
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     const { level } = diskMonitor
     cache.tick(now, level === 'ok' && transfers.incoming.needsSpace ? 'low' : level)
+    space.tick(now)
     snapshots.tick()
     transfers.incoming.tick(now)
     staleness.tick(now)
@@ -159,25 +168,25 @@ export function openReplicaServices(
   const scans = new Scans(host, cache)
   const backupReads = new BackupReads()
   const histories = new SavedHistories({ ...options, host, map: deps.map })
-  const checks = createChecks({ host, cache, flusher, damaged, ...transfers }, options, deps)
+  const checks = createChecks({ host, cache, flusher, damaged, space, ...transfers }, options, deps)
   const readers = { scans, backupReads, staleness, histories }
-  return { log, cache, host, flusher, ...transfers, ...readers, ...checks, damaged, tick }
+  return { log, cache, host, flusher, ...transfers, ...readers, ...checks, damaged, space, tick }
 }
 
-function createTrimming(
-  host: ReplicaHost,
-  self: NodeId,
-  { map, diskMonitor, peerLinks }: ReplicaServicesDeps
-): HistoryTrimming {
-  return new HistoryTrimming(map, diskMonitor, {
-    hasDiscarded: (node) =>
-      node === self ? host.discardedLogs.length > 0 : peerLinks.hasDiscardedAny(node),
-    isLinked: (node) => node === self || peerLinks.link(node) !== undefined
-  })
+function createSpaceKeeper(
+  parts: Pick<ReplicaServices, 'host' | 'cache' | 'flusher' | 'snapshots' | 'incoming'>,
+  { transport: { self }, logger }: NodeDeps,
+  { copyOn, reportOf, peerLinks }: ReplicaServicesDeps
+): SpaceKeeper {
+  const hasDiscarded = (peer: NodeId): boolean => peerLinks.hasDiscardedAny(peer)
+  return new SpaceKeeper({ ...parts, self, logger, copyOn, reportOf, hasDiscarded })
 }
 
 function createChecks(
-  parts: Pick<ReplicaServices, 'host' | 'cache' | 'flusher' | 'damaged' | 'snapshots' | 'incoming'>,
+  parts: Pick<
+    ReplicaServices,
+    'host' | 'cache' | 'flusher' | 'damaged' | 'space' | 'snapshots' | 'incoming'
+  >,
   options: NodeDeps,
   deps: ReplicaServicesDeps
 ): Pick<
@@ -205,6 +214,7 @@ function createChecks(
     ...parts,
     verifier,
     isDamaged: (peer, log) => deps.peerLinks.isDamaged(peer, log),
+    wantsSnapshot: (replica) => parts.space.wantsSnapshot(replica),
     arriving: () => incoming.groups,
     isBusy
   })
@@ -282,8 +292,9 @@ function createSnapshots(
     flusher,
     damaged
   }: Pick<ReplicaServices, 'host' | 'cache' | 'flusher' | 'damaged'>,
+  space: () => SpaceKeeper,
   { clock, timers, limits, stateLimits }: NodeDeps,
-  { fatal, relays, map, isClosed, localReplicas, copyOn, isStalled }: ReplicaServicesDeps
+  { fatal, relays, map, isClosed, localReplicas, copyOn, reportOf }: ReplicaServicesDeps
 ): Pick<ReplicaServices, 'snapshots' | 'incoming'> {
   const incoming = new IncomingSnapshots({
     host,
@@ -313,7 +324,8 @@ function createSnapshots(
     bytesPerSecond: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,
     send: (node, parts) => relays.send(node, parts, 'bulk'),
     // A node whose disk hangs may keep replying, and would hold its transfers for ever.
-    isLinked: (node) => relays.isConnected(node) && !isStalled(node),
+    isLinked: (node) => relays.isConnected(node) && !reportOf(node)?.isStalled,
+    indexMinFor: (log, node) => space().voterLimits.snapshotIndexMin(log, node),
     onReadFault: (fault) => damaged.onFault(fault),
     limits
   })

@@ -71,6 +71,7 @@ class Transfer {
         isLinked: () => this.isLinked,
         links: { roundTripMs: () => 0 },
         isLogFull: () => this.isLogFull,
+        isOutdated: () => false,
         isStopped: () => false,
         limiter: unlimitedRate(),
         now: () => this.now,

@@ -1,6 +1,8 @@
 import { expect, test } from 'vitest'
+import { silentLogger } from '../../../../../src/base/platform/logger.ts'
 import type { ClusterMap } from '../../../../../src/base/protocol/cluster-map.ts'
 import type { ReplicaView } from '../../../../../src/core/replication/replica-view.ts'
+import { HistoryDrops } from '../../../../../src/core/replication/space/history-drops.ts'
 import { firstBySize } from '../../../../../src/core/replication/sweeping/history-limits.ts'
 import { HistoryTrimming } from '../../../../../src/core/replication/sweeping/history-trimming.ts'
 import { configure, HistoryFixture } from '../../state/history/fixture.ts'
@@ -34,12 +36,8 @@ test('a leader with an outdated map does not trim', () => {
   const log = { raft: { configuration: { members: [] } }, states: { partitions: [state] } }
   const replica = { group: 1, state, log, clock: { peek: () => 60_000 } } as unknown as ReplicaView
   const map = { settings: { historyMs: 1 }, history: { version: 1, since: 1 } } as ClusterMap
-  const space = { lowBytes: 0, usableBytes: 1, unflushedBytes: 0, isBehind: false }
-  const job = new HistoryTrimming(
-    () => map,
-    { ...space, levelOf: () => 'ok', fits: () => true },
-    { hasDiscarded: () => false, isLinked: () => true }
-  )
+  const space = { voterLimits: { of: () => undefined }, drops: new HistoryDrops(silentLogger) }
+  const job = new HistoryTrimming(() => map, space)
   expect(job.begin(replica)).toBeDefined()
   fixture.run(configure(2, 1))
   expect(job.begin(replica)).toBeUndefined()

@@ -1,0 +1,99 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { Logger } from '../../../base/platform/logger.ts'
+import { type LogId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { holdsForMajority } from '../../raft/quorum.ts'
+import type { LogState } from '../../state/log-state.ts'
+import type { LogReplica } from '../log/log-replica.ts'
+import type { ReplicaHost } from '../replica-host.ts'
+import type { PeerCopy } from '../snapshots/discard-rule.ts'
+import type { DiskShortage } from './disk-shortage.ts'
+import { SHORTAGE_MS } from './history-room.ts'
+
+/**
+ * A follower stops at this share of the free space of a `low` disk. What it applies within one more
+ * tick can then still be flushed without making the disk `full`.
+ */
+const FLOOR_SHARE = 0.6
+
+interface SuspensionsDeps {
+  readonly self: NodeId
+  readonly host: Pick<ReplicaHost, 'logs' | 'diskSpace' | 'discardedLogs'>
+  readonly shortage: Pick<DiskShortage, 'isFrozen' | 'resetGrowth'>
+  readonly isFlushBlocked: () => boolean
+  readonly copyOn: (node: NodeId, log: LogId) => PeerCopy
+  readonly logger: Logger
+}
+
+interface Suspended {
+  readonly states: LogState
+  /** Since when the log has had no majority of current replicas without this one. */
+  neededSince?: number | undefined
+}
+
+/**
+ * Stops the lagging followers whose missed entries do not fit on the disk. The entry that shortens
+ * the history comes after all of them, and a `full` disk accepts no snapshot. So such a follower
+ * must keep its last free space, and skip the entries with a snapshot.
+ */
+export class Suspensions {
+  readonly #deps: SuspensionsDeps
+  readonly #logs = new Map<LogReplica, Suspended>()
+
+  constructor(deps: SuspensionsDeps) {
+    this.#deps = deps
+  }
+
+  tick(now: number): void {
+    const { host, shortage } = this.#deps
+    for (const [log, { states }] of this.#logs) {
+      const isReplaced = log.states !== states || ![...host.logs()].includes(log)
+      if (isReplaced) shortage.resetGrowth()
+      if (isReplaced || log.isLeader) this.#resume(log)
+    }
+    const lacksRoom = this.#lacksRoom
+    // The space of a discarded state is meant for its snapshot.
+    if (!lacksRoom && this.#logs.size > 0 && host.discardedLogs.length === 0)
+      for (const log of this.#logs.keys()) this.#resume(log)
+    if (lacksRoom) for (const log of host.logs()) this.#suspendIfLagging(log)
+    for (const [log, suspended] of this.#logs) log.suspension = this.#scopeOf(log, suspended, now)
+  }
+
+  get #lacksRoom(): boolean {
+    const { host, shortage, isFlushBlocked } = this.#deps
+    const { stateUsableBytes, unflushedBytes, lowBytes, isBacklogged } = host.diskSpace
+    if (isBacklogged && isFlushBlocked()) return true
+    return shortage.isFrozen && stateUsableBytes - unflushedBytes < FLOOR_SHARE * lowBytes
+  }
+
+  #suspendIfLagging(log: LogReplica): void {
+    const { self, copyOn, logger } = this.#deps
+    const { group, states, isLeader, damage } = log
+    if (group === SYSTEM_GROUP || isLeader || damage !== undefined || this.#logs.has(log)) return
+    if (copyOn(self, group) === 'current') return
+    probe('replication: a follower has no room for the entries that it missed')
+    logger.log('warn', 'replica has no room to catch up', { log: group })
+    this.#logs.set(log, { states })
+  }
+
+  #resume(log: LogReplica): void {
+    log.suspension = undefined
+    this.#logs.delete(log)
+  }
+
+  /**
+   * If the log needs this replica, it stores entries as far as they fit, so that the leader can
+   * commit. It may then be unable to discard its state. So if the entries do fit, it finally applies
+   * them too, up to the one that shortens the history.
+   */
+  #scopeOf(log: LogReplica, suspended: Suspended, now: number): LogReplica['suspension'] {
+    const { self, host, copyOn } = this.#deps
+    const isCurrent = (node: NodeId) => node !== self && copyOn(node, log.group) === 'current'
+    const isNeeded = !holdsForMajority(log.raft.configuration, isCurrent)
+    suspended.neededSince = isNeeded ? (suspended.neededSince ?? now) : undefined
+    const { level, stateUsableBytes, catchUpBytesMin } = host.diskSpace
+    if (suspended.neededSince === undefined) return 'all'
+    const isOverdue = now - suspended.neededSince >= SHORTAGE_MS
+    if (level === 'full' || (isOverdue && log.suspension !== 'all')) return undefined
+    return stateUsableBytes > catchUpBytesMin ? 'applying' : 'all'
+  }
+}

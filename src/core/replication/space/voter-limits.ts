@@ -1,0 +1,135 @@
+import type { HistoryLimit } from '../../../base/protocol/health/space.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
+import { holdsForMajority } from '../../raft/quorum.ts'
+import type { Index } from '../../raft/types.ts'
+import type { LogView } from '../replica-view.ts'
+import type { DiskSpace } from '../writes/disk-space.ts'
+import { historyBytesIn } from './footprints.ts'
+import { KEPT_BYTES_MIN, SHORTAGE_MS } from './history-room.ts'
+
+/** For a node that cannot report a limit, a log may first grow by this share of `lowBytes`. */
+const UNKNOWN_GROWTH_SHARE = 1 / 8
+
+export interface VoterLimitsDeps {
+  readonly self: NodeId
+  readonly diskSpace: Pick<DiskSpace, 'level' | 'levelOf' | 'lowBytes' | 'isBehind'>
+  /**
+   * What a reachable node asks for. Below cluster version 5, a peer can only show that it is short
+   * of space, which makes its limit `unknown`.
+   */
+  readonly limitOf: (node: NodeId) => HistoryLimit | 'unknown' | undefined
+  readonly isFlushBlocked: () => boolean
+  readonly hasDiscarded: (node: NodeId) => boolean
+  readonly isSendingTo: (node: NodeId) => boolean
+}
+
+/** The most history that a log may keep, and the node whose disk is the reason. */
+export interface SpaceLimit {
+  readonly node: NodeId
+  readonly bytesMax: number
+}
+
+interface Applied {
+  readonly kind: 'frozen' | 'unknown' | 'size'
+  readonly bytesMax: number
+  readonly at: number
+  /** Set until the history is as short as `bytesMax`: the total that it must have dropped then. */
+  droppedBytesMin?: number | undefined
+  /** The applied index at which it got there. */
+  shortenedAt?: Index
+}
+
+/** On a leader, turns what the voters of a log ask for into a limit on its history. */
+export class VoterLimits {
+  readonly #deps: VoterLimitsDeps
+  readonly #applied = new WeakMap<LogView, ReadonlyMap<NodeId, Applied>>()
+  #blockedSince: number | undefined
+  #now = 0
+
+  constructor(deps: VoterLimitsDeps) {
+    this.#deps = deps
+  }
+
+  tick(now: number, logs: Iterable<LogView>): void {
+    const { diskSpace, isFlushBlocked } = this.#deps
+    this.#now = now
+    const isBlocked = diskSpace.isBehind && isFlushBlocked()
+    this.#blockedSince = isBlocked ? (this.#blockedSince ?? now) : undefined
+    for (const log of logs) {
+      if (log.isLeader && log.states.host.history.isRecording) this.#update(log)
+      else this.#applied.delete(log)
+    }
+  }
+
+  of(log: LogView): SpaceLimit | undefined {
+    const limits = Array.from(this.#applied.get(log) ?? [], ([node, { bytesMax }]) => {
+      return { node, bytesMax }
+    })
+    if (this.#mustUnblockFlush) limits.push({ node: this.#deps.self, bytesMax: KEPT_BYTES_MIN })
+    return limits.sort((a, b) => a.bytesMax - b.bytesMax)[0]
+  }
+
+  /** An earlier snapshot still has the history that `node` had no room for. */
+  snapshotIndexMin(log: LogView, node: NodeId): Index {
+    return this.#applied.get(log)?.get(node)?.shortenedAt ?? 0
+  }
+
+  /**
+   * One transaction can record more than a flush has room for, which stops all writes. If the disk
+   * is not `ok`, the cause may instead be another program that soon returns the space.
+   */
+  get #mustUnblockFlush(): boolean {
+    if (this.#blockedSince === undefined) return false
+    return this.#deps.diskSpace.level === 'ok' || this.#now - this.#blockedSince >= SHORTAGE_MS
+  }
+
+  #update(log: LogView): void {
+    const { diskSpace, limitOf } = this.#deps
+    const { configuration } = log.raft
+    const isNotFull = (node: NodeId): boolean => diskSpace.levelOf(node) !== 'full'
+    const next = new Map<NodeId, Applied>()
+    for (const { node, voter } of configuration.members) {
+      const limit = voter ? limitOf(node) : undefined
+      if (limit === undefined) continue
+      // Such a node drops the entries that would shorten its history; see `mustDropAppend`.
+      if (!isNotFull(node) && diskSpace.level !== 'full') {
+        if (holdsForMajority(configuration, isNotFull)) continue
+      }
+      const applied = this.#apply(log, node, limit)
+      if (applied.droppedBytesMin !== undefined && isShortened(log, applied)) {
+        applied.droppedBytesMin = undefined
+        applied.shortenedAt = log.states.applied.index
+      }
+      next.set(node, applied)
+    }
+    if (next.size > 0) this.#applied.set(log, next)
+    else this.#applied.delete(log)
+  }
+
+  #apply(log: LogView, node: NodeId, limit: HistoryLimit | 'unknown'): Applied {
+    const { diskSpace, isSendingTo, hasDiscarded } = this.#deps
+    const last = this.#applied.get(log)?.get(node)
+    const bytes = historyBytesIn(log.states)
+    const limitTo = (kind: Applied['kind'], bytesMax: number): Applied => {
+      const droppedBytesMin = bytes > bytesMax ? droppedBytesIn(log) + bytes - bytesMax : undefined
+      return { kind, bytesMax, at: this.#now, droppedBytesMin }
+    }
+    if (typeof limit === 'number') return last?.bytesMax === limit ? last : limitTo('size', limit)
+    if (last?.kind !== limit) {
+      const growth = limit === 'frozen' ? 0 : Math.floor(UNKNOWN_GROWTH_SHARE * diskSpace.lowBytes)
+      return limitTo(limit, Math.max(bytes + growth, KEPT_BYTES_MIN))
+    }
+    if (limit === 'frozen' || this.#now - last.at < SHORTAGE_MS || isSendingTo(node)) return last
+    const half = Math.floor(Math.min(bytes, last.bytesMax) / 2)
+    return limitTo(limit, Math.max(half, hasDiscarded(node) ? 0 : KEPT_BYTES_MIN))
+  }
+}
+
+const droppedBytesIn = ({ states }: LogView): number =>
+  states.partitions.reduce((sum, { history }) => sum + history.recordedBytes - history.bytes, 0)
+
+/** Under constant writes, a history may never be seen within its limit. */
+function isShortened(log: LogView, { bytesMax, droppedBytesMin = 0 }: Applied): boolean {
+  if (log.states.partitions.some(({ history }) => history.droppedBlocks > 0)) return false
+  return droppedBytesIn(log) >= droppedBytesMin || historyBytesIn(log.states) <= bytesMax
+}
