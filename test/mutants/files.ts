@@ -61,14 +61,6 @@ export const FILE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: 'src/layers/files/multipart.ts', from: 'tx.scan', to: 'records.scan' }]
   },
   {
-    id: 'M2940',
-    detectedBy: 'test/simulation/backup/files.test.ts',
-    description: 'an immediate delete leaves a file without chunks if its tags have changed',
-    edits: [
-      { file: 'src/layers/files/changes.ts', from: '=== versionOf(record)', to: '=== undefined' }
-    ]
-  },
-  {
     id: 'M2941',
     detectedBy: 'test/simulation/files/listing.test.ts',
     description: 'a scan that skips a folder also skips the key after it',

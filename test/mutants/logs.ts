@@ -60,7 +60,7 @@ export const LOG_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/log/log-replica.ts',
-        from: 'if (message.to !== this.id || this.#isDormant) return',
+        from: 'if (message.to !== this.id || this.#isSuspended) return',
         to: 'if (message.to !== this.id) return'
       }
     ]

@@ -2,7 +2,6 @@ import { existsSync, realpathSync } from 'node:fs'
 import { dirname, relative } from 'node:path'
 import { equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { BACKUP_TIMES_SINCE } from '../../base/protocol/formats.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { exportUsers } from '../../client/auth/administration.ts'
 import { type BackupOptions, createBackup } from '../../layers/backup/create.ts'
@@ -29,7 +28,7 @@ import { readScope, storePrefixOf } from './names.ts'
 import { isStandardOutput, type Write, withOutput } from './output-file.ts'
 import { recordBackup } from './record.ts'
 import { type FileReport, reportJson, reportLine } from './report.ts'
-import { readPrefix, type Target, targetOf } from './target.ts'
+import { readPrefix, targetOf } from './target.ts'
 
 interface Job {
   readonly path: string
@@ -78,16 +77,12 @@ export async function saveTo(
   if (chain !== undefined) checkBase(chain, job)
   const report = await withOutput(path, (write) => run(job, invocation, write))
   const isWhole = prefix.length === 0 && scope === undefined
-  if (isWhole && !values.has('at') && report.clusterVersion >= BACKUP_TIMES_SINCE)
+  if (isWhole && !values.has('at'))
     await recordBackup(invocation, report.header.time - (report.header.clockOffsetMs ?? 0))
   return { json: () => reportJson(report), plain: () => reportLine(report), exitCode: EXIT.done }
 }
 
-function run(
-  job: Job,
-  invocation: Invocation,
-  write: Write
-): Promise<FileReport & Pick<Target, 'clusterVersion'>> {
+function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport> {
   const { values, connection, signal } = invocation
   const at = values.get('at') as string | undefined
   const { prefix, scope, withUsers } = job
@@ -118,7 +113,7 @@ function run(
       throw errorOf(failure('not_found', message))
     }
     if (scope === undefined && report.keys === 0) await warnAboutEmptyBackup(cluster, prefix)
-    return { ...report, clusterVersion: target.clusterVersion }
+    return report
   })
 }
 

@@ -3,7 +3,6 @@ import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster-map.ts'
 import type { OperatorChange } from '../../base/protocol/cluster-operation.ts'
 import { type ClusterView, nodeToAsk } from '../../base/protocol/cluster-view.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
-import { SIZES_SINCE } from '../../base/protocol/formats.ts'
 import { groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
 import type { DelayStatus } from '../../base/protocol/inspection/api.ts'
 import {
@@ -55,8 +54,7 @@ export async function bytesToCopy(
   { moves }: ClusterPlan,
   { map, leaders, unreachable }: ClusterView,
   timeoutMs: number
-): Promise<number | null | undefined> {
-  if (map.clusterVersion < SIZES_SINCE) return undefined
+): Promise<number | null> {
   const copied = moves.flatMap((move) =>
     Array.from({ length: copiesOf(move) }, () => groupOfPartition(move.partition ?? 0))
   )

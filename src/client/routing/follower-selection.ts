@@ -1,4 +1,3 @@
-import { FOLLOWER_READS_SINCE } from '../../base/protocol/formats.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import type { Call, GroupRoute, SentRequest } from './call.ts'
@@ -38,7 +37,6 @@ export class FollowerSelector {
     const { leader } = route
     const self = this.#self
     if (!isStrongGet(call) || leader === undefined || leader === self) return undefined
-    if ((leaders.map?.clusterVersion ?? 1) < FOLLOWER_READS_SINCE) return undefined
     if (self !== undefined && leaders.members(route).includes(self))
       return isAvoided(route, self, now) ? undefined : self
     const node = this.#isBusy(leader, now) ? this.#leastLoaded(route, now) : leader

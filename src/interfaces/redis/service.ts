@@ -128,7 +128,6 @@ export class RedisService implements RedisExecutor {
       broadcast: this.broadcast,
       catalogStore: new CatalogStore({
         broadcast: this.broadcast,
-        clusterVersion: node.clusterVersion,
         run: (argv, done) => this.#deps.runInternal(CATALOG_DATABASE, argv, done)
       }),
       client: new PartitionClient(node, () => settings.settings),
@@ -291,7 +290,6 @@ function evaluationDeps(node: RedisDeps, { measure, workers }: RedisPlatform): L
     workers,
     replyBytesMax: node.replyBytesMax,
     scriptMsMax: node.scriptMsMax,
-    clusterVersion: node.clusterVersion,
     clockOffsetMs: node.clockOffsetMs,
     isDiskLow: node.isDiskLow,
     spaceProblem: node.spaceProblem,

@@ -85,7 +85,6 @@ export class S3Handler {
     const transfers = this.#transfers
     const payload = new Payload(request, signatures, this.#receive(input, response))
     const budget = this.#backend.output
-    const clusterVersion = this.#backend.map()?.clusterVersion ?? 0
     return await operation({
       ...request,
       store,
@@ -95,7 +94,6 @@ export class S3Handler {
       response,
       transfers,
       budget,
-      clusterVersion,
       time: this.#backend.date()
     })
   }

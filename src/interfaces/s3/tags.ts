@@ -1,5 +1,4 @@
-import { upgradeRequiredMessage } from '../../base/protocol/formats.ts'
-import { TAGS_SINCE, type Tag } from '../../layers/files/layout.ts'
+import type { Tag } from '../../layers/files/layout.ts'
 import { quote } from '../http/bad-request.ts'
 import { S3Error } from './errors.ts'
 import { checkChildren, childrenOf, textOf, type XmlRoot } from './xml.ts'
@@ -28,12 +27,8 @@ export function tagsOfXml(root: XmlRoot): [key: string, value: string][] {
 }
 
 /** Returns the tags as a record stores them. Throws S3Error. */
-export function checkTags(tags: readonly Tag[], clusterVersion: number): Tag[] | undefined {
+export function checkTags(tags: readonly Tag[]): Tag[] | undefined {
   if (tags.length === 0) return undefined
-  if (clusterVersion < TAGS_SINCE) {
-    const reason = upgradeRequiredMessage(TAGS_SINCE, clusterVersion)
-    throw new S3Error('NotImplemented', `tags cannot be stored yet: ${reason}`)
-  }
   if (tags.length > TAGS_MAX)
     invalidTag(`there are ${tags.length} tags; the maximum is ${TAGS_MAX}`)
   const sorted = tags.toSorted(([a], [b]) => Number(a > b) - Number(a < b))

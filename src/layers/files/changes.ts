@@ -1,11 +1,8 @@
 import { ConflictError } from '../../base/protocol/errors.ts'
-import { LOW_DISK_TRANSACTIONS_SINCE } from '../../base/protocol/formats.ts'
 import type { Tx } from '../../client/api.ts'
-import { internalsOf } from '../../client/internals.ts'
-import { collectIfDue, collectReleased, deleteExtents } from './collector.ts'
-import { type Attributes, type FileRecord, fileKey, INLINE_BYTES_MAX, versionOf } from './layout.ts'
+import { collectIfDue, collectReleased } from './collector.ts'
+import { type Attributes, type FileRecord, fileKey, INLINE_BYTES_MAX } from './layout.ts'
 import { releaseExtents } from './marks.ts'
-import { unreferenced } from './references.ts'
 import type { Store } from './store.ts'
 import { upload } from './upload.ts'
 
@@ -59,9 +56,6 @@ export async function deleteFile(store: Store, target: Target): Promise<boolean>
 
 /** Deletes the file and then its chunks, so that no moment has a file without them. */
 export async function deleteImmediately(store: Store, target: Target): Promise<boolean> {
-  const { map } = internalsOf(store.records, 'openFiles').context
-  if ((map?.clusterVersion ?? 1) < LOW_DISK_TRANSACTIONS_SINCE)
-    return await deleteChunksFirst(store, target)
   const record = await deleteRecord(store, target)
   if (record !== undefined) await collectReleased(store, record.extents)
   return record !== undefined
@@ -70,26 +64,6 @@ export async function deleteImmediately(store: Store, target: Target): Promise<b
 function deleteRecord(store: Store, target: Target): Promise<FileRecord | undefined> {
   const options = { ...store.call, allowLowDisk: true }
   return store.records.transaction((tx) => replaceFile(store, tx, target, undefined), options)
-}
-
-/**
- * For cluster versions in which a low disk refuses the mark. The file's record is deleted last, so
- * that a failure leaves no orphaned chunks.
- */
-async function deleteChunksFirst(store: Store, target: Target): Promise<boolean> {
-  const key = fileKey(target.path)
-  const entry = await store.records.getEntry(key, store.strong)
-  const record = checkCondition(store, target, entry)
-  if (entry === undefined || record === undefined) return false
-  const ids = new Set(record.extents.map(([id]) => id))
-  await deleteExtents(store, record.extents, await unreferenced(store, ids, key))
-  if (await store.deleteIfUnchanged(key, entry.revision)) return true
-  // A new version stays, but this one must go even if it has got other tags meanwhile.
-  const options = { ...store.call, allowLowDisk: true }
-  await store.records.transaction(async (tx) => {
-    if (versionOf(await tx.get<FileRecord>(key)) === versionOf(record)) tx.delete(key)
-  }, options)
-  return true
 }
 
 /**

@@ -1,5 +1,4 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import { FOLDER_SCANS_SINCE } from '../../base/protocol/merged-scan.ts'
 import type { KeyMesh, ScanOptions } from '../../client/api.ts'
 import { internalsOf } from '../../client/internals.ts'
 import type { Entry } from '../../client/key-api.ts'
@@ -20,8 +19,7 @@ export function scanFolders(
   const { signal, timeout = internals.timeoutMs, ...checked } = checkScan(options)
   const target = scanTarget(namespace, options, partitionCount(context))
   const offset = namespace.range(options).prefix.length
-  const isSupported = (context.map?.clusterVersion ?? 1) >= FOLDER_SCANS_SINCE
-  const folders = isSupported ? { offset, delimiter: utf8(delimiter) } : undefined
+  const folders = { offset, delimiter: utf8(delimiter) }
   const query = { ...checked, ...target, consistency: 'strong', folders } as const
   return iterateScan(context, query, {
     timeoutMs: timeout,

@@ -14,7 +14,6 @@ export class MemoryEngine implements Rows {
   clockOffsetMs = 0
   /** Each is `DATABASE EVENT KEY`. */
   readonly events: string[] = []
-  clusterVersion = 3
   workUnits = 0
   pagesRead = 0
   pagesWritten = 0

@@ -41,6 +41,7 @@ export type ToWorker =
 export type ToSupervisor =
   | { readonly type: 'loaded' | 'ready' | 'removed' }
   | Listening
-  | { readonly type: 'cluster-version'; readonly version: number }
+  /** The node knows a cluster of a version that it serves, so further processes may join. */
+  | { readonly type: 'served' }
   | { readonly type: 'readiness'; readonly problems: readonly string[] }
   | MetricsMessage

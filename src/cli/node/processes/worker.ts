@@ -5,6 +5,7 @@ import process from 'node:process'
 import { type Logger, silentLogger } from '../../../base/platform/logger.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { removeTemporary } from '../../../base/platform/temporary-files.ts'
+import { isServedVersion } from '../../../base/protocol/handshake.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { changeCluster } from '../../../client/operations/cluster/cluster-admin.ts'
 import { machinesOf } from '../../../core/placement/planner.ts'
@@ -40,7 +41,7 @@ class NodeWorker {
   readonly #settings: WorkerSettings
   #logger: Logger = silentLogger
   #scrape: PromiseWithResolvers<string> | undefined
-  #reportedVersion = 0
+  #isServed = false
   #hadTooFewMachines = false
 
   constructor(settings: WorkerSettings) {
@@ -102,9 +103,9 @@ class NodeWorker {
 
   #checkMap({ membership: { map } }: NodeServer): void {
     if (map === undefined) return
-    const { clusterVersion: version, settings } = map
-    if (version > this.#reportedVersion) send({ type: 'cluster-version', version })
-    this.#reportedVersion = version
+    const { clusterVersion, settings } = map
+    if (!this.#isServed && isServedVersion(clusterVersion)) send({ type: 'served' })
+    this.#isServed = isServedVersion(clusterVersion)
     const nodes = candidateNodes(map.nodes)
     const machines = machinesOf(nodes).size
     const hasTooFew = machines < Math.min(settings.replicas, nodes.length)

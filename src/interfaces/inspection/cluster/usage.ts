@@ -5,8 +5,7 @@ import {
   type UserUsage
 } from '../../../base/protocol/access/usage-report.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { errorOf, failure, isDenial } from '../../../base/protocol/errors.ts'
-import { USAGE_SINCE, upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
+import { errorOf, isDenial } from '../../../base/protocol/errors.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
@@ -20,11 +19,9 @@ export interface ClusterUsage extends UsageReport {
 /** Adds up the reports of all nodes, the busiest users and keys first. Throws KeyMeshError. */
 export async function readUsage(
   router: Pick<RequestRouter, 'call'>,
-  { nodes, clusterVersion }: ClusterMap,
+  { nodes }: ClusterMap,
   timeoutMs: number
 ): Promise<ClusterUsage> {
-  if (clusterVersion < USAGE_SINCE)
-    throw errorOf(failure('too_few_nodes', upgradeRequiredMessage(USAGE_SINCE, clusterVersion)))
   const members = nodes.filter(({ state }) => state !== 'removed').map(({ id }) => id)
   const reports = await Promise.all(members.map((node) => fetchReport(router, node, timeoutMs)))
   return {

@@ -18,8 +18,8 @@ export interface ScanRequest {
 export type ScanReply = readonly [cursor: string, keys: readonly ByteString[]]
 
 interface ScanContext {
-  /** What a `SCAN` outside the call has returned. Undefined if the cluster cannot supply that. */
-  scanPage(request: ScanRequest): ScanReply | undefined
+  /** What a `SCAN` outside the call has returned. */
+  scanPage(request: ScanRequest): ScanReply
   listKeys(database: number, pattern: ByteString): readonly ByteString[]
   /** Whether the call has changed any key that matches. */
   hasWritten(database: number, pattern: ByteString): boolean

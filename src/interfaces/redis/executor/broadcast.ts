@@ -1,6 +1,5 @@
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import type { Random } from '../../../base/platform/random.ts'
-import { MESSAGE_ORDER_SINCE } from '../../../base/protocol/formats.ts'
 import { encodeFrame, FRAME } from '../../../base/protocol/frame.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Message } from '../../../client/redis/call.ts'
@@ -20,7 +19,7 @@ import type { MessageOrder, Position } from './message-order.ts'
 interface Publication {
   readonly type: 'publish'
   readonly messages: readonly Message[]
-  /** Undefined below cluster version 4. */
+  /** Undefined if a node of the previous release has sent it before an upgrade to version 4. */
   readonly position: Position | undefined
 }
 
@@ -40,7 +39,6 @@ export interface BroadcastDeps {
   readonly timers: Timers
   readonly random: Random
   readonly links: Pick<LinkTimes, 'slowdown'>
-  clusterVersion(): number
   /** Sends a frame to all linked nodes, and returns those that it was sent to. */
   sendToAll(frame: readonly Uint8Array[]): readonly NodeId[]
   send(node: NodeId, frame: readonly Uint8Array[]): void
@@ -123,10 +121,7 @@ export class Broadcast {
       this.#backlog.push({ publication: part, done, isPart: isSplit })
   }
 
-  #nextPosition(commit: Commit | undefined): Position | undefined {
-    // A leader that has numbered a call knows of the upgrade, even if this node does not yet.
-    const isUpgraded = this.#serial > 0 || this.#deps.clusterVersion() >= MESSAGE_ORDER_SINCE
-    if (!isUpgraded && commit === undefined) return undefined
+  #nextPosition(commit: Commit | undefined): Position {
     const { sequence = [], afterSerial = this.#serial } = commit ?? {}
     return { sequence, afterSerial, serial: ++this.#serial, hasMore: false }
   }

@@ -1,4 +1,3 @@
-import { SCRIPT_EVICTION_SINCE } from '../../../base/protocol/formats.ts'
 import type { Argv, ByteString } from '../../../client/redis/reply.ts'
 import { PIN_PREFIX, SCRIPT_PREFIX } from '../evaluation/catalog-cache.ts'
 import type { OnReply } from './api.ts'
@@ -6,7 +5,6 @@ import type { Broadcast } from './broadcast.ts'
 
 interface StoreDeps {
   readonly broadcast: Pick<Broadcast, 'announce'>
-  clusterVersion(): number
   /** Runs a command in the catalog's database. */
   run(argv: Argv, done: OnReply): void
 }
@@ -53,7 +51,7 @@ export class CatalogStore {
   /** Reports the entry, null or an error. */
   read(name: string, done: OnReply): void {
     this.#deps.run(['get', name], (value) => {
-      if (typeof value === 'string' && this.#isEvictable(name)) this.#recordUse(name)
+      if (typeof value === 'string' && name.startsWith(SCRIPT_PREFIX)) this.#recordUse(name)
       done(value)
     })
   }
@@ -67,12 +65,8 @@ export class CatalogStore {
     }
     if (name.startsWith(PIN_PREFIX))
       run(scriptCall(PIN, name.slice(PIN_PREFIX.length), value), done)
-    else if (this.#isEvictable(name)) run(scriptCall(USE, name, value), onUsed)
+    else if (name.startsWith(SCRIPT_PREFIX)) run(scriptCall(USE, name, value), onUsed)
     else run(['set', name, value, 'nx'], done)
-  }
-
-  #isEvictable(name: string): boolean {
-    return name.startsWith(SCRIPT_PREFIX) && this.#deps.clusterVersion() >= SCRIPT_EVICTION_SINCE
   }
 
   /** No call waits for this. If it fails, the script is merely evicted sooner. */

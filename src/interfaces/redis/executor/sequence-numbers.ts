@@ -1,4 +1,3 @@
-import { MESSAGE_ORDER_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Increment } from '../../../base/protocol/key-operation.ts'
 import type { KeyRevision } from '../../../base/protocol/redis/operations.ts'
@@ -22,12 +21,11 @@ const isEvent = ({ channel, payload }: Message): boolean =>
  * numbers, because turning them on would then make all transactions of a partition conflict.
  */
 export function counterIncrements(
-  { settings: { layout }, clusterVersion }: ExecutorDeps,
+  { settings: { layout } }: ExecutorDeps,
   outcome: Outcome,
   used: readonly KeyRevision[]
 ): readonly CounterIncrement[] {
   if (outcome.type !== 'completed' || outcome.messages.every(isEvent)) return []
-  if (clusterVersion() < MESSAGE_ORDER_SINCE) return []
   const groups = new Set(used.map(({ key }) => groupOf(key, layout.partitions)))
   return Array.from(groups, (group) => ({
     type: 'increment',

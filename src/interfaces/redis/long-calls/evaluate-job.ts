@@ -40,7 +40,6 @@ export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {
     ...worker,
     replyBytesMax: job.replyBytesMax,
     scriptMsMax: job.scriptMsMax,
-    clusterVersion: () => job.clusterVersion,
     clockOffsetMs: () => job.clockOffsetMs,
     isDiskLow: () => job.spaceProblems !== undefined,
     spaceProblem: (group) => job.spaceProblems?.[group],

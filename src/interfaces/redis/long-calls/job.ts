@@ -23,7 +23,6 @@ export interface Job {
   readonly roomBytes: number
   readonly replyBytesMax: number
   readonly scriptMsMax: number
-  readonly clusterVersion: number
   readonly clockOffsetMs: number
   /** See `RunnerDeps.spaceProblem`. By group; undefined if no disk is low. */
   readonly spaceProblems?: readonly (string | undefined)[] | undefined

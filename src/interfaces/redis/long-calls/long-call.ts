@@ -120,7 +120,6 @@ function jobOf(deps: LongCallDeps, { call, settings, rows, ...fields }: LongCall
     applied: rows.applied,
     replyBytesMax: deps.replyBytesMax,
     scriptMsMax: deps.scriptMsMax,
-    clusterVersion: deps.clusterVersion(),
     clockOffsetMs: deps.clockOffsetMs(),
     spaceProblems: deps.isDiskLow()
       ? Array.from({ length: fields.partitions + 1 }, (_, group) => deps.spaceProblem(group))

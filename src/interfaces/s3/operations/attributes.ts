@@ -15,7 +15,7 @@ export const attributesOf = (context: Context): Attributes => ({
 })
 
 export const tagsOf = (context: Context): Attributes['tags'] =>
-  checkTags([...parseQuery(headerTextOf(context, TAGGING))], context.clusterVersion)
+  checkTags([...parseQuery(headerTextOf(context, TAGGING))])
 
 export function metadataOf({ key, headers }: S3Request): Omit<Attributes, 'tags'> {
   const fields = Object.entries(headers)

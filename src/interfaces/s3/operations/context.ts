@@ -15,7 +15,6 @@ export interface Context extends S3Request {
   readonly input: RequestInput
   /** The body of a form upload, which has been read up to its file. */
   readonly form: Form | undefined
-  readonly clusterVersion: number
   /** The date in Unix ms, on which nodes agree even if their clocks differ. */
   readonly time: number
   readonly response: ServerResponse

@@ -23,7 +23,7 @@ export async function deleteTagging(context: Context): Promise<Result> {
 }
 
 async function replaceTags(context: Context, tags: readonly Tag[]): Promise<void> {
-  const { store, clusterVersion } = context
-  const exists = await setTags(store, pathOf(context), checkTags(tags, clusterVersion))
+  const { store } = context
+  const exists = await setTags(store, pathOf(context), checkTags(tags))
   if (!exists) await rejectMissing(store, context)
 }

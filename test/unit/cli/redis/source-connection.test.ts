@@ -5,17 +5,18 @@ import { MemoryEngine } from '../../../compatibility/redis/memory-engine.ts'
 import { plainReply } from '../../../simulation/redis/plain-reply.ts'
 
 test.each([
-  ['hpttl h fields 1 a', 'ERR', true],
-  ['incr s', 'ERR', false],
-  ['hget s a', 'WRONGTYPE', false]
-])('cluster version 2 answers "%s" with %s; unsupported: %s', (command, code, isUnsupported) => {
-  const engine = Object.assign(new MemoryEngine(), { clusterVersion: 2 })
+  ['incr s', 'ERR'],
+  ['hget s a', 'WRONGTYPE']
+])('"%s" fails with %s, but is supported', (command, code) => {
+  const engine = new MemoryEngine()
   engine.call('set', 's', 'text')
   const error = new ReplyError(String(plainReply(engine.call(...command.split(' ')))).slice(1))
-  expect([error.code, isUnsupportedCommand(error)]).toEqual([code, isUnsupported])
+  expect([error.code, isUnsupportedCommand(error)]).toEqual([code, false])
 })
 
-test('the recorded reply of Redis 7.2 to HPTTL means that it is unsupported', () => {
-  const text = "ERR unknown command 'hpttl', with args beginning with: 'h' "
+test.each([
+  ['Redis 7.2', "ERR unknown command 'hpttl', with args beginning with: 'h' "],
+  ['an old cluster', 'ERR the request needs cluster version 3, but the cluster runs version 2']
+])('the recorded reply of %s to HPTTL means that it is unsupported', (_, text) => {
   expect(isUnsupportedCommand(new ReplyError(text))).toBe(true)
 })

@@ -22,15 +22,15 @@ import { FakeBackend, startTestServer, viewOf } from './fake-backend.ts'
 const CLUSTER_ID = '0123456789abcdef0123456789abcdef'
 const OTHER_CLUSTER_ID = 'fedcba9876543210fedcba9876543210'
 
-const clusterAt = (clusterVersion: number, id = CLUSTER_ID) => {
-  return { id, map: () => ({ clusterVersion, settings: { partitions: 4_096 } }) }
+const clusterOf = (id = CLUSTER_ID) => {
+  return { id, map: () => ({ settings: { partitions: 4_096 } }) }
 }
 const minAppliedOf = (token: string | undefined, id: string) => decodeToken(token, id).minApplied
 const tokenAfter = (
   minApplied: SessionState['minApplied'],
   id: string,
   observed: Parameters<typeof stateAfter>[1][number]
-): string => encodeToken(stateAfter({ minApplied }, [observed]), clusterAt(1, id)) ?? ''
+): string => encodeToken(stateAfter({ minApplied }, [observed]), clusterOf(id)) ?? ''
 
 const number = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER })
 const seen = fc.record({
@@ -177,7 +177,7 @@ test('with 1,000 partitions, tokens stay short and session reads monotonic', () 
           seenOf.set(group, Math.max(seen, applied))
           return { group, applied }
         })
-        token = encodeToken(stateAfter(state, observed, isEventual), clusterAt(2)) ?? ''
+        token = encodeToken(stateAfter(state, observed, isEventual), clusterOf()) ?? ''
         expect(token.length).toBeLessThanOrEqual(TOKEN_LENGTH_MAX)
         expect(token).toMatch(new RegExp(TOKEN_PATTERN))
       }
@@ -188,13 +188,9 @@ test('with 1,000 partitions, tokens stay short and session reads monotonic', () 
 
 const many = Array.from({ length: 4_096 }, (_, i) => ({ group: i + 1, applied: 1_000_000 + i }))
 
-test('version 2 tokens are issued only after the cluster is upgraded', () => {
+test('a token that would be too long gets version 2', () => {
   const state = stateAfter({ minApplied: new Map() }, many)
-  const long = encodeToken(state, clusterAt(1)) ?? ''
-  expect(long).toMatch(/^1\./)
-  expect(minAppliedOf(long, CLUSTER_ID).size).toBe(many.length)
-  expect(encodeToken(state, clusterAt(2))).toMatch(/^2\./)
-  expect(encodeToken(state, { id: CLUSTER_ID, map: () => undefined })).toBe(long)
+  expect(encodeToken(state, clusterOf())).toMatch(/^2\./)
 })
 
 test('a key seen to expire stays absent after its group is omitted', () => {
@@ -203,7 +199,7 @@ test('a key seen to expire stays absent after its group is omitted', () => {
     { group: 4_000, applied: 9, observedExpiry }
   ])
   const state = decodeToken(
-    encodeToken(stateAfter(afterExpiry, many.slice(0, 3_000)), clusterAt(2)),
+    encodeToken(stateAfter(afterExpiry, many.slice(0, 3_000)), clusterOf()),
     CLUSTER_ID
   )
   expect(state.omitted).toEqual({ observedExpiry })

@@ -18,7 +18,6 @@ const scriptJob = (source: string): Job => ({
   roomBytes: 1_024,
   replyBytesMax: 1_024,
   scriptMsMax: Number.POSITIVE_INFINITY,
-  clusterVersion: 3,
   clockOffsetMs: 0,
   readsMax: 0,
   withLookups: false,
