@@ -35,6 +35,22 @@ export function scheduleFileCollection(
   return () => clearTimeout(timer)
 }
 
+/** Implements `NodeDeps.deleteUnusedKeys`. It does not call `done` once `signal` is aborted. */
+export function unusedKeyDeletion(backend: () => Backend, logger: Logger, signal: AbortSignal) {
+  const run = async (): Promise<boolean> => {
+    const { deleteUnusedKeys } = await import('./unused-keys.ts')
+    const { clientOf } = await import('../interfaces/backend/client.ts')
+    return await deleteUnusedKeys(clientOf(backend()), logger, signal)
+  }
+  return (done: (isComplete: boolean) => void): void =>
+    void run().then(done, (error: unknown) => {
+      if (signal.aborted) return
+      const fields = { reason: errorMessage(error), willRetry: false }
+      logger.log('warn', 'cannot erase unused keys', fields)
+      done(false)
+    })
+}
+
 async function collect(backend: Backend): Promise<void> {
   const { openFiles } = await import('../layers/files/files.ts')
   const { clientOf } = await import('../interfaces/backend/client.ts')

@@ -35,7 +35,7 @@ export class Lifecycle {
   #server: NodeServer | undefined
   #healthLog: HealthLog | undefined
   #cancelHealthCheck: Cancel = () => {}
-  #cancelMaintenance: Cancel = () => {}
+  readonly #stopping = new AbortController()
   #closeThreads: Cancel = () => {}
   #hasFailed = false
   #released: Promise<void> | undefined
@@ -63,9 +63,9 @@ export class Lifecycle {
     checkHealth()
   }
 
-  /** Calls `cancel` as soon as the node begins to stop, or fails. */
-  onStopping(cancel: Cancel): void {
-    this.#cancelMaintenance = cancel
+  /** Is aborted as soon as the node begins to stop, or fails. */
+  get stopping(): AbortSignal {
+    return this.#stopping.signal
   }
 
   /** Calls `close` when the node has stopped or failed. */
@@ -137,7 +137,7 @@ export class Lifecycle {
 
   async #stopListeners(graceMs: number): Promise<void> {
     const { listeners } = this.#options.resources
-    this.#cancelMaintenance()
+    this.#stopping.abort()
     await Promise.all(Array.from(listeners.values(), (listener) => listener.stop(graceMs)))
   }
 

@@ -32,7 +32,7 @@ import { awaitListening } from './await-listening.ts'
 import { linkSocketLimit } from './connection-limits.ts'
 import { checkDataDirectory, cleanDataPath, markDataDirectory } from './data-directory.ts'
 import { addFeatures, type Features } from './features.ts'
-import { scheduleFileCollection } from './file-collection.ts'
+import { scheduleFileCollection, unusedKeyDeletion } from './file-collection.ts'
 import { closeStore, Lifecycle, type NodeResources, stopTransport } from './lifecycle.ts'
 import {
   announcedUrl,
@@ -143,6 +143,7 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
       machine,
       slowMs: checked.slowMs,
       access: await openAccess(checked, resources.privateKey),
+      deleteUnusedKeys: unusedKeyDeletion(() => createBackend(server), logger, lifecycle.stopping),
       onRemoved: (reason) => lifecycle.stopAfterRemoval(reason),
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)
     })
@@ -160,7 +161,7 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
   const inspection = features.inspection.deps
   const backend = { ...createBackend(server), inspection, metrics, machineMetrics }
   for (const listener of listeners.values()) listener.serve(backend, features)
-  lifecycle.onStopping(scheduleFileCollection(backend, logger))
+  lifecycle.stopping.addEventListener('abort', scheduleFileCollection(backend, logger))
   return handleOf(server, backend, resources, lifecycle)
 }
 

@@ -104,5 +104,22 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     file: FEED,
     from: 'isRaw: this.#spec.previous ?? true',
     to: 'isRaw: false'
-  })
+  }),
+  mutant('M4700', 'a feed with initial fails on the cursor of a lost cluster', 'foreign-cursor', {
+    file: FEED,
+    from: 'this.#mustLoad ||= tag !== undefined',
+    to: ''
+  }),
+  {
+    id: 'M4701',
+    description: 'a new history records the values that an erasure is to remove',
+    detectedBy: 'test/simulation/history/erasure.test.ts',
+    edits: [
+      {
+        file: 'src/core/server/data/erasure.ts',
+        from: '!this.#deletions.isDone(replica) || ',
+        to: ''
+      }
+    ]
+  }
 ]

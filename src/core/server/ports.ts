@@ -46,6 +46,11 @@ export interface NodeDeps {
   readonly access?: AccessDeps | undefined
   readonly observer?: ReplicaObserver | undefined
   /**
+   * For an erasure: deletes the keys in the whole cluster that the layers no longer use, such as the
+   * chunks of deleted files. `done` gets false if some could not be deleted.
+   */
+  readonly deleteUnusedKeys?: ((done: (isComplete: boolean) => void) => void) | undefined
+  /**
    * Called once if the node is removed, or if its cluster turns out to duplicate an older cluster.
    * The callback must stop the node.
    */

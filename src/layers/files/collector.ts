@@ -24,17 +24,40 @@ const BATCH_ITEMS_MAX = 100_000
 /** A background collector rests this many times as long as it has worked. */
 const REST_FACTOR = 10
 
+interface Collected {
+  readonly chunks: number
+  /** False if somebody else has changed a mark meanwhile. */
+  readonly isComplete: boolean
+}
+
 /**
  * Deletes unused chunks and counts them. A mark lists chunks that should belong to no file, and
  * they are due once its lease key has expired. Several collectors may run at once.
  */
 export async function collect(store: Store, isImmediate = false): Promise<number> {
+  return (await collectDue(store, isImmediate)).chunks
+}
+
+/**
+ * Deletes all unused chunks without waiting for their leases. Resolves with false if some may
+ * remain, because another collector has taken over their mark.
+ */
+export async function collectAll(store: Store): Promise<boolean> {
+  return (await collectDue(store, true)).isComplete
+}
+
+async function collectDue(store: Store, isImmediate: boolean): Promise<Collected> {
   const marks: StoredMark[] = []
   const ids = new Set<string>()
   let chunks = 0
+  let isComplete = true
   const flush = async (): Promise<void> => {
     const unused = await unreferenced(store, ids)
-    for (const stored of marks.splice(0)) chunks += await collectMark(store, stored, unused)
+    for (const stored of marks.splice(0)) {
+      const collected = await collectMark(store, stored, unused)
+      chunks += collected.chunks
+      isComplete &&= collected.isComplete
+    }
     ids.clear()
   }
   for await (const stored of scanMarks(store)) {
@@ -45,7 +68,7 @@ export async function collect(store: Store, isImmediate = false): Promise<number
     if (marks.length + ids.size >= BATCH_ITEMS_MAX) await flush()
   }
   await flush()
-  return chunks
+  return { chunks, isComplete }
 }
 
 /** Collects what `releaseExtents` has marked, without waiting for the lease. */
@@ -91,22 +114,22 @@ export function deleteExtents(
 }
 
 /** An extent that is in use leaves the mark. Its file marks it again when that file is deleted. */
-async function collectMark(store: Store, stored: StoredMark, unused: Ids): Promise<number> {
+async function collectMark(store: Store, stored: StoredMark, unused: Ids): Promise<Collected> {
   const { id, mark } = stored
   const extents = mark.extents.filter(([extent]) => unused.has(extent))
   let { revision } = stored
   let deleted = 0
   do {
     const saved = await closeMark(store, { id, mark: { ...mark, extents }, revision })
-    if (saved === undefined) return deleted
+    if (saved === undefined) return { chunks: deleted, isComplete: false }
     revision = saved
     deleted += await deleteChunks(store, takeChunks(extents, CHECKPOINT_CHUNKS))
   } while (extents.length > 0)
   if (mark.multipart !== undefined) deleted += await deleteParts(store, id, unused)
   // Delete the mark only if it is unchanged: a writer may have listed more chunks in it.
-  await store.deleteIfUnchanged(markKey(id), revision)
+  const isComplete = await store.deleteIfUnchanged(markKey(id), revision)
   await store.records.delete(leaseKey(id), store.call)
-  return deleted
+  return { chunks: deleted, isComplete }
 }
 
 /**

@@ -111,6 +111,15 @@ export async function purgeDropped(
   return true
 }
 
+/** Completes all drops that were interrupted. */
+export async function purgeAllDropped(store: Store, options: CallOptions): Promise<void> {
+  const keys = store.scan({ ...options, prefix: 'v/', keysOnly: true, consistency: 'strong' })
+  for await (const { key } of keys) {
+    const [, table = ''] = key.split('/')
+    if (key === tombstoneKey(table)) await purgeDropped(store, table, options)
+  }
+}
+
 /** `selects` gets each key without `prefix`. */
 async function deleteKeys(
   store: Store,

@@ -26,11 +26,17 @@ export class HistoryTrimming implements SweepJob {
   readonly rowsPerTick = 16 * TRIM_ROWS_MAX
   readonly #map: () => ClusterMap | undefined
   readonly #space: Space
+  readonly #awaitsErasure: (replica: ReplicaView) => boolean
   #now = 0
   /** The results of `firstBySize` in this tick. */
   readonly #bySize = new Map<LogView, ReadonlyMap<PartitionHistory, number>>()
 
-  constructor(map: () => ClusterMap | undefined, space: Space) {
+  constructor(
+    map: () => ClusterMap | undefined,
+    space: Space,
+    awaitsErasure: (replica: ReplicaView) => boolean = () => false
+  ) {
+    this.#awaitsErasure = awaitsErasure
     this.#map = map
     this.#space = space
   }
@@ -51,6 +57,7 @@ export class HistoryTrimming implements SweepJob {
       return deletion(replica)
     if (replica.group === SYSTEM_GROUP) return undefined
     if (settings.version > history.settings.version) {
+      if (this.#awaitsErasure(replica)) return deletion(replica)
       // A write in flight may replace a lost value, which could not be recorded.
       const lacksValues = settings.since > 0 && !history.isRecording && quarantine?.keys.length
       if (transactions.oldestStamp === 0 || lacksValues) return deletion(replica)

@@ -2,11 +2,14 @@ import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { Flusher } from '../../replication/log/flusher.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { ReplicaView } from '../../replication/replica-view.ts'
+import { PendingDeletions } from '../../replication/sweeping/pending-deletions.ts'
+import { Sweeper } from '../../replication/sweeping/sweeper.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { NodeDeps } from '../ports.ts'
 import { ERASED_KEY, readRecord, recordWrite } from './records/node-records.ts'
 
-interface ErasureDeps extends Pick<NodeDeps, 'store' | 'logger'> {
+interface ErasureDeps extends Pick<NodeDeps, 'store' | 'logger' | 'deleteUnusedKeys'> {
   readonly host: ReplicaHost
   readonly cache: WriteBackCache
   readonly flusher: Flusher
@@ -19,15 +22,24 @@ interface ErasureDeps extends Pick<NodeDeps, 'store' | 'logger'> {
  * After history was turned off, removes the deleted and replaced values from all files of this
  * node. Ordinary compactions leave some garbage for ever. An erasure that a restart interrupts is
  * repeated.
+ *
+ * Some values are deleted only in the background. So a leader lets its partition take the new
+ * settings of the history only when those are gone. That tells all replicas to rewrite their files,
+ * and keeps a history that is turned on again from recording the values.
  */
 export class Erasure {
   readonly #deps: ErasureDeps
   #erasedVersion: number
   #steps: Iterator<void> | undefined
+  readonly #deletions = new PendingDeletions((replica) => this.#versionToPass(replica))
+  readonly #sweeper: Sweeper
+  /** The latest run of `deleteUnusedKeys`. `isComplete` is undefined until it ends. */
+  #unusedKeys: { readonly version: number; isComplete?: boolean } = { version: 0, isComplete: true }
 
   /** Throws DiskFault. */
   constructor(deps: ErasureDeps) {
     this.#deps = deps
+    this.#sweeper = new Sweeper(this.#deletions, deps.host)
     this.#erasedVersion = readRecord(deps.store, ERASED_KEY, 1)?.[0] ?? 0
   }
 
@@ -35,14 +47,41 @@ export class Erasure {
     return this.#wantedVersion > this.#erasedVersion
   }
 
-  tick(): void {
+  /** Whether a partition that this node leads must not take the new settings of the history yet. */
+  holds(replica: ReplicaView): boolean {
+    const version = this.#versionToPass(replica)
+    if (version === undefined) return false
+    return !this.#deletions.isDone(replica) || !this.#hasDeletedUnusedKeys(version)
+  }
+
+  tick(now: number): void {
     if (!this.isPending || this.#deps.host.isStopped) return
+    this.#sweeper.tick(now)
     this.#steps ??= this.#erase(this.#wantedVersion)
     if (this.#steps.next().done) this.#steps = undefined
   }
 
   get #wantedVersion(): number {
     return this.#deps.map()?.history?.lastOff ?? 0
+  }
+
+  #versionToPass({ group, state }: ReplicaView): number | undefined {
+    const version = this.#wantedVersion
+    if (group === SYSTEM_GROUP || !this.isPending) return undefined
+    return state.history.settings.version < version ? version : undefined
+  }
+
+  /** Begins to delete them, unless that is done or an earlier run has yet to end. */
+  #hasDeletedUnusedKeys(version: number): boolean {
+    const { deleteUnusedKeys } = this.#deps
+    const latest = this.#unusedKeys
+    if (latest.isComplete === undefined) return false
+    if (deleteUnusedKeys === undefined || latest.version >= version) return true
+    this.#unusedKeys = { version }
+    deleteUnusedKeys((isComplete) => {
+      this.#unusedKeys = { version, isComplete }
+    })
+    return false
   }
 
   /** Each `yield` waits for the next tick. */
@@ -53,6 +92,12 @@ export class Erasure {
       host.replicas(),
       ({ group, state }) => [group, state.counter] as const
     )
+    // Backups and snapshots keep copies of deleted values until they have ended and are purged.
+    const hasBackups = ([group, counter]: (typeof counters)[number]): boolean => {
+      const replica = host.get(group)
+      return !!replica?.hasState && replica.state.backups.all.some((one) => one.position <= counter)
+    }
+    while (counters.some(hasBackups)) yield
     const applied = Array.from(host.logs(), (log) => [log, log.states.applied.index] as const)
     for (const [log, index] of applied)
       while (host.getLog(log.group) === log && flusher.durableIndex(log) < index) yield
@@ -65,7 +110,9 @@ export class Erasure {
     for (const [group, counter] of counters) host.watches.evictUpTo(group, counter)
     cache.writeNodeRecord(recordWrite(ERASED_KEY, [version]))
     this.#erasedVersion = version
-    logger.log('info', 'deleted values erased', {})
+    if (this.#unusedKeys.version >= version && this.#unusedKeys.isComplete === false)
+      logger.log('warn', 'erasure incomplete', {})
+    else logger.log('info', 'deleted values erased', {})
   }
 
   #hasDeletedBlocks(version: number): boolean {

@@ -148,7 +148,10 @@ export function openReplicaServices(
   const snapshots: Snapshots = transfers.snapshots
   const staleness = createStalenessTracker(host, options, deps)
   const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, host))
-  const trimming = new Sweeper(new HistoryTrimming(deps.map, space), host)
+  const trimming = new Sweeper(
+    new HistoryTrimming(deps.map, space, (replica) => checks.erasure.holds(replica)),
+    host
+  )
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     const { level } = diskMonitor
@@ -161,7 +164,7 @@ export function openReplicaServices(
     checks.repairs.tick(now)
     checks.scrubber.tick(now)
     checks.shrinkVerifier.tick()
-    checks.erasure.tick()
+    checks.erasure.tick(now)
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
     trimming.tick(now)
   }
