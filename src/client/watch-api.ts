@@ -60,7 +60,10 @@ export type Change<V> =
       readonly staleness: number
     }
 
-/** A put or a delete in a batch of `changes`. If the key existed, it has `previous` or `previousLost`. */
+/**
+ * A put or a delete in a batch of `changes`. If the key existed, it has `previous` or
+ * `previousLost`.
+ */
 export type KeyEvent<V> =
   | Omit<Extract<Change<V>, { type: 'put' }>, 'cursor'>
   | Omit<Extract<Change<V>, { type: 'delete' }>, 'cursor'>

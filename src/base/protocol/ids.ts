@@ -39,7 +39,9 @@ const CLUSTER_ID_BYTES = 16
 const UNIQUE_TAGS_SINCE = 5
 const TAG_DIGITS = 8
 const TIME_DIGITS = 12
-/** The id of a cluster formed before version 5 is a version 7 UUID (RFC 9562): the time is first. */
+/**
+ * The id of a cluster formed before version 5 is a version 7 UUID (RFC 9562): the time is first.
+ */
 const TIME_FIRST = /^([0-9a-f]{12})7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
 /** A later id is a version 8 UUID: 12 random digits, these, and the time. */
 const VERSION_8_DIGITS = '80008000'

@@ -46,8 +46,8 @@ export interface NodeDeps {
   readonly access?: AccessDeps | undefined
   readonly observer?: ReplicaObserver | undefined
   /**
-   * For an erasure: deletes the keys in the whole cluster that the layers no longer use, such as the
-   * chunks of deleted files. `done` gets false if some could not be deleted.
+   * For an erasure: deletes the keys in the whole cluster that the layers no longer use, such as
+   * the chunks of deleted files. `done` gets false if some could not be deleted.
    */
   readonly deleteUnusedKeys?: ((done: (isComplete: boolean) => void) => void) | undefined
   /**

@@ -8,8 +8,8 @@ export const OTHER_CLUSTER = 'the cursor belongs to another cluster'
 const FOREIGN = failure('invalid_argument', `from: ${OTHER_CLUSTER}`)
 const RESTORED = failure(
   'compacted',
-  'the cursor belongs to the cluster whose backup was restored here, and a backup has no changes; ' +
-    'read the keys again, as the option initial does'
+  'the cursor belongs to the cluster whose backup was restored here, and a backup has no ' +
+    'changes; read the keys again, as the option initial does'
 )
 
 interface ForeignCursor {

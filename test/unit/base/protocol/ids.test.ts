@@ -24,7 +24,7 @@ test('a cluster id is 32 hex digits that say when the cluster was formed', () =>
 
 test('cluster ids with a time are totally ordered by age', () => {
   fc.assert(
-    fc.property(time, time, random, random, version, (a, b, one, other, formedIn) => {
+    fc.property(fc.tuple(time, time), random, random, version, ([a, b], one, other, formedIn) => {
       const [first, second] = [newClusterId(a, one, formedIn), newClusterId(b, other, 5)]
       fc.pre(first !== second)
       expect(isYounger(first, second)).toBe(!isYounger(second, first))
