@@ -194,7 +194,10 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/layers/backup/undo/reverter.ts',
         from: 'states.set(key, { ...state, isBlocked: true })',
-        to: 'states.set(key, { ...state, digest: digestOf(candidate.changes.find((one) => one.key === key)?.previous?.value) })'
+        to: `{
+          const change = candidate.changes.find((one) => one.key === key)
+          states.set(key, { ...state, digest: digestOf(change?.previous?.value) })
+        }`
       }
     ]
   },
