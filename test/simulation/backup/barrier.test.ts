@@ -1,11 +1,10 @@
 import { expect, test } from 'vitest'
-import type { BackupStep } from '../../../src/base/protocol/backup/operation.ts'
-import { BARRIER_LEASE_MS, type BarrierStep } from '../../../src/base/protocol/barrier.ts'
+import { BARRIER_LEASE_MS } from '../../../src/base/protocol/barrier.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import { toPromise } from '../../../src/client/promises.ts'
-import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOf, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { FULL_HISTORY } from '../../../src/testing/simulation/faults/history.ts'
@@ -17,6 +16,8 @@ import { HOUR_MS } from './snapshot-fixture.ts'
 // Goal: a restore to a moment loses no part of a concurrent transaction, and blocks no writer for
 // long once it is interrupted.
 
+type Mutation = CallOf<'mutate'>['operation']
+
 const SHAPE = { ...ONE_NODE, history: FULL_HISTORY }
 const NEVER = new Promise<never>(() => {})
 
@@ -25,6 +26,13 @@ function scenario(name: string, run: (kv: KeyMesh, s: Simulation) => Promise<voi
     const options = { seed: 1, nodes: 1, partitions: 2, history: HOUR_MS, timeout: 30_000 }
     await simulate(options, (s) => run(s.clients[0], s))
   })
+}
+
+function mutate(kv: KeyMesh, group: number, operation: Mutation, barrier?: string) {
+  const { context } = internalsOf(kv, 'mutate()')
+  return toPromise<CallOutcome<'mutate'>>(undefined, (done) =>
+    context.call({ kind: 'mutate', group, operation }, { timeoutMs: 5_000, barrier }, done)
+  )
 }
 
 /** Returns a moment in which `a/1` and `a/2` were 1. They are 2 now. */
@@ -57,23 +65,40 @@ test.each(LOG_COUNTS)('the total of a busy bank survives, in %i logs', async (lo
 test('a barrier is raised only once prepared transactions have written', async () => {
   await runProgram('prepared', { ...SHAPE, logs: PARTITIONS }, async (program) => {
     const [kv, other] = program.clients
-    const { context } = internalsOf(kv, 'the test')
-    const mutate = (group: number, operation: BackupStep | BarrierStep) =>
-      toPromise<CallOutcome<'mutate'>>(undefined, (done) =>
-        context.call({ kind: 'mutate', group, operation }, { timeoutMs: 5_000 }, done)
-      )
     // The pause of a backup in the last partition keeps the transaction prepared in the second.
     const keys = [keyIn(0, 'b/'), keyIn(1, 'a/'), keyIn(2, 'b/')]
     const ref = { id: 'b'.repeat(32), prefix: utf8('') }
-    await mutate(3, { type: 'backup', step: 'begin', ...ref, pauseMs: 500 })
+    await mutate(kv, 3, { type: 'backup', step: 'begin', ...ref, pauseMs: 500 })
     const transaction = other.batch(keys.map((put) => ({ put, value: 1 })))
     await program.runtime.sleep(100)
     expect(await kv.getMany(keys.slice(1, 2))).toEqual([undefined])
-    await mutate(2, { type: 'barrier', step: 'raise', id: ref.id, prefixes: [utf8('a/')] })
+    await mutate(kv, 2, { type: 'barrier', step: 'raise', id: ref.id, prefixes: [utf8('a/')] })
     expect(await kv.getMany(keys)).toEqual([1, 1, 1])
     await transaction
   })
 })
+
+test.each(LOG_COUNTS)(
+  'only its holder passes a barrier, until it ends, in %i logs',
+  async (logs) => {
+    await runProgram('holder', { ...SHAPE, logs }, async ({ clients: [kv, other], runtime }) => {
+      // The transaction is decided in a partition without the barrier.
+      const [outside, inside] = [keyIn(0, 'b/'), keyIn(1, 'a/')]
+      const barrier = { type: 'barrier', id: 'b'.repeat(32), prefixes: [utf8('a/')] } as const
+      const put = { type: 'put', key: utf8(inside), value: utf8('1') } as const
+      await mutate(kv, 2, { ...barrier, step: 'raise' })
+      const transaction = other.batch([outside, inside].map((key) => ({ put: key, value: 2 })))
+      await runtime.sleep(500)
+      await mutate(kv, 2, put, barrier.id)
+      expect(await kv.getMany([outside, inside])).toEqual([undefined, 1])
+      await mutate(kv, 2, { ...barrier, step: 'lower' })
+      await transaction
+      const late = await mutate(kv, 2, put, barrier.id).catch((error: Error) => error.message)
+      expect(JSON.stringify(late)).toContain('the write barrier has ended')
+      expect(await kv.getMany([outside, inside])).toEqual([2, 2])
+    })
+  }
+)
 
 scenario('writers of the selection wait, and nobody else does', async (kv, { clients, sleep }) => {
   const [, other] = clients
