@@ -8,6 +8,7 @@ import type { CallOf, CallOutcome } from '../../../src/client/routing/types.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { FULL_HISTORY } from '../../../src/testing/simulation/faults/history.ts'
+import { scaled } from '../../scale.ts'
 import { errorOf, keyIn, LOG_COUNTS, ONE_NODE, PARTITIONS, runProgram } from '../client/program.ts'
 import { BANK, Bank } from './bank-fixture.ts'
 import { momentOf, restoreToMoment } from './moment-fixture.ts'
@@ -49,7 +50,7 @@ test.each(LOG_COUNTS)('the total of a busy bank survives, in %i logs', async (lo
     const bank = new Bank(12)
     await bank.setAll(kv)
     const at = await momentOf(kv)
-    for (let round = 0; round < 3; round++) {
+    for (let round = 0; round < scaled(1, 3); round++) {
       await kv.put(`${BANK}0`, 1_000_000)
       bank.start(tellers, 4, 2)
       await runtime.sleep(20)
