@@ -181,6 +181,13 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.instance }} is much slower than its peers"
 
+      - alert: KeyMeshPacketLoss
+        expr: keymesh_packet_loss > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the network of {{ $labels.instance }} loses packets"
+
       - alert: KeyMeshCriticalZone
         expr: max by (job) (keymesh_zones_critical) > 0
         for: 15m

@@ -30,6 +30,7 @@ interface HealthChecks {
   readonly leaderless: HealthCheck
   readonly sync: HealthCheck
   readonly slowDisk: HealthCheck
+  readonly packetLoss: HealthCheck
   readonly flush: HealthCheck
   readonly diskSpace: HealthCheck
   readonly shedding: HealthCheck
@@ -145,6 +146,8 @@ export class HealthLog {
     this.#checks.sync.update(now, syncMs > SLOW_SYNC_MS, () => ({ syncMs: Math.round(syncMs) }))
     const slowSyncMs = health.slowSyncMsOf(deps.transport.self)
     this.#checks.slowDisk.update(now, slowSyncMs !== undefined, () => ({ syncMs: slowSyncMs }))
+    const losesPackets = this.#server.packetLoss.affects(deps.transport.self)
+    this.#checks.packetLoss.update(now, losesPackets, () => ({}))
     const flushMs = services.flusher.spans.longestFrom(previous)
     this.#checks.flush.update(now, flushMs > SLOW_FLUSH_MS, () => ({
       flushMs: Math.round(flushMs)
@@ -184,6 +187,7 @@ function createChecks(logger: Logger): HealthChecks {
     leaderless: check('partitions without a leader', 'all partitions have a leader', LEADERLESS_MS),
     sync: check('disk syncs are slow', 'disk syncs are back to normal'),
     slowDisk: check('disk is slower than its peers', 'disk keeps up with its peers again'),
+    packetLoss: check('network loses packets', 'network no longer loses packets'),
     flush: check('state flushes are slow', 'state flushes are back to normal'),
     diskSpace: check('disk is almost full', 'disk has enough free space again'),
     shedding: check('rejecting requests, node overloaded', 'accepting all requests again'),

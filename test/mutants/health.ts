@@ -13,7 +13,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/cluster/leadership-transfer.ts',
-        from: 'if (this.#health.hasSlowDisk(leaderNode))',
+        from: 'if (this.#health.isSlow(leaderNode))',
         to: 'if (false)'
       }
     ]
@@ -24,7 +24,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/cluster/leadership-transfer.ts',
-        from: 'if (this.#health.hasSlowDisk(successor))',
+        from: 'if (this.#health.isSlow(successor))',
         to: 'if (false)'
       }
     ]
@@ -50,7 +50,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/cluster/leadership-transfer.ts',
-        from: 'this.#health.hasSlowDisk(node)',
+        from: 'this.#health.isSlow(node)',
         to: 'false'
       }
     ]
@@ -91,7 +91,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     id: 'M2648',
     detectedBy: 'test/unit/core/server/health/slow-disk.test.ts',
     description: 'a relapse does not prolong the recovery',
-    edits: [{ file: 'src/core/server/health/slow-disk.ts', from: 'isRelapse ?', to: 'false ?' }]
+    edits: [{ file: 'src/core/server/health/probation.ts', from: 'isRelapse ?', to: 'false ?' }]
   },
   {
     id: 'M2649',

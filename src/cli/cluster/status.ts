@@ -37,6 +37,8 @@ export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays' | 'cl
     readonly withoutRoom: readonly string[]
     /** The nodes whose disk does not finish its writes; absent if there are none. */
     readonly stalled?: readonly string[]
+    /** The nodes whose network loses packets; absent if there are none. */
+    readonly losingPackets?: readonly string[]
     /** The number of nodes that are drained or being removed; absent if there are none. */
     readonly leaving?: number
     /** The running nodes that the setting `spares` keeps empty; absent if there are none. */
@@ -201,6 +203,7 @@ function nodesByProblem(summary: Summary): Readonly<Record<string, readonly stri
     down: nodes.down,
     'low on disk space': nodes.withoutRoom,
     'disk stalled': nodes.stalled ?? [],
+    'losing packets': nodes.losingPackets ?? [],
     'data discarded': discarded,
     lagging: lagging.filter((node) => !discarded.includes(node))
   }
@@ -230,6 +233,8 @@ export function describeProblems(summary: Summary): readonly string[] {
   }
   if (nodes.stalled !== undefined)
     problems.push(`${pluralize(nodes.stalled.length, 'disk is', 'disks are')} stalled`)
+  if (nodes.losingPackets !== undefined)
+    problems.push(`${pluralize(nodes.losingPackets.length, 'node loses', 'nodes lose')} packets`)
   if (brokenLinks !== undefined)
     problems.push(`${pluralize(brokenLinks.length, 'link is', 'links are')} broken`)
   const have = (count: number): string => pluralize(count, 'partition has', 'partitions have')
@@ -332,6 +337,7 @@ export function summarize(status: ClusterStatus): Summary {
     .filter(({ id, state, reachable }) => state === 'down' || (!reachable && holders.has(id)))
     .map(({ id }) => id)
   const stalled = nodes.filter((node) => node.stalled).map(({ id }) => id)
+  const losingPackets = nodes.filter((node) => node.losesPackets).map(({ id }) => id)
   const brokenLinks = nodes.flatMap(({ id, unlinked = [] }) =>
     unlinked.filter((other) => id < other).map((other) => [id, other] as const)
   )
@@ -354,6 +360,7 @@ export function summarize(status: ClusterStatus): Summary {
       down,
       withoutRoom,
       ...(stalled.length > 0 && { stalled }),
+      ...(losingPackets.length > 0 && { losingPackets }),
       ...(nodes.some(isSpare) && { spares: nodes.filter(isSpare).map(({ id }) => id) }),
       ...(leaving > 0 && { leaving })
     },

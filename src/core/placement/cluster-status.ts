@@ -67,8 +67,9 @@ function healthOf({
     state === 'serving' &&
     lagging === undefined &&
     liveReplicas === replicas.filter(({ voter }) => voter).length
-  const isFine = ({ state, disk, stalled, unlinked }: NodeStatus): boolean =>
-    state === 'removed' || (state !== 'down' && disk === 'ok' && !stalled && !unlinked)
+  const isFine = ({ state, disk, stalled, unlinked, losesPackets }: NodeStatus): boolean =>
+    state === 'removed' ||
+    (state !== 'down' && disk === 'ok' && !stalled && !unlinked && !losesPackets)
   return [system, ...partitions].every(isComplete) && nodes.every(isFine) ? 'healthy' : 'degraded'
 }
 
@@ -139,14 +140,15 @@ function nodesOf(
     .map(({ id }) => id)
   const problemsOf = (
     id: NodeId
-  ): Pick<NodeStatus, 'stalled' | 'discarded' | 'slowSyncMs' | 'unlinked'> => {
-    const { slowSyncMs, space } = reports?.get(id) ?? {}
+  ): Pick<NodeStatus, 'stalled' | 'discarded' | 'slowSyncMs' | 'unlinked' | 'losesPackets'> => {
+    const { slowSyncMs, space, loss } = reports?.get(id) ?? {}
     const others = reachable.includes(id) ? reachable : []
     const unlinked = others.filter((other) => !majorities.areLinked(id, other))
     return {
       ...(majorities.isStalled(id) && { stalled: true }),
       ...(space !== undefined && space.discarded.length > 0 && { discarded: true }),
       ...(slowSyncMs !== undefined && { slowSyncMs }),
+      ...(loss?.losesPackets && { losesPackets: true }),
       ...(unlinked.length > 0 && { unlinked })
     }
   }

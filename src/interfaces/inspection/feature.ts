@@ -47,7 +47,7 @@ export class InspectionFeature implements Feature {
       view: () => node.view(),
       leaderOf: (group) => node.leaders.leaderOf(group, services.host.get(group)) ?? '',
       isLinked: (peer) => node.detector.isReachable(peer),
-      mayLead: (peer, group) => peerLinks.mayLead(peer, group) && !node.health.hasSlowDisk(peer),
+      mayLead: (peer, group) => peerLinks.mayLead(peer, group) && !node.health.isSlow(peer),
       recentLoad: () => node.health.load.latest,
       diskSpace: () => store.space(),
       processFigures: () => this.#processFigures(),

@@ -37,6 +37,8 @@ const REPLAYABLE_OPERATIONS: ReadonlySet<string | undefined> = new Set([
   'resolve',
   'abort'
 ])
+/** The least retransmission timeout of TCP on Linux. It doubles with each further loss. */
+const RETRANSMIT_MS = 200
 const LATE_ID = 2 ** 40
 
 interface LateCopy {
@@ -70,6 +72,8 @@ export class SimulatedNetwork {
   readonly #partitions = new Map<string, number>()
   readonly #firewalls = new Map<PeerId, ReadonlySet<PeerId>>()
   readonly #clogs = new Map<string, number>()
+  /** The share of lost packets for each `from>to` pair. */
+  readonly #packetLoss = new Map<string, number>()
   /** Latency factor for each `from>to` pair. */
   readonly #slow = new Map<string, number>()
   readonly #shapes = new Map<string, LinkShape>()
@@ -165,6 +169,11 @@ export class SimulatedNetwork {
   clog(from: PeerId, to: PeerId, ms: number): void {
     const pair = `${from}>${to}`
     this.#clogs.set(pair, Math.max(this.#clogs.get(pair) ?? 0, this.sim.now + ms))
+  }
+
+  /** Loses packets in one direction. As with TCP, their frames and all later ones are delayed. */
+  losePackets(from: PeerId, to: PeerId, share: number): void {
+    this.#packetLoss.set(`${from}>${to}`, share)
   }
 
   /** Multiplies the latency in one direction until the returned function is called. */
@@ -264,10 +273,20 @@ export class SimulatedNetwork {
     const { latencyMs, distribution } = this.knobs
     const delay = drawDelay(latencyMs, distribution, this.random)
     const addedMs = this.shapeOf(from, to)?.delayMs ?? 0
+    if (this.#packetLoss.size > 0) this.#retransmit(from, to)
     if (this.#clogs.size === 0 && this.#slow.size === 0) return delay + addedMs
     const pair = `${from}>${to}`
     const late = delay * (this.#slow.get(pair) ?? 1) + addedMs
     return Math.max(late, (this.#clogs.get(pair) ?? 0) - this.sim.now)
+  }
+
+  /** A frame that is sent during a clog joins the packet that is sent again. */
+  #retransmit(from: PeerId, to: PeerId): void {
+    const pair = `${from}>${to}`
+    if ((this.#clogs.get(pair) ?? 0) > this.sim.now) return
+    let delayMs = 0
+    while (this.chance(this.#packetLoss.get(pair) ?? 0)) delayMs = 2 * delayMs + RETRANSMIT_MS
+    this.clog(from, to, delayMs)
   }
 
   between([shortest, longest]: readonly [number, number]): number {

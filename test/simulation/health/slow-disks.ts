@@ -26,9 +26,9 @@ export const ledBy = ({ server }: SimulatedNode): readonly LogReplica[] =>
     ({ group, isLeader }) => isLeader && group !== SYSTEM_GROUP
   )
 
-/** The nodes that find their own disk slow. */
+/** The nodes that find their own disk slow, or that they lose packets. */
 export const slowNodes = ({ intactNodes }: SimulatedCluster): readonly string[] =>
-  intactNodes.flatMap(({ name, server }) => (server?.health.hasSlowDisk(name) ? [name] : []))
+  intactNodes.flatMap(({ name, server }) => (server?.health.isSlow(name) ? [name] : []))
 
 /** A time that is too short to make a leader step down, even after a sync in progress. */
 export const drawSyncMs = (random: Random, limits: Partial<NodeLimits>): number =>
@@ -38,7 +38,7 @@ export const drawSyncMs = (random: Random, limits: Partial<NodeLimits>): number 
 export function checkDisksRecover(cluster: SimulatedCluster): void {
   settle(cluster, RECOVERED_MS_MAX, () =>
     slowNodes(cluster)
-      .map((name) => `the good disk of ${name} counts as slow`)
+      .map((name) => `the good disk or network of ${name} counts as slow`)
       .at(0)
   )
 }

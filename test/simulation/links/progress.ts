@@ -25,7 +25,7 @@ const LARGE_KEY = utf8('large')
  * the map changes, as when a dead node is replaced.
  */
 export function checkProgressOnPoorLinks(cluster: SimulatedCluster, random: Random): void {
-  const mayReturn = cluster.nodes.some(({ name, server }) => server?.health.hasSlowDisk(name))
+  const mayReturn = cluster.nodes.some(({ name, server }) => server?.health.isSlow(name))
   const epochs = () => cluster.intactNodes.map(({ server }) => server?.membership.map?.epoch).join()
   const epochsBefore = epochs()
   const leaderChanges = awaitStableLeaders(cluster)

@@ -254,6 +254,12 @@ const CASES: Readonly<Record<string, Case>> = {
     summary: 'the disk of a is much slower than its peers',
     at: '7m'
   },
+  KeyMeshPacketLoss: {
+    series: gauge('keymesh_packet_loss', 1),
+    labels: NODE,
+    summary: 'the network of a loses packets',
+    at: '7m'
+  },
   KeyMeshCriticalZone: {
     series: gauge('keymesh_zones_critical', 1),
     labels: { job: 'keymesh' },

@@ -27,6 +27,13 @@ export interface SnapshotTransfer {
 /** The voters of a group: one set, or the outgoing and the incoming set during joint consensus. */
 export type VotingNodes = readonly (readonly NodeId[])[]
 
+export interface LossReport {
+  /** The peers whose links to this node stall as they do when packets are lost. */
+  readonly stalling: readonly NodeId[]
+  /** Whether the node has found that its own network is the cause. */
+  readonly losesPackets: boolean
+}
+
 /** What a node knows about its own health. */
 export interface HealthReport {
   /** Whether a write to its disk has been pending for too long. */
@@ -52,6 +59,7 @@ export interface HealthReport {
   readonly snapshots?: readonly SnapshotTransfer[]
   readonly fullTables?: readonly FullTable[]
   readonly space?: SpaceReport | undefined
+  readonly loss?: LossReport | undefined
 }
 
 /** The report that is assumed for a linked node of an older version. */
@@ -75,7 +83,7 @@ const FLAGS = {
   flush: 64,
   lists: 128
 } as const
-const SECTION_TAGS = { space: 1 } as const
+const SECTION_TAGS = { space: 1, loss: 2 } as const
 
 /**
  * Layout: flags u8 · count, node ids · count, unlinked nodes ·
@@ -131,20 +139,33 @@ export function encodeHealthReport(report: HealthReport, reader: number): Uint8A
 }
 
 /** Layout of each section: tag u8 · content with its length. Readers skip unknown tags. */
-function writeSections(writer: ByteWriter, { space }: HealthReport): void {
+function writeSections(writer: ByteWriter, { space, loss }: HealthReport): void {
   const section = (tag: number, write: (content: ByteWriter) => void): void => {
     const content = new ByteWriter(64)
     write(content)
     writer.u8(tag).bytes(content.finish())
   }
   if (space) section(SECTION_TAGS.space, (content) => writeSpaceReport(content, space))
+  if (loss) section(SECTION_TAGS.loss, (content) => writeLoss(content, loss))
 }
 
 function readSections(reader: ByteReader): Partial<HealthReport> {
   const sections = new Map<number, ByteReader>()
   while (reader.remaining > 0) sections.set(reader.u8(), new ByteReader(reader.bytes()))
   const space = sections.get(SECTION_TAGS.space)
-  return { ...(space && { space: readSpaceReport(space) }) }
+  const loss = sections.get(SECTION_TAGS.loss)
+  return { ...(space && { space: readSpaceReport(space) }), ...(loss && { loss: readLoss(loss) }) }
+}
+
+/** Layout: losesPackets u8 · count, node ids. */
+function writeLoss(writer: ByteWriter, { losesPackets, stalling }: LossReport): void {
+  writer.u8(losesPackets ? 1 : 0).varint(stalling.length)
+  for (const node of stalling) writer.text(node)
+}
+
+function readLoss(reader: ByteReader): LossReport {
+  const losesPackets = reader.boolean()
+  return { losesPackets, stalling: reader.list(ITEMS_MAX, () => reader.text(ID_BYTES_MAX)) }
 }
 
 /** Throws Malformed. */

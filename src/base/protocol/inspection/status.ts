@@ -131,6 +131,7 @@ export const NODE = object(
     spare: described(flag, 'Present only while the setting `spares` keeps the node empty.'),
     stalled: described(flag, 'Present only while the disk of the node does not finish its writes.'),
     discarded: described(flag, 'Present only while a replica on the node has discarded its data.'),
+    losesPackets: described(flag, 'Present only while the network of the node loses packets.'),
     slowSyncMs: described(
       count,
       'The time of a sync. Present only while the disk is much slower than those of its peers.'

@@ -26,7 +26,7 @@ const HANDOVER_MS_MAX = 2_000
 const HANDOVER_POLL_MS = 50
 
 interface TransferDeps {
-  readonly health: { hasSlowDisk(node: NodeId): boolean }
+  readonly health: { isSlow(node: NodeId): boolean }
   readonly host: ReplicaHost
   readonly peerLinks: PeerLinks
 }
@@ -43,8 +43,8 @@ interface BalancerDeps extends TransferDeps {
 /**
  * Transfers leadership to each group's preferred replica, which spreads leaders evenly. While that
  * one cannot lead, a leader outside the leader zones transfers to any replica inside them, and the
- * halves of a large log gather at one leader. A leader with a slow disk transfers to any replica
- * with a good one.
+ * halves of a large log gather at one leader. A leader with a slow disk or packet loss transfers
+ * to any replica without that fault.
  */
 export class LeaderBalancer implements Part {
   /**
@@ -98,7 +98,7 @@ export class LeaderBalancer implements Part {
     const { leaderNode = '', locations, group } = replica
     const [preferred = '', ...others] = locations.placement.members.map(({ node }) => node)
     const inZones = others.filter((node) => inLeaderZones.has(node))
-    if (this.#health.hasSlowDisk(leaderNode)) return [preferred, ...inZones, ...others]
+    if (this.#health.isSlow(leaderNode)) return [preferred, ...inZones, ...others]
     if (leaderNode === preferred) return []
     const sibling = this.#leaderOfSibling(group)
     return inZones.includes(leaderNode)
@@ -121,9 +121,9 @@ export class LeaderBalancer implements Part {
 
   #transferTo(successor: NodeId, replica: LogReplica, now: number): boolean {
     const { raft, leaderNode = '' } = replica
-    if (this.#health.hasSlowDisk(successor)) return false
+    if (this.#health.isSlow(successor)) return false
     const shouldStay = replica.pinnedTerm === raft.currentTerm || isSendingSnapshot(replica)
-    if (shouldStay && !this.#health.hasSlowDisk(leaderNode)) return false
+    if (shouldStay && !this.#health.isSlow(leaderNode)) return false
     // Match by node id, because the map and the Raft configuration may have different replica ids
     // for the same node.
     const preferred = raft.configuration.members.find(({ node }) => node === successor)
@@ -226,7 +226,7 @@ export class LeaderEvictor implements Part {
       // Writes wait during each attempt, and attempts with a lagging voter could fail for ever.
       if (!isStopping && stored < replica.raft.commit) continue
       // A slow disk is the last choice.
-      const match = this.#health.hasSlowDisk(node) ? -1 : stored
+      const match = this.#health.isSlow(node) ? -1 : stored
       if (best === undefined || match > best.match) best = { id, match }
     }
     return best?.id

@@ -33,6 +33,11 @@ export const HEALTH_METRICS: readonly Metric<MetricsSource>[] = [
     ({ server }) => Number(server.health.hasSlowDisk(server.deps.transport.self))
   ),
   gauge(
+    'keymesh_packet_loss',
+    'Whether the network of this node loses packets (1), or not (0).',
+    ({ server }) => Number(server.packetLoss.affects(server.deps.transport.self))
+  ),
+  gauge(
     'keymesh_tables_full',
     'Shared tables, such as sessions or locks, that were full for some caller in the last minute.',
     ({ server }) => server.shares.fullTables.length

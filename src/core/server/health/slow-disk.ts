@@ -1,18 +1,11 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { SyncTime } from '../../../base/protocol/health/report.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { Probation } from './probation.ts'
 
 /** A faster disk is never slow, because another leader would gain too little. */
 const SLOW_MS_MIN = 25
 const SLOW_FACTOR = 4
-/**
- * A disk counts as slow until it has kept up for this long. The time doubles with each relapse, so
- * that a disk that is slow only under a leader's load causes ever fewer transfers.
- */
-const RECOVERY_MS_MIN = 15_000
-const RECOVERY_MS_MAX = 480_000
-/** A disk that becomes slow again within this time after its recovery has had a relapse. */
-const RELAPSE_MS = 600_000
 
 export interface SlowDiskDeps {
   readonly self: NodeId
@@ -26,9 +19,8 @@ export interface SlowDiskDeps {
  */
 export class SlowDiskDetector {
   readonly #deps: SlowDiskDeps
-  #slowSyncMs: number | undefined
-  #recoveryMs = RECOVERY_MS_MIN
-  #recoveredAt = Number.NEGATIVE_INFINITY
+  readonly #probation = new Probation()
+  #slowSyncMs = 0
 
   constructor(deps: SlowDiskDeps) {
     this.#deps = deps
@@ -36,7 +28,7 @@ export class SlowDiskDetector {
 
   /** While the disk counts as slow: the time of a sync when it last fell behind. */
   get slowSyncMs(): number | undefined {
-    return this.#slowSyncMs
+    return this.#probation.isActive ? this.#slowSyncMs : undefined
   }
 
   /** Call it about once a second. */
@@ -45,17 +37,8 @@ export class SlowDiskDetector {
     const syncMs = syncTimeOf(self)?.leastMs ?? 0
     const isBehind =
       syncMs >= SLOW_MS_MIN && peerSetsOf(map, self).some((peers) => this.#trails(peers, syncMs))
-    if (!isBehind) {
-      if (now >= this.#recoveredAt) this.#slowSyncMs = undefined
-      return
-    }
-    if (this.#slowSyncMs === undefined) {
-      const isRelapse = now - this.#recoveredAt < RELAPSE_MS
-      const doubledMs = Math.min(RECOVERY_MS_MAX, 2 * this.#recoveryMs)
-      this.#recoveryMs = isRelapse ? doubledMs : RECOVERY_MS_MIN
-    }
-    this.#slowSyncMs = syncMs
-    this.#recoveredAt = now + this.#recoveryMs
+    this.#probation.update(isBehind, now)
+    if (isBehind) this.#slowSyncMs = syncMs
   }
 
   /**

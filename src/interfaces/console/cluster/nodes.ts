@@ -55,6 +55,7 @@ export function stateOf(node: NodeStatus): { tone: 'ok' | 'warn' | 'bad' | 'busy
   if (node.stalled) return { tone: 'bad', label: 'disk stalled' }
   if (node.discarded) return { tone: 'warn', label: 'data discarded' }
   if (node.unlinked !== undefined) return { tone: 'warn', label: 'link broken' }
+  if (node.losesPackets) return { tone: 'warn', label: 'loses packets' }
   if (node.state === 'draining' && node.replicas === 0) return { tone: 'ok', label: 'drained' }
   if (node.state !== 'up') return { tone: 'busy', label: node.state }
   if (node.disk === 'ok' && node.slowSyncMs) return { tone: 'warn', label: 'disk slow' }

@@ -73,6 +73,9 @@ function problemOf(
   const unlinked = members.filter((node) => node.unlinked !== undefined)
   if (unlinked.length > 0)
     return [`a link is broken between ${names(unlinked)}`, 'Check the firewall and the addresses.']
+  const lossy = members.filter((node) => node.losesPackets)
+  if (lossy.length > 0)
+    return [`packets are lost on ${names(lossy)}`, 'Check the network card, cable and switch.']
   const discarded = members.filter((node) => node.discarded)
   if (discarded.length > 0)
     return [
