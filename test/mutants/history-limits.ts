@@ -4,6 +4,8 @@ const BLOCKS = 'test/unit/core/state/history/partition-history.test.ts'
 const REWIND = 'test/unit/core/state/history/rewind.test.ts'
 const DAMAGE = 'test/simulation/storage/history.long.test.ts'
 const MEMORY = 'test/simulation/storage/history-memory.long.test.ts'
+const APPLIED = 'test/simulation/storage/applied-memory.long.test.ts'
+const OFFLOADING = 'test/unit/core/storage/cache/row-memory.test.ts'
 
 export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
   {
@@ -83,6 +85,66 @@ export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
         file: 'src/core/replication/sweeping/history-trimming.ts',
         from: 'if (!needsRoom) ',
         to: ''
+      }
+    ]
+  },
+  {
+    id: 'M4100',
+    description: 'unflushed rows stay in memory whatever their size',
+    detectedBy: APPLIED,
+    edits: [
+      {
+        file: 'src/core/storage/cache/group-cache.ts',
+        from: 'this.#rowMemory.offloadIfFull(this.group, value)',
+        to: 'value'
+      }
+    ]
+  },
+  {
+    id: 'M4101',
+    description: 'an offloaded row refers to one that an earlier flush deletes',
+    detectedBy: OFFLOADING,
+    edits: [
+      {
+        file: 'src/core/storage/cache/group-cache.ts',
+        from: 'this.#rowMemory.forgetLastRead()\n    this.#dirty = []',
+        to: 'this.#dirty = []'
+      }
+    ]
+  },
+  {
+    id: 'M4102',
+    description: 'an offloaded row refers to a row of another group',
+    detectedBy: OFFLOADING,
+    edits: [
+      {
+        file: 'src/core/storage/cache/row-memory.ts',
+        from: 'this.#lastRead?.group !== group',
+        to: 'this.#lastRead === undefined'
+      }
+    ]
+  },
+  {
+    id: 'M4103',
+    description: 'watches keep every value that an entry touches',
+    detectedBy: APPLIED,
+    edits: [
+      {
+        file: 'src/core/replication/watches/watches.ts',
+        from: 'this.#unmatchedBytes <= bytesMax',
+        to: 'true'
+      }
+    ]
+  },
+  {
+    id: 'M4104',
+    description: 'a log prepares any number of large touches',
+    detectedBy: APPLIED,
+    edits: [
+      {
+        file: 'src/core/replication/writes/touched-values.ts',
+        from: 'intentBytes(log.states) < UNDECIDED_BYTES_MAX',
+        to: 'intentBytes(log.states) < Infinity'
       }
     ]
   }
