@@ -1,0 +1,106 @@
+import { randomBytes } from 'node:crypto'
+import { join } from 'node:path'
+import { Redis } from 'ioredis'
+import { expect, test } from 'vitest'
+import type { NodeProcess } from '../../../cluster/nodes.ts'
+import { connect, type KeyMesh } from '../../../src/client/index.ts'
+import { runCommand } from '../command.ts'
+import { metric, NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { type Build, CURRENT_BUILD, releasedBuild } from '../released.ts'
+
+// Goal: an entry that copies more than a node's memory neither ends the node nor its next start.
+// Method: let the released build commit such an entry and die of it, or run the current one.
+
+const VALUE = randomBytes(1_000_000)
+  .toString('latin1')
+  .replace(/[^!-~]/g, '-')
+const KEYS = Array.from({ length: 450 }, (_, i) => `image/${i}`)
+const LAUNCHER = ['prlimit', `--data=${512 * 1024 * 1024}`, '--core=0']
+const TEST_MS = 600_000
+const POLL = { timeout: READY_MS_MAX, interval: 250 }
+
+interface Running {
+  readonly node: NodeProcess
+  readonly url: string
+  readonly seed: string
+  readonly kv: KeyMesh
+}
+
+async function start(sandbox: NodeSandbox, build: Build): Promise<Running> {
+  const ports = ['--listen', '--http', '--redis'].flatMap((flag) => [flag, '127.0.0.1:0'])
+  const args = ['--data', join(sandbox.directory, 'data'), '--bootstrap', ...ports]
+  const environment = { MEMBER_PROGRAM: build.programUrl }
+  const node = sandbox.run('node', args, { environment, launcher: LAUNCHER })
+  const url = await node.ready(READY_MS_MAX)
+  const seed = await node.listening()
+  return { node, url, seed, kv: await connect({ seeds: [seed], timeout: READY_MS_MAX }) }
+}
+
+async function startHistory({ seed }: Running): Promise<void> {
+  const { code, stderr } = await runCommand(['cluster', 'set', 'history', '1h', '--seed', seed])
+  expect(code, stderr).toBe(0)
+}
+
+async function fill({ kv }: Running): Promise<void> {
+  for (const key of KEYS) await kv.put(key, VALUE)
+}
+
+async function cursorOf({ kv }: Running): Promise<string> {
+  await using snapshot = await kv.snapshot()
+  return snapshot.cursor as string
+}
+
+const deleteAll = ({ kv }: Running) => kv.batch(KEYS.map((key) => ({ delete: key })))
+
+async function expectValuesAt({ kv }: Running, at: string): Promise<void> {
+  await using snapshot = await kv.snapshot({ at })
+  for (const key of KEYS) expect((await snapshot.get(key)) === VALUE, key).toBe(true)
+}
+
+test('a directory with an entry that ended version 4 starts', { timeout: TEST_MS }, async (t) => {
+  const released = releasedBuild(4) ?? t.skip()
+  await using sandbox = new NodeSandbox()
+  const old = await start(sandbox, released)
+  await fill(old)
+  await startHistory(old)
+  const before = await cursorOf(old)
+  const deleted = Promise.allSettled([deleteAll(old)])
+  await expect.poll(() => old.node.exitStatus, POLL).toBeDefined()
+  await Promise.all([old.kv.close(), deleted])
+  const current = await start(sandbox, CURRENT_BUILD)
+  expect(await current.kv.has(KEYS[0] as string)).toBe(false)
+  await expectValuesAt(current, before)
+  await current.kv.close()
+  current.node.kill('SIGTERM')
+  expect(await current.node.exited()).toBe(0)
+  // Version 4 accepts the state that this build has computed.
+  const again = await start(sandbox, released)
+  await using kv = again.kv
+  const earlier = await kv.snapshot({ at: before })
+  expect((await earlier.get(KEYS[0] as string)) === VALUE).toBe(true)
+  await earlier.close()
+})
+
+test('a batch deletes 450 MB under an open snapshot', { timeout: TEST_MS }, async () => {
+  await using sandbox = new NodeSandbox()
+  const running = await start(sandbox, CURRENT_BUILD)
+  await using kv = running.kv
+  await fill(running)
+  await using snapshot = await kv.snapshot()
+  await deleteAll(running)
+  for (const key of KEYS) expect((await snapshot.get(key)) === VALUE, key).toBe(true)
+})
+
+test('FLUSHDB records 450 MB in the history', { timeout: TEST_MS }, async () => {
+  await using sandbox = new NodeSandbox()
+  const running = await start(sandbox, CURRENT_BUILD)
+  await using _kv = running.kv
+  const redis = new Redis(await running.node.listening('redis'))
+  for (const key of KEYS) await redis.set(key, VALUE)
+  await startHistory(running)
+  await cursorOf(running)
+  await redis.flushdb()
+  redis.disconnect()
+  await expect.poll(() => metric(running.url, 'keymesh_keys'), POLL).toBeLessThan(10)
+  await expect.poll(() => metric(running.url, 'keymesh_overlay_bytes'), POLL).toBeLessThan(1e6)
+})
