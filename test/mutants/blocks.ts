@@ -193,9 +193,21 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     description: 'a write that must record a lost value stops the log',
     edits: [
       {
-        file: 'src/core/replication/quarantine-rules.ts',
-        from: 'isWrite && state.history.isRecording',
-        to: 'false'
+        file: 'src/core/replication/lost-rows.ts',
+        from: '!backups.savesRows && !history.isRecording',
+        to: '!backups.savesRows'
+      }
+    ]
+  },
+  {
+    id: 'M5601',
+    detectedBy: 'test/simulation/storage/lost-values.long.test.ts',
+    description: 'a placeholder changes the checksum of the history',
+    edits: [
+      {
+        file: 'src/core/state/history/partition-history.ts',
+        from: 'hash ?? recordHash(row)',
+        to: 'recordHash(row)'
       }
     ]
   },

@@ -75,8 +75,8 @@ export const REPAIR_MUTANTS: readonly Mutant[] = [
   ]),
   quarantineMutant('M2701', 'a record with a damaged key counts as absent', {
     file: 'src/core/state/quarantine.ts',
-    from: 'this.hasUnknownKeys ? rowKey[0] === DATA_PREFIX[0] :',
-    to: 'this.hasUnknownKeys ? false :'
+    from: 'this.forbidsAbsence ? rowKey[0] === DATA_PREFIX[0] :',
+    to: 'this.forbidsAbsence ? false :'
   }),
   quarantineMutant('M2702', 'a touch stores the head of a lost value', {
     file: 'src/core/state/keys.ts',

@@ -36,8 +36,10 @@ export interface Report {
 
 interface ReportedPartition {
   readonly partition: number
-  readonly state: 'recovered' | 'differed' | 'outdated' | 'empty'
-  /** Why the partition is empty. */
+  readonly state: 'recovered' | 'differed' | 'outdated' | 'damaged' | 'empty'
+  /** The keys that a `damaged` partition has lost, as its damaged records name them. */
+  readonly lostKeys?: readonly string[]
+  /** Why the partition is empty, or what is known about a damaged one. */
   readonly reason?: string
   readonly keys: number
   readonly committed: number
@@ -46,6 +48,7 @@ interface ReportedPartition {
   readonly lastEntryAt: number | null
 }
 
+const NAMED_KEYS_MAX = 20
 const DIFFERED = 'Inconsistent with other replicas, so values may be wrong'
 const OUTDATED = 'The log could not be applied, so the latest writes may be missing'
 const ABSENT = 'Partitions on other nodes. Put a --data for each surviving disk before the last:'
@@ -115,10 +118,16 @@ export function buildReport(
 function reportedPartition(recovered: RecoveredPartition): ReportedPartition {
   const { partition, lost, differed, isOutdated, keys, committed, applied, time } = recovered
   const kept = differed ? 'differed' : isOutdated ? 'outdated' : 'recovered'
-  const state = lost === undefined ? kept : 'empty'
-  const reason = lost === undefined ? {} : { reason: lost }
   const lastEntryAt = time === 0 ? null : time
-  return { partition, state, ...reason, keys, committed, applied, lastEntryAt }
+  const figures = { keys, committed, applied, lastEntryAt }
+  if (lost !== undefined) return { partition, state: 'empty', reason: lost, ...figures }
+  if (recovered.dropped === undefined) return { partition, state: kept, ...figures }
+  const lostKeys = recovered.dropped.keys.map((key) => new TextDecoder().decode(key))
+  const named = JSON.stringify(lostKeys.slice(0, NAMED_KEYS_MAX))
+  const isProven = recovered.dropped.isComplete && kept === 'recovered'
+  const others = isProven ? 'all others are intact' : 'others may be missing, outdated or undeleted'
+  const reason = `${lostKeys.length} damaged keys were dropped, ${named}; ${others}`
+  return { partition, state: 'damaged', reason, lostKeys, ...figures }
 }
 
 export const needsConsent = ({ partitions }: Report): boolean =>
@@ -204,7 +213,8 @@ function formatLosses(partitions: readonly ReportedPartition[]): readonly string
   const byReason = new Map<string, number[]>()
   for (const { partition, state, reason } of partitions) {
     if (state === 'recovered') continue
-    const label = { differed: DIFFERED, outdated: OUTDATED, empty: `Empty, ${reason}` }[state]
+    const explained = { empty: `Empty, ${reason}`, damaged: `Damaged, ${reason}` }
+    const label = { differed: DIFFERED, outdated: OUTDATED, ...explained }[state]
     byReason.set(label, [...(byReason.get(label) ?? []), partition])
   }
   return [...byReason].map(([label, numbers]) => `${label}: ${numbers.join(', ')}.`)

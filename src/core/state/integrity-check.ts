@@ -2,7 +2,7 @@ import { Malformed } from '../../base/protocol/bytes.ts'
 import { decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import type { SessionId } from '../../base/protocol/ids.ts'
 import type { TransactionId } from '../../base/protocol/transaction.ts'
-import { checkBackupRow } from './backup/rows.ts'
+import { checkBackupRow, hashOfBackupRow } from './backup/rows.ts'
 import { checkExpiryRow } from './expiry-index.ts'
 import { checkHistoryRow, hashOfBlock } from './history/rows.ts'
 import { decodeBounds, decodeIdempotencyRecord, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
@@ -82,7 +82,7 @@ export class IntegrityCheck {
         return
       case BACKUP_PREFIX[0]:
         checkBackupRow(key, value)
-        this.#data.add(recordHash(value))
+        this.#data.add(hashOfBackupRow(key, value))
         return
       case HISTORY_PREFIX[0]:
         this.#data.add(checkHistoryRow(key, value))

@@ -16,6 +16,7 @@ import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
 import type { KeyCheck } from '../../base/protocol/transaction.ts'
 import { ExpiryIndex } from './expiry-index.ts'
 import { LeaseIndex } from './lease-index.ts'
+import { IS_LOST } from './lost-record.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
 import type { SavedDatabases } from './redis/databases.ts'
@@ -32,6 +33,7 @@ import {
   PAGE_PREFIX
 } from './row-keys.ts'
 import type { RecordPart, Table } from './rows.ts'
+import { putVarint, varintLength } from './varints.ts'
 
 export interface KeyRecord {
   /** A view into the stored record; must not be modified. */
@@ -119,6 +121,8 @@ export type ChangeListener = (change: KeyChange, isCreated?: boolean) => void
 
 /** Gets every change of a key, a page or a database while it `isRecording`. */
 export interface ChangeRecorder extends PageRecorder, FlushRecorder {
+  /** What it needs of the record before a change. */
+  readonly copiedPart: RecordPart
   recordKey(change: KeyChange, previous: Uint8Array | undefined, wasFlushed: boolean): void
 }
 
@@ -304,7 +308,8 @@ export class Keys {
   }
 
   #rowToChange(rowKey: Uint8Array, part: RecordPart): Uint8Array | undefined {
-    return this.#table.get(rowKey, this.#history.isRecording ? 'whole' : part)
+    const { isRecording, copiedPart } = this.#history
+    return this.#table.get(rowKey, isRecording && part === 'head' ? copiedPart : part)
   }
 
   /** Stores `next`, or deletes the key if it is undefined. All key changes go through here. */
@@ -407,7 +412,8 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
   const reader = new ByteReader(bytes)
   reader.skip(HASH_BYTES)
   const version = reader.u8()
-  if ((version & ~FLAGS) !== RECORD_VERSION) throw new Malformed('unknown record version')
+  if ((version & ~(FLAGS | IS_LOST)) !== RECORD_VERSION)
+    throw new Malformed('unknown record version')
   const revision = reader.varint()
   const created = reader.varint()
   if ((version & FLAGS) === 0) {
@@ -452,24 +458,6 @@ export const isSealedRow = (subKey: Uint8Array): boolean => SEALED_KINDS.include
 /** Checks the hash of a sealed row. Other rows always pass. */
 export function isIntactRow(subKey: Uint8Array, record: Uint8Array): boolean {
   return !isSealedRow(subKey) || hasValidHash(subKey, record)
-}
-
-/** Encodes like `ByteWriter.varint`, directly into `bytes`. Returns the next offset. */
-function putVarint(bytes: Uint8Array, offset: number, value: number): number {
-  let position = offset
-  let rest = value
-  while (rest >= 0x80) {
-    bytes[position++] = (rest % 128) | 0x80
-    rest = Math.floor(rest / 128)
-  }
-  bytes[position++] = rest
-  return position
-}
-
-function varintLength(value: number): number {
-  let length = 1
-  for (let rest = value; rest >= 0x80; rest = Math.floor(rest / 128)) length++
-  return length
 }
 
 /** What a write or a check reads of the key's present record. */

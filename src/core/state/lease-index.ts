@@ -24,7 +24,7 @@ export class LeaseIndex {
 
   keysOf(token: number): readonly Uint8Array[] {
     const row = this.#table.get(leaseKey(token))
-    return row === undefined ? NONE : decodeKeys(row)
+    return row === undefined ? NONE : decodeLeasedKeys(row)
   }
 
   /** Moves `key` from the grant `before` to the grant `after`. Undefined means no lease. */
@@ -62,7 +62,7 @@ function encodeKeys(keys: readonly Uint8Array[]): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
-function decodeKeys(row: Uint8Array): readonly Uint8Array[] {
+export function decodeLeasedKeys(row: Uint8Array): readonly Uint8Array[] {
   const reader = new ByteReader(row)
   if (reader.u8() !== VERSION) throw new Malformed('unknown version of a lease')
   const keys = reader.list(LEASED_KEYS_MAX, readKey)
@@ -73,5 +73,5 @@ function decodeKeys(row: Uint8Array): readonly Uint8Array[] {
 /** Throws Malformed. */
 export function checkLeaseRow(key: Uint8Array, value: Uint8Array): void {
   if (key.length !== LEASE_KEY_BYTES) throw new Malformed('invalid row key of a lease')
-  if (decodeKeys(value).length === 0) throw new Malformed('a lease has no keys')
+  if (decodeLeasedKeys(value).length === 0) throw new Malformed('a lease has no keys')
 }

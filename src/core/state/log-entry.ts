@@ -8,6 +8,7 @@ import {
   HISTORY_SINCE,
   isOlderVersion,
   LARGE_TABLES_SINCE,
+  LOST_VALUES_SINCE,
   REPLY_RESERVATIONS_SINCE,
   SECTIONS_SINCE,
   SHARED_LOGS_SINCE
@@ -33,6 +34,8 @@ export interface EntryBody {
   readonly hasLargeTables: boolean
   /** Whether the history records the origin of each change. From version 5. */
   readonly recordsOrigins: boolean
+  /** Whether the copy of an old value may be a placeholder (lost-record.ts). From version 5. */
+  readonly recordsLostValues: boolean
   /** The group time at which the leader proposed the entry, in Unix ms. */
   readonly time: number
   /** The stamp that the leader proposed; see `entryStamp`. It is 0 before version 4. */
@@ -130,6 +133,7 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
     countsDatabases: version >= SECTIONS_SINCE,
     hasLargeTables: version >= LARGE_TABLES_SINCE,
     recordsOrigins: version >= ORIGINS_SINCE,
+    recordsLostValues: version >= LOST_VALUES_SINCE,
     time,
     stamp,
     commands,

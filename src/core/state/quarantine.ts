@@ -1,46 +1,69 @@
 import { DATA_PREFIX, isBlockKey, keyText, numberInKey, userKeyOf } from './row-keys.ts'
 
-/** A large value that is unreadable. Its reference has a checksum, which proves both fields. */
+/** A key record that is unreadable. The hash of the partition proves the hash that it claims. */
 export interface LostValue {
   readonly rowKey: Uint8Array
-  /** The first bytes of the record, which include all fields before the value. */
-  readonly head: Uint8Array
+  /**
+   * Whether the key and the head are certain. The reference to a large value has a checksum of its
+   * own, but one hash covers the key and the value of a small record.
+   */
+  readonly isProven: boolean
+  /** The first bytes of the record, with all fields before the value. Undefined if unknown. */
+  readonly head: Uint8Array | undefined
+  /** The length of the whole record. */
+  readonly length: number
+}
+
+export interface Losses {
+  readonly values: readonly LostValue[]
+  /** The numbers of the lost blocks of the history. */
+  readonly blocks: readonly number[]
 }
 
 /**
+ * - `shared`: the replica applies only what an intact replica would apply in the same way.
+ * - `alone`: it is the only voter, so no other replica can differ from it. Entries may rely on
+ *   heads that are not proven, and on the absence of keys.
+ * - `catching-up`: the peers are intact, but have overwritten the lost values. The replica applies
+ *   the same writes, unless it would have to record a value as lost that they have recorded whole.
+ */
+export type QuarantineMode = 'shared' | 'alone' | 'catching-up'
+
+/**
  * What a replica cannot read of a partition whose other rows are proven intact. It is not part of
- * the replicated state: a read returns what an intact replica would return, or throws StateDamaged.
+ * the replicated state: a read returns what an intact replica would return, or fails.
  */
 export class Quarantine {
-  /** Set by a leader when a write needs a lost value only to record it. */
+  /** Set by a leader when a write needs a lost value only to record it, below cluster version 5. */
   suspendsHistory = false
-  /**
-   * Whether the lost keys are unknown, because one hash covers the key and the value of a small
-   * record. Any key that seems absent may then be one of them.
-   */
-  readonly hasUnknownKeys: boolean
+  readonly mode: QuarantineMode
   readonly #stored: Map<string, LostValue>
-  /** Those of `#stored` that an unflushed write has replaced. */
-  readonly #replaced = new Set<string>()
+  /** Those of `#stored` that no unflushed write has replaced. */
+  readonly #current: Map<string, LostValue>
+  readonly #unproven: Set<string>
   readonly #blocks: Set<number>
 
-  constructor(values: readonly LostValue[] | 'unknown', blockKeys: readonly Uint8Array[] = []) {
-    this.#blocks = new Set(blockKeys.map(numberInKey))
-    const known = values === 'unknown' ? [] : values
-    this.hasUnknownKeys = values === 'unknown'
-    this.#stored = new Map(known.map((value) => [keyText(value.rowKey), value]))
+  constructor({ values, blocks }: Losses, mode: QuarantineMode) {
+    this.mode = mode
+    this.#blocks = new Set(blocks)
+    this.#stored = new Map(values.map((value) => [keyText(value.rowKey), value]))
+    this.#current = new Map(this.#stored)
+    this.#unproven = new Set(values.filter((one) => !one.isProven).map((v) => keyText(v.rowKey)))
   }
 
-  /** The user keys whose current values are known to be lost. */
+  /** Whether the damage may be in a key, so that any key which seems absent may be a lost one. */
+  get hasUnknownKeys(): boolean {
+    return this.#unproven.size > 0
+  }
+
+  /** Whether no entry may find a key absent, because another replica may have it. */
+  get forbidsAbsence(): boolean {
+    return this.hasUnknownKeys && this.mode !== 'alone'
+  }
+
+  /** The user keys whose current values are lost, as the damaged records name them. */
   get keys(): readonly Uint8Array[] {
-    return [...this.#stored].flatMap(([name, { rowKey }]) =>
-      this.#replaced.has(name) ? [] : [userKeyOf(rowKey)]
-    )
-  }
-
-  /** The numbers of the lost blocks of the history. */
-  get blocks(): readonly number[] {
-    return [...this.#blocks]
+    return Array.from(this.#current.values(), ({ rowKey }) => userKeyOf(rowKey))
   }
 
   /** The last block of the history that is lost, or -1. */
@@ -48,27 +71,24 @@ export class Quarantine {
     return Math.max(-1, ...this.#blocks)
   }
 
-  get hasOnlyBlocks(): boolean {
-    return !this.hasUnknownKeys && this.#stored.size === 0
-  }
-
   get isEmpty(): boolean {
-    return this.hasOnlyBlocks && this.#blocks.size === 0
+    return this.#stored.size === 0 && this.#blocks.size === 0
   }
 
   /** Whether the stored version of the row may be unreadable or missing. */
   covers(rowKey: Uint8Array): boolean {
     if (isBlockKey(rowKey)) return this.#blocks.has(numberInKey(rowKey))
-    return this.hasUnknownKeys ? rowKey[0] === DATA_PREFIX[0] : this.#stored.has(keyText(rowKey))
+    return this.forbidsAbsence ? rowKey[0] === DATA_PREFIX[0] : this.#stored.has(keyText(rowKey))
   }
 
-  headOf(rowKey: Uint8Array): Uint8Array | undefined {
-    const name = keyText(rowKey)
-    return this.#replaced.has(name) ? undefined : this.#stored.get(name)?.head
+  valueAt(rowKey: Uint8Array): LostValue | undefined {
+    return this.#current.get(keyText(rowKey))
   }
 
   onWritten(rowKey: Uint8Array): void {
-    if (this.#stored.has(keyText(rowKey))) this.#replaced.add(keyText(rowKey))
+    const name = keyText(rowKey)
+    this.#current.delete(name)
+    this.#unproven.delete(name)
   }
 
   onFlushed(rows: readonly { readonly key: Uint8Array }[]): void {

@@ -1,7 +1,8 @@
 import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 import type { Quarantine } from './quarantine.ts'
 
-export type RecordPart = 'whole' | 'head'
+/** A `copy` is the whole record, or a placeholder if its value is lost (lost-record.ts). */
+export type RecordPart = 'whole' | 'head' | 'copy'
 
 /**
  * One group's rows in the write-back cache and the store below it. Reads see every earlier `set`.

@@ -145,7 +145,8 @@ export class StateMachine {
     const time = (): number => this.#time
     this.history = new PartitionHistory({ ...options, hash: this.#hash, stamps, time })
     const backupRows = new BackupRows(options.table, this.#hash)
-    this.backups = new Backups(options.table, backupRows, time, limits)
+    const entry = { time, copiedPart: () => this.history.copiedPart }
+    this.backups = new Backups(options.table, backupRows, entry, limits)
     this.barriers = new Barriers(backupRows, time)
     this.#keys = new Keys(this.backups, this.#hash, this.history, {
       count: meta?.keys ?? 0,

@@ -1,7 +1,6 @@
 import { Holdings } from '../../base/protocol/access/holdings.ts'
 import { partitionOfGroup } from '../../base/protocol/ids.ts'
 import { decodeJobRequest } from '../../base/protocol/queue.ts'
-import { isLost } from '../../core/replication/quarantine-rules.ts'
 import type { Replica } from '../../core/replication/replica.ts'
 import { decodeOrReject, rejected } from '../../core/replication/replies.ts'
 import type { Feature } from '../../core/server/feature.ts'
@@ -113,7 +112,8 @@ export class QueueFeature implements Feature {
     const dispatcher = new Dispatcher(prefix, {
       state,
       links: host.links,
-      exists: (key) => isLost(replica, key) || replica.tryPeek()?.peek(key) !== undefined,
+      exists: (key) =>
+        (replica.tryPeek()?.lossOf(key) ?? replica.tryPeek()?.peek(key)) !== undefined,
       scan: (scan, done) =>
         localClient.call(
           { kind: 'scan', group, scan, consistency: 'strong' },

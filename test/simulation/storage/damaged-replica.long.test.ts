@@ -367,7 +367,7 @@ test.each(scaled([3], [0, 1, 2, 3, 5, 8, 50, 100, 105]))(
 )
 
 test.each(['at its start', 'later'])(
-  'a node exits if it finds the only replica damaged %s',
+  'a node quarantines a key that it finds damaged in the only replica %s',
   (when) => {
     const cluster = start(when, 1, { replicas: 1 })
     restartAll(cluster)
@@ -378,7 +378,8 @@ test.each(['at its start', 'later'])(
       node.kill(false)
       node.boot()
     }
-    expect(cluster.runTo(5_000, () => node.server === undefined)).toBe(true)
-    expect(node.fault?.message).toMatch(/partition 0 is damaged .* No other replica can repair it/)
+    const isQuarantined = () => node.server?.membership.identity.quarantined !== undefined
+    expect(cluster.runTo(5_000, isQuarantined)).toBe(true)
+    expect(node.fault).toBeUndefined()
   }
 )

@@ -94,7 +94,7 @@ test.each([
   }
 )
 
-test('a key in quarantine can be overwritten, at the cost of the history', () => {
+test('a key in quarantine can be overwritten, and the history goes on', () => {
   const fixture = new Fixture({ ...WITH_HISTORY, ...SCRUBS })
   const { cluster, nodes } = fixture
   fixture.write([keyIn(2)], LARGE)
@@ -105,7 +105,7 @@ test('a key in quarantine can be overwritten, at the cost of the history', () =>
   fixture.write([keyIn(2)], 'new')
   fixture.expectIntact()
   const { history } = serverOf(fixture.leader).host.get(2)?.state ?? {}
-  expect(history).toMatchObject({ isRecording: true, bytes: 0 })
+  expect(history?.bytes).toBeGreaterThan(2 * LARGE.length)
 })
 
 test('a node that was down while history was off erases its files, once', () => {

@@ -194,12 +194,29 @@ test('a put succeeds although it is the first to meet the lost value', () => {
   expect(fixture.expectRepair()).toBe(0)
 })
 
-test('a committed entry that needs the lost value waits for it', () => {
+test('a write that is the first to need the lost value is not committed', () => {
   const fixture = new LossFixture(LARGE)
-  expect(fixture.mutate('touch')).toContain('is damaged on this node')
-  fixture.cluster.run(10_000)
-  expect(fixture.marks).toEqual([2, 2])
+  expect(fixture.mutate('touch')).toContain(`unavailable: the value of "${fixture.key}"`)
+  fixture.data.write(keysIn(2).slice(1), 'second')
   fixture.expectRepair()
+})
+
+test('a committed entry that needs the lost value waits for it', () => {
+  const fixture = new Fixture()
+  const { cluster, nodes } = fixture
+  const operation = { type: 'touch', key: utf8(keyIn(2)) } as const
+  fixture.write([keyIn(2)], LARGE)
+  const running = nodes.filter((node) => node !== fixture.leader)
+  const away = fixture.leader
+  for (const node of running) damage(node, keyIn(2))
+  cluster.clients[0]?.call({ kind: 'mutate', operation }, 1_000, () => {})
+  // The intact leader dies as soon as a follower has met the damage in the committed entry.
+  expect(cluster.sim.runWhile(cluster.sim.now + 5_000, () => running.some(isDamaged))).toBe(true)
+  away.kill()
+  cluster.run(10_000)
+  expect(running.some(isDamaged)).toBe(true)
+  away.boot()
+  fixture.expectIntact()
 })
 
 test.each<RowDamage>(['value', 'key'])(
@@ -208,10 +225,10 @@ test.each<RowDamage>(['value', 'key'])(
     const fixture = new LossFixture('small', kind).awaitQuarantine()
     const { key, marks } = fixture
     expect(fixture.get()).toContain(`"${key}" may be a key of partition 1 that is damaged`)
-    for (const failure of [fixture.scan(true), fixture.mutate('delete')])
-      expect(failure).toContain('unavailable: the request may need a key of partition 1')
+    expect(fixture.scan(true)).toContain('unavailable: the request may need a key of partition 1')
+    expect(fixture.mutate('delete')).toContain(`unavailable: "${key}" may be a key of partition 1`)
     for (const other of keysIn(2).slice(1)) fixture.data.calls.get(other)
-    fixture.data.write([...keysIn(1), ...keysIn(3)], 'second')
+    fixture.data.write([...keysIn(1), ...keysIn(2).slice(1), ...keysIn(3)], 'second')
     expect(fixture.marks).toEqual(marks)
     expect(fixture.expectRepair()).toBe(0)
   }

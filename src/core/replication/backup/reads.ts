@@ -10,7 +10,6 @@ import {
 import { startsWith } from '../../../base/protocol/bytes.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
 import { MOMENT_DROPPED } from '../../../base/protocol/moment.ts'
-import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { coversPages } from '../../state/backup/backups.ts'
 import { canRewind } from '../../state/backup/rewind.ts'
 import { type OpenBackup, savedKey } from '../../state/backup/rows.ts'
@@ -19,11 +18,11 @@ import type { PartitionHistory } from '../../state/history/partition-history.ts'
 import { decodeRecord } from '../../state/keys.ts'
 import { dataKey } from '../../state/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
-import { spanRejection } from '../quarantine-rules.ts'
+import { type Lost, lossRejection } from '../lost-rows.ts'
 import type { ReadView } from '../reads/read-view.ts'
 import type { Replica } from '../replica.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
-import { encodeRange, encodeRowsOfKeys, rangeOf } from './row-replies.ts'
+import { type EncodedRows, encodeRange, encodeRowsOfKeys, rangeOf } from './row-replies.ts'
 
 interface BackupRead {
   readonly replica: Replica
@@ -74,15 +73,16 @@ export class BackupReads {
       })
     }
     const backup = backups.find(query)
-    const lostRow = spanRejection(replica, spanOfPrefix(query.prefix))
+    const lost = backup && isDataQuery(query) ? lossAtCut(read, backup, query) : undefined
     if (backup === undefined) responder.respond(leaseEnded(replica, query))
-    else if (lostRow !== undefined) responder.respond(lostRow)
     else if (canRewind(backup, history))
       reply({ type: 'rewinding', blocks: this.#blocksLeft(backup, history) })
     else if (backup.rewoundTo > 0) responder.respond(rejected('compacted', MOMENT_DROPPED))
     else if (query.type === 'cut') send(backups.cutOf(backup))
+    else if (lost !== undefined) responder.respond(lossRejection(replica, lost))
     else if (!isWithin(replica, backup, query)) responder.respond(OUTSIDE)
-    else if (query.type === 'keys') send(encodeRowsOfKeys(backups, backup, query.keys))
+    else if (query.type === 'keys')
+      responder.respond(rowsReply(applied.index, encodeRowsOfKeys(backups, backup, query.keys)))
     else if (this.#reads[query.type] >= READS_MAX) responder.respond(BUSY)
     else this.#readRows(read, backup, query)
   }
@@ -114,21 +114,46 @@ export class BackupReads {
       { gte: savedKey(position, gte), lt: savedKey(position, lt) }
     ]
     const pages: (RangePage | undefined)[] = []
+    let lost: Lost | undefined
     let awaited = ranges.length
     this.#reads[query.type]++
     for (const [i, bounds] of ranges.entries()) {
       // A row's own hash cannot show that another row is missing, and a backup would keep the gap.
       const range = { ...bounds, reverse, isRechecked: !isSnapshot }
-      view.range({ range, limit: query.entriesMax }, (page) => {
+      view.range({ range, limit: query.entriesMax }, (page, loss) => {
         pages[i] = page
+        lost ??= loss
         if (--awaited > 0) return
         this.#reads[query.type]--
         const [current, saved] = pages
-        if (current === undefined || saved === undefined) responder.respond(replica.notLeader())
-        else responder.respond(ok(applied, encodeRange(current, saved, rows, query.bytesMax)))
+        if (lost !== undefined) responder.respond(lossRejection(replica, lost))
+        else if (current === undefined || saved === undefined)
+          responder.respond(replica.notLeader())
+        else
+          responder.respond(rowsReply(applied, encodeRange(current, saved, rows, query.bytesMax)))
       })
     }
   }
+}
+
+/** The first key that the query names and that is still stored as it was, but in quarantine. */
+function lossAtCut({ replica, view }: BackupRead, backup: OpenBackup, query: DataQuery) {
+  const keys = query.type === 'keys' ? query.keys : query.owner ? [query.owner.key] : []
+  for (const key of keys) {
+    const lost = startsWith(key, backup.prefix) ? view.lossOf(key) : undefined
+    if (lost && !replica.state.backups.hasSaved(backup, dataKey(key))) return lost
+  }
+  return undefined
+}
+
+function rowsReply(applied: number, rows: EncodedRows): ReplyContent {
+  if (!('lostKey' in rows)) return ok(applied, rows)
+  const name = JSON.stringify(new TextDecoder().decode(rows.lostKey))
+  return rejected(
+    'unavailable',
+    `the value that ${name} had at this moment is lost: it was damaged on disk when it was ` +
+      'replaced. Read a later moment, or leave this key out'
+  )
 }
 
 const isDataQuery = (query: BackupQuery): query is DataQuery =>

@@ -16,6 +16,7 @@ import {
   type SavedRow
 } from '../../state/backup/rows.ts'
 import { decodeRecord } from '../../state/keys.ts'
+import { isPlaceholder } from '../../state/lost-record.ts'
 import { HASH_BYTES } from '../../state/record-hash.ts'
 import { pageSpan } from '../../state/redis/pages.ts'
 import { DATA_PREFIX, dataKey, dataSpan, PAGE_PREFIX, userKeyOf } from '../../state/row-keys.ts'
@@ -26,8 +27,11 @@ interface RowFormat {
   /** The beginning of each row key, which the reply omits. */
   readonly head: Uint8Array
   /** Returns undefined for a row that the backup omits. */
-  readonly decode: (rowKey: Uint8Array, row: Uint8Array) => Version | undefined
+  readonly decode: (rowKey: Uint8Array, row: Uint8Array) => Version | 'lost' | undefined
 }
+
+/** A reply, or the first key in it whose value at the backup's moment is lost. */
+export type EncodedRows = Uint8Array | { readonly lostKey: Uint8Array }
 
 /** The rows that a query covers. */
 interface RowRange extends RowFormat {
@@ -76,7 +80,7 @@ export function encodeRange(
   saved: RangePage,
   range: RowRange,
   bytesMax: number
-): Uint8Array {
+): EncodedRows {
   const { reverse } = range
   const order: Order = reverse ? (a, b) => compareBytes(b, a) : compareBytes
   const ends = [current.next, saved.next && originalKey(saved.next)]
@@ -95,7 +99,7 @@ export function encodeRowsOfKeys(
   backups: Backups,
   backup: OpenBackup,
   keys: readonly Uint8Array[]
-): Uint8Array {
+): EncodedRows {
   const reply = new RowsReply(keyFormat(backups, backup, 0))
   for (const key of keys) {
     if (reply.bytes > KEYS_BYTES_MAX) break
@@ -109,6 +113,7 @@ class RowsReply {
   bytes = 0
   readonly #format: RowFormat
   readonly #rows: CutRow[] = []
+  #lostKey: Uint8Array | undefined
 
   constructor(format: RowFormat) {
     this.#format = format
@@ -123,13 +128,18 @@ class RowsReply {
     })
   }
 
-  encode(nextRow: Uint8Array | undefined): Uint8Array {
+  encode(nextRow: Uint8Array | undefined): EncodedRows {
+    if (this.#lostKey !== undefined) return { lostKey: this.#lostKey }
     const next = nextRow?.subarray(this.#format.head.length)
     return encodeBackupReply({ type: 'rows', rows: this.#rows, next }, this.bytes + 256)
   }
 
   #versionOf(rowKey: Uint8Array, row: Uint8Array | undefined): Version | undefined {
     const version = row && this.#format.decode(rowKey, row)
+    if (version === 'lost') {
+      this.#lostKey ??= userKeyOf(rowKey)
+      return undefined
+    }
     this.bytes += VERSION_BYTES + (version?.content.value.length ?? 0)
     return version
   }
@@ -137,13 +147,14 @@ class RowsReply {
 
 function keyFormat(backups: Backups, backup: OpenBackup, knownUpTo: number): RowFormat {
   const flushed = backups.flushedAtCut(backup)
-  const decode = (rowKey: Uint8Array, row: Uint8Array): Version | undefined => {
+  const decode: RowFormat['decode'] = (rowKey, row) => {
     const record = decodeRecord(row)
     // A backup has no locks, so nothing would ever delete a restored key that was leased.
     if (record.lease !== undefined && !backup.isSnapshot) return undefined
     const { revision } = record
     if (flushed.has(userKeyOf(rowKey), revision)) return undefined
-    return { revision, content: revision <= knownUpTo ? { ...record, value: NO_VALUE } : record }
+    if (revision <= knownUpTo) return { revision, content: { ...record, value: NO_VALUE } }
+    return isPlaceholder(row) ? 'lost' : { revision, content: record }
   }
   return { head: DATA_PREFIX, decode }
 }

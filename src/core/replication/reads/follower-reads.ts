@@ -4,6 +4,7 @@ import { groupName } from '../../../base/protocol/ids.ts'
 import { encodeRead } from '../../../base/protocol/read.ts'
 import type { Index } from '../../raft/types.ts'
 import type { TrustedClock } from '../log/group-clock.ts'
+import { lossRejection } from '../lost-rows.ts'
 import type { LocalRead, Replica } from '../replica.ts'
 import { ok, type ReplyContent, type Responder, rejected } from '../replies.ts'
 import type { IndexQueries } from './index-queries.ts'
@@ -57,7 +58,7 @@ export class FollowerReads {
   /** Serves a strong read after `confirm`. Only the leader decides about intents and expiry. */
   serveStrong(replica: Replica, key: Uint8Array, responder: Responder): void {
     const view = replica.tryRead()
-    if (view === undefined || view.pendingSince(key) !== undefined)
+    if (view === undefined || view.pendingSince(key) !== undefined || view.lossOf(key))
       return this.#redirectStrong(replica, responder)
     // Time 0 also finds an expired record, which is still valid if the leader has paused expiry.
     const record = view.peek(key, 0)
@@ -83,6 +84,8 @@ export class FollowerReads {
       responder.respond(redirectToLeader(replica))
       return
     }
+    const lost = view.lossOf(key)
+    if (lost !== undefined) return responder.respond(lossRejection(replica, lost))
     const record = view.peek(key)
     const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
     const pendingSince = view.pendingSince(key)

@@ -2,7 +2,6 @@ import { type EncodedRead, MANY_READ_BYTES_MAX } from '../../../base/protocol/ge
 import { groupOfPartition } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/partitioning.ts'
 import { encodeRead } from '../../../base/protocol/read.ts'
-import { isLost } from '../quarantine-rules.ts'
 import type { ReplicaLog } from '../replica.ts'
 import { isObstacle } from './read-view.ts'
 
@@ -25,7 +24,7 @@ export function readAtOneIndex(
   for (const key of keys) {
     const group = groupOfPartition(partitionOf(key, partitions))
     const replica = log.get(group)
-    if (replica === undefined || isLost(replica, key)) break
+    if (replica === undefined) break
     const view = replica.tryRead()
     const record = view?.get(key)
     if (view === undefined || isObstacle(record) || bytes >= MANY_READ_BYTES_MAX) break

@@ -5,6 +5,7 @@ import { encodePosition } from '../../../base/protocol/watch.ts'
 import type { Index } from '../../raft/types.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
 import type { KeyRecord } from '../../state/keys.ts'
+import { lossRejection } from '../lost-rows.ts'
 import type { ReplicaView } from '../replica-view.ts'
 import { ok, type ReplyContent, type Responder } from '../replies.ts'
 import type { HeldRequest } from '../writes/held-requests.ts'
@@ -89,7 +90,7 @@ export class LeaderReads {
     this.resume(responder, (view) => this.#serve(view, key, responder))
   }
 
-  /** Calls `retry` once the obstacle has ended, or replies `not_leader`. */
+  /** Calls `retry` once the obstacle has ended, or rejects the read. */
   waitFor(obstacle: ReadObstacle, responder: Responder, retry: () => void): void {
     const replica = this.#replica
     const redirect = (): void => responder.respond(replica.notLeader())
@@ -99,6 +100,8 @@ export class LeaderReads {
         const resume = (): void => (replica.mayServe ? retry() : redirect())
         return replica.held.hold(obstacle, { responder, resume })
       }
+      case 'lost':
+        return responder.respond(lossRejection(replica, obstacle))
       case 'intent':
         return replica.intentWaits.wait(obstacle.intent.part.ref, responder, retry)
       default:

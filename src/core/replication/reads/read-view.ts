@@ -3,17 +3,22 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import type { PageSet } from '../../../base/protocol/redis/pages.ts'
 import type { Index } from '../../raft/types.ts'
+import { resultUnlessDamaged, StateDamaged } from '../../state/damage.ts'
 import type { Intent } from '../../state/intents.ts'
 import type { KeyRecord } from '../../state/keys.ts'
+import { DATA_PREFIX, userKeyOf } from '../../state/row-keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { GroupClock } from '../log/group-clock.ts'
+import { type Lost, lossOfAnyKey, lossOfKey } from '../lost-rows.ts'
 import { EXPIRY } from '../obstacles.ts'
 
 /** Why the stored record of a key may not be its value. */
 export type ReadObstacle =
   | typeof EXPIRY
+  /** The value is in quarantine. Waiting does not help, so the read is rejected. */
+  | Lost
   /** The value is `old` unless the intent's transaction has committed. */
   | { readonly type: 'intent'; readonly intent: Intent; readonly old: KeyRecord | undefined }
 
@@ -30,13 +35,17 @@ export interface PeekView {
   readonly position: number
   /** The stored record, unless it has expired by `time`, which defaults to the last entry's. */
   peek(key: Uint8Array, time?: number): KeyRecord | undefined
+  /** For a hint: like `peek`, but the value is incomplete, and a row in quarantine does not throw. */
+  peekHead(key: Uint8Array, time?: number): KeyRecord | undefined
+  /** Ask before an answer relies on `peek`, which may miss a key whose name is damaged. */
+  lossOf(key: Uint8Array): Lost | undefined
   /** The time of a write to `key` that may have committed, but that `peek` may not show. */
   pendingSince(key: Uint8Array): number | undefined
   /**
    * Reads a page of rows as of this call. `done` gets undefined if the replica is damaged or
-   * removed meanwhile, and is not called if the node stops.
+   * removed meanwhile, or if the page needs a row that is `lost`. It is not called if the node stops.
    */
-  range(options: RangeOptions, done: (page: RangePage | undefined) => void): void
+  range(options: RangeOptions, done: OnRange): void
 }
 
 /**
@@ -57,6 +66,8 @@ export interface ReadView extends PeekView {
   /** A synchronous `range`. Returns undefined unless the keys of the page are cached. */
   cachedRange(options: RangeOptions): RangePage | undefined
 }
+
+type OnRange = (page: RangePage | undefined, lost?: Lost) => void
 
 export type Reader = (view: ReadView) => void
 
@@ -112,6 +123,16 @@ export class PartitionView implements ReadView {
     return this.#replica.state.transactions.read(key, time)
   }
 
+  peekHead(key: Uint8Array, time = this.#replica.state.time): KeyRecord | undefined {
+    const { transactions, quarantine } = this.#replica.state
+    if (quarantine === undefined) return transactions.read(key, time, 'head')
+    return resultUnlessDamaged(() => transactions.read(key, time, 'head'))
+  }
+
+  lossOf(key: Uint8Array): Lost | undefined {
+    return lossOfKey(this.#replica.state, key)
+  }
+
   pendingSince(key: Uint8Array): number | undefined {
     const { transactions, chunks } = this.#replica.state
     return transactions.intentOn(key)?.part.time ?? chunks.pending?.time
@@ -119,6 +140,8 @@ export class PartitionView implements ReadView {
 
   get(key: Uint8Array): KeyRecord | undefined | ReadObstacle {
     assert(this.isConsistent, 'a view was kept until a chunked write began')
+    const lost = this.lossOf(key)
+    if (lost !== undefined) return lost
     if (this.#hasExpiredInPause(key)) return EXPIRY
     const record = this.peek(key)
     const intent = this.#replica.state.transactions.intentOn(key)
@@ -133,19 +156,28 @@ export class PartitionView implements ReadView {
     return this.#replica.state.pages.read(pageSet, number)
   }
 
-  range(options: RangeOptions, done: (page: RangePage | undefined) => void): void {
+  range(options: RangeOptions, done: OnRange): void {
     const deps = this.#deps
     if (deps.isStopped) return
+    const hidden = options.range.gte[0] === DATA_PREFIX[0] && lossOfAnyKey(this.#replica.state)
+    if (hidden) return done(undefined, hidden)
     deps.cache.readRange(this.#replica.group, options, (fault, page) => {
       if (fault !== undefined) deps.onFault(fault)
       // A removed replica counts as damaged. Its state may have been dropped during the read.
       const isIntact = fault === undefined && this.#replica.damage === undefined
-      if (!deps.isStopped) done(isIntact ? page : undefined)
+      if (!deps.isStopped) done(isIntact ? page : undefined, fault && this.#lossAt(fault))
     })
   }
 
   cachedRange(options: RangeOptions): RangePage | undefined {
+    if (this.#replica.state.quarantine !== undefined) return undefined
     return this.#deps.cache.readCachedRange(this.#replica.group, options)
+  }
+
+  #lossAt(fault: Error): Lost | undefined {
+    const row = fault instanceof StateDamaged ? fault.place.row : undefined
+    const isKey = row !== undefined && row[0] === DATA_PREFIX[0]
+    return isKey && this.#replica.damage === undefined ? this.lossOf(userKeyOf(row)) : undefined
   }
 
   /** Only a Redis key can be renewed by the write that has paused expiry. */

@@ -24,7 +24,7 @@ import { decodeRecord, hasShortHeader, withoutValue } from '../../state/keys.ts'
 import { FlushedKeys } from '../../state/redis/databases.ts'
 import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../../state/row-keys.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
-import { spanRejection } from '../quarantine-rules.ts'
+import { type Lost, lossRejection } from '../lost-rows.ts'
 import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from '../replies.ts'
@@ -164,16 +164,16 @@ export class Scans {
   #read(scan: Scan): void {
     const { replica, request, consistency } = scan
     const view = replica.tryRead()
-    if (view === undefined || replica.state.quarantine?.hasUnknownKeys) return reject(scan)
+    if (view === undefined) return reject(scan)
     const point = readPointOf(scan, view)
     const readAt = this.#host.clock.monotonic()
     const ageMs = consistency === 'eventual' ? this.#ageMs(replica, point) : 0
     const timing = { point, readAt, ageMs }
     const options = rangeOptionsOf(request, point)
-    const onRows = (rows: RangePage | undefined): void => {
+    const onRows = (rows: RangePage | undefined, lost?: Lost): void => {
       if (rows !== undefined) return this.#buildPage(rows, scan, timing)
       probe('replication: a replica is removed during a scan')
-      reject(scan)
+      reject(scan, lost)
     }
     let cached = isEmpty(scan) ? NO_KEYS : undefined
     const isIntact = runUnlessDamaged(() => {
@@ -182,8 +182,8 @@ export class Scans {
     if (cached !== undefined || !isIntact) return onRows(cached)
     const cost = request.entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
     this.#readCost += cost
-    view.range(options, (rows) => {
-      onRows(rows)
+    view.range(options, (rows, lost) => {
+      onRows(rows, lost)
       this.#release(cost)
     })
   }
@@ -291,8 +291,8 @@ export class Scans {
   }
 }
 
-function reject({ replica, request, responder }: Scan): void {
-  responder.respond(spanRejection(replica, request) ?? redirectToLeader(replica))
+function reject({ replica, responder }: Scan, lost?: Lost): void {
+  responder.respond(lost ? lossRejection(replica, lost) : redirectToLeader(replica))
 }
 
 /** Whether the group has no keys, so that the store need not be read. */

@@ -9,6 +9,7 @@ import {
 } from '../../../base/protocol/watch.ts'
 import type { RecordedKey } from '../../state/history/changes.ts'
 import { changedKey, changedRecord, decodeRecord, type KeyRecord } from '../../state/keys.ts'
+import { isPlaceholder } from '../../state/lost-record.ts'
 import type { StampedChange } from './watch-history.ts'
 
 /** What a poll may still return, examine in memory, and read of the stored history. */
@@ -45,7 +46,10 @@ export class PageContents {
     const watched: ChangeDraft = { position, ordinal, key, revision, value: record?.value, expired }
     if (record?.attributes !== undefined) watched.attributes = record.attributes
     if (stamps && stamp > 0) watched.stamp = stamp
-    if (history?.previous && previous !== undefined) watched.previous = watchedRecord(previous)
+    if (history?.previous && previous !== undefined) {
+      if (isPlaceholder(previous)) watched.previousLost = true
+      else watched.previous = watchedRecord(previous)
+    }
     if (history?.details && recorded !== undefined) watched.details = detailsOf(recorded, record)
     const bytes = bytesOfChange(watched) + 16
     this.bytes += bytes

@@ -4,7 +4,6 @@ import type { Utilization } from '../../../base/platform/utilization.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { decodeKeys, encodeReads, keyCountOf } from '../../../base/protocol/get-many.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import { isLost, lossRejection } from '../../replication/quarantine-rules.ts'
 import { readAtOneIndex } from '../../replication/reads/get-many.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
@@ -55,8 +54,6 @@ export class KeyReads {
     if (key.length === 0 || key.length > KEY_BYTES_MAX) {
       const message = `the key has ${key.length} bytes; it must have 1 to ${KEY_BYTES_MAX}`
       active.respond(rejected('invalid_argument', message))
-    } else if (isLost(replica, key)) {
-      active.respond(lossRejection(replica, { group: replica.group, key }))
     } else if (consistency === 'eventual') {
       this.#pace(active, () => followerReads.readEventual(replica, key, active))
     } else if (consistency === 'session') {

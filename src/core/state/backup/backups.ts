@@ -64,6 +64,12 @@ export type BackupTable = 'backups' | 'snapshots'
 export const tableOf = ({ isSnapshot }: BackupKind): BackupTable =>
   isSnapshot ? 'snapshots' : 'backups'
 
+interface CurrentEntry {
+  /** The group time. It never decreases, so an expired backup lease stays expired. */
+  time(): number
+  copiedPart(): RecordPart
+}
+
 interface Parts {
   readonly keys: Keys
   readonly transactions: Transactions
@@ -85,16 +91,13 @@ export class Backups implements Table {
   readonly #table: Table
   readonly #rows: BackupRows
   readonly #limits: BackupLimits
-  readonly #time: () => number
+  readonly #entry: CurrentEntry
 
-  /**
-   * `time` returns the group time. It never decreases, so an expired backup lease stays expired.
-   */
-  constructor(table: Table, rows: BackupRows, time: () => number, limits: BackupLimits) {
+  constructor(table: Table, rows: BackupRows, entry: CurrentEntry, limits: BackupLimits) {
     this.#limits = limits
     this.#table = table
     this.#rows = rows
-    this.#time = time
+    this.#entry = entry
   }
 
   /** Includes the backups whose lease has ended and whose rows are not yet purged. */
@@ -135,6 +138,10 @@ export class Backups implements Table {
     return row === undefined ? new FlushedKeys() : decodeFlushed(row.subarray(HASH_BYTES))
   }
 
+  hasSaved({ position }: OpenBackup, rowKey: Uint8Array): boolean {
+    return this.#table.get(savedKey(position, rowKey)) !== undefined
+  }
+
   rowAtCut({ position }: OpenBackup, rowKey: Uint8Array): SavedRow {
     const saved = this.#table.get(savedKey(position, rowKey))
     return saved ? decodeSavedRow(saved) : { stored: this.#table.get(rowKey), intent: undefined }
@@ -166,8 +173,11 @@ export class Backups implements Table {
     const step = this.nextRewind(backup, history)
     const replace = (rowKey: Uint8Array, content: Uint8Array): void =>
       this.#rows.replace(savedKey(position, rowKey), content)
-    for (const [rowKey, stored] of step.rows.values())
-      replace(rowKey, encodeSavedRow({ stored, intent: undefined }))
+    const part = this.#entry.copiedPart()
+    for (const [rowKey, stored] of step.rows.values()) {
+      const at = savedKey(position, rowKey)
+      this.#rows.replace(at, encodeSavedRow(at, { stored, intent: undefined }, part))
+    }
     replace(FLUSHED_ROW, encodeFlushed(new FlushedKeys(step.floors)))
     const cut = decodeBackupReply(this.cutOf(backup) as Uint8Array)
     assert(cut.type === 'cut', 'a backup has no cut')
@@ -263,11 +273,12 @@ export class Backups implements Table {
   #save({ position }: OpenBackup, rowKey: Uint8Array, intent: SavedRow['intent']): void {
     const at = savedKey(position, rowKey)
     if (this.#table.get(at) !== undefined) return
-    this.#rows.add(at, encodeSavedRow({ stored: this.#table.get(rowKey), intent }))
+    const part = this.#entry.copiedPart()
+    this.#rows.add(at, encodeSavedRow(at, { stored: this.#table.get(rowKey, part), intent }, part))
   }
 
   #isLeased({ expiresAt }: OpenBackup): boolean {
-    return this.#time() < expiresAt
+    return this.#entry.time() < expiresAt
   }
 }
 

@@ -19,12 +19,13 @@ import { type ClusterId, readSession, writeSession } from '../../../base/protoco
 import type { PageSet } from '../../../base/protocol/redis/pages.ts'
 import { stateSlab } from '../../../base/protocol/slab.ts'
 import { decodeRecord } from '../keys.ts'
-import type { MultisetHash } from '../multiset-hash.ts'
+import { isLargeCopy } from '../lost-record.ts'
+import { hashItem, type ItemHash, type MultisetHash } from '../multiset-hash.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
 import { decodeFlushed } from '../redis/databases.ts'
 import { checkPageRow } from '../redis/pages.ts'
 import { BACKUP_PREFIX, DATA_PREFIX } from '../row-keys.ts'
-import type { Table } from '../rows.ts'
+import type { RecordPart, Table } from '../rows.ts'
 
 export interface OpenBackup extends BackupRef, BackupKind {
   /** The group's revision counter when the backup began. Also part of the key of each saved row. */
@@ -74,6 +75,8 @@ export const CUT_ROW = new Uint8Array(0)
 /** The same for the row with the flushes whose keys were still stored then. */
 export const FLUSHED_ROW = Uint8Array.of(0x64)
 const SAVED_HEAD_BYTES = 9
+/** Takes the place of the flags in a saved row that begins with a second hash. */
+const HAS_OWN_HASH = 0x80
 const PLAIN_VERSION = 1
 const VERSION_WITH_KINDS = 2
 const VERSION_WITH_BARRIERS = 3
@@ -106,7 +109,7 @@ export class BackupRows {
   add(rowKey: Uint8Array, content: Uint8Array): void {
     const row = stateSlab.allocate(HASH_BYTES + content.length)
     row.set(content, HASH_BYTES)
-    this.#hash.add(recordHash(sealRecord(rowKey, row)))
+    this.#hash.add(hashOfBackupRow(rowKey, sealRecord(rowKey, row)))
     this.#table.set(rowKey, row)
   }
 
@@ -118,7 +121,7 @@ export class BackupRows {
   delete(rowKey: Uint8Array): void {
     const row = this.#table.get(rowKey)
     if (row === undefined) return
-    this.#hash.remove(recordHash(row))
+    this.#hash.remove(hashOfBackupRow(rowKey, row))
     this.#table.set(rowKey, undefined)
   }
 }
@@ -135,15 +138,36 @@ export const originalKey = (saved: Uint8Array): Uint8Array => saved.subarray(SAV
 /**
  * Layout, after the row's hash: flags u8 · [the row at the cut] · [tag of a prepared transaction ·
  * [the row that it writes]].
+ *
+ * A large record that was read as a `copy` may be a placeholder on some replicas. The flags then
+ * follow HAS_OWN_HASH and a hash that omits the value, which counts for the partition instead.
  */
-export function encodeSavedRow(row: SavedRow): Uint8Array {
-  const writer = new ByteWriter((row.stored?.length ?? 0) + (row.intent?.next?.length ?? 0) + 48)
+export function encodeSavedRow(rowKey: Uint8Array, row: SavedRow, part: RecordPart): Uint8Array {
+  const { stored, intent } = row
+  const writer = new ByteWriter((stored?.length ?? 0) + (intent?.next?.length ?? 0) + 64)
+  if (part === 'copy' && isSavedKey(rowKey) && stored !== undefined && isLargeCopy(stored)) {
+    const rest = encodeSavedRow(rowKey, { stored: stored.subarray(0, HASH_BYTES), intent }, part)
+    const [a, b] = hashItem(rowKey, rest, 0)
+    writer
+      .u8(HAS_OWN_HASH)
+      .u32(a >>> 0)
+      .u32(b >>> 0)
+  }
   writeVersions(writer, row, (_, version) => writer.bytes(version))
   return writer.finish()
 }
 
 export function decodeSavedRow(row: Uint8Array): SavedRow {
-  return readVersions(new ByteReader(row.subarray(HASH_BYTES)), (reader) => reader.bytes())
+  const start = row[HASH_BYTES] === HAS_OWN_HASH ? 2 * HASH_BYTES + 1 : HASH_BYTES
+  return readVersions(new ByteReader(row.subarray(start)), (reader) => reader.bytes())
+}
+
+const isSavedKey = (rowKey: Uint8Array): boolean => rowKey[SAVED_HEAD_BYTES] === DATA_PREFIX[0]
+
+/** What a row under BACKUP_PREFIX adds to the hash of its partition. Needs only the row's head. */
+export function hashOfBackupRow(rowKey: Uint8Array, row: Uint8Array): ItemHash {
+  const hasOwnHash = isSavedKey(rowKey) && row[HASH_BYTES] === HAS_OWN_HASH
+  return recordHash(hasOwnHash ? row.subarray(HASH_BYTES + 1) : row)
 }
 
 /** Throws Malformed if the row does not match its hash or cannot be decoded. */

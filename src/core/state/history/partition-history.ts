@@ -11,10 +11,11 @@ import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { StateDamaged } from '../damage.ts'
 import type { ChangeRecorder, KeyChange } from '../keys.ts'
 import type { EntryBody } from '../log-entry.ts'
-import { type ItemHash, MultisetHash } from '../multiset-hash.ts'
-import { recordHash, sealRecord } from '../record-hash.ts'
+import { isLargeCopy } from '../lost-record.ts'
+import { hashItem, type ItemHash, MultisetHash } from '../multiset-hash.ts'
+import { HASH_BYTES, recordHash, sealRecord } from '../record-hash.ts'
 import { blockKey, HISTORY_PREFIX } from '../row-keys.ts'
-import type { Table } from '../rows.ts'
+import type { RecordPart, Table } from '../rows.ts'
 import type { PartitionStamps } from '../stamps.ts'
 import {
   BLOCK_BYTES,
@@ -57,6 +58,8 @@ const CACHED_STARTS_MAX = 64
  * throw StateDamaged.
  */
 export class PartitionHistory implements ChangeRecorder {
+  /** What the entry being applied needs of an old record that it copies. */
+  copiedPart: RecordPart = 'whole'
   readonly #deps: HistoryDeps
   readonly #head: HistoryHead
   readonly #starts = new Map<number, Boundary>()
@@ -161,8 +164,9 @@ export class PartitionHistory implements ChangeRecorder {
     return decodeBlock(this.#rowOf(block))
   }
 
-  beginEntry({ recordsOrigins }: Pick<EntryBody, 'recordsOrigins'>): void {
-    this.#origin = recordsOrigins ? SINGLE_COMMAND : undefined
+  beginEntry(body: Pick<EntryBody, 'recordsOrigins' | 'recordsLostValues'>): void {
+    this.#origin = body.recordsOrigins ? SINGLE_COMMAND : undefined
+    this.copiedPart = body.recordsLostValues ? 'copy' : 'whole'
   }
 
   /** Every command that writes for a transaction has the session and number of that transaction. */
@@ -179,8 +183,12 @@ export class PartitionHistory implements ChangeRecorder {
     const head = this.#head
     head.ordinal = change.position === head.open.position ? head.ordinal + 1 : 0
     head.open.position = change.position
+    const start = head.open.length
     writeKey(writer, change, { ordinal: head.ordinal, previous, wasFlushed, origin: this.#origin })
-    this.#endChange()
+    if (this.copiedPart !== 'copy' || !previous || !isLargeCopy(previous)) return this.#endChange()
+    // Another replica may have a placeholder instead, which begins with the same hash.
+    const earlier = head.open.bytes.subarray(0, start)
+    this.seal(hashItem(previous.subarray(0, HASH_BYTES), earlier, HASH_BYTES))
   }
 
   recordPage(difference: PageDifference): void {
@@ -201,13 +209,16 @@ export class PartitionHistory implements ChangeRecorder {
     if (operation.seals) this.seal()
   }
 
-  /** Ends the open block. Only a command may do so, or the replicas would differ. */
-  seal(): void {
+  /**
+   * Ends the open block. Only a command may do so, or the replicas would differ. `hash` replaces the
+   * block's own in the checksum of the history.
+   */
+  seal(hash?: ItemHash): void {
     const { open, checksum } = this.#head
     if (open.length === 0) return
     const rowKey = blockKey(open.start.block)
     const row = sealRecord(rowKey, open.bytes)
-    checksum.add(recordHash(row))
+    checksum.add(hash ?? recordHash(row))
     this.#deps.hash.add(hashOfBlock(rowKey))
     this.#deps.table.set(rowKey, row)
     this.#remember(open.start)

@@ -29,6 +29,15 @@ export interface SavedDatabases {
   readonly passes: ReadonlyMap<number, Pass>
 }
 
+/** Makes the partition count its keys again. `floor` is its counter. */
+export function withoutCounts(
+  saved: SavedDatabases | undefined,
+  floor: number
+): SavedDatabases | undefined {
+  const passes = SECTION_ROOTS.map((cursor, at) => [SECTIONS + at, { floor, cursor }] as const)
+  return saved && { ...saved, counts: new Map(), passes: new Map([...saved.passes, ...passes]) }
+}
+
 interface Version {
   readonly revision: number
   readonly expiresAt?: number | undefined

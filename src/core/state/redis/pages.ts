@@ -129,6 +129,10 @@ export function pageSpan(pageSet: PageSet, first = 0): { gte: Uint8Array; lt: Ui
   return { gte: pageKey(pageSet, first), lt: pageKey(pageSet, 2 ** 53) }
 }
 
+/** Whether the row names the key that owns a page set. */
+export const isOwnerRow = (rowKey: Uint8Array): boolean =>
+  rowKey[0] === PAGE_PREFIX[0] && rowKey.length === SET_KEY_BYTES
+
 export const pageSetOfRow = (rowKey: Uint8Array): PageSet => hex(rowKey.subarray(1, SET_KEY_BYTES))
 
 export function pageOfRow(rowKey: Uint8Array): number {

@@ -64,11 +64,13 @@ export class FlushedRows {
     return found && { key, ...found }
   }
 
-  /** The first bytes of a large value, if the reference to it is intact. */
-  head(key: Uint8Array): Uint8Array | undefined {
+  /** The first bytes and the length of a large value, if the reference to it is intact. */
+  head(key: Uint8Array): { readonly head: Uint8Array; readonly length: number } | undefined {
     const storeKey = this.#storeKey(key)
     const row = this.#stores.rows.get(storeKey)
-    return row && decodeReference(storeKey, row) && headOf(row).subarray(0, VALUE_HEAD_BYTES)
+    const length = row && decodeReference(storeKey, row)?.length
+    if (row === undefined || length === undefined) return undefined
+    return { head: headOf(row).subarray(0, Math.min(length, VALUE_HEAD_BYTES)), length }
   }
 
   /**

@@ -2,6 +2,7 @@ import { assert, panic } from '../../../base/platform/assert.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { StateDamaged } from '../../state/damage.ts'
+import { substituteFor } from '../../state/lost-record.ts'
 import type { Quarantine } from '../../state/quarantine.ts'
 import { isBlockKey, isHistoryKey } from '../../state/row-keys.ts'
 import type { RecordPart, Table } from '../../state/rows.ts'
@@ -153,9 +154,8 @@ export class GroupCache implements Table {
   }
 
   #getQuarantined(key: Uint8Array, part: RecordPart): Uint8Array | undefined {
-    const head = this.quarantine?.headOf(key)
-    if (head !== undefined && part === 'head') return head
-    return this.#getUncached(key, true)
+    const substitute = this.quarantine && substituteFor(this.quarantine, key, part)
+    return substitute ?? this.#getUncached(key, true)
   }
 
   #getUncached(key: Uint8Array, mustExist: boolean): Uint8Array | undefined {

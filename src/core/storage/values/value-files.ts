@@ -77,7 +77,9 @@ export class ValueFiles {
 
   /** Appends the next values to one file, and adds them to `references`. */
   #appendSome(values: readonly UnflushedRow[], references: Reference[], done: Done): void {
-    const isNew = !this.#isLastOpen
+    // If the open file was deleted or shortened, further values would not be at their offsets.
+    const isNew =
+      !this.#isLastOpen || this.#disk.size(valueFileName(this.last)) !== this.sizes.get(this.last)
     if (isNew) this.last++
     const file = this.last
     const output = this.#disk.open(valueFileName(file))

@@ -155,7 +155,7 @@ export class BlockedWrites {
   /** Whether no call can be served from the key. A reader of a deleted stream gets an error. */
   #isEmpty(storedKey: ByteString): boolean {
     const view = this.#replica.tryPeek()
-    if (view === undefined || view.peek(toBytes(storedKey)) !== undefined) return false
+    if (view === undefined || view.peekHead(toBytes(storedKey)) !== undefined) return false
     return this.#lists.of(storedKey).every((request) => awaitedType(request) !== 'stream')
   }
 

@@ -31,7 +31,7 @@ export class ChangePolls {
     const poll = { since: now, responder }
     const view = this.#replica.tryPeek()
     const isUnchanged = keys.every(({ storedKey, revision }) => {
-      return view !== undefined && (view.peek(toBytes(storedKey))?.revision ?? 0) === revision
+      return view !== undefined && (view.peekHead(toBytes(storedKey))?.revision ?? 0) === revision
     })
     if (isUnchanged)
       this.#polls.add(

@@ -7,12 +7,15 @@ import { obstacleOf } from '../../../core/replication/obstacles.ts'
 import { isObstacle, type ReadView } from '../../../core/replication/reads/read-view.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { type KeyRecord, unlessExpired } from '../../../core/state/keys.ts'
+import type { RecordPart } from '../../../core/state/rows.ts'
 import type { Head } from '../engine/rows.ts'
 import { interrupt } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
 
 /** Supplies an evaluation with rows from the applied state of a local replica. */
 export class LocalRows implements RowSource {
+  /** May be set if the loaded heads are used only while a call runs, which can be interrupted. */
+  replacesLostValues = false
   readonly time: number
   readonly applied: number
   readonly #replica: Replica
@@ -30,6 +33,7 @@ export class LocalRows implements RowSource {
   load(storedKey: ByteString, group: GroupId): CommittedKey {
     if (group !== this.#replica.group) interrupt(ELSEWHERE)
     const key = toBytes(storedKey)
+    if (this.#view.lossOf(key) !== undefined) return this.#loadLost(storedKey, key)
     const record = this.#isReadOnly ? this.#read(key) : this.#readToWrite(key)
     if (record === 'held') return interrupt({ type: 'held', storedKey })
     const revision = record?.revision ?? 0
@@ -46,6 +50,25 @@ export class LocalRows implements RowSource {
   }
 
   /**
+   * `SET` and `DEL` replace a value in quarantine, because they never read its bytes. Any other
+   * command ends as for a held key, whose fetch then fails and names the key.
+   */
+  #loadLost(storedKey: ByteString, key: Uint8Array): CommittedKey {
+    const held = { type: 'held', storedKey } as const
+    const mayReplace = this.replacesLostValues && !this.#replica.state.quarantine?.forbidsAbsence
+    const record = mayReplace ? this.#readToWrite(key, 'head') : 'held'
+    if (record === 'held' || record === undefined) return interrupt(held)
+    const head = {
+      ...headOf(record),
+      get bytes(): Uint8Array {
+        return interrupt(held)
+      }
+    }
+    const pageSet = record.attributes?.pageSet ?? ''
+    return { storedKey, key, revision: record.revision, head, pageSet, pages: undefined }
+  }
+
+  /**
    * A read of a just-expired key waits until the expiry is committed. Otherwise a new leader with a
    * slower clock could revive the key.
    */
@@ -56,13 +79,15 @@ export class LocalRows implements RowSource {
   }
 
   /** A write need not wait for an expiry, because its own log entry commits that. */
-  #readToWrite(key: Uint8Array): KeyRecord | undefined | 'held' {
+  #readToWrite(key: Uint8Array, part: RecordPart = 'whole'): KeyRecord | undefined | 'held' {
     const work = { checks: [], writes: [{ type: 'delete', key }] } as const
     const obstacle = obstacleOf(this.#replica, { work })
     switch (obstacle?.type) {
       case undefined:
         // The time of a long write can be earlier than that of the state.
-        return this.#view.peek(key, this.time)
+        return part === 'head'
+          ? this.#view.peekHead(key, this.time)
+          : this.#view.peek(key, this.time)
       case 'chunks':
       case 'expiry':
       case 'backup':

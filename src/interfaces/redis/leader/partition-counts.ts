@@ -46,7 +46,7 @@ function countsOf(
     const { key, expiresAt } = readExpiryKey(row)
     const count = counts.get(sectionOfKey(key) ?? -1)
     // The key may have been changed, swept or flushed since its row was read.
-    if (count === undefined || view.peek(key, 0)?.expiresAt !== expiresAt) continue
+    if (count === undefined || view.peekHead(key, 0)?.expiresAt !== expiresAt) continue
     count.keys--
     count.expiring--
     count.expirySum -= BigInt(expiresAt)

@@ -272,6 +272,7 @@ export class WriteQueue {
     this.#updateLayout()
     const { placements } = this.#layout
     const source = new LocalRows(this.#replica, view, false)
+    source.replacesLostValues = true
     const { inlineUnitsMax } = this.#deps
     const options = {
       source,

@@ -18,6 +18,7 @@ test('an entry body round-trips', () => {
           countsDatabases: version > 2,
           hasLargeTables: version > 3,
           recordsOrigins: version > 4,
+          recordsLostValues: version > 4,
           time,
           stamp: version > 3 ? 7 : 0,
           commands: original

@@ -49,6 +49,7 @@ import {
   type StoredReplica,
   type SurvivingNode
 } from './recovery-source.ts'
+import { type DroppedKeys, dropDamagedRows } from './row-salvage.ts'
 
 /** The new cluster reuses the surviving node's store. */
 interface RecoveryDeps extends SurvivingNode {
@@ -68,6 +69,8 @@ export interface RecoveredPartition {
   readonly differed: boolean
   /** Entries that the disks have for it could not be applied, so it may lack their writes. */
   readonly isOutdated: boolean
+  /** Set if damaged rows had to be deleted. */
+  readonly dropped?: DroppedKeys
   readonly keys: number
   /** The last entry known to be committed. */
   readonly committed: Index
@@ -102,6 +105,7 @@ const NO_STATE = 'its replica on this disk had not received its state yet'
 const STATE_TOO_OLD = 'its state on this disk is older than its log'
 
 interface Survivor extends StoredReplica {
+  readonly dropped: DroppedKeys | undefined
   readonly state: StateMachine
   readonly committed: Index
   /** Whether an unusable replica has later entries. */
@@ -176,7 +180,12 @@ class ClusterRecovery {
   *#takeBestReplica(group: GroupId): Coroutine<string | undefined> {
     const replicas = this.#replicas.get(group) ?? []
     let reason = this.#sources.length === 1 ? NO_REPLICA : NO_REPLICAS
-    for (const replica of replicas) {
+    // Damaged rows are dropped only if no replica can be made intact.
+    for (const [i, replica] of [...replicas, ...replicas].entries()) {
+      const mayDrop = i >= replicas.length && group !== SYSTEM_GROUP
+      const dropped = mayDrop ? yield* dropDamagedRows(replica.cache.flushedRows(group)) : undefined
+      if (i >= replicas.length && dropped === undefined) continue
+      if (dropped !== undefined) replica.cache.revert([group])
       const others = replicas.filter(({ cache }) => cache !== replica.cache)
       let state = yield* this.#open(replica)
       const donors = typeof state === 'string' ? yield* repairFrom(replica, others) : undefined
@@ -190,6 +199,7 @@ class ClusterRecovery {
         ...replica,
         cache: this.#cache,
         state,
+        dropped,
         committed: Math.max(1, state.applied.index),
         isBehind: others.some((other) => compareRanks(other, replica) > 0),
         origins: [replica, ...(donors ?? [])].map(({ name }) => name)
@@ -257,8 +267,9 @@ class ClusterRecovery {
 
   #addResult(group: GroupId, result: Omit<RecoveredPartition, 'partition' | 'differed'>): void {
     if (group === SYSTEM_GROUP) return
-    const differed = this.#survivors.get(group)?.differed ?? false
-    this.#partitions.push({ partition: partitionOfGroup(group), differed, ...result })
+    const { differed = false, dropped } = this.#survivors.get(group) ?? {}
+    const partition = partitionOfGroup(group)
+    this.#partitions.push({ partition, differed, ...(dropped && { dropped }), ...result })
   }
 
   #replay(done: Done): void {
@@ -313,8 +324,8 @@ class ClusterRecovery {
       const isNeeded = i === 0 || groups.length > 0
       return { data: name, node: identity.nodeId, isNeeded, partitions }
     })
-    const results = this.#partitions.map(({ partition, lost, differed, isOutdated }) => {
-      return { partition, isIntact: lost === undefined && !differed && !isOutdated }
+    const results = this.#partitions.map(({ partition, lost, differed, isOutdated, dropped }) => {
+      return { partition, isIntact: lost === undefined && !dropped && !differed && !isOutdated }
     })
     const given = disks.map(({ node }) => node)
     return { disks, absent: absentNodes(this.#map, given, results) }

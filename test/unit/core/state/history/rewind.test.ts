@@ -73,7 +73,7 @@ class RewindFixture {
 
   texts(...keys: string[]): unknown {
     const body = encodeRowsOfKeys(this.state.backups, this.backup, keys.map(utf8))
-    const reply = decodeBackupReply(body)
+    const reply = decodeBackupReply(body as Uint8Array)
     return (
       reply.type === 'rows' &&
       reply.rows.map(({ stored }) => stored && utf8Text(stored.content.value))

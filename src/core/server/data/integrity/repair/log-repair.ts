@@ -8,10 +8,12 @@ import type { ReplicaHost } from '../../../../replication/replica-host.ts'
 import type { BlockKeys } from '../../../../state/damage.ts'
 import { latestCopy } from '../../../../state/log-layout.ts'
 import { logPositionOf } from '../../../../state/meta.ts'
-import type { Quarantine } from '../../../../state/quarantine.ts'
+import type { Losses } from '../../../../state/quarantine.ts'
 import type { FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
 import type { WriteBackCache } from '../../../../storage/cache/write-back-cache.ts'
+import { isOnlyVoter } from '../damaged-replicas.ts'
 import type { Findings } from './findings.ts'
+import { withRebuiltHeads } from './lost-values.ts'
 import { flushedMeta, guestRule, hostRule, type MetaRule } from './meta-rules.ts'
 import { PartitionRepair } from './partition-repair.ts'
 import type { Peer } from './peer.ts'
@@ -32,7 +34,7 @@ export interface LogRepairDeps {
 export class LogRepair {
   writtenRows = 0
   /** The rows without which the last attempt would let the replica serve. */
-  readonly quarantines = new Map<GroupId, Quarantine>()
+  readonly losses = new Map<GroupId, Losses>()
   readonly #replica: LogReplica
   readonly #deps: LogRepairDeps
   /** The partitions that are read only if damage is reported in them. */
@@ -57,7 +59,7 @@ export class LogRepair {
   }
 
   get hasFoundDamage(): boolean {
-    return this.writtenRows + this.#rewritten.size + this.quarantines.size > 0
+    return this.writtenRows + this.#rewritten.size + this.losses.size > 0
   }
 
   /** Whether the stored state belongs to the replica alone, and its log still continues it. */
@@ -73,7 +75,7 @@ export class LogRepair {
   }
 
   /**
-   * Returns whether all rows outside `quarantines` are intact. Must be resumed only while
+   * Returns whether all rows outside `losses` are intact. Must be resumed only while
    * `isPossible`. A later attempt skips the partitions that this one has finished. Throws
    * StateDamaged.
    */
@@ -81,7 +83,7 @@ export class LogRepair {
     const { cache, flusher, findings, map } = this.#deps
     const { group: log, raft, states } = this.#replica
     this.#unavailable.clear()
-    this.quarantines.clear()
+    this.losses.clear()
     if (flusher.busy) yield* suspend((done) => flusher.flush(done))
     // If an entry has met the damage, the peers have that row only until their next flush.
     for (const group of states.groups) {
@@ -120,9 +122,16 @@ export class LogRepair {
     const result = yield* this.#repairOf(rows).run(rule)
     if (result === 'damaged') return false
     if (result === 'intact') this.#trusted.add(group)
-    else this.quarantines.set(group, result)
+    else this.losses.set(group, yield* this.#withHeads(rows, result))
     if (finding !== undefined) findings.resolve(finding)
     return true
+  }
+
+  /** Only a replica from which no other can differ may use a head that is not proven. */
+  *#withHeads(rows: FlushedRows, losses: Losses): Coroutine<Losses> {
+    if (!isOnlyVoter(this.#replica)) return losses
+    const { counter = 0 } = flushedMeta(rows) ?? {}
+    return { ...losses, values: yield* withRebuiltHeads(rows, losses.values, counter) }
   }
 
   #repairOf(rows: FlushedRows): PartitionRepair {

@@ -1,20 +1,20 @@
 import { probe } from '../../../../../base/platform/code-probe.ts'
 import type { Coroutine } from '../../../../../base/platform/coroutine.ts'
 import type { StateWrite } from '../../../../../base/platform/state-store.ts'
-import { Malformed } from '../../../../../base/protocol/bytes.ts'
-import { decodeRecord, isSealedRow } from '../../../../state/keys.ts'
+import { isSealedRow } from '../../../../state/keys.ts'
 import { encodeMeta, type Meta } from '../../../../state/meta.ts'
-import { Quarantine } from '../../../../state/quarantine.ts'
-import { isBlockKey, keyText, META_KEY } from '../../../../state/row-keys.ts'
+import type { Losses } from '../../../../state/quarantine.ts'
+import { isBlockKey, keyText, META_KEY, numberInKey } from '../../../../state/row-keys.ts'
 import type { FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
 import { chooseCorrections, type Difference } from './corrections.ts'
+import { lostValueAt } from './lost-values.ts'
 import { flushedMeta, type MetaRule, readableMeta } from './meta-rules.ts'
 import { localPeer, type Peer } from './peer.ts'
 import { compareRows, type Survey, surveyRows } from './row-comparison.ts'
 import { hashOfPartition, hashOfRow, isVersion, type RowVersion } from './row-hashes.ts'
 
-/** With a quarantine, all rows outside it are intact. */
-type RepairResult = 'intact' | 'damaged' | Quarantine
+/** With losses, all other rows are intact. */
+type RepairResult = 'intact' | 'damaged' | (Losses & { readonly hasOnlyBlocks: boolean })
 
 const KEYS_PER_QUERY = 256
 
@@ -56,17 +56,16 @@ export class PartitionRepair {
     const isDone = survey.isIntact && this.#ownMeta(rule) !== undefined
     if (!isDone && (yield* this.#correct(survey, rule))) survey = yield* surveyRows(rows)
     if (!survey.isAccountedFor || this.#ownMeta(rule) === undefined) return 'damaged'
-    return survey.isIntact ? 'intact' : this.#quarantineOf(survey)
+    return survey.isIntact ? 'intact' : this.#lossesOf(survey)
   }
 
-  #quarantineOf(survey: Survey): Quarantine {
-    const blocks = survey.invalid.map(({ key }) => key).filter((key) => isBlockKey(key))
-    const invalid = survey.invalid.filter(({ key }) => !isBlockKey(key))
-    const values = invalid.flatMap(({ key: rowKey }) => {
-      const head = this.#rows.head(rowKey)
-      return head && hasAllFields(head) ? { rowKey, head } : []
-    })
-    return new Quarantine(values.length === invalid.length ? values : 'unknown', blocks)
+  #lossesOf({ invalid }: Survey): RepairResult {
+    const keys = invalid.map(({ key }) => key)
+    return {
+      hasOnlyBlocks: keys.every((key) => isBlockKey(key)),
+      values: keys.filter((key) => !isBlockKey(key)).map((key) => lostValueAt(this.#rows, key)),
+      blocks: keys.filter((key) => isBlockKey(key)).map(numberInKey)
+    }
   }
 
   #ownMeta(rule: MetaRule): Meta | undefined {
@@ -138,15 +137,5 @@ export class PartitionRepair {
   *#write(writes: readonly StateWrite[]): Coroutine {
     yield* this.#rows.write(writes)
     this.#onWritten(writes.length)
-  }
-}
-
-function hasAllFields(head: Uint8Array): boolean {
-  try {
-    decodeRecord(head)
-    return true
-  } catch (error) {
-    if (error instanceof Malformed) return false
-    throw error
   }
 }

@@ -68,11 +68,13 @@ export class Quarantines {
     this.#retries.set(quarantine, { asked, at })
     const { keys, hasUnknownKeys } = quarantine
     const first = keys.slice(0, LOGGED_KEYS_MAX).map((key) => new TextDecoder().decode(key))
-    const known = hasUnknownKeys ? {} : { count: keys.length, keys: JSON.stringify(first) }
+    const named = { count: keys.length, keys: JSON.stringify(first) }
+    const doubt = hasUnknownKeys ? { note: 'the names may be damaged too' } : {}
+    if (quarantine.mode === 'catching-up') return
     if (quarantine.lastBlock >= 0)
       logger.log('error', 'history damaged', { partition: groupName(group) })
-    if (!quarantine.hasOnlyBlocks)
-      logger.log('error', 'keys quarantined', { partition: groupName(group), ...known })
+    if (keys.length > 0)
+      logger.log('error', 'keys quarantined', { partition: groupName(group), ...named, ...doubt })
   }
 
   tick(now: number): void {
@@ -91,9 +93,10 @@ export class Quarantines {
     const retry = this.#retries.get(quarantine) as Retry
     const mayHelp = (node: NodeId): boolean =>
       !retry.asked.includes(node) || copyOn(node, log.group) === 'current'
-    if (this.connectedPeers(log).some(mayHelp)) retry.at = Math.min(retry.at, now + NEWS_DELAY_MS)
+    if (quarantine.mode === 'catching-up' || this.connectedPeers(log).some(mayHelp))
+      retry.at = Math.min(retry.at, now + NEWS_DELAY_MS)
     const lacksBlock = quarantine.lastBlock >= state.history.firstBlock
-    if (now >= retry.at && (quarantine.hasUnknownKeys || quarantine.keys.length > 0 || lacksBlock))
+    if (now >= retry.at && (quarantine.keys.length > 0 || lacksBlock))
       damaged.onFault(new StateDamaged(group, 'it has keys in quarantine'))
   }
 

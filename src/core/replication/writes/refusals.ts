@@ -1,0 +1,40 @@
+import { BARRIERS_SINCE } from '../../../base/protocol/barrier.ts'
+import type { Command, Operation } from '../../../base/protocol/command.ts'
+import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
+import { lostRowRefusal } from '../lost-rows.ts'
+import { type ReplyContent, rejected } from '../replies.ts'
+import { diskSpaceRejection, type SpaceDeps, type WrittenPartition } from './disk-space.ts'
+import { touchRejection } from './touched-values.ts'
+
+interface RefusingReplica extends WrittenPartition {
+  readonly log: WrittenPartition['log'] & Parameters<typeof touchRejection>[2]
+  readonly clusterVersion: number
+  readonly writes: { readonly lacksVoter: boolean }
+}
+
+export interface RefusalDeps extends SpaceDeps {
+  /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
+  checkOperation(operation: Operation): string | undefined
+}
+
+/**
+ * The reply to a write that must not be proposed. An obstacle (obstacles.ts) makes a write wait; a
+ * refusal answers it.
+ */
+export function refusalOf(
+  replica: RefusingReplica,
+  command: Command,
+  deps: RefusalDeps
+): ReplyContent | undefined {
+  const { operation, barrier } = command
+  const { clusterVersion, log, writes } = replica
+  const problem = deps.checkOperation(operation)
+  if (problem !== undefined) return rejected('too_few_nodes', problem)
+  if (barrier !== undefined && clusterVersion < BARRIERS_SINCE)
+    return rejected('too_few_nodes', upgradeRequiredMessage(BARRIERS_SINCE, clusterVersion))
+  return (
+    lostRowRefusal(replica, operation, writes.lacksVoter) ??
+    touchRejection(replica, command, log) ??
+    (deps.diskSpace.isLow ? diskSpaceRejection(replica, operation, deps) : undefined)
+  )
+}
