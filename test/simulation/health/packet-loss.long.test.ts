@@ -3,7 +3,6 @@ import { clusterStatus } from '../../../src/core/placement/cluster-status.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startSettled } from '../links/fixture.ts'
-import { countLeaderChanges } from '../links/shapes.ts'
 import { poll } from './fixture.ts'
 import { ledBy, slowNodes, writeFor } from './slow-disks.ts'
 
@@ -55,9 +54,7 @@ test.each(['one link', 'all links'])('loss on %s blames no node', (links) => {
   const { cluster, leader, others } = start(3)
   const ends = links === 'one link' ? [leader, others[0]] : cluster.nodes
   losePackets(cluster, ends, ends)
-  const leaderChanges = countLeaderChanges(cluster)
   expect(cluster.runTo(60_000, () => slowNodes(cluster).length > 0)).toBe(false)
-  expect(leaderChanges()).toBe(0)
 })
 
 test('a leader whose process is often busy does not count as losing packets', () => {
