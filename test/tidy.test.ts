@@ -15,6 +15,7 @@ import { partitionAccessViolations } from './tidy/partition-access.ts'
 import { reasonViolations } from './tidy/reasons.ts'
 import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './tidy/sizes.ts'
 import { filesUnder, readSources, type Source } from './tidy/source.ts'
+import { obsoleteGates } from './tidy/version-gates.ts'
 
 // Checks the rules of CONTRIBUTING.md and the layers of docs/architecture.md on the whole checkout.
 // tidy/planted.test.ts shows that each rule can fail.
@@ -84,6 +85,10 @@ test('no logic depends on the text of a message, or on an applied index as a fla
 
 test('only a view reads the keys of a partition', () => {
   expect(src.flatMap(partitionAccessViolations)).toEqual([])
+})
+
+test('no code asks for a cluster version that every served cluster has', () => {
+  expect(obsoleteGates(src)).toEqual([])
 })
 
 test('no test sleeps, mocks or is disabled', () => {

@@ -232,38 +232,6 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
-    id: 'M191',
-    detectedBy: 'test/unit/core/placement/membership-change.test.ts',
-    description: 'a move leaves a majority of the voters on one machine',
-    edits: [
-      { file: 'src/core/placement/single-voter-steps.ts', from: ' || sharesMachine(one)', to: '' }
-    ]
-  },
-  {
-    id: 'M906',
-    detectedBy: 'test/simulation/cluster/joint-consensus.test.ts',
-    description: 'an upgraded cluster changes one voter at a time',
-    edits: [
-      {
-        file: 'src/core/placement/membership-change.ts',
-        from: 'if (clusterVersion < JOINT_CONSENSUS_SINCE)',
-        to: 'if (clusterVersion > 0)'
-      }
-    ]
-  },
-  {
-    id: 'M907',
-    detectedBy: 'test/simulation/cluster/joint-consensus.test.ts',
-    description: 'a cluster uses joint consensus before its upgrade',
-    edits: [
-      {
-        file: 'src/core/placement/membership-change.ts',
-        from: 'if (clusterVersion < JOINT_CONSENSUS_SINCE)',
-        to: 'if (clusterVersion < 0)'
-      }
-    ]
-  },
-  {
     id: 'M908',
     detectedBy: 'test/simulation/cluster/joint-consensus.test.ts',
     description: 'a leader changes to voters that it has not confirmed',
@@ -302,18 +270,6 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
         file: 'src/core/replication/snapshots/incoming-snapshots.ts',
         from: 'pin(incomingPin(chunk.group), chunk.group, manifest.index)',
         to: 'unpin(incomingPin(chunk.group))'
-      }
-    ]
-  },
-  {
-    id: 'M912',
-    detectedBy: 'test/simulation/storage/damaged-replica.long.test.ts',
-    description: 'a damaged replica is removed before its copy exists',
-    edits: [
-      {
-        file: 'src/base/protocol/formats.ts',
-        from: 'REPAIR_IN_PLACE_SINCE = 3',
-        to: 'REPAIR_IN_PLACE_SINCE = 99'
       }
     ]
   },

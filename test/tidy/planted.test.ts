@@ -18,6 +18,7 @@ import { partitionAccessViolations as access } from './partition-access.ts'
 import { rewrap } from './rewrap.ts'
 import { mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
 import { type Source, sourceOf } from './source.ts'
+import { obsoleteGates } from './version-gates.ts'
 
 // Each rule must report a planted violation, and accept the most similar allowed code.
 
@@ -30,6 +31,13 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['range', access, 'src/core/x.ts', 'deps.cache.readRange()', 'view.range()'],
   ['chunks', access, 'src/core/x.ts', 'let { chunks } = a.state', 'let { chunks } = a.operation'],
   ['pause', access, 'src/core/x.ts', '({ expiryPause }) => 1', '({ clockTime }) => 1'],
+  [
+    'gate',
+    (source) => obsoleteGates([source]),
+    'src/core/x.ts',
+    'const A_SINCE = 2; a < A_SINCE',
+    'const A_SINCE = 99; a < A_SINCE'
+  ],
   ['realm', languageFindings, 'src/x.ts', 'a instanceof Error', 'a instanceof Malformed'],
   ['enum', languageFindings, 'src/core/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
   ['namespace', languageFindings, 'src/core/raft/x.ts', 'namespace A {}', 'const namespace = 1'],

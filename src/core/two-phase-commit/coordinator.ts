@@ -81,8 +81,6 @@ export interface Anchor {
   readonly group: GroupId
   /** The current term if the replica leads, otherwise 0. */
   readonly term: number
-  /** Whether the cluster version allows DECIDE and DECLINE. */
-  readonly canDecide: boolean
   record(id: TransactionRecord['id']): TransactionRecord | undefined
   records(): Iterable<TransactionRecord>
   propose(command: Uint8Array, onOutcome: OutcomeCallback): void
@@ -158,8 +156,7 @@ export class Coordinator {
       knownApplied: command.knownApplied,
       others,
       transferMs: transferMsMax(writtenBytes(others)),
-      isAnchorLast:
-        anchor.canDecide && !operation.inOrder && operation.idempotent === undefined && !hasRanges,
+      isAnchorLast: !operation.inOrder && operation.idempotent === undefined && !hasRanges,
       votes: others.map(() => undefined),
       callbacks: [onOutcome],
       phaseStartedAt: this.#clock.monotonic(),
@@ -181,7 +178,7 @@ export class Coordinator {
   /** The transaction, if this node coordinates it in `group` and has no decision yet. */
   awaitingDecision(group: GroupId, id: TransactionId): Pick<Command, 'knownApplied'> | undefined {
     const running = this.#running.get(id)
-    const isUndecided = running?.anchor.canDecide && running.phase !== 'resolving'
+    const isUndecided = running !== undefined && running.phase !== 'resolving'
     return isUndecided && running.anchor.group === group ? running : undefined
   }
 

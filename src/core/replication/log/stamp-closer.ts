@@ -1,6 +1,5 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { HISTORY_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { Responder } from '../replies.ts'
@@ -106,7 +105,7 @@ export class StampCloser {
   #advance(replica: ClosingReplica, stamp: Stamp): void {
     const { stamps } = this.#deps
     // A stamp of the future waits for its time, because no reader may move the clock.
-    if (stamp > stamps.next() || stamps.entryVersion < HISTORY_SINCE) return
+    if (stamp > stamps.next()) return
     if (!replica.isLeader) this.#ask(replica, stamp)
     else if (replica.stamp < stamp) this.#propose(replica)
     else replica.log.proposeDeferred()

@@ -1,4 +1,3 @@
-import { BOOT_FILTERS_SINCE } from '../../../base/protocol/health/frames.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import type { MapManager } from './map-manager.ts'
@@ -40,7 +39,7 @@ export class InitialLinks {
   constructor(node: Node) {
     this.#node = node
     const { others = [] } = node.membership
-    const waits = others.length >= RESTART_PEERS_MIN && node.versions.cluster >= BOOT_FILTERS_SINCE
+    const waits = others.length >= RESTART_PEERS_MIN
     this.#restartPeers = new Set(waits ? others : [])
   }
 

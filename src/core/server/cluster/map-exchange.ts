@@ -1,7 +1,7 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { decodeClusterView, encodeClusterView } from '../../../base/protocol/cluster-view.ts'
-import { SHARED_LOGS_SINCE } from '../../../base/protocol/formats.ts'
 import type { Hello } from '../../../base/protocol/handshake.ts'
+import { SERVED_VERSION_MIN } from '../../../base/protocol/handshake.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { encodeMapPush } from '../../../base/protocol/node-messages.ts'
 import type { Transport } from '../../../base/transport/transport.ts'
@@ -104,7 +104,7 @@ export class MapExchange implements Part {
   }
 
   #encode(map: ClusterMap): readonly Uint8Array[] {
-    const version = map.clusterVersion < SHARED_LOGS_SINCE ? 1 : map.clusterVersion
+    const version = Math.max(map.clusterVersion, SERVED_VERSION_MIN)
     return encodeMapPush(encodeClusterView(this.#node.health.viewOf(map), version))
   }
 }

@@ -3,6 +3,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { ClusterMap, Member } from '../../../base/protocol/cluster-map.ts'
 import type { PlacementChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
 import type { GroupMove } from '../../../base/protocol/cluster-view.ts'
+import { isServedVersion } from '../../../base/protocol/handshake.ts'
 import type { Delay } from '../../../base/protocol/health/delays.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { changingLogs } from '../../../base/protocol/log-placement.ts'
@@ -176,7 +177,7 @@ export class PlacementLoop {
   tick(now: number): void {
     const { self, host, moveTracker, isWorking, map: latest } = this.#deps
     const map = latest()
-    if (map === undefined) return
+    if (map === undefined || !isServedVersion(map.clusterVersion)) return
     this.#advanceMoves(STEPS_PER_TICK)
     if (now >= this.#measureAt) {
       this.#measureAt = now + DECIDE_MS

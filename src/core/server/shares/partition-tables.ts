@@ -1,6 +1,5 @@
 import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
-import { LARGE_TABLES_SINCE } from '../../../base/protocol/formats.ts'
 import type { SharedTable } from '../../../base/protocol/health/full-tables.ts'
 import type { SessionId } from '../../../base/protocol/ids.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../base/protocol/limits.ts'
@@ -26,13 +25,8 @@ export interface Demand {
 /** Idempotency keys are counted per period, so that the leader needs no memory for each key. */
 const PERIOD_MS = 60_000
 
-/** Small tables have no shares, because one user may need all of them. */
-export const hasLargeTables = ({ clusterVersion }: Replica): boolean =>
-  clusterVersion >= LARGE_TABLES_SINCE
-
 /** The limits for the commands that the replica proposes now. */
-export const limitsOf = (replica: Replica): StateLimits =>
-  replica.state.limits[hasLargeTables(replica) ? 'large' : 'small']
+export const limitsOf = (replica: Replica): StateLimits => replica.state.limits.large
 
 /**
  * Who holds how much of one partition's tables. Locks last for up to a day, so their principals are
@@ -69,7 +63,7 @@ export class PartitionTables {
       this.#idempotencyKeys()
     ]
     // A small table keeps idle sessions until it is full, so its size says little.
-    return hasLargeTables(this.#replica) ? [...usages, this.#sessions(), this.#results()] : usages
+    return [...usages, this.#sessions(), this.#results()]
   }
 
   /** What a client's command needs for its session and its result. */

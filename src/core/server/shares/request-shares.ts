@@ -7,7 +7,6 @@ import {
   operationTypeOf,
   sessionOf
 } from '../../../base/protocol/command.ts'
-import { LOCK_PRINCIPALS_SINCE } from '../../../base/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { decodeLockSetRequest } from '../../../base/protocol/lock-set.ts'
 import type { Request } from '../../../base/protocol/request.ts'
@@ -22,7 +21,7 @@ import { clientSessionsMax } from '../../state/sessions.ts'
 import type { Caller } from '../cluster/peer-links.ts'
 import type { ActiveRequest } from '../requests/active-request.ts'
 import { PARKED_BYTES_MAX, PARKED_OVERHEAD_BYTES } from '../requests/admission-control.ts'
-import { type Demand, hasLargeTables, limitsOf, PartitionTables } from './partition-tables.ts'
+import { type Demand, limitsOf, PartitionTables } from './partition-tables.ts'
 import { isCrowded, SessionEviction } from './session-eviction.ts'
 import { entriesFor, type Shares, type Usage } from './shares.ts'
 
@@ -117,8 +116,7 @@ export class RequestShares {
   #admitsMutation(active: ActiveRequest, replica: Replica): boolean {
     if (this.#needsSessionOfNodes(active, replica)) return this.#refuse(active, TOO_MANY_CLIENTS)
     const { request, from } = active
-    const hasShare =
-      request.principal !== '' && replica.group !== SYSTEM_GROUP && hasLargeTables(replica)
+    const hasShare = request.principal !== '' && replica.group !== SYSTEM_GROUP
     if (hasShare && !this.#admitsCommand(active, replica)) return false
     if (isCrowded(replica.state))
       this.#eviction.onCommand(replica, request, this.#deps.callerOf(from))
@@ -217,7 +215,7 @@ export class RequestShares {
 export function commandOf({ body, principal }: Request, replica: Replica): Uint8Array {
   if (principal === '' || operationTypeOf(body) !== 'acquire') return body
   const isPartitionLeader = replica.isLeader && replica.group !== SYSTEM_GROUP
-  if (!isPartitionLeader || replica.clusterVersion < LOCK_PRINCIPALS_SINCE) return body
+  if (!isPartitionLeader) return body
   const command = decodeCommand(body)
   const operation = { ...command.operation, principal }
   return encodeCommand({ ...command, operation })

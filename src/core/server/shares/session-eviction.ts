@@ -1,7 +1,6 @@
 import { LruMap } from '../../../base/platform/lru-map.ts'
 import { issuerOf } from '../../../base/protocol/access/principal.ts'
 import { isDecisionType, operationTypeOf, sessionOf } from '../../../base/protocol/command.ts'
-import { SESSION_EVICTION_SINCE } from '../../../base/protocol/formats.ts'
 import type { SessionId } from '../../../base/protocol/ids.ts'
 import { EVICTION_BATCH_MAX } from '../../../base/protocol/limits.ts'
 import type { Request } from '../../../base/protocol/request.ts'
@@ -55,7 +54,6 @@ export class SessionEviction {
   /** `replica` must lead its partition. */
   tick(replica: Replica, now: number): void {
     const { state } = replica
-    if (replica.clusterVersion < SESSION_EVICTION_SINCE) return
     const leadership = this.#leadershipOf(replica, now)
     if (now < leadership.searchAt || !isCrowded(state)) return
     leadership.searchAt = now + SEARCH_MS

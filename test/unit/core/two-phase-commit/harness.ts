@@ -123,7 +123,6 @@ export class Harness {
     const term = (): number => this.term
     return {
       group,
-      canDecide: true,
       get term() {
         return term()
       },
