@@ -1,9 +1,15 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
+import { dataKey } from '../../../src/core/state/row-keys.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { ONE_NODE, runProgram } from '../client/program.ts'
+import { PARTITIONS, RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { WITH_HISTORY } from './history-fixture.ts'
 import { damage, Fixture, KEYS, keyIn, keysIn, LARGE } from './repair-fixture.ts'
+import { damageRow, storeKeyOf } from './row-damage.ts'
 
 // Goal: a value without a reachable copy costs only itself, and can be replaced.
 
@@ -50,6 +56,11 @@ test.each(SIZES)('one replica serves all but a %s value, and replaces it', async
         expect(change).toMatchObject({ value: 'new', previousLost: true })
         break
       }
+      const past = await kv.snapshot({ at: since })
+      await expect(past.get(KEY)).rejects.toThrow(
+        `the value that "${KEY}" had at this moment is lost`
+      )
+      expect(await past.get(keyIn(2, 1))).toBe('first')
       expect(node.fault).toBeUndefined()
     }
   )
@@ -77,4 +88,23 @@ test('a deleted value file costs no snapshot, although its values are being over
   fixture.write(KEYS.slice(0, 10), 'second')
   node.boot()
   expect(fixture.expectIntact()).toBe(0)
+})
+
+test.each(['value', 'key', 'lost'] as const)('a recovery drops only a damaged row: %s', (kind) => {
+  const fixture = new RecoveryFixture(kind, 3, 1)
+  const keys = Array.from({ length: 20 }, (_, i) => `k${i}`)
+  fixture.boot(1, 2, 3)
+  const old = fixture.client(1, 2, 3)
+  for (const key of keys) fixture.put(old, key, 'old')
+  fixture.run(2_000)
+  for (const node of fixture.nodes) node.kill()
+  const [node, partition] = [fixture.node(1), partitionOf(utf8('k0'), PARTITIONS)]
+  damageRow(node, storeKeyOf(node, groupOfPartition(partition), dataKey(utf8('k0'))), kind)
+  const dropped = { isComplete: kind !== 'lost' }
+  const recovery = fixture.recover(1)
+  if (recovery instanceof Error) throw recovery
+  expect(recovery.partitions[partition]).toMatchObject({ lost: undefined, dropped })
+  fixture.boot(1)
+  const client = fixture.client(1)
+  expect(keys.filter((key) => fixture.get(client, key) !== 'old')).toEqual(['k0'])
 })
