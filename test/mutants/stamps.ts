@@ -120,7 +120,7 @@ export const STAMP_MUTANTS: readonly Mutant[] = [
   }),
   mutant('M3122', 'a reader moves the stamps into the future', NODES, {
     file: 'src/core/replication/log/stamp-closer.ts',
-    from: 'stamp > stamps.next() || ',
+    from: 'if (stamp > stamps.next()) return',
     to: ''
   })
 ]

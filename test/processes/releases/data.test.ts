@@ -6,7 +6,7 @@ import { NodeSandbox } from '../harness.ts'
 import { CURRENT_BUILD, type Release, releasedBuild } from '../released.ts'
 import { withSampleData } from './sample-data.ts'
 
-// The current build opens the data directories and backups of the releases, with every kind of data.
+// The current build opens the data directories and backups of the releases, with all kinds of data.
 
 const BACKUPS = join(import.meta.dirname, 'backups')
 const RELEASES = scaled<Release[]>([4], [3, 4])
