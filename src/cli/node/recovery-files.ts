@@ -13,7 +13,7 @@ import { LINK_PREFIX } from '../../core/storage/checksums/file-names.ts'
 import { repairTables } from '../../core/storage/checksums/table-repair.ts'
 import { syncDirectoryNow } from '../../core/storage/directory-sync.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
-import { openFiles } from '../../core/storage/files.ts'
+import { openFiles, syncFile } from '../../core/storage/files.ts'
 import { isOldValuesDirectory } from '../../core/storage/level/old-values.ts'
 import { openLevel } from '../../core/storage/leveldb.ts'
 import { isValueFile } from '../../core/storage/values/value-files.ts'
@@ -254,22 +254,13 @@ function move(from: string, to: string): void {
   }
 }
 
-function sync(file: string): void {
-  const fd = fs.openSync(file, 'r')
-  try {
-    fs.fsyncSync(fd)
-  } finally {
-    fs.closeSync(fd)
-  }
-}
-
 function syncTree(directory: string): void {
   for (const entry of fs.readdirSync(directory, { withFileTypes: true })) {
     const file = path.join(directory, entry.name)
     if (entry.isDirectory()) syncTree(file)
-    // Skip the LOCK file: `sync` opens and closes a file, and closing it would release the POSIX
+    // Skip the LOCK file: syncing opens and closes a file, and closing it would release the POSIX
     // lock.
-    else if (entry.name !== 'LOCK') sync(file)
+    else if (entry.name !== 'LOCK') syncFile(file)
   }
   syncDirectoryNow(directory)
 }
