@@ -7,6 +7,7 @@ import { isQuorum } from './quorum.ts'
 import type {
   HardState,
   Index,
+  Loss,
   Message,
   RaftOptions,
   RaftStart,
@@ -85,6 +86,10 @@ export interface Core {
   leaderState: LeaderState | undefined
   /** The hard state most recently included in a Ready. */
   submittedHardState: HardState
+  /** Set until the durable log makes up for it. */
+  loss: Loss | undefined
+  /** The members that term recovery no longer waits for. */
+  readonly termsHeardFrom: Set<ReplicaId>
 }
 
 export function newCore(options: RaftOptions, start: RaftStart): Core {
@@ -115,8 +120,12 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
     fastCampaignsLeft: 0,
     votes: new Map(),
     leaderState: undefined,
-    submittedHardState: start.hardState
+    submittedHardState: start.hardState,
+    loss: start.loss,
+    termsHeardFrom: new Set()
   }
+  if (start.loss?.isTermLost === false)
+    becomeFollower(core, Math.max(core.term, start.loss.lastTerm) + 1, 0)
   randomizeTimeout(core)
   const { voters } = log.configurations
   // Campaign immediately only in a single-node cluster. In a larger cluster, the node must first
@@ -209,6 +218,7 @@ export function hasActiveLeader(core: Core): boolean {
 }
 
 export function mayCampaign(core: Core): boolean {
+  if (core.loss?.isTermLost) return false
   return core.log.configurations.isVoter(core.self) && core.term < LOG_NUMBER_MAX
 }
 

@@ -10,6 +10,7 @@ import {
   send
 } from './core.ts'
 import { becomeLeader } from './leader.ts'
+import { covers } from './loss.ts'
 import { isQuorum, voteOutcome } from './quorum.ts'
 import type { HardState, Message } from './types.ts'
 
@@ -80,7 +81,7 @@ export function campaign(core: Core): void {
   if (core.role === 'leader' || !mayCampaign(core)) return
   if (core.fastCampaignsLeft > 0) core.fastCampaignsLeft--
   changeRole(core, 'pre-candidate', core.term)
-  core.votes.set(core.self, true)
+  core.votes.set(core.self, mayVoteForItself(core))
   requestVotes(core, 'pre-vote', false)
   tallyVotes(core)
 }
@@ -105,9 +106,12 @@ export function countOwnVote(core: Core, hardState: HardState): void {
     probe('raft: own vote becomes durable after the campaign has ended')
     return
   }
-  core.votes.set(core.self, true)
+  core.votes.set(core.self, mayVoteForItself(core))
   tallyVotes(core)
 }
+
+/** A replica that lacks lost entries can still win, if a quorum of others proves them uncommitted. */
+const mayVoteForItself = ({ loss, log }: Core): boolean => covers(loss, log.last, log.lastTerm)
 
 /**
  * Grants or rejects a vote or pre-vote. Learners vote too, because they may have been promoted
@@ -120,7 +124,8 @@ export function handleVoteRequest(core: Core, request: VoteRequest): void {
     core.vote === request.from ||
     (core.vote === 0 && core.leader === 0) ||
     (preVote && request.term > core.term)
-  const granted = canVote && core.log.isUpToDate(request.lastIndex, request.lastTerm)
+  const coversLoss = covers(core.loss, request.lastIndex, request.lastTerm)
+  const granted = canVote && coversLoss && core.log.isUpToDate(request.lastIndex, request.lastTerm)
   send(core, {
     type: preVote ? 'pre-vote-reply' : 'vote-reply',
     from: core.self,

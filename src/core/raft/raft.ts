@@ -37,9 +37,11 @@ import {
   tickLeader,
   transferLeadership
 } from './leader.ts'
+import { covers } from './loss.ts'
 import type { ProgressView } from './progress.ts'
 import { isQuorum } from './quorum.ts'
 import { mayReplicate, replicate, sentToAll } from './replication.ts'
+import { awaitedMembers, receiveDuringTermRecovery, tickTermRecovery } from './term-recovery.ts'
 import type {
   Configuration,
   Entry,
@@ -47,6 +49,7 @@ import type {
   HardState,
   Index,
   Input,
+  Loss,
   Message,
   ProposalResult,
   RaftOptions,
@@ -95,6 +98,7 @@ export class Raft {
         core.isPassive = input.isPassive === true
         core.links = input.links
         if (core.role === 'leader') tickLeader(core, input.sendsHeartbeats === true)
+        else if (core.loss?.isTermLost) tickTermRecovery(core, input.planned ?? [])
         else tickElection(core)
         return
       case 'receive':
@@ -123,6 +127,9 @@ export class Raft {
         return
       case 'snapshot-received':
         handleSnapshot(core, input.from, input.term, input.snapshot)
+        return
+      case 'member-removed':
+        core.termsHeardFrom.add(input.replica)
         return
       case 'compact':
         core.log.compact(input.snapshot)
@@ -260,6 +267,16 @@ export class Raft {
     return this.#core.log.commit
   }
 
+  /** What the replica still lacks of `RaftStart.loss`. */
+  get loss(): Loss | undefined {
+    return this.#core.loss
+  }
+
+  /** The members of the configuration whose term this replica needs before it can take part. */
+  get awaitedMembers(): readonly ReplicaId[] {
+    return this.#core.loss?.isTermLost ? awaitedMembers(this.#core, []) : NONE
+  }
+
   get configuration(): Configuration {
     return this.#core.log.configurations.active
   }
@@ -326,6 +343,7 @@ export class Raft {
   #handlePersisted(hardState: HardState | undefined, index: Index, term: Term): void {
     const core = this.#core
     const advanced = core.log.persist(index, term)
+    if (core.loss !== undefined && hasMadeUpForLoss(core)) core.loss = undefined
     if (hardState !== undefined) countOwnVote(core, hardState)
     if (advanced && core.role === 'leader') advanceCommit(core)
   }
@@ -337,6 +355,10 @@ export class Raft {
     core.submittedHardState = { term: core.term, vote: core.vote }
     return core.submittedHardState
   }
+}
+
+function hasMadeUpForLoss({ loss, log }: Core): boolean {
+  return covers(loss, log.persisted, log.term(log.persisted) ?? 0)
 }
 
 function statusOf(core: Core): Status {
@@ -375,6 +397,7 @@ const isTransferring = ({ leaderState }: Core): boolean =>
 /** Handles a message. It may be late, duplicated, reordered or from before a peer's restart. */
 function receive(core: Core, message: Message): void {
   if (message.to !== core.self || message.from === core.self) return
+  if (core.loss?.isTermLost) return receiveDuringTermRecovery(core, message)
   if (message.term > core.term && !handleHigherTerm(core, message)) return
   // `message.term` can still be above the local term here, because pre-votes do not change the
   // local term.

@@ -48,6 +48,15 @@ export interface StableLog {
   entries(from: Index, to: Index, bytesMax: number): readonly Entry[]
 }
 
+/** What damage to its stored log has cost a replica; see loss.ts. */
+export interface Loss {
+  /** The replica may have stored a later term or vote than it has now. */
+  readonly isTermLost: boolean
+  /** The log was at most as up to date as one that ends with this entry. */
+  readonly lastIndex: Index
+  readonly lastTerm: Term
+}
+
 /** The state recovered at startup. The entries in (snapshot.index, lastIndex] are in `stable`. */
 export interface RaftStart {
   readonly hardState: HardState
@@ -60,6 +69,7 @@ export interface RaftStart {
   /** The durable applied index, at least snapshot.index. It is also the initial commit index. */
   readonly applied: Index
   readonly stable: StableLog
+  readonly loss?: Loss | undefined
 }
 
 export interface RaftOptions {
@@ -146,6 +156,8 @@ export type Input =
       readonly sendsHeartbeats?: boolean
       readonly isPassive?: boolean
       readonly links?: ReplicaLinks
+      /** The members that the group is to have. */
+      readonly planned?: readonly Member[] | undefined
     }
   | { readonly type: 'receive'; readonly message: Message }
   /** Starts a pre-vote now, without waiting for the election timeout. */
@@ -178,6 +190,8 @@ export type Input =
       readonly term: Term
       readonly snapshot: SnapshotMetadata
     }
+  /** The removal of `replica` is committed, although this log may not show it. */
+  | { readonly type: 'member-removed'; readonly replica: ReplicaId }
   /** The state is durable up to `snapshot`, so the log can be compacted up to there. */
   | { readonly type: 'compact'; readonly snapshot: SnapshotMetadata }
 

@@ -10,6 +10,7 @@ import type {
   EntryKind,
   HardState,
   Index,
+  Loss,
   Message,
   RaftOptions,
   Ready,
@@ -59,6 +60,8 @@ export class Node {
   batches: Batch[] = []
   raft: Raft
   alive = true
+  /** The replica starts with it. */
+  loss: Loss | undefined
   role: Role = 'follower'
 
   constructor(id: ReplicaId, hardState: HardState, snapshot: SnapshotMetadata, open: OpenRaft) {
@@ -321,7 +324,8 @@ export class Group {
       entries: (from: Index, to: Index, bytesMax: number) =>
         node.writtenLog.entries(from, to, bytesMax)
     }
-    return new Raft(options, node.durableLog.start(node.durableState.snapshot.index, stable))
+    const start = node.durableLog.start(node.durableState.snapshot.index, stable)
+    return new Raft(options, { ...start, loss: node.loss })
   }
 
   #showRole(node: Node): void {
