@@ -139,6 +139,10 @@ export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
   fc
     .tuple(fc.tuple(edgeInteger, fc.nat(2)), rowPage)
     .map(([head, page]) => frame(encodeFrame([FRAME.rowReply, ...head], [page]))),
+  fc
+    .tuple(group, replica, replica, edgeInteger, edgeInteger)
+    .chain((head) => fc.tuple(fc.constant(head), fc.array(fc.tuple(edgeInteger, fc.nat(3)))))
+    .map(([head, anchors]) => frame(encodeFrame([FRAME.entryQuery, ...head, anchors]))),
   fc.tuple(group, edgeInteger).map((head) => frame(encodeFrame([FRAME.closeRequest, ...head]))),
   group.map((log) => frame(encodeFrame([FRAME.snapshotRequest, log])))
 )

@@ -14,7 +14,7 @@ import { byteCorruption, edgeInteger } from './corruption.ts'
 import { fuzz, isReplay } from './fuzz.ts'
 
 // For any file content, the log must either open or throw LogCorrupt. A log that opens must be
-// readable, accept appends and open again. The inputs are random bytes, and a valid log with
+// readable, accept appends, and open again unchanged or report a loss. The inputs are random bytes, and a valid log with
 // altered records whose checksums and sequence numbers are then repaired.
 
 const SEGMENT_BYTES = 600
@@ -148,7 +148,8 @@ function tryOpen(files: ReadonlyMap<string, Uint8Array>): boolean {
   expect(harness.commit()).toBeUndefined()
   const before = describeLog(log)
   harness.reopen()
-  expect(describeLog(harness.log)).toBe(before)
+  const after = describeLog(harness.log)
+  if (harness.log.damage.losses.size === 0) expect(after).toBe(before)
   return true
 }
 

@@ -13,6 +13,7 @@ import { LEASE_MUTANTS } from './leases.ts'
 import { LINK_MUTANTS } from './links.ts'
 import { LOCK_MUTANTS } from './locks.ts'
 import { LOG_MUTANTS } from './logs.ts'
+import { LOST_RECORD_MUTANTS } from './lost-records.ts'
 import { MQTT_MUTANTS } from './mqtt.ts'
 import type { Mutant } from './mutant.ts'
 import { PLACEMENT_MUTANTS } from './placement.ts'
@@ -77,6 +78,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...BLOCK_MUTANTS,
   ...LEASE_MUTANTS,
   ...LOG_MUTANTS,
+  ...LOST_RECORD_MUTANTS,
   ...LINK_MUTANTS,
   ...READ_MUTANTS,
   ...ROUND_MUTANTS,

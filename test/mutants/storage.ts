@@ -77,8 +77,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/log/log-recovery.ts',
-        from: '    const bad = this.sequence + 1\n    if (!mayBeTorn)',
-        to: '    if (offset >= 0) return\n    const bad = this.sequence + 1\n    if (!mayBeTorn)'
+        from: 'if (batch > bad) return false',
+        to: 'if (batch < 0) return false'
       }
     ]
   },

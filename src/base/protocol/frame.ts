@@ -47,7 +47,10 @@ export const FRAME = {
   rowQuery: 42,
   rowReply: 43,
   snapshotRequest: 44,
-  closeRequest: 45
+  closeRequest: 45,
+  /** See entry-frames.ts. */
+  entryQuery: 50,
+  entryReply: 51
 } as const
 
 const KIND_MAX = 255

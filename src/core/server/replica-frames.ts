@@ -21,6 +21,7 @@ import type { Entry } from '../raft/types.ts'
 import { checkEntry } from '../state/log-entry.ts'
 import type { Relays } from './cluster/relays.ts'
 import type { Versions } from './cluster/versions.ts'
+import { decodeEntryQuery, decodeEntryReply } from './data/integrity/lost-records/entry-frames.ts'
 import type { ReplicaServices } from './data/replica-services.ts'
 import type { LocalReplicas } from './data/replicas/local-replicas.ts'
 import type { FrameHandler, FrameHandlers } from './part.ts'
@@ -35,7 +36,7 @@ interface ReplicaFramesDeps {
 
 /** Decodes the frames that replicas exchange, and passes them to the replicas of this node. */
 export function replicaFrames(node: ReplicaFramesDeps): FrameHandlers {
-  const { host, consistencyCheck, incoming, repairs, snapshots } = node.services
+  const { host, consistencyCheck, entryExchange, incoming, repairs, snapshots } = node.services
   const onRepair: FrameHandler = (peer, frame) => repairs.onFrame(peer, frame)
   const onRemoval: FrameHandler = (peer, { kind, head }) =>
     node.localReplicas.onRemovalFrame(peer, kind, head)
@@ -55,6 +56,12 @@ export function replicaFrames(node: ReplicaFramesDeps): FrameHandlers {
     rowQuery: onRepair,
     rowReply: onRepair,
     snapshotRequest: onRepair,
+    entryQuery: (peer, frame) => entryExchange.onQuery(peer, decodeEntryQuery(frame)),
+    entryReply(_, frame) {
+      const reply = decodeEntryReply(frame)
+      checkEntries(reply.entries, node.versions.own)
+      entryExchange.onReply(reply)
+    },
     removalQuery: onRemoval,
     removalReply: onRemoval
   }

@@ -1,9 +1,11 @@
 import { DiskFault } from '../../base/platform/disk.ts'
+import type { LogId } from '../../base/protocol/ids.ts'
 
-const DATA_LOST =
-  'This node has lost acknowledged data, so it will not start. Remove the node from the ' +
-  'cluster, and start it again with an empty data directory: it rejoins as a new node and ' +
-  'copies its data from the others.'
+/** The node cannot know whether other copies exist, so it must not advise erasing its own. */
+export const KEEP_DIRECTORY =
+  'Keep this data directory: it may hold the only copy of some writes. If the other nodes serve ' +
+  'all partitions, start this node with another, empty directory. Otherwise stop all nodes, and ' +
+  'run `keymesh recover` with all their directories.'
 export const REPLACE_NODE =
   'This node cannot continue. Remove it from the cluster and start it with an empty data ' +
   'directory: it rejoins as a new node and copies its data from the others.'
@@ -21,14 +23,17 @@ export class LogCorrupt extends Error {
 }
 
 export function segmentDamaged(file: string, offset: number, reason: string): LogCorrupt {
-  return new LogCorrupt(`log segment ${file} is damaged at byte ${offset}: ${reason}`, DATA_LOST)
+  return new LogCorrupt(
+    `log segment ${file} is damaged at byte ${offset}: ${reason}`,
+    KEEP_DIRECTORY
+  )
 }
 
 export function logTruncated(last: number, durable: number): LogCorrupt {
   return new LogCorrupt(
     `the log ends at record ${last}, but record ${durable} had already been synced: part of ` +
       'the log was lost or restored from an older copy',
-    DATA_LOST
+    KEEP_DIRECTORY
   )
 }
 
@@ -55,6 +60,21 @@ export class StoreNeedsRestart extends DiskFault {
   constructor(cause: StoreDamaged) {
     const advice = 'Start the node again with the same directory: it then repairs the file.'
     super(`${cause.problem}. ${advice}`, { cause, isDamage: true })
+  }
+}
+
+/** A running node has read a damaged record. Its next start treats the entries as a hole. */
+export class EntriesDamaged extends StoreNeedsRestart {
+  readonly problem: string
+  readonly group: LogId
+  /** The first entry that could not be read. */
+  readonly index: number
+
+  constructor({ problem }: LogCorrupt, group: LogId, index: number) {
+    super(new StoreDamaged(problem))
+    this.problem = problem
+    this.group = group
+    this.index = index
   }
 }
 

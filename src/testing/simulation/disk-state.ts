@@ -5,7 +5,12 @@ import { IntegrityCheck } from '../../core/state/integrity-check.ts'
 import { decodeRecord } from '../../core/state/keys.ts'
 import { logPositionOf } from '../../core/state/meta.ts'
 import { DATA_PREFIX } from '../../core/state/row-keys.ts'
-import { RecordReader } from '../../core/storage/log/log-records.ts'
+import { recordsAfter } from '../../core/storage/log/damaged-records.ts'
+import {
+  HEADER_BYTES,
+  type RecordHeader,
+  RecordReader
+} from '../../core/storage/log/log-records.ts'
 import {
   decodePointer,
   groupOfPointerKey,
@@ -50,7 +55,7 @@ export function isMember({ disk }: SimulatedNode): boolean {
 export function logEnd(image: DiskImage): number {
   let last = 0
   for (const bytes of segmentsOf(image).values()) {
-    for (const [sequence] of records(bytes)) last = sequence
+    for (const [, { sequence }] of records(bytes)) last = sequence
   }
   return last
 }
@@ -72,9 +77,9 @@ export function verifiableRanges(node: SimulatedNode): {
   for (const [name, bytes] of segmentsOf(image)) {
     let end = 0
     let to = 0
-    for (const [sequence, at] of records(bytes)) {
-      if (sequence <= durable) end = at
-      else if (sequence < newest) to = at
+    for (const [offset, { sequence, length }] of records(bytes)) {
+      if (sequence <= durable) end = offset + length
+      else if (sequence < newest) to = offset + length
     }
     if (end > 0) recorded.push({ name, from: 0, to: end })
     if (to > end) unrecorded.push({ name, from: end, to })
@@ -82,10 +87,29 @@ export function verifiableRanges(node: SimulatedNode): {
   return { recorded, unrecorded }
 }
 
+export interface StoredRecord {
+  readonly name: string
+  readonly offset: number
+  readonly header: RecordHeader
+  readonly payload: Uint8Array
+}
+
+/** The intact records whose damage a later batch would tell from a torn write, even after a crash. */
+export function syncedRecords({ disk }: Pick<SimulatedNode, 'disk'>): readonly StoredRecord[] {
+  const durable = new Map(disk.list().map((name) => [name, disk.durable(name)]))
+  const newest = newestBatch(durable)
+  return [...segmentsOf(durable)].flatMap(([name, bytes]) =>
+    [...records(bytes)].flatMap(([offset, header]) => {
+      const payload = bytes.subarray(offset + HEADER_BYTES, offset + header.length)
+      return header.sequence < newest ? [{ name, offset, header, payload }] : []
+    })
+  )
+}
+
 function newestBatch(image: DiskImage): number {
   let newest = 0
   for (const bytes of segmentsOf(image).values()) {
-    for (const [, , batch] of records(bytes)) newest = batch
+    for (const [, { batch }] of records(bytes)) newest = batch
   }
   return newest
 }
@@ -94,16 +118,21 @@ function segmentsOf(image: DiskImage): Map<string, Uint8Array> {
   return new Map([...image].filter(([name]) => SEGMENT.test(name)).sort())
 }
 
-/** Yields sequence number, end offset and batch of each record, up to the first gap. */
-function* records(bytes: Uint8Array): Generator<readonly [number, number, number]> {
+/** Yields the valid records with their offsets, up to a torn end. */
+function* records(bytes: Uint8Array): Generator<readonly [number, RecordHeader]> {
   const reader = new RecordReader(bytes)
-  let last: number | undefined
-  for (let at = 0; ; ) {
-    const header = reader.at(at)
-    if (header === undefined || (last !== undefined && header.sequence !== last + 1)) return
+  let last = 0
+  for (let at = 0; at < bytes.length; ) {
+    let header = reader.at(at)
+    if (header === undefined || (last > 0 && header.sequence !== last + 1)) {
+      const later = [...recordsAfter(reader, at, [last + 1, Number.POSITIVE_INFINITY])]
+      if (later[0] === undefined || !later.some(([, { batch }]) => batch > last + 1)) return
+      at = later[0][0]
+      header = later[0][1]
+    }
+    yield [at, header]
     at += header.length
     last = header.sequence
-    yield [header.sequence, at, header.batch]
   }
 }
 

@@ -24,6 +24,8 @@ interface SimulatedFile {
   /** Ranges whose sync failed: readable from the cache but never written (fsyncgate). */
   holes: (readonly [from: number, to: number])[]
   unreadable?: (readonly [from: number, to: number])[]
+  /** What `spoil` has overwritten, latest first. */
+  spoiled?: (readonly [offset: number, bytes: Uint8Array])[]
 }
 
 const SECTOR_BYTES = 512
@@ -124,6 +126,26 @@ export class SimulatedDisk implements Disk {
     const file = this.#file(name)
     assert(bit >> 3 < file.length, `bit ${bit} is beyond the end of ${name}`)
     file.bytes[bit >> 3] = (file.bytes[bit >> 3] as number) ^ (1 << (bit & 7))
+  }
+
+  /** Overwrites durable bytes. The invariants still see what was written; see `asWritten`. */
+  spoil(name: string, offset: number, bytes: Uint8Array): void {
+    const file = this.#file(name)
+    const end = offset + bytes.length
+    assert(end <= file.length, `byte ${end} is beyond the end of ${name}`)
+    file.spoiled = [[offset, file.bytes.slice(offset, end)], ...(file.spoiled ?? [])]
+    file.bytes.set(bytes, offset)
+  }
+
+  /** Returns `content`, a prefix of the file, without the damage of `spoil` from `from` on. */
+  asWritten(name: string, content: Uint8Array, from: number): Uint8Array {
+    const spoiled = this.#durableFiles.get(name)?.spoiled ?? []
+    if (spoiled.every(([offset, { length }]) => offset + length <= from)) return content
+    const copy = content.slice()
+    for (const [offset, bytes] of spoiled) {
+      if (offset < copy.length) copy.set(bytes.subarray(0, copy.length - offset), offset)
+    }
+    return copy
   }
 
   /** Simulates bad sectors: reads that overlap [from, to) fail. */

@@ -12,7 +12,7 @@ import {
   RecordKind,
   RecordReader
 } from '../../core/storage/log/log-records.ts'
-import { segmentName } from '../../core/storage/log/log-recovery.ts'
+import { segmentName } from '../../core/storage/log/log-segments.ts'
 import type { SimulatedDisk } from './disk.ts'
 import { Violation } from './violation.ts'
 
@@ -29,7 +29,8 @@ const NAME = /^log-(\d{12})\.segment$/
 
 /**
  * The log of a node as it would be after the worst possible power loss. Parses the synced bytes
- * itself, so the result does not depend on the node's own bookkeeping.
+ * itself, so the result does not depend on the node's own bookkeeping. Spoiled records count as
+ * written, because they do not release the node from its promises.
  */
 export class DurableLog {
   readonly #disk: SimulatedDisk
@@ -70,7 +71,8 @@ export class DurableLog {
         if (!this.#begin()) return
         continue
       }
-      if (bytes.length > this.#offset) this.#read(bytes)
+      if (bytes.length > this.#offset)
+        this.#read(this.#disk.asWritten(this.#names.current, bytes, this.#offset))
       if (this.#disk.durable(this.#names.next).length === 0) return
       this.#moveTo(this.#segment + 1)
     }

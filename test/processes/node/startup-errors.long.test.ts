@@ -167,8 +167,7 @@ test('a data directory that is damaged or belongs to another node is rejected', 
     [join(state, manifest), /cannot open .*state: .*empty data directory/],
     [join(state, 'CURRENT'), /empty data directory/],
     [join(data, 'log', 'identity.json'), /identity.json .*is damaged/],
-    [join(data, 'log', 'cluster-map'), /cluster-map .*cannot be read/],
-    [join(data, 'log', 'log-000000000001.segment'), /damaged at byte/]
+    [join(data, 'log', 'cluster-map'), /cluster-map .*cannot be read/]
   ]
   for (const [i, [file, line]] of parts.entries()) {
     const bytes = readFileSync(file)

@@ -389,7 +389,7 @@ test('a merge is replayed although the host of its source is corrupt', () => {
   )
 })
 
-test('rejects the disk of a non-member and a damaged log, with the reason', () => {
+test('rejects the disk of a non-member and a foreign segment, with the reason', () => {
   const fixture = new RecoveryFixture('refused')
   const refused = (number: number): string => {
     const result = fixture.recover(number)
@@ -405,7 +405,7 @@ test('rejects the disk of a non-member and a damaged log, with the reason', () =
   for (const node of fixture.nodes) node.kill()
   const { disk } = fixture.node(1)
   const segment = disk.list().find((name) => name.endsWith('.segment')) ?? ''
-  disk.flipBit(segment, 400)
+  disk.restore(new Map([...disk.image(), ['log-000000001000.segment', disk.read(segment, 0, 99)]]))
   const before = disk.image()
   expect(refused(1)).toMatch(/is damaged at byte/)
   expect(disk.image()).toEqual(before)

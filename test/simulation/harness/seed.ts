@@ -24,6 +24,7 @@ import {
   setSyncMs
 } from '../health/slow-disks.ts'
 import { checkProgressOnPoorLinks } from '../links/progress.ts'
+import { checkRepairOfAllLogs } from '../storage/log-damage.ts'
 import { checkProgressOnLowDisks } from '../storage/progress.ts'
 import { checkRepairOfAllReplicas } from '../storage/row-damage.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
@@ -332,6 +333,9 @@ class SeedScenario {
     awaitIdleSessions()
     const rows = this.#sim.random.fork('damaged rows')
     if (limits.scrubMs !== undefined) checkRepairOfAllReplicas(cluster, rows)
+    awaitIdleSessions()
+    const records = this.#sim.random.fork('damaged records')
+    if (records.below(2) === 0) checkRepairOfAllLogs(cluster, records)
   }
 
   get #unanswered(): string | undefined {

@@ -56,7 +56,7 @@ function get(cluster: SimulatedCluster, key: string): string | undefined {
 function expectRefused({ cluster, victim }: Fixture, why: RegExp): void {
   expect(victim.server).toBeUndefined()
   expect(victim.fault?.message).toMatch(why)
-  expect(victim.fault?.message).toMatch(/empty data directory/)
+  expect(victim.fault?.message).toMatch(/empty (data )?directory/)
   expect(put(cluster, 'after', 'the damage')).toBe(true)
   expect(get(cluster, 'after')).toBe('the damage')
 }
@@ -86,14 +86,14 @@ test('detects a log truncated at a record boundary', () => {
   expectRefused(fixture, /the log ends at record \d+, but record \d+ had already been synced/)
 })
 
-test('detects a bit flip in the newest batch once it is recorded as durable', () => {
+test('detects damage in the newest batch once it is recorded as durable', () => {
   const fixture = startCluster('rotten end')
   const { cluster, victim } = fixture
   expect(put(cluster, 'key', 'value')).toBe(true)
   victim.stop()
   cluster.runTo(10_000, () => victim.server === undefined)
   const { name, ends } = recordEnds(victim)
-  victim.disk.flipBit(name, ((ends.at(-1) ?? 0) - 1) * 8)
+  victim.disk.spoil(name, (ends.at(-1) ?? 0) - 4, Uint8Array.of(7, 7, 7, 7))
   victim.markDiskLost('rot')
   victim.boot()
   expectRefused(fixture, /had already been synced/)

@@ -29,33 +29,36 @@ export const corruptFile: Fault = {
     const process = cluster.start(victim)
     if (damage.isInState) cluster.allowDamage(process)
     const problems = await checkStartup(process, damage)
+    // A node that has continued its log would lose the new records with the undo.
+    const isRepaired = damage.isInLog && process.exitStatus === undefined
     if (process.exitStatus === undefined) {
       // The node tolerated the damage. The checkers verify any responses it sent.
       await cluster.kill(victim)
     } else cluster.allowExit(process, process.exitStatus)
     if (!(await workload.waitForCalls(CALLS, CALLS_MS_MAX)))
       problems.push('the other nodes stopped serving')
-    damage.undo()
+    if (!isRepaired) damage.undo()
     return problems
   }
 }
 
 interface Damage {
   readonly message: string
-  /** True if the node must refuse to start. */
-  readonly isFatal: boolean
+  /** The node must report damage of its log, if it starts. */
+  readonly isInLog: boolean
   readonly isInState: boolean
   readonly apply: () => void
   readonly undo: () => void
 }
 
 /** The node must become ready, or exit with code 2 and a one-line message. */
-async function checkStartup(process: NodeProcess, { message, isFatal }: Damage): Promise<string[]> {
+async function checkStartup(process: NodeProcess, { message, isInLog }: Damage): Promise<string[]> {
   const ready = await process.ready(DECIDED_MS_MAX).then(
     () => true,
     () => false
   )
-  if (ready) return isFatal ? [`the node started despite fatal damage: ${message}`] : []
+  const isUnnoticed = isInLog && !process.log.includes('log segment damaged')
+  if (ready) return isUnnoticed ? [`the node has not noticed the damage: ${message}`] : []
   const { exitStatus } = process
   if (exitStatus === undefined)
     return [`the node is still starting after ${DECIDED_MS_MAX} ms: ${message}`]
@@ -80,7 +83,7 @@ function drawDamage(random: Random, data: string): Damage {
   const bytes = readFileSync(file)
   const length = file === newest ? Math.floor(bytes.length * NEWEST_SHARE) : bytes.length
   const undo = (): void => writeFileSync(file, bytes)
-  const common = { isFatal: name.endsWith('.segment'), isInState: name.startsWith('state/'), undo }
+  const common = { isInLog: name.endsWith('.segment'), isInState: name.startsWith('state/'), undo }
   const at = random.below(length)
   const choice = random.below(6)
   if (choice === 0) {

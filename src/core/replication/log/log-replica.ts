@@ -26,6 +26,7 @@ import { LargeWrites } from '../writes/large-writes.ts'
 import type { Write } from '../writes/write.ts'
 import { GroupClock } from './group-clock.ts'
 import type { LogHost } from './log-host.ts'
+import { nextReady } from './next-ready.ts'
 import { Proposal, type Proposer } from './proposals.ts'
 import { ReplicaLocations } from './replica-locations.ts'
 import { type PersistBatch, UnsyncedBatches } from './unsynced-batches.ts'
@@ -204,7 +205,9 @@ export class LogReplica implements ReplicaLog {
     this.proposeDeferred()
     this.applyDeferred()
     const isPassive = this.#isPassive
-    this.raft.step({ type: 'tick', sendsHeartbeats, isPassive, links: this.#links })
+    const { members, log } = this.locations.placement
+    const planned = log === undefined ? members : undefined
+    this.raft.step({ type: 'tick', sendsHeartbeats, isPassive, links: this.#links, planned })
     this.#afterStep()
   }
 
@@ -317,7 +320,8 @@ export class LogReplica implements ReplicaLog {
   advance(): void {
     do {
       if (!this.#collectsCommands) this.#proposeCommands()
-      for (let ready = this.raft.ready(); ready !== undefined; ready = this.raft.ready())
+      const { raft } = this
+      for (let ready = nextReady(raft, this.#deps); ready; ready = nextReady(raft, this.#deps))
         this.#handleReady(ready)
       this.#checkLeadership()
       this.largeWrites.release()

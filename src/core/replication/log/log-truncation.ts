@@ -102,20 +102,26 @@ export class LogTruncator {
     this.#firstWantedSegment = this.#host.log.segmentRange()[1] + 1
   }
 
+  /** Drops all flushed entries of the log, so that a follower that lacks any gets a snapshot. */
+  dropFlushed(replica: LogReplica): void {
+    this.#compactTo(replica, this.#durableIndex(replica))
+  }
+
   /** Call after each flush. */
   truncate(): void {
     const { log } = this.#host
     this.#isOverLimit = log.bytes >= this.#bytesMax
     if (this.#isOverLimit) probe('replication: the log exceeds its size limit')
     this.#measureRecentBytes()
-    let dropped = this.#rotateEarly()
+    let hasWritten = this.#rotateEarly()
     const old = log.oldEntries(this.#retainedBytes)
     for (const replica of this.#host.logs()) {
-      if (this.#compact(replica, old.get(replica.group) ?? 0)) dropped = true
+      if (this.#compact(replica, old.get(replica.group) ?? 0)) hasWritten = true
     }
+    if (this.#host.diskSpace.level === 'ok' && log.checkpoint()) hasWritten = true
     // Sync the log now. Segments are deleted only after a sync, and an idle node might never sync
     // otherwise.
-    if (dropped) this.#commit(log)
+    if (hasWritten) this.#commit(log)
   }
 
   /**
@@ -185,7 +191,7 @@ export class LogTruncator {
    * large.
    */
   #compact(replica: LogReplica, old: Index): boolean {
-    const { raft, group } = replica
+    const { group } = replica
     // The snapshot that repairs a replica may be older than the state that it replaces.
     if (replica.installing && replica.damage !== undefined) return false
     // Without a state, the entries are all that this replica has of what it acknowledged.
@@ -199,6 +205,10 @@ export class LogTruncator {
       this.#isOverLimit ? Math.max(needed, old) : needed,
       this.#pinnedIndex(group)
     )
+    return this.#compactTo(replica, index)
+  }
+
+  #compactTo({ raft, group }: LogReplica, index: Index): boolean {
     const metadata = index < raft.status.firstIndex ? undefined : raft.snapshotMetadataAt(index)
     if (metadata === undefined) return false
     raft.step({ type: 'compact', snapshot: metadata })

@@ -35,7 +35,7 @@ import type { DiskSpace } from '../../replication/writes/disk-space.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { isIntactRow } from '../../state/keys.ts'
 import { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
-import { logTruncated } from '../../storage/errors.ts'
+import { EntriesDamaged, KEEP_DIRECTORY } from '../../storage/errors.ts'
 import { type NodeLog, openLog } from '../../storage/log/log.ts'
 import type { ClusterClock } from '../cluster/cluster-clock.ts'
 import type { PeerLinks } from '../cluster/peer-links.ts'
@@ -47,6 +47,8 @@ import type { NodeDeps } from '../ports.ts'
 import { Erasure } from './erasure.ts'
 import { type Identity, UnusableData } from './identity/identity.ts'
 import { type DamageDeps, DamagedReplicas } from './integrity/damaged-replicas.ts'
+import { EntryExchange } from './integrity/lost-records/entry-exchange.ts'
+import { Losses } from './integrity/lost-records/losses.ts'
 import { Repairs } from './integrity/repair/repairs.ts'
 import { Scrubber } from './integrity/scrubber.ts'
 import { ShrinkVerifier } from './integrity/shrink-verifier.ts'
@@ -74,6 +76,8 @@ export interface ReplicaServices {
   readonly scrubber: Scrubber
   readonly damaged: DamagedReplicas
   readonly repairs: Repairs
+  readonly losses: Losses
+  readonly entryExchange: EntryExchange
   readonly erasure: Erasure
   readonly space: SpaceKeeper
   readonly consistencyCheck: ConsistencyCheck
@@ -127,7 +131,8 @@ export function openReplicaServices(
   deps: ReplicaServicesDeps
 ): ReplicaServices {
   const { diskMonitor } = deps
-  const onFault = (fault: Error): void => damaged.onFault(fault)
+  const onFault = (fault: Error): void =>
+    fault instanceof EntriesDamaged ? checks.losses.onEntriesDamaged(fault) : damaged.onFault(fault)
   const log = openVerifiedLog(options, identity)
   const cache = openCache(options, deps, onFault)
   const host = createHost(options, deps, {
@@ -161,10 +166,7 @@ export function openReplicaServices(
     transfers.incoming.tick(now)
     staleness.tick(now)
     damaged.tick()
-    checks.repairs.tick(now)
-    checks.scrubber.tick(now)
-    checks.shrinkVerifier.tick()
-    checks.erasure.tick(now)
+    tickChecks(checks, now)
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
     trimming.tick(now)
   }
@@ -185,6 +187,27 @@ function createSpaceKeeper(
   return new SpaceKeeper({ ...parts, self, logger, copyOn, reportOf, hasDiscarded })
 }
 
+type Checks = Pick<
+  ReplicaServices,
+  | 'verifier'
+  | 'shrinkVerifier'
+  | 'consistencyCheck'
+  | 'scrubber'
+  | 'repairs'
+  | 'losses'
+  | 'entryExchange'
+  | 'erasure'
+>
+
+function tickChecks(checks: Checks, now: number): void {
+  checks.repairs.tick(now)
+  checks.losses.tick()
+  checks.entryExchange.tick()
+  checks.scrubber.tick(now)
+  checks.shrinkVerifier.tick()
+  checks.erasure.tick(now)
+}
+
 function createChecks(
   parts: Pick<
     ReplicaServices,
@@ -192,10 +215,7 @@ function createChecks(
   >,
   options: NodeDeps,
   deps: ReplicaServicesDeps
-): Pick<
-  ReplicaServices,
-  'verifier' | 'shrinkVerifier' | 'consistencyCheck' | 'scrubber' | 'repairs' | 'erasure'
-> {
+): Checks {
   const { host, cache, flusher, damaged, incoming } = parts
   const { self } = options.transport
   const onFault = (fault: Error): void => damaged.onFault(fault)
@@ -221,7 +241,10 @@ function createChecks(
     arriving: () => incoming.groups,
     isBusy
   })
-  return { verifier, shrinkVerifier, consistencyCheck, scrubber, repairs, erasure }
+  const losses = new Losses({ ...options, ...deps, self, host, truncator })
+  const entryExchange = new EntryExchange({ ...options, ...deps, host, flusher })
+  const repairers = { repairs, losses, entryExchange }
+  return { verifier, shrinkVerifier, consistencyCheck, scrubber, ...repairers, erasure }
 }
 
 function createFlusher(
@@ -272,19 +295,12 @@ function createHost(
   })
 }
 
-/** Throws if the log has lost records that were once durable. */
-export function openVerifiedLog(
-  { disk, store, limits }: Pick<NodeDeps, 'disk' | 'store' | 'limits'>,
-  identity: Identity
-): NodeLog {
-  const log = openLog(disk, { segmentBytes: limits.segmentBytes })
-  if (identity.logBorn && log.groups().length === 0) {
-    throw new UnusableData(
-      'the log is missing from the data directory. Start with an empty data directory'
-    )
-  }
-  const [logEnd = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
-  if (log.durableSequence < logEnd) throw logTruncated(log.durableSequence, logEnd)
+/** Throws if the log has lost its end, or everything. */
+function openVerifiedLog({ disk, store, limits }: NodeDeps, identity: Identity): NodeLog {
+  const [syncedSequence = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
+  const log = openLog(disk, { segmentBytes: limits.segmentBytes, syncedSequence })
+  if (identity.logBorn && log.groups().length === 0)
+    throw new UnusableData(`the log is missing from the data directory. ${KEEP_DIRECTORY}`)
   return log
 }
 

@@ -59,6 +59,8 @@ export class GroupIndex {
   #terms: [Index, Term][] = []
   /** One past the highest entry index that was moved out of an old segment. */
   #movedEnd: Index = 0
+  /** Saves an intact log the search for holes. */
+  #mayHaveHoles = false
 
   constructor(group: LogId, usage: SegmentUsage) {
     this.group = group
@@ -80,14 +82,25 @@ export class GroupIndex {
 
   /**
    * Loads the group from the oldest checkpoint. The entries up to `summary.last` were in deleted
-   * segments, so later records must have compacted or moved them; `isComplete` checks that.
+   * segments, so they are a hole until later records compact or move them.
    */
   restore(summary: GroupSummary): void {
     this.replica = summary.replica
     this.minReplica = summary.minReplica
     this.hardState = summary.hardState
     this.reset(summary.snapshot)
-    this.last = summary.last
+    this.skipTo(summary.last)
+  }
+
+  /** Extends the log to `last` with a hole. */
+  skipTo(last: Index): void {
+    this.#mayHaveHoles ||= last > this.last
+    this.last = Math.max(this.last, last)
+  }
+
+  /** Turns all entries into a hole. */
+  forgetEntries(): void {
+    this.restore(this.summary())
   }
 
   reset(snapshot: SnapshotMetadata): void {
@@ -146,17 +159,19 @@ export class GroupIndex {
     return this.#movedEnd > this.snapshot.index + 1
   }
 
-  /**
-   * Rebuilds the terms and configurations from `entries` in index order. Recovery needs this
-   * because it reads entries that were moved between segments out of order.
-   */
-  rebuildTerms(entries: Iterable<Entry>): void {
+  /** Rebuilds the terms and configurations, because moved entries arrive out of order. */
+  rebuildTerms(read: (run: RecordRun) => Iterable<Entry>): void {
     const { last } = this
     this.last = this.snapshot.index
     this.#terms = []
     this.configurations = []
-    for (const entry of entries) this.add(entry)
-    assert(this.last === last, `the rebuilt log ends at ${this.last}; expected ${last}`)
+    for (const run of this.runsOf(this.last + 1, last + 1)) {
+      this.skipTo(run.first - 1)
+      for (const entry of read(run)) {
+        if (entry.index > this.last && entry.index < run.end) this.add(entry)
+      }
+    }
+    this.skipTo(last)
   }
 
   add(entry: Entry): void {
@@ -199,14 +214,19 @@ export class GroupIndex {
     this.minReplica = Math.max(this.minReplica, minReplica)
   }
 
-  /** Whether every entry after the snapshot index has a record. */
-  isComplete(): boolean {
+  /** The entries after the snapshot index that have no record, ascending. */
+  holes(): readonly IndexRange[] {
+    if (!this.#mayHaveHoles) return []
+    const holes: IndexRange[] = []
     let next = this.snapshot.index + 1
     for (let run = this.#head; run < this.#first.length; run++) {
-      if ((this.#first[run] as Index) > next) return false
+      const first = this.#first[run] as Index
+      if (first > next) holes.push({ from: next, to: first })
       next = this.#end[run] as Index
     }
-    return next === this.last + 1
+    if (next <= this.last) holes.push({ from: next, to: this.last + 1 })
+    this.#mayHaveHoles = holes.length > 0
+    return holes
   }
 
   /** The last entry stored in a segment older than `segment`, if any. */
@@ -243,6 +263,20 @@ export class GroupIndex {
 
   termRuns(): readonly (readonly [Index, Term])[] {
     return this.#terms.map(([index, term]) => [index, term] as const)
+  }
+
+  /** Returns undefined unless the log has that entry, or its snapshot ends with it. */
+  termAt(index: Index): Term | undefined {
+    if (index <= this.snapshot.index)
+      return index === this.snapshot.index ? this.snapshot.term : undefined
+    if (this.runsOf(index, index + 1).length === 0) return undefined
+    return this.#terms.findLast(([first]) => first <= index)?.[1]
+  }
+
+  /** The highest index up to `index` that is not in a hole. */
+  presentUpTo(index: Index): Index {
+    const at = Math.min(index, this.last)
+    return (this.holes().find(({ from, to }) => from <= at && at < to)?.from ?? at + 1) - 1
   }
 
   get lastTerm(): Term {

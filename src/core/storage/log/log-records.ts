@@ -32,7 +32,7 @@ export const RECORD_VERSION = 1
 
 /** These numbers are part of the on-disk format. */
 export const RecordKind = {
-  /** Starts every segment and holds the state of all groups except their entries. */
+  /** Holds the state of all groups except their entries. Every segment starts with one. */
   checkpoint: 1,
   /** A new replica. */
   create: 2,
@@ -45,7 +45,7 @@ export const RecordKind = {
   compact: 6,
   /** No replica with an id below `minReplica` may return. */
   tombstone: 7,
-  /** Unchanged copies that replace earlier entries, so that their segment can be deleted. */
+  /** Unchanged copies of earlier entries, which free an old segment or fill a hole. */
   moved: 8
 } as const
 
@@ -78,23 +78,22 @@ export class RecordReader {
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   }
 
-  /** The length in the header at `offset`, which is not verified; 0 if there is no header. */
-  claimedLength(offset: number): number {
-    return this.bytes.length - offset < HEADER_BYTES ? 0 : this.#view.getUint32(offset, true)
-  }
-
   /** Returns undefined unless a record with a valid checksum starts at `offset`. */
   at(offset: number): RecordHeader | undefined {
-    const rest = this.bytes.length - offset
-    if (rest < HEADER_BYTES) return undefined
+    const header = this.unverifiedAt(offset)
+    if (header === undefined) return undefined
+    const { length, crc } = header
+    if (length < HEADER_BYTES || length > this.bytes.length - offset) return undefined
+    return checksum(this.bytes.subarray(offset + 8, offset + length)) === crc ? header : undefined
+  }
+
+  /** Returns undefined if too few bytes are left for a header. */
+  unverifiedAt(offset: number): RecordHeader | undefined {
+    if (this.bytes.length - offset < HEADER_BYTES) return undefined
     const view = this.#view
-    const length = view.getUint32(offset, true)
-    if (length < HEADER_BYTES || length > rest) return undefined
-    const crc = view.getUint32(offset + 4, true)
-    if (checksum(this.bytes.subarray(offset + 8, offset + length)) !== crc) return undefined
     return {
-      length,
-      crc,
+      length: view.getUint32(offset, true),
+      crc: view.getUint32(offset + 4, true),
       previous: view.getUint32(offset + 8, true),
       version: view.getUint8(offset + 12),
       kind: view.getUint8(offset + 13),

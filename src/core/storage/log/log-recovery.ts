@@ -1,157 +1,277 @@
 import { AssertionError, assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Disk } from '../../../base/platform/disk.ts'
-import { equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
-import type { LogId } from '../../../base/protocol/ids.ts'
-import { groupName } from '../../../base/protocol/ids.ts'
-import { decodeSnapshotMetadata } from '../../raft/codec.ts'
-import type { Entry, Index } from '../../raft/types.ts'
-import { segmentDamaged, segmentTooNew } from '../errors.ts'
-import { GroupIndex, type RecordPosition, type RecordRun } from './log-index.ts'
+import { type Disk, overrideDisk } from '../../../base/platform/disk.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import { groupName, type LogId } from '../../../base/protocol/ids.ts'
+import type { Loss } from '../../raft/types.ts'
+import { type LogCorrupt, logTruncated, segmentDamaged, segmentTooNew } from '../errors.ts'
 import {
-  decodeCheckpoint,
-  decodeCreate,
-  decodeHardState,
-  decodeTombstone,
-  EntryCursor,
-  type GroupSummary,
+  CORRECTABLE_BYTES,
+  claimedEntries,
+  findFlippedBit,
+  flipBit,
+  readAroundFaults,
+  recordsAfter
+} from './damaged-records.ts'
+import type { GroupIndex, RecordPosition } from './log-index.ts'
+import {
   HEADER_BYTES,
   RECORD_VERSION,
   type RecordHeader,
   RecordKind,
   RecordReader
 } from './log-records.ts'
-import { type Segment, Segments } from './log-segments.ts'
+import { type Segment, Segments, segmentName } from './log-segments.ts'
+import { RecordReplay } from './record-replay.ts'
+
+/** The damage that was found when a log was opened. */
+export interface LogDamage {
+  /** One for each damaged place. */
+  readonly findings: readonly string[]
+  readonly losses: ReadonlyMap<LogId, Loss>
+  /** Whether the lost records may have created or replaced replicas. */
+  readonly mayHideReplicas: boolean
+  /** Set if the log is good for reading only. */
+  readonly refusal: LogCorrupt | undefined
+}
 
 export interface RecoveredLog {
+  /** Returns the records with their flipped bits corrected. */
+  readonly disk: Disk
   readonly groups: Map<LogId, GroupIndex>
   readonly segments: Segments
   /** The sequence and checksum of the last record. Both are 0 for an empty log. */
   readonly sequence: number
   readonly crc: number
+  readonly damage: LogDamage
 }
 
 const NAME = /^log-(\d{12})\.segment$/
-
-export const segmentName = (number: number): string =>
-  `log-${String(number).padStart(12, '0')}.segment`
+/** So many missing files mean that a foreign file has the name of a segment. */
+const MISSING_SEGMENTS_MAX = 64
+const INVALID_MOVES = 'the moved entries are invalid'
 
 /**
- * Replays all segments and durably truncates a torn last batch. Throws LogCorrupt for any damage
- * that a crash cannot explain.
+ * Replays all segments and durably truncates a torn last batch. The records up to `syncedSequence`
+ * are known to have been durable. Throws LogCorrupt if valid records contradict each other.
  */
-export function recover(disk: Disk): RecoveredLog {
+export function recover(disk: Disk, syncedSequence: number): RecoveredLog {
   const segments = new Segments(findSegments(disk))
   const { newest } = segments
-  const replay = new Replay(disk, segments)
-  for (const segment of segments.all) replay.segment(segment, segment === newest)
-  replay.finish()
+  const scan = new SegmentScan(disk, segments, syncedSequence)
+  for (const segment of segments.all) scan.read(segment, segment === newest)
+  const log = scan.finish()
   // Sync the newest batch: Raft treats it as durable, but it may be only in the page cache.
   // `settle` rewrites it first, because Linux marks pages clean after a failed sync.
-  if (newest !== undefined) disk.settle(segmentName(newest.number), replay.newestBatchAt)
-  return { groups: replay.groups, segments, sequence: replay.sequence, crc: replay.crc }
+  if (newest !== undefined) disk.settle(segmentName(newest.number), scan.newestBatchAt)
+  return log
 }
 
+/** A file that is missing between two others counts as empty. */
 function findSegments(disk: Disk): Segment[] {
+  const numbers = disk.list().flatMap((name) => NAME.exec(name)?.slice(1).map(Number) ?? [])
   const segments: Segment[] = []
-  for (const name of disk.list()) {
-    const number = NAME.exec(name)?.[1]
-    if (number !== undefined) segments.push({ number: Number(number), bytes: disk.size(name) })
-  }
-  segments.sort((a, b) => a.number - b.number)
-  for (const [i, segment] of segments.entries()) {
-    const expected = (segments[0] as Segment).number + i
-    if (segment.number !== expected)
+  for (const number of numbers.sort((a, b) => a - b)) {
+    const expected = (segments.at(-1)?.number ?? number - 1) + 1
+    if (number - expected > MISSING_SEGMENTS_MAX)
       throw segmentDamaged(segmentName(expected), 0, 'the file is missing')
+    for (let missing = expected; missing < number; missing++)
+      segments.push({ number: missing, bytes: 0 })
+    segments.push({ number, bytes: disk.size(segmentName(number)) })
   }
   return segments
 }
 
-class Replay {
-  readonly groups = new Map<LogId, GroupIndex>()
-  sequence = 0
-  crc = 0
+/** Follows the chain of records through the segments, and tells torn writes from damage. */
+class SegmentScan {
   /** The offset of the newest batch in the segment read last. */
   newestBatchAt = 0
+  #sequence = 0
+  #crc = 0
   #batch = 0
   /**
-   * The first record has no predecessor, so its `sequence` and `previous` fields cannot be checked.
+   * How the next record must follow: after `entries`, which are damaged, only by its sequence, and
+   * after a `gap` or at the `start` by any higher one.
    */
-  #isFirstRecord = true
+  #after: 'start' | 'record' | 'entries' | 'gap' = 'start'
+  #file = ''
   readonly #disk: Disk
   readonly #segments: Segments
-  #file = ''
+  readonly #syncedSequence: number
+  readonly #replay: RecordReplay
+  readonly #findings: string[] = []
+  /** By file. */
+  readonly #flippedBits = new Map<string, number[]>()
 
-  constructor(disk: Disk, segments: Segments) {
-    this.#disk = disk
+  constructor(disk: Disk, segments: Segments, syncedSequence: number) {
+    const read: Disk['read'] = (name, offset, length) => {
+      const bytes = disk.read(name, offset, length)
+      for (const bit of this.#flippedBits.get(name) ?? []) flipBit(bytes, bit - offset * 8)
+      return bytes
+    }
+    this.#disk = overrideDisk(disk, { read })
     this.#segments = segments
+    this.#syncedSequence = syncedSequence
+    this.#replay = new RecordReplay(this.#disk, segments)
   }
 
-  /** Replays one segment. Only the newest can have a torn end. */
-  segment(segment: Segment, newest: boolean): void {
-    this.#file = segmentName(segment.number)
-    const bytes = this.#disk.read(this.#file, 0, segment.bytes)
+  /** Only the newest segment can have a torn end. */
+  read(segment: Segment, isNewest: boolean): void {
+    const { number, bytes: size } = segment
+    this.#file = segmentName(number)
+    this.newestBatchAt = 0
     // A segment's first record is synced before the next segment is created and before the previous
     // one is deleted. So that record can be torn only in the newest segment, and only if the
     // previous one, if any, still exists.
-    const mayBeginTorn = newest && (!this.#isFirstRecord || segment.number === 1)
-    if (bytes.length === 0 && !mayBeginTorn) throw this.#damaged(0, 'the file is empty')
-    const reader = new RecordReader(bytes)
-    let offset = 0
-    this.newestBatchAt = 0
-    while (offset < bytes.length) {
-      const header = reader.at(offset)
-      if (header === undefined || (newest && this.#isStale(header))) {
-        this.#checkTorn(reader, offset, offset > 0 ? newest : mayBeginTorn)
-        probe('storage: a torn batch is truncated')
-        if (offset === 0) probe('storage: a torn segment is truncated to nothing')
-        this.#disk.truncate(this.#file, offset)
-        break
-      }
-      this.#checkChain(header, offset)
-      const payload = bytes.subarray(offset + HEADER_BYTES, offset + header.length)
-      this.#replay(header, payload, segment.number, offset)
-      offset += header.length
+    const mayBeginTorn = isNewest && (this.#after !== 'start' || number === 1)
+    if (size === 0) {
+      if (!mayBeginTorn) this.#onGap(0, 'the file is empty or missing')
+      return
     }
-    segment.bytes = offset
+    const { bytes, unreadableEnd } = readAroundFaults(this.#disk, this.#file, size)
+    const reader = new RecordReader(bytes)
+    for (let offset = 0; offset < size; ) {
+      const header = reader.at(offset)
+      if (header !== undefined && !this.#isStale(header)) {
+        this.#add(header, reader, { segment: number, offset, length: header.length })
+        offset += header.length
+        continue
+      }
+      const isAtEnd = (offset > 0 ? isNewest : mayBeginTorn) && offset >= unreadableEnd
+      const isTorn = isAtEnd && this.#mayBeTorn(reader, offset)
+      if (this.#correct(reader, offset, isTorn)) continue
+      if (isTorn) return this.#truncate(segment, offset)
+      offset = this.#skipEntries(reader, offset) ?? this.#skipGap(reader, offset)
+    }
   }
 
-  finish(): void {
-    for (const index of this.groups.values()) {
-      if (!index.isComplete()) {
-        throw segmentDamaged(this.#file, 0, `entries of ${groupName(index.group)} are missing`)
-      }
-      if (index.hasMoved) this.#rebuildTerms(index)
-      // A torn batch may keep entries or a snapshot but lose the hard state with the new term. It
-      // is safe to adopt that term without a vote, because a vote is sent only after it is durable.
-      const term = Math.max(index.lastTerm, index.snapshot.term)
-      if (index.alive && term > index.hardState.term) {
-        probe('storage: a term is recovered without its hard state')
-        index.hardState = { term, vote: 0 }
-      }
+  finish(): RecoveredLog {
+    const { groups, gaps } = this.#replay
+    const isCutShort = this.#sequence < this.#syncedSequence
+    const refusal = isCutShort
+      ? logTruncated(this.#sequence, this.#syncedSequence)
+      : this.#refusal()
+    this.#checked(0, INVALID_MOVES, () => {
+      if (isCutShort) this.#replay.onGap()
+      this.#replay.finish()
+    })
+    const losses = new Map<LogId, Loss>()
+    for (const index of groups.values()) {
+      const loss = gaps.lossOf(index)
+      if (loss !== undefined) losses.set(index.group, loss)
+    }
+    const damage = { findings: this.#findings, losses, mayHideReplicas: gaps.isOpen, refusal }
+    const end = { sequence: this.#sequence, crc: this.#crc }
+    return { disk: this.#disk, groups, segments: this.#segments, ...end, damage }
+  }
+
+  #refusal(): LogCorrupt | undefined {
+    if (this.#after === 'gap') return this.#damaged(0, 'the end of the log is unreadable')
+    const [group] = this.#replay.gaps.unnamed
+    if (group === undefined) return undefined
+    return this.#damaged(0, `no intact record names this node's replica of ${groupName(group)}`)
+  }
+
+  #add(header: RecordHeader, { bytes }: RecordReader, position: RecordPosition): void {
+    const { offset, length } = position
+    this.#checkChain(header, offset)
+    const payload = bytes.subarray(offset + HEADER_BYTES, offset + length)
+    this.#checked(offset, `record ${header.sequence} is invalid`, () => {
+      this.#replay.add(header, payload, position)
+    })
+    this.#advance(header, offset, 'record')
+  }
+
+  #advance(header: RecordHeader, offset: number, after: 'record' | 'entries'): void {
+    if (header.batch === header.sequence) this.newestBatchAt = offset
+    this.#batch = header.batch
+    this.#sequence = header.sequence
+    this.#crc = header.crc
+    this.#after = after
+  }
+
+  /** The input is a file, so a failed assertion in the index means damage, not a bug. */
+  #checked<T>(offset: number, problem: string, replay: () => T): T {
+    try {
+      return replay()
+    } catch (error) {
+      if (!(error instanceof Malformed || error instanceof AssertionError)) throw error
+      throw this.#damaged(offset, `${problem} (${error.message})`)
     }
   }
 
   /**
-   * Throws LogCorrupt unless the bad record at `offset` can be a torn write. A batch is written
-   * only after the previous one is synced, so any record of a later batch proves that the bad
-   * record was durable and is now damaged.
+   * Whether the bad record at `offset` can be a torn write. A batch is written only after the
+   * previous one is synced, so any record of a later batch proves that the bad record was durable
+   * and is now damaged.
    */
-  #checkTorn(reader: RecordReader, offset: number, mayBeTorn: boolean): void {
-    const bad = this.sequence + 1
-    if (!mayBeTorn)
-      throw segmentDamaged(this.#file, offset, `record ${bad} does not match its checksum`)
-    const size = reader.bytes.length
-    const upTo = bad + Math.floor((size - offset) / HEADER_BYTES)
-    let at = offset + 1
-    while (at + HEADER_BYTES <= size) {
-      const header = reader.isPlausible(at, bad, upTo) ? reader.at(at) : undefined
-      if (header !== undefined && header.batch > bad) {
-        const proof = `but record ${header.sequence} of a later batch follows`
-        throw this.#damaged(offset, `record ${bad} does not match its checksum, ${proof}`)
-      }
-      at += header?.length ?? 1
+  #mayBeTorn(reader: RecordReader, offset: number): boolean {
+    const bad = this.#sequence + 1
+    if (bad <= this.#syncedSequence || this.#after === 'gap') return false
+    for (const [, { batch }] of this.#recordsAfter(reader, offset)) if (batch > bad) return false
+    return true
+  }
+
+  #recordsAfter(reader: RecordReader, offset: number): ReturnType<typeof recordsAfter> {
+    const isKnown = this.#after === 'record' || this.#after === 'entries'
+    const countMax = Math.floor((reader.bytes.length - offset) / HEADER_BYTES)
+    const upTo = isKnown ? this.#sequence + 1 + countMax : Number.POSITIVE_INFINITY
+    return recordsAfter(reader, offset, [this.#sequence + 1, upTo])
+  }
+
+  #truncate(segment: Segment, offset: number): void {
+    probe('storage: a torn batch is truncated')
+    if (offset === 0) probe('storage: a torn segment is truncated to nothing')
+    this.#disk.truncate(this.#file, offset)
+    segment.bytes = offset
+  }
+
+  /** A large checkpoint is worth the risk of a wrong correction, because no peer has a copy. */
+  #correct(reader: RecordReader, offset: number, mayBeTorn: boolean): boolean {
+    const bit = findFlippedBit(reader, offset)
+    if (bit === undefined) return false
+    const isCheckpoint = reader.unverifiedAt(offset)?.kind === RecordKind.checkpoint
+    if (bit >= (offset + CORRECTABLE_BYTES) * 8 && (mayBeTorn || !isCheckpoint)) return false
+    flipBit(reader.bytes, bit)
+    const header = reader.at(offset)
+    if (header === undefined || this.#isStale(header)) {
+      flipBit(reader.bytes, bit)
+      return false
     }
+    probe('storage: a flipped bit is corrected')
+    this.#flippedBits.set(this.#file, [...(this.#flippedBits.get(this.#file) ?? []), bit])
+    this.#report(offset, `a flipped bit in record ${header.sequence} was corrected`)
+    return true
+  }
+
+  /** Returns the end of the record at `offset`, if only the entries in it are damaged. */
+  #skipEntries(reader: RecordReader, offset: number): number | undefined {
+    const header = reader.unverifiedAt(offset)
+    if (header?.sequence !== this.#sequence + 1 || header.previous !== this.#crc) return undefined
+    const claimed = claimedEntries(reader, offset, header)
+    const index = this.#replay.groups.get(header.group)
+    if (claimed === undefined || index === undefined || this.#after === 'gap') return undefined
+    const end = offset + header.length
+    const hasRightLength = claimed.last !== undefined || reader.at(end)?.previous === header.crc
+    const skip = (): boolean => this.#replay.onDamagedEntries(index, claimed)
+    if (!hasRightLength || !this.#checked(offset, INVALID_MOVES, skip)) return undefined
+    this.#report(offset, `record ${header.sequence} does not match its checksum`)
+    this.#advance(header, offset, 'entries')
+    return end
+  }
+
+  /** Returns the offset of the next valid record, or the size of the file. */
+  #skipGap(reader: RecordReader, offset: number): number {
+    const [next] = this.#recordsAfter(reader, offset)
+    const end = next?.[0] ?? reader.bytes.length
+    this.#onGap(offset, `the next ${end - offset} bytes hold no valid record`)
+    return end
+  }
+
+  #onGap(offset: number, reason: string): void {
+    this.#report(offset, reason)
+    this.#checked(offset, INVALID_MOVES, () => this.#replay.onGap())
+    this.#after = 'gap'
   }
 
   /**
@@ -159,183 +279,37 @@ class Replay {
    * overwritten.
    */
   #isStale({ sequence }: RecordHeader): boolean {
-    return !this.#isFirstRecord && sequence <= this.sequence
+    return this.#after !== 'start' && sequence <= this.#sequence
   }
 
   /**
    * Throws unless the record's `sequence`, `batch` and `previous` fields follow from the record
    * before it. Also throws if a segment does not start with a checkpoint.
    */
-  #checkChain(header: RecordHeader, offset: number): void {
-    const { sequence, batch, previous, kind, version, crc } = header
+  #checkChain({ sequence, batch, previous, kind, version }: RecordHeader, offset: number): void {
     if (version !== RECORD_VERSION) throw segmentTooNew(this.#file, version)
-    const follows = sequence === this.sequence + 1 && previous === this.crc
-    if (!follows && !this.#isFirstRecord)
-      throw this.#damaged(offset, `record ${sequence} does not follow the previous record`)
-    if (batch !== sequence && batch !== this.#batch) {
-      throw this.#damaged(
-        offset,
-        `record ${sequence} belongs to batch ${batch}, not ${this.#batch}`
-      )
-    }
     const checkpoint = kind === RecordKind.checkpoint && batch === sequence
     if (offset === 0 && !checkpoint) throw this.#damaged(0, 'the checkpoint is missing')
-    if (batch === sequence) this.newestBatchAt = offset
-    this.#batch = batch
-    this.sequence = sequence
-    this.crc = crc
-  }
-
-  #replay(header: RecordHeader, payload: Uint8Array, segment: number, offset: number): void {
-    try {
-      if (header.kind === RecordKind.checkpoint) this.#replayCheckpoint(decodeCheckpoint(payload))
-      else if (header.kind === RecordKind.entries || header.kind === RecordKind.moved) {
-        this.#replayEntries(header, payload, { segment, offset, length: header.length })
-      } else this.#replayChange(header, payload)
-      this.#isFirstRecord = false
-    } catch (error) {
-      // The input is a file, so a failed assertion in the index means damage, not a bug.
-      if (!(error instanceof Malformed || error instanceof AssertionError)) throw error
-      throw this.#damaged(offset, `record ${header.sequence} is invalid (${error.message})`)
+    if (this.#after === 'start' || this.#after === 'gap') return
+    if (offset === 0 && sequence > this.#sequence + 1)
+      return this.#onGap(0, 'the end of the previous segment is missing')
+    const isChained = this.#after === 'record'
+    if (sequence !== this.#sequence + 1 || (isChained && previous !== this.#crc))
+      throw this.#damaged(offset, `record ${sequence} does not follow the previous record`)
+    if (isChained && batch !== sequence && batch !== this.#batch) {
+      const reason = `record ${sequence} belongs to batch ${batch}, not ${this.#batch}`
+      throw this.#damaged(offset, reason)
     }
   }
 
-  #replayCheckpoint(summaries: readonly GroupSummary[]): void {
-    if (this.#isFirstRecord) {
-      for (const summary of summaries) this.#index(summary.group).restore(summary)
-      return
-    }
-    assert(
-      summaries.length === this.groups.size,
-      'the checkpoint and the earlier records have different numbers of groups'
-    )
-    for (const summary of summaries) {
-      const index = this.groups.get(summary.group)
-      const same = index?.replica === summary.replica && index.minReplica === summary.minReplica
-      assert(
-        same && index.last === summary.last,
-        `the checkpoint of group ${summary.group} does not match the earlier records`
-      )
-      assert(
-        index.snapshot.index === summary.snapshot.index,
-        `the checkpoint has the wrong snapshot index for group ${summary.group}`
-      )
-      index.hardState = summary.hardState
-    }
+  #report(offset: number, reason: string): void {
+    this.#findings.push(this.#damaged(offset, reason).problem)
   }
 
-  #replayEntries(header: RecordHeader, payload: Uint8Array, position: RecordPosition): void {
-    const index = this.#index(header.group)
-    const cursor = new EntryCursor(payload)
-    const { first, count } = cursor
-    if (header.kind === RecordKind.entries) {
-      index.addRecord(first, first + count, position)
-      for (const entry of cursor) index.add(entry)
-      return
-    }
-    const moved = [...cursor]
-    for (const run of index.runsOf(first, first + count)) this.#compare(run, moved)
-    index.move(first, first + count, position)
-  }
-
-  /** Checks that the moved copies equal the original entries that are still in `run`. */
-  #compare(run: RecordRun, moved: readonly Entry[]): void {
-    const first = (moved[0] as Entry).index
-    for (const original of this.#cursorAt(run)) {
-      const copy = moved[original.index - first]
-      if (copy === undefined || original.index < run.first || original.index >= run.end) continue
-      const same = original.term === copy.term && original.kind === copy.kind
-      assert(
-        same && equalBytes(original.data, copy.data),
-        `the two copies of entry ${copy.index} differ`
-      )
-    }
-  }
-
-  /** Skips the checksum, which was verified when the record was replayed. */
-  #cursorAt({ segment, offset, length }: RecordPosition): EntryCursor {
-    const bytes = this.#disk.read(segmentName(segment), offset, length)
-    return new EntryCursor(bytes.subarray(HEADER_BYTES))
-  }
-
-  #rebuildTerms(index: GroupIndex): void {
-    const snapshot = index.snapshot.index
-    const runs = index.runsOf(snapshot + 1, index.last + 1)
-    try {
-      index.rebuildTerms(this.#entriesOf(runs, snapshot))
-    } catch (error) {
-      if (!(error instanceof AssertionError)) throw error
-      throw this.#damaged(0, `entries of ${groupName(index.group)} are invalid (${error.message})`)
-    }
-  }
-
-  *#entriesOf(runs: readonly RecordRun[], snapshot: Index): Generator<Entry, void> {
-    for (const run of runs) {
-      for (const entry of this.#cursorAt(run)) {
-        const { index } = entry
-        if (index > snapshot && index >= run.first && index < run.end) yield entry
-      }
-    }
-  }
-
-  #replayChange(header: RecordHeader, payload: Uint8Array): void {
-    const index = this.#index(header.group)
-    assert(
-      index.alive || header.kind === RecordKind.create || header.kind === RecordKind.tombstone,
-      'the group has no replica'
-    )
-    switch (header.kind) {
-      case RecordKind.create:
-        index.create(decodeCreate(payload))
-        break
-      case RecordKind.hardState:
-        index.hardState = decodeHardState(payload)
-        break
-      case RecordKind.reset:
-        index.reset(decodeSnapshotMetadata(payload))
-        break
-      case RecordKind.compact:
-        index.compact(decodeSnapshotMetadata(payload))
-        break
-      case RecordKind.tombstone:
-        index.tombstone(decodeTombstone(payload))
-        break
-      default:
-        throw new Malformed(`record kind ${header.kind} is unknown`)
-    }
-  }
-
-  #index(group: LogId): GroupIndex {
-    let index = this.groups.get(group)
-    if (index === undefined) {
-      index = new GroupIndex(group, this.#segments)
-      this.groups.set(group, index)
-    }
-    return index
-  }
-
-  #damaged(offset: number, reason: string): Error {
+  #damaged(offset: number, reason: string): LogCorrupt {
     return segmentDamaged(this.#file, offset, reason)
   }
 }
-
-/** Verifies a record that was read back and returns its entries. Throws LogCorrupt. */
-export function cursorOf(bytes: Uint8Array, position: RecordPosition): EntryCursor {
-  const header = new RecordReader(bytes).at(0)
-  const hasEntries = header?.kind === RecordKind.entries || header?.kind === RecordKind.moved
-  if (header?.length !== position.length || !hasEntries) {
-    throw damagedAt(position, 'a record changed since it was written')
-  }
-  try {
-    return new EntryCursor(bytes.subarray(HEADER_BYTES))
-  } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    throw damagedAt(position, error.message)
-  }
-}
-
-const damagedAt = ({ segment, offset }: RecordPosition, reason: string): Error =>
-  segmentDamaged(segmentName(segment), offset, reason)
 
 /** Wraps `disk` so that opening a log repairs it only in memory and leaves the files unchanged. */
 export function readOnlyDisk(disk: Disk): Disk {

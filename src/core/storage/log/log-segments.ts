@@ -3,6 +3,9 @@ export interface Segment {
   bytes: number
 }
 
+export const segmentName = (number: number): string =>
+  `log-${String(number).padStart(12, '0')}.segment`
+
 export interface SegmentUsage {
   retain(segment: number, length: number): void
   release(segment: number, length: number): void

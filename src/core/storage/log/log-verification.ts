@@ -1,8 +1,7 @@
 import type { Disk } from '../../../base/platform/disk.ts'
 import { segmentDamaged } from '../errors.ts'
 import { RecordReader } from './log-records.ts'
-import { segmentName } from './log-recovery.ts'
-import type { Segments } from './log-segments.ts'
+import { type Segments, segmentName } from './log-segments.ts'
 
 const STEP_BYTES = 1024 * 1024
 
@@ -24,7 +23,7 @@ export function* verifySegments(disk: Disk, segments: Segments): Generator<undef
 /** Verifies at least one record, and returns the number of bytes. */
 function verifyRecords(disk: Disk, name: string, offset: number, restBytes: number): number {
   let reader = new RecordReader(disk.read(name, offset, Math.min(restBytes, STEP_BYTES)))
-  const length = Math.min(restBytes, reader.claimedLength(0))
+  const length = Math.min(restBytes, reader.unverifiedAt(0)?.length ?? 0)
   if (length > STEP_BYTES) reader = new RecordReader(disk.read(name, offset, length))
   let end = 0
   for (let header = reader.at(0); header !== undefined; header = reader.at(end))

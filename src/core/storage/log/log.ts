@@ -3,19 +3,23 @@ import { type AppendFile, type Disk, DiskFault } from '../../../base/platform/di
 import type { LogId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { encodeSnapshotMetadata } from '../../raft/codec.ts'
 import type { Entry, HardState, Index, RaftStart, SnapshotMetadata } from '../../raft/types.ts'
+import { EntriesDamaged, segmentDamaged } from '../errors.ts'
+import { CheckpointBudget } from './checkpoint-budget.ts'
 import { GroupIndex, type IndexRange, type RecordPosition, type RecordRun } from './log-index.ts'
 import {
-  type EntryCursor,
+  EntryCursor,
   encodeCheckpoint,
   encodeCreate,
   encodeHardState,
   encodeTombstone,
+  HEADER_BYTES,
   RecordBuffer,
   RecordKind,
+  RecordReader,
   writeEntry
 } from './log-records.ts'
-import { cursorOf, type RecoveredLog, recover, segmentName } from './log-recovery.ts'
-import type { Segment, Segments } from './log-segments.ts'
+import { type LogDamage, type RecoveredLog, readOnlyDisk, recover } from './log-recovery.ts'
+import { type Segment, type Segments, segmentName } from './log-segments.ts'
 import { verifySegments } from './log-verification.ts'
 
 const SEGMENT_BYTES = 64 * 1024 * 1024
@@ -30,8 +34,15 @@ export interface RecoveredGroup {
   readonly replica: ReplicaId
   /** No replica of this group with a smaller id may ever run here again. */
   readonly minReplica: ReplicaId
+  /** Ends before the first hole, if damage has left any. */
   readonly start: Omit<RaftStart, 'applied'>
 }
+
+/** All that the log has of a group, also beyond a hole. */
+export type GroupLayout = Readonly<
+  Pick<GroupIndex, 'replica' | 'hardState' | 'snapshot' | 'last'>
+> &
+  Pick<GroupIndex, 'holes' | 'presentUpTo' | 'termAt' | 'termRuns'>
 
 /** The Raft log of all groups of a node. Changes become durable only through `commit`. */
 export interface NodeLog {
@@ -42,13 +53,19 @@ export interface NodeLog {
   readonly bytesWritten: number
   readonly segmentCount: number
   readonly newestSegmentBytes: number
+  readonly damage: LogDamage
   groups(): readonly RecoveredGroup[]
+  group(group: LogId): RecoveredGroup
+  /** Returns undefined if the group has no replica. */
+  layoutOf(group: LogId): GroupLayout | undefined
   /** The lowest replica id with which the group may be created, now or after a tombstone. */
   firstUnusedReplica(group: LogId): ReplicaId
   /** Starts a group's log at an initial configuration or a received snapshot. */
   create(group: LogId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void
   /** Appends consecutive entries, replacing any existing entries from the first index on. */
   append(group: LogId, entries: readonly Entry[]): void
+  /** Stores consecutive entries in place of a hole, or of a part of it. */
+  fill(group: LogId, entries: readonly Entry[]): void
   setHardState(group: LogId, hardState: HardState): void
   /** Discards all entries of the group and continues after `snapshot`. */
   reset(group: LogId, snapshot: SnapshotMetadata): void
@@ -69,13 +86,18 @@ export interface NodeLog {
   rotate(): void
   /** Appends a record that changes nothing, so that the next commit raises `durableSequence`. */
   touch(): void
+  /**
+   * Appends a checkpoint, which shows what the records before it had changed if they get damaged.
+   * Skips it, and returns false, if there is too little news for its size. Call after each flush.
+   */
+  checkpoint(isFinal?: boolean): boolean
   /** Removes the group permanently. Replica ids below `minReplica` may not return. */
   tombstone(group: LogId, minReplica: ReplicaId): void
   /** Calls `done` when all earlier changes are durable. After a fault, every commit fails. */
   commit(done: (fault: DiskFault | undefined) => void): void
   /**
    * Returns the entries [from, to) that fit into `bytesMax`, but at least one, even if not yet
-   * durable.
+   * durable. Throws EntriesDamaged.
    */
   entries(group: LogId, from: Index, to: Index, bytesMax: number): readonly Entry[]
   /** The numbers of the oldest and the newest segment. */
@@ -88,16 +110,27 @@ export interface NodeLog {
 interface LogOptions {
   /** A new segment starts once the current one reaches this size. Default 64 MiB. */
   readonly segmentBytes?: number
+  /** The records up to this sequence are known to have been durable. */
+  readonly syncedSequence?: number
 }
 
 type Done = (fault: DiskFault | undefined) => void
 
 /**
  * Opens and recovers the log in `disk`, which may hold other files too. Throws LogCorrupt if the
- * log is damaged or has a newer format, and DiskFault for I/O errors.
+ * log has a newer format or cannot be continued, and DiskFault for I/O errors. The caller must
+ * handle all other `damage`.
  */
 export function openLog(disk: Disk, options: LogOptions = {}): NodeLog {
-  return new SegmentedLog(disk, recover(disk), options.segmentBytes ?? SEGMENT_BYTES)
+  const { segmentBytes = SEGMENT_BYTES, syncedSequence = 0 } = options
+  const recovered = recover(disk, syncedSequence)
+  if (recovered.damage.refusal !== undefined) throw recovered.damage.refusal
+  return new SegmentedLog(recovered, segmentBytes)
+}
+
+/** Opens what is left of a log, and leaves its files unchanged. It must not be committed. */
+export function readLog(disk: Disk, syncedSequence: number): NodeLog {
+  return new SegmentedLog(recover(readOnlyDisk(disk), syncedSequence), SEGMENT_BYTES)
 }
 
 /**
@@ -106,6 +139,7 @@ export function openLog(disk: Disk, options: LogOptions = {}): NodeLog {
  * written only after the previous one is durable, so recovery can tell a torn write from damage.
  */
 class SegmentedLog implements NodeLog {
+  readonly damage: LogDamage
   readonly #disk: Disk
   readonly #segmentBytes: number
   readonly #groups: Map<LogId, GroupIndex>
@@ -120,6 +154,7 @@ class SegmentedLog implements NodeLog {
   #file: AppendFile | undefined
   #durable: number
   #written = 0
+  readonly #checkpoints = new CheckpointBudget()
   /** The callbacks of the batch that is being synced, if there is one. */
   #inFlight: Done[] | undefined
   /** The callbacks of the buffered batch. */
@@ -129,7 +164,9 @@ class SegmentedLog implements NodeLog {
   #closed = false
   #onClosed: (() => void) | undefined
 
-  constructor(disk: Disk, { groups, segments, sequence, crc }: RecoveredLog, segmentBytes: number) {
+  constructor(recovered: RecoveredLog, segmentBytes: number) {
+    const { disk, groups, segments, sequence, crc, damage } = recovered
+    this.damage = damage
     this.#disk = disk
     this.#segmentBytes = segmentBytes
     this.#groups = groups
@@ -159,21 +196,27 @@ class SegmentedLog implements NodeLog {
   }
 
   groups(): readonly RecoveredGroup[] {
-    return [...this.#groups.values()].map((index) => ({
-      group: index.group,
-      replica: index.replica,
-      minReplica: index.minReplica,
-      start: {
-        hardState: index.hardState,
-        snapshot: index.snapshot,
-        termRuns: index.termRuns(),
-        lastIndex: index.last,
-        configurations: [...index.configurations],
-        stable: {
-          entries: (from, to, bytesMax) => this.entries(index.group, from, to, bytesMax)
-        }
-      }
-    }))
+    return [...this.#groups.keys()].map((group) => this.group(group))
+  }
+
+  group(group: LogId): RecoveredGroup {
+    const index = this.#groups.get(group) ?? panic(`the log has no group ${group}`)
+    const { replica, minReplica, hardState, snapshot } = index
+    const lastIndex = (index.holes()[0]?.from ?? index.last + 1) - 1
+    const start = {
+      hardState,
+      snapshot,
+      termRuns: index.termRuns().filter(([first]) => first <= lastIndex),
+      lastIndex,
+      configurations: index.configurations.filter(([at]) => at <= lastIndex),
+      stable: { entries: this.entries.bind(this, group) }
+    }
+    return { group, replica, minReplica, start }
+  }
+
+  layoutOf(group: LogId): GroupLayout | undefined {
+    const index = this.#groups.get(group)
+    return index?.alive ? index : undefined
   }
 
   firstUnusedReplica(group: LogId): ReplicaId {
@@ -190,6 +233,15 @@ class SegmentedLog implements NodeLog {
   append(group: LogId, entries: readonly Entry[]): void {
     const index = this.#live(group)
     for (let next = 0; next < entries.length; ) next = this.#appendRecord(index, entries, next)
+  }
+
+  fill(group: LogId, entries: readonly Entry[]): void {
+    const index = this.#live(group)
+    const first = (entries[0] as Entry).index
+    const end = first + entries.length
+    assert(index.runsOf(first, end).length === 0, `entries ${first}..${end} are not a hole`)
+    index.move(first, end, this.#writeEntries(RecordKind.moved, group, entries))
+    index.rebuildTerms((run) => this.#read(run, group, run.first))
   }
 
   setHardState(group: LogId, hardState: HardState): void {
@@ -244,11 +296,19 @@ class SegmentedLog implements NodeLog {
   touch(): void {
     for (const { alive, group, hardState } of this.#groups.values()) {
       if (!alive) continue
+      const { hasNews } = this.#checkpoints
       this.setHardState(group, hardState)
+      this.#checkpoints.hasNews = hasNews
       return
     }
-    const summaries = [...this.#groups.values()].map((index) => index.summary())
-    this.#write(RecordKind.checkpoint, 0, encodeCheckpoint(summaries))
+    this.#writeCheckpoint()
+  }
+
+  checkpoint(isFinal = false): boolean {
+    assert(!this.#closed, 'the log is closed')
+    if (this.#groups.size === 0 || !this.#checkpoints.isDue(this.#written, isFinal)) return false
+    this.#writeCheckpoint()
+    return true
   }
 
   tombstone(group: LogId, minReplica: ReplicaId): void {
@@ -275,7 +335,7 @@ class SegmentedLog implements NodeLog {
     let bytes = 0
     for (let at = from; at < to; ) {
       const run = index.locate(at)
-      const cursor = this.#read(run)
+      const cursor = this.#read(run, group, at)
       const end = Math.min(to, run.end)
       for (let entry = cursor.next(); entry !== undefined && at < end; entry = cursor.next()) {
         if (entry.index < at) continue
@@ -373,6 +433,7 @@ class SegmentedLog implements NodeLog {
   #begin(kind: RecordKind, group: LogId): number {
     assert(!this.#closed, 'the log is closed')
     if (this.#buffer.length === 0) this.#rotateAt(this.#segmentBytes)
+    this.#checkpoints.hasNews = true
     const at = this.#buffer.length
     this.#buffer.begin(kind, group)
     return at
@@ -384,10 +445,19 @@ class SegmentedLog implements NodeLog {
     if (full) this.#segments.begin()
     // Only an empty segment needs a checkpoint. It is either new, or was left empty by a crash.
     if (!full && last.bytes > 0) return
-    const summaries = [...this.#groups.values()].map((index) => index.summary())
     this.#buffer.begin(RecordKind.checkpoint, 0)
-    this.#buffer.raw(encodeCheckpoint(summaries))
+    this.#buffer.raw(this.#encodeCheckpoint())
     this.#buffer.end()
+  }
+
+  #writeCheckpoint(): void {
+    const payload = this.#encodeCheckpoint()
+    this.#write(RecordKind.checkpoint, 0, payload)
+    this.#checkpoints.onWritten(payload.length, this.#written + this.#buffer.length)
+  }
+
+  #encodeCheckpoint(): Uint8Array {
+    return encodeCheckpoint([...this.#groups.values()].map((index) => index.summary()))
   }
 
   #target(): Segment {
@@ -456,7 +526,8 @@ class SegmentedLog implements NodeLog {
     if (oldest === undefined || oldest.number >= oldestNeeded) return
     this.#removing = true
     try {
-      this.#disk.remove(segmentName(oldest.number))
+      const name = segmentName(oldest.number)
+      if (this.#disk.size(name) >= 0) this.#disk.remove(name)
     } catch (error) {
       if (!(error instanceof DiskFault)) throw error
       this.#fail(error)
@@ -473,14 +544,23 @@ class SegmentedLog implements NodeLog {
     })
   }
 
-  #read(run: RecordRun): EntryCursor {
+  #read(run: RecordRun, group: LogId, from: Index): EntryCursor {
     const target = this.#target()
     const pending = run.segment === target.number && run.offset >= target.bytes
     const at = run.offset - target.bytes
     const bytes = pending
       ? this.#buffer.view().slice(at, at + run.length)
       : this.#disk.read(segmentName(run.segment), run.offset, run.length)
-    return cursorOf(bytes, run)
+    const header = new RecordReader(bytes).at(0)
+    const hasEntries = header?.kind === RecordKind.entries || header?.kind === RecordKind.moved
+    if (hasEntries && header.length === run.length && header.group === group)
+      return new EntryCursor(bytes.subarray(HEADER_BYTES))
+    const reason = 'a record changed since it was written'
+    throw new EntriesDamaged(
+      segmentDamaged(segmentName(run.segment), run.offset, reason),
+      group,
+      from
+    )
   }
 
   /** Fails all pending and later commits: after an I/O error, the disk contents are unknown. */

@@ -9,12 +9,13 @@ import type { SimulatedNode } from '../node.ts'
 import type { Process } from '../simulator.ts'
 import { Violation } from '../violation.ts'
 import type { DurationRange } from './fault.ts'
+import { flipCorrectableBit, spoilCoveredSector } from './log-records.ts'
 import { OldImage } from './old-image.ts'
 import { restartIfDown } from './process.ts'
 import type { Redundancy } from './redundancy.ts'
 
-const TRANSIENT = ['full-disk'] as const
-/** Faults from which a node cannot recover. They affect at most a minority of each group. */
+const TRANSIENT = ['full-disk', 'flip-logs', 'spoil-logs'] as const
+/** Faults from which a node may not recover. They affect at most a minority of each group. */
 const PERMANENT = [
   'rot-log',
   'rot-log-awake',
@@ -33,11 +34,17 @@ type DiskFaultName = (typeof NAMES)[number]
 /** Faults that are applied while the node is down. */
 type AtRest = Exclude<
   DiskFaultName,
-  'full-disk' | 'old-image' | 'new-node' | 'rot-log-awake' | 'rot-store-awake' | 'rot-value'
+  | (typeof TRANSIENT)[number]
+  | 'old-image'
+  | 'new-node'
+  | 'rot-log-awake'
+  | 'rot-store-awake'
+  | 'rot-value'
 >
 /** Faults that a node must detect at startup. */
-const MUST_REFUSE: ReadonlySet<DiskFaultName> = new Set(['rot-log', 'cut-log'])
+const MUST_DETECT: ReadonlySet<DiskFaultName> = new Set(['rot-log', 'cut-log'])
 
+const SECTOR_BYTES = 512
 const PAUSE_MS = [200, 4_000] as const
 const FULL_MS = [200, 4_000] as const
 const DOWNTIME_MS = [50, 4_000] as const
@@ -49,8 +56,8 @@ const SMALL_FILES = ['identity.json', 'cluster-map', 'founding-map'] as const
 
 /**
  * Injects disk faults other than crashes: full disks, bit rot, truncation, rollback to an old
- * image, and replacement. A node that lost durable data must stop or be rejected by its peers, and
- * must never serve wrong data.
+ * image, and replacement. A node that lost durable data must repair it, stop, or be rejected by its
+ * peers, and must never serve wrong data.
  */
 export class DiskFaults {
   readonly kinds: readonly DiskFaultName[]
@@ -100,6 +107,8 @@ export class DiskFaults {
   #inject(name: DiskFaultName): boolean {
     const node = pick(this.#random, this.#cluster.intactNodes)
     if (name === 'full-disk') return this.#fill(node)
+    if (name === 'flip-logs') return this.#damageLogs(flipCorrectableBit)
+    if (name === 'spoil-logs') return this.#damageLogs(spoilCoveredSector)
     if (!this.#redundancy.canLose([node])) return false
     switch (name) {
       case 'rot-log-awake':
@@ -170,14 +179,29 @@ export class DiskFaults {
   #damageAtRest(node: SimulatedNode, name: AtRest | 'old-image', damage: () => boolean): boolean {
     node.kill(this.#random.below(2) === 0)
     const done = this.#damage(node, name, damage)
+    const { boots } = node
     this.#later(DOWNTIME_MS, () => {
       restartIfDown(node)
-      const mustRefuse = MUST_REFUSE.has(name)
-      if (done && mustRefuse && node.server !== undefined) {
-        throw new Violation(`${node.name} started on a damaged disk (${name})`)
-      }
+      const findings = node.server?.services.log.damage.findings
+      const isFirstStart = node.boots === boots + 1
+      if (done && isFirstStart && MUST_DETECT.has(name) && findings?.length === 0)
+        throw new Violation(`${node.name} has not noticed the damage of its log (${name})`)
     })
     return done
+  }
+
+  /** Damages the logs of some or all nodes at once. */
+  #damageLogs(damage: (node: SimulatedNode, random: Random) => boolean): boolean {
+    const random = this.#random
+    const oneIn = 1 + random.below(3)
+    let isDone = false
+    for (const node of this.#cluster.intactNodes.filter(() => random.below(oneIn) === 0)) {
+      node.kill(random.below(2) === 0)
+      for (let count = 1 + random.below(3); count > 0; count--)
+        isDone = damage(node, random) || isDone
+      this.#later(DOWNTIME_MS, () => restartIfDown(node))
+    }
+    return isDone
   }
 
   #corruptDurableLog(node: SimulatedNode): boolean {
@@ -190,8 +214,20 @@ export class DiskFaults {
     if (parts.length === 0) return false
     const { name, from, to } = pick(this.#random, parts)
     const at = from + this.#random.below(to - from)
-    if (this.#random.below(4) === 0) node.disk.corrupt(name, at, at + 1)
-    else node.disk.flipBit(name, at * 8 + this.#random.below(8))
+    const kind = this.#random.below(4)
+    if (kind === 0) node.disk.corrupt(name, at, at + 1)
+    else if (kind === 1) node.disk.flipBit(name, at * 8 + this.#random.below(8))
+    else {
+      const bytes = node.disk
+        .image()
+        .get(name)
+        ?.subarray(at, Math.min(to, at + SECTOR_BYTES))
+      node.disk.spoil(
+        name,
+        at,
+        Uint8Array.from(bytes ?? [], (byte) => ~byte)
+      )
+    }
     return true
   }
 

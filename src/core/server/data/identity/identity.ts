@@ -61,9 +61,19 @@ export interface Identity {
   readonly repairable?: readonly LogId[] | undefined
   /** The partitions that lack rows, and must be verified before they serve. From version 4 on. */
   readonly quarantined?: readonly GroupId[] | undefined
+  /**
+   * The logs whose replica has lost log records. A version that would ignore this field must not
+   * start meanwhile, and does not, because the field changes the checksum.
+   */
+  readonly lostRecords?: readonly SavedLoss[] | undefined
 }
 
-export type DamageMarks = Pick<Identity, 'damaged' | 'damageFoundIn' | 'repairable' | 'quarantined'>
+type SavedLoss = readonly [log: LogId, isTermLost: number, lastIndex: number, lastTerm: number]
+
+export type DamageMarks = Pick<
+  Identity,
+  'damaged' | 'damageFoundIn' | 'repairable' | 'quarantined' | 'lostRecords'
+>
 
 /** The node cannot run on this data directory until the operator acts. */
 export class UnusableData extends Error {
@@ -153,7 +163,7 @@ export function readIdentity(disk: Disk): Identity | undefined {
   const fields = identityFields(disk)
   if (fields === undefined) return undefined
   const { format, nodeId, storeId, clusterId, bootCount, logBorn, damaged, check } = fields
-  const { damageFoundIn, repairable, quarantined } = fields
+  const { damageFoundIn, repairable, quarantined, lostRecords } = fields
   if (typeof format === 'number' && format > PROTOCOL_VERSION) {
     throw new UnusableData(
       'the data directory was written by a newer version of KeyMesh. Update KeyMesh'
@@ -168,7 +178,8 @@ export function readIdentity(disk: Disk): Identity | undefined {
     !isNumbers(damaged) ||
     (repairable !== undefined && !isNumbers(repairable)) ||
     (quarantined !== undefined && !isNumbers(quarantined)) ||
-    (damageFoundIn !== undefined && !isPairs(damageFoundIn))
+    (damageFoundIn !== undefined && !isPairs(damageFoundIn)) ||
+    (lostRecords !== undefined && !isLosses(lostRecords))
   ) {
     throw damagedIdentityError()
   }
@@ -176,7 +187,8 @@ export function readIdentity(disk: Disk): Identity | undefined {
     damaged,
     ...(damageFoundIn && { damageFoundIn }),
     ...(repairable && { repairable }),
-    ...(quarantined && { quarantined })
+    ...(quarantined && { quarantined }),
+    ...(lostRecords && { lostRecords })
   }
   const identity = { nodeId, storeId, clusterId, bootCount, logBorn, ...marks }
   if (format !== 1 && (!hasChecksum(format) || check !== identityChecksum(identity, format)))
@@ -190,6 +202,7 @@ function identityChecksum(identity: Identity, format: number): number {
   const marks = [damaged, ...(damageFoundIn ?? []), ...(identity.repairable ?? [])]
   const fields = [nodeId, storeId, clusterId, bootCount, logBorn, ...marks]
   if (identity.quarantined) fields.push(`quarantined ${identity.quarantined}`)
+  if (identity.lostRecords) fields.push(`lost ${identity.lostRecords}`)
   return checksum(
     utf8(JSON.stringify(format < VERSIONED_FORMAT_MIN ? fields : [...fields, format]))
   )
@@ -207,6 +220,10 @@ function isNumbers(value: unknown): value is readonly number[] {
 
 function isPairs(value: unknown): value is readonly (readonly [number, number])[] {
   return Array.isArray(value) && value.every((item) => isNumbers(item) && item.length === 2)
+}
+
+function isLosses(value: unknown): value is readonly SavedLoss[] {
+  return Array.isArray(value) && value.every((item) => isNumbers(item) && item.length === 4)
 }
 
 function parse(text: string): Readonly<Record<string, unknown>> {

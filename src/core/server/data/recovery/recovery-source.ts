@@ -3,16 +3,16 @@ import type { Disk, DiskFault } from '../../../../base/platform/disk.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
 import type { ClusterMap } from '../../../../base/protocol/cluster-map.ts'
 import type { GroupId, LogId } from '../../../../base/protocol/ids.ts'
+import { lossBeyond, UNKNOWN_INDEX, UNKNOWN_LOSS } from '../../../raft/loss.ts'
+import type { Loss } from '../../../raft/types.ts'
 import { emptyBlock } from '../../../state/history/rows.ts'
 import { isIntactRow } from '../../../state/keys.ts'
-import { type LogLayout, latestCopy } from '../../../state/log-layout.ts'
+import { type LogLayout, type LogPosition, latestCopy } from '../../../state/log-layout.ts'
 import type { Meta } from '../../../state/meta.ts'
 import { blockKey } from '../../../state/row-keys.ts'
 import { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
 import { LogCorrupt } from '../../../storage/errors.ts'
-import type { RecoveredGroup } from '../../../storage/log/log.ts'
-import { readOnlyDisk } from '../../../storage/log/log-recovery.ts'
-import { NODE_LIMITS } from '../../limits.ts'
+import { type NodeLog, type RecoveredGroup, readLog } from '../../../storage/log/log.ts'
 import {
   type Identity,
   readBootstrapMap,
@@ -20,11 +20,13 @@ import {
   readMap,
   UnusableData
 } from '../identity/identity.ts'
+import { knownLosses } from '../integrity/lost-records/losses.ts'
 import { PartitionRepair } from '../integrity/repair/partition-repair.ts'
 import { localPeer, type Peer } from '../integrity/repair/peer.ts'
-import { openVerifiedLog } from '../replica-services.ts'
+import { LOG_END_KEY, readRecord } from '../records/node-records.ts'
 import { termAt } from '../replicas/open-replicas.ts'
 import { INITIAL_POSITION, initialGuests, storedMeta } from '../replicas/stored-states.ts'
+import { salvageLogs } from './log-salvage.ts'
 
 export interface SurvivingNode {
   /** Names the directory in messages and in the report. */
@@ -43,7 +45,7 @@ export interface RecoverySource {
   readonly disk: Disk
   readonly identity: Identity
   readonly map: ClusterMap
-  readonly logs: ReadonlyMap<LogId, RecoveredGroup>
+  readonly log: NodeLog
   readonly cache: WriteBackCache
 }
 
@@ -56,8 +58,15 @@ export interface StoredReplica extends Pick<RecoverySource, 'name' | 'disk' | 'c
   readonly layout?: LogLayout | undefined
   /** Orders the replicas of a partition: the higher, the more it has. */
   readonly rank: readonly number[]
+  /** The rank that it may have had before its log was damaged. */
+  readonly lostRank?: readonly number[] | undefined
   /** A consistency check had found that this replica differs from the others. */
   readonly differed: boolean
+}
+
+interface SalvagedSource extends RecoverySource {
+  readonly logs: ReadonlyMap<LogId, RecoveredGroup>
+  readonly losses: ReadonlyMap<LogId, Loss>
 }
 
 const COPIED_ROWS_MAX = 8_192
@@ -71,10 +80,10 @@ export function openSource(
   const map = readMap(disk)
   if (map === undefined)
     throw new UnusableData('log/cluster-map is missing from the data directory')
-  const log = openVerifiedLog({ disk: readOnlyDisk(disk), store, limits: NODE_LIMITS }, identity)
-  const logs = new Map(log.groups().map((known) => [known.group, known]))
+  const [logEnd = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
+  const log = readLog(disk, logEnd)
   const cache = new WriteBackCache(store, { valueDisk, onFault, isIntact: isIntactRow })
-  return { name, disk, identity, map, logs, cache }
+  return { name, disk, identity, map, log, cache }
 }
 
 /** Opens the nodes besides `first`. Throws UnusableData that names the node, or DiskFault. */
@@ -118,9 +127,12 @@ export function replicasOf(
   map: ClusterMap,
   sources: readonly RecoverySource[]
 ): ReadonlyMap<GroupId, readonly StoredReplica[]> {
-  const replicas = sources.flatMap((source) =>
-    map.placements.flatMap(({ group }) => hostedBy(group, source, map))
-  )
+  salvageLogs(sources)
+  const replicas = sources.flatMap((source) => {
+    const logs = new Map(source.log.groups().map((known) => [known.group, known]))
+    const losses = knownLosses(source.identity, source.log)
+    return map.placements.flatMap(({ group }) => hostedBy(group, { ...source, logs, losses }, map))
+  })
   const held = new Set(replicas.map(({ group }) => group))
   // A guest that no readable layout lists is recovered as it was flushed.
   for (const { name, disk, cache, identity } of sources) {
@@ -136,12 +148,23 @@ export function replicasOf(
 }
 
 /** Positive if `a` has more than `b`. */
-export const compareRanks = (a: StoredReplica, b: StoredReplica): number =>
+const compareRanks = (a: Pick<StoredReplica, 'rank'>, b: Pick<StoredReplica, 'rank'>): number =>
   a.rank.map((own, i) => own - (b.rank[i] ?? 0)).find((one) => one !== 0) ?? 0
 
+/**
+ * Whether one of `all` has or had entries that `taken` lacks. A log whose end is unknown counts like
+ * a disk that was not given, unless all are like that.
+ */
+export function isBehind(taken: StoredReplica, all: readonly StoredReplica[]): boolean {
+  const isKnown = ({ lostRank }: StoredReplica): boolean => lostRank?.at(-1) !== UNKNOWN_INDEX
+  if (!all.some(isKnown)) return true
+  const ranks = all.flatMap((one) => [one.rank, (isKnown(one) && one.lostRank) || []])
+  return ranks.some((rank) => compareRanks({ rank }, taken) > 0)
+}
+
 /** The partitions of the log `host`, if the node has it. */
-function hostedBy(host: GroupId, source: RecoverySource, map: ClusterMap): StoredReplica[] {
-  const { name, disk, cache, logs, identity } = source
+function hostedBy(host: GroupId, source: SalvagedSource, map: ClusterMap): StoredReplica[] {
+  const { name, disk, cache, logs, losses, identity } = source
   const known = logs.get(host)
   const meta = metaOf(cache, host)
   const role =
@@ -152,22 +175,34 @@ function hostedBy(host: GroupId, source: RecoverySource, map: ClusterMap): Store
     known !== undefined &&
     known.replica !== 0 &&
     !(isNew && known.start.snapshot.term !== role.applied.term)
-  if (!isCurrent && !isNew) return []
+  const isForgotten =
+    known === undefined && cache.isStored(host) && source.log.damage.mayHideReplicas
+  if (!isCurrent && !isNew && !isForgotten) return []
   const log = isCurrent ? known : undefined
   const isInitial = !cache.isStored(host) && log?.start.snapshot.index === INITIAL_POSITION.index
   const guests = isInitial
     ? initialGuests(bootstrapMapOn(disk), host)
     : (role?.guests.map(({ group }) => group) ?? [])
-  const rank = rankOf(log, role)
+  const flushed = role?.applied ?? meta
+  const rank = rankOf(log, role, flushed)
+  const [epoch = 0, lastTerm = 0, lastIndex = 0] = rank
+  const end = { lastIndex, lastTerm, commit: flushed?.index ?? 0 }
+  const loss = isForgotten ? UNKNOWN_LOSS : lossBeyond(losses.get(host), end)
+  const lostRank = loss && [epoch, loss.lastTerm, loss.lastIndex]
   return [host, ...guests].map((group) => {
     const differed = differs(identity, host, group)
-    return { name, disk, cache, group, log, layout: role, rank, differed }
+    return { name, disk, cache, group, log, layout: role, rank, lostRank, differed }
   })
 }
 
-function rankOf(log: RecoveredGroup | undefined, layout: LogLayout | undefined): number[] {
+function rankOf(
+  log: RecoveredGroup | undefined,
+  layout: LogLayout | undefined,
+  flushed: LogPosition | undefined
+): number[] {
   const { epoch = 0, applied } = layout ?? {}
-  if (log === undefined) return [epoch, 0, 0]
+  const { term = 0, index = 0 } = flushed ?? {}
+  if (log === undefined || index > log.start.lastIndex) return [epoch, term, index]
   const { snapshot, lastIndex } = log.start
   // A damaged replica may have dropped entries that it has not applied.
   if (applied && applied.index < snapshot.index) return [epoch, applied.term, applied.index]

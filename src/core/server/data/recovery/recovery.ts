@@ -39,8 +39,8 @@ import { INITIAL_POSITION, openState } from '../replicas/stored-states.ts'
 import { type AbsentNode, absentNodes } from './absent-nodes.ts'
 import { LogReplay } from './log-replay.ts'
 import {
-  compareRanks,
   copyRows,
+  isBehind,
   openOtherSources,
   openSource,
   type RecoverySource,
@@ -108,7 +108,7 @@ interface Survivor extends StoredReplica {
   readonly dropped: DroppedKeys | undefined
   readonly state: StateMachine
   readonly committed: Index
-  /** Whether an unusable replica has later entries. */
+  /** Whether an unusable replica has later entries, or a damaged log had them. */
   readonly isBehind: boolean
   /** The names of the disks that it needs. */
   readonly origins: readonly string[]
@@ -201,7 +201,7 @@ class ClusterRecovery {
         state,
         dropped,
         committed: Math.max(1, state.applied.index),
-        isBehind: others.some((other) => compareRanks(other, replica) > 0),
+        isBehind: isBehind(replica, replicas),
         origins: [replica, ...(donors ?? [])].map(({ name }) => name)
       })
       return undefined
@@ -284,11 +284,12 @@ class ClusterRecovery {
   }
 
   #resolve(replay: LogReplay, done: Done): void {
-    for (const [group, { state, committed, isBehind }] of this.#survivors) {
+    for (const [group, survivor] of this.#survivors) {
+      const { state, committed } = survivor
       // The keys of a chunked write must be counted.
       state.completeChunks()
       const { keyCount: keys, time, applied } = state
-      const isOutdated = isBehind || replay.outdated.has(group)
+      const isOutdated = survivor.isBehind || replay.outdated.has(group)
       this.#addResult(group, {
         lost: undefined,
         isOutdated,
@@ -345,7 +346,7 @@ class ClusterRecovery {
     for (const { state } of this.#survivors.values()) {
       index = Math.max(index, state.counter, state.applied.index)
     }
-    for (const { start } of this.#sources.flatMap(({ logs }) => [...logs.values()])) {
+    for (const { start } of this.#sources.flatMap(({ log }) => log.groups())) {
       index = Math.max(index, start.lastIndex)
       term = Math.max(term, start.hardState.term)
     }

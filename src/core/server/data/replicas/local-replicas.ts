@@ -2,7 +2,7 @@ import { probe } from '../../../../base/platform/code-probe.ts'
 import type { DiskFault } from '../../../../base/platform/disk.ts'
 import type { ClusterMap, Placement } from '../../../../base/protocol/cluster-map.ts'
 import { FRAME } from '../../../../base/protocol/frame.ts'
-import type { GroupId, NodeId } from '../../../../base/protocol/ids.ts'
+import type { GroupId, NodeId, ReplicaId } from '../../../../base/protocol/ids.ts'
 import {
   decodeRemovalQueries,
   decodeRemovalReplies,
@@ -139,8 +139,9 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   }
 
   tick(now: number): void {
-    const { incoming, repairs } = this.#deps.services
+    const { incoming, repairs, entryExchange } = this.#deps.services
     for (const log of [...incoming.takeRepaired(), ...repairs.takeRepaired()]) this.#reopen(log)
+    for (const log of entryExchange.takeFilled()) this.#reopen(log)
     this.settle()
     if (now < this.#queryAt) return
     this.#queryAt = now + REMOVAL_QUERY_MS
@@ -279,7 +280,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   }
 
   /** Whether a map that knows the replica's id omits it. */
-  #mayBeRemoved({ id, locations }: LogReplica): boolean {
+  #mayBeRemoved({ locations }: LogReplica, id: ReplicaId): boolean {
     const isKnown = id < (this.#map?.nextReplica ?? 0)
     return isKnown && !locations.placement.members.some(({ replica }) => replica === id)
   }
@@ -290,14 +291,16 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   }
 
   /**
-   * Checks whether local replicas that the map omits were removed from their groups. The query goes
-   * to all nodes, because this node may not know the groups' current members.
+   * Checks whether replicas that the map omits were removed from their groups: local ones, and
+   * those whose term a local one waits for. The query goes to all nodes, because this node may not know the groups' current members.
    */
   #sendRemovalQueries(): void {
     const queries: RemovalQuery[] = []
     for (const replica of this.#host.logs()) {
-      if (!this.#mayBeRemoved(replica) || queries.length === REMOVALS_PER_FRAME_MAX) continue
-      queries.push({ group: replica.group, replica: replica.id })
+      for (const id of [replica.id, ...replica.raft.awaitedMembers]) {
+        if (!this.#mayBeRemoved(replica, id) || queries.length === REMOVALS_PER_FRAME_MAX) continue
+        queries.push({ group: replica.group, replica: id })
+      }
     }
     if (queries.length === 0) return
     const frame = encodeRemovalQueries(queries)
@@ -325,16 +328,17 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     if (confirmations.length > 0) this.#deps.send(peer, encodeRemovalReplies(confirmations))
   }
 
-  /** Handles a peer's report of a committed configuration that lacks the local replica. */
+  /** Handles a peer's report of a committed configuration that lacks the replica. */
   #onRemovalConfirmed({ group, replica: id, ...confirmedAt }: RemovalReply): void {
     const replica = this.#host.getLog(group)
-    if (replica === undefined || replica.id !== id || !this.#mayBeRemoved(replica)) return
+    if (replica === undefined || !this.#mayBeRemoved(replica, id)) return
     const { configuration, configurationIndex: index } = replica.raft
     const known = { configuration, index, term: replica.raft.term(index) ?? 0 }
     if (!mayRemoveReplica(id, known, confirmedAt)) {
       probe('server: ignores a removal based on an older configuration')
       return
     }
+    if (id !== replica.id) return replica.raft.step({ type: 'member-removed', replica: id })
     this.#confirmedRemovals.add(replica)
     this.#removeUnlessNeeded(replica)
   }
@@ -375,7 +379,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     this.#release(group, (done) => cache.drop(groups, done))
   }
 
-  /** Opens a damaged replica again, from its log and its repaired state. */
+  /** Opens a replica again, after its state or its log was repaired. */
   #reopen(replica: LogReplica): void {
     probe('server: reopens a repaired replica')
     this.#close(replica, 'the replica was repaired')

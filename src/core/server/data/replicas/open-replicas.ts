@@ -33,11 +33,13 @@ import type { StateLimits } from '../../../state/state-limits.ts'
 import { StateMachine } from '../../../state/state-machine.ts'
 import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
 import { REPLACE_NODE } from '../../../storage/errors.ts'
+import { coverHoles } from '../../../storage/log/holes.ts'
 import type { NodeLog, RecoveredGroup } from '../../../storage/log/log.ts'
 import { NO_HARD_STATE, NO_SNAPSHOT } from '../../../storage/log/log-records.ts'
 import type { NodeLimits } from '../../limits.ts'
 import { UnusableData } from '../identity/identity.ts'
 import type { DamagedReplicas } from '../integrity/damaged-replicas.ts'
+import type { Losses } from '../integrity/lost-records/losses.ts'
 import type { StateVerifier } from '../integrity/state-verifier.ts'
 import type { StateDeps } from './stored-states.ts'
 import {
@@ -64,6 +66,7 @@ export interface OpenDeps {
   readonly flusher: Flusher
   readonly verifier: StateVerifier
   readonly damaged: DamagedReplicas
+  readonly losses: Losses
   readonly random: Random
   readonly limits: NodeLimits
   readonly stateLimits: Partial<StateLimits> | undefined
@@ -72,7 +75,10 @@ export interface OpenDeps {
   readonly isOnlyNode: boolean
 }
 
-export type ReplicaFactoryDeps = Pick<OpenDeps, 'host' | 'log' | 'random' | 'limits' | 'isOnlyNode'>
+export type ReplicaFactoryDeps = Pick<
+  OpenDeps,
+  'host' | 'log' | 'losses' | 'random' | 'limits' | 'isOnlyNode'
+>
 
 interface ReplicaParts {
   readonly placement: Placement
@@ -143,6 +149,8 @@ function addReplica(
     if (spec.origin === 'log' && states.applied.index < spec.known.start.snapshot.index)
       return openDamaged(spec.known, new StateDamaged(group, 'it is older than its log'))
     const replica = openReplica(deps, spec, states)
+    const refusal = deps.losses.refusalOf(replica)
+    if (refusal !== undefined) return fatal(refusal)
     const serve = (fault?: Error): void => {
       if (fault !== undefined) fatal(fault)
       if (isClosed()) return
@@ -232,7 +240,7 @@ function openReplica(deps: OpenDeps, spec: ReplicaSpec, states: LogState): LogRe
   const { placement, id } = spec
   const { group } = placement
   if (spec.origin === 'log') {
-    const start = recoveredStart(deps, spec.known, states)
+    const start = recoveredStart(deps, withoutCoveredHoles(deps.log, states), states)
     const log = createReplica(deps, { placement, id, start, states })
     if (deps.cache.isStored(group)) deps.flusher.setDurable(log, states.applied)
     return log
@@ -280,6 +288,12 @@ function initialSnapshot({ bootstrapMap }: OpenDeps, group: GroupId): SnapshotMe
 
 const needsReset = (start: RecoveredGroup['start'], { applied }: LogState): boolean =>
   termAt(start, applied.index) !== applied.term
+
+function withoutCoveredHoles(log: NodeLog, { group, applied, host }: LogState): RecoveredGroup {
+  if (applied.index > 0)
+    coverHoles(log, group, { ...applied, configuration: decodeConfiguration(host.configuration) })
+  return log.group(group)
+}
 
 function recoveredStart(
   { log }: OpenDeps,
@@ -342,7 +356,8 @@ function createReplica(deps: ReplicaFactoryDeps, { start, ...parts }: ReplicaPar
     preferred: isPreferred(placement, id),
     isOnlyNode: deps.isOnlyNode
   }
-  return new LogReplica({ ...parts, raft: new Raft(options, start) }, host)
+  const loss = parts.parent === undefined ? deps.losses.of(placement.group, start) : undefined
+  return new LogReplica({ ...parts, raft: new Raft(options, { ...start, loss }) }, host)
 }
 
 /**

@@ -1,12 +1,13 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LogCorrupt } from '../../../../../src/core/storage/errors.ts'
+import { readLog } from '../../../../../src/core/storage/log/log.ts'
 import {
   checksum,
   RECORD_VERSION,
   RecordReader
 } from '../../../../../src/core/storage/log/log-records.ts'
-import { segmentName } from '../../../../../src/core/storage/log/log-recovery.ts'
+import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
 import { entries, LogHarness, snapshotAt } from './log-harness.ts'
 import {
   describeLog,
@@ -191,25 +192,33 @@ function layout(harness: LogHarness): RecordAt[] {
   })
 }
 
-/** In the newest batch a flipped bit looks like a torn write. In older batches it is damage. */
+/** The log must report damage, and still know that it had reached entry 10. */
+function expectDamageFound({ disk }: LogHarness, where?: string): void {
+  const log = readLog(disk, 0)
+  const { findings, losses } = log.damage
+  expect(findings.length + losses.size, where).toBeGreaterThan(0)
+  expect(log.layoutOf(1)?.last, where).toBe(10)
+}
+
+/** In the newest batch a changed byte looks like a torn write. In older batches it is damage. */
 test.each([
   { segmentBytes: 250, inNewest: 4, where: 'after a checkpoint' },
   { segmentBytes: 300, inNewest: 3, where: 'within a segment' }
-])('a flipped bit is tolerated only in the newest batch ($where)', (shape) => {
+])('a changed byte is taken for a torn write only in the newest batch ($where)', (shape) => {
   const { segmentBytes, inNewest } = shape
   const records = layout(sampleLog(segmentBytes).harness)
   const newest = records.at(-1)?.batch ?? 0
   expect(records.filter(({ batch }) => batch === newest)).toHaveLength(inNewest)
   expect(new Set(records.map(({ file }) => file)).size).toBeGreaterThan(1)
-  let refused = 0
+  let damaged = 0
   let truncated = 0
   for (const [number, record] of records.entries()) {
     for (let byte = record.offset; byte < record.offset + record.length; byte++) {
       const { harness, history } = sampleLog(segmentBytes)
-      harness.disk.flipBit(record.file, byte * 8 + (byte % 8))
+      for (const bit of [0, 3, 7]) harness.disk.flipBit(record.file, byte * 8 + bit)
       if (record.batch < newest) {
-        expect(() => harness.reopen(), `byte ${byte} of ${record.file}`).toThrow(LogCorrupt)
-        refused++
+        expectDamageFound(harness, `byte ${byte} of ${record.file}`)
+        damaged++
         continue
       }
       harness.reopen()
@@ -218,7 +227,7 @@ test.each([
       truncated++
     }
   }
-  expect(refused).toBeGreaterThan(500)
+  expect(damaged).toBeGreaterThan(500)
   expect(truncated).toBeGreaterThan(150)
 })
 
@@ -237,15 +246,15 @@ function overwrite({ disk }: LogHarness, to: RecordAt, from: RecordAt): void {
 test.each([250, 300])('a stale record is detected (segments of %i bytes)', (segmentBytes) => {
   const records = layout(sampleLog(segmentBytes).harness)
   const newest = records.at(-1)?.batch ?? 0
-  let refused = 0
+  let damaged = 0
   let truncated = 0
   for (const [number, record] of records.entries()) {
     for (const older of records.slice(0, number)) {
       const { harness, history } = sampleLog(segmentBytes)
       overwrite(harness, record, older)
       if (record.batch < newest) {
-        expect(() => harness.reopen(), `${number}`).toThrow(LogCorrupt)
-        refused++
+        expectDamageFound(harness, `${number}`)
+        damaged++
         continue
       }
       harness.reopen()
@@ -253,7 +262,7 @@ test.each([250, 300])('a stale record is detected (segments of %i bytes)', (segm
       truncated++
     }
   }
-  expect(refused).toBeGreaterThan(20)
+  expect(damaged).toBeGreaterThan(20)
   expect(truncated).toBeGreaterThan(20)
 })
 
@@ -325,34 +334,36 @@ test('a power cut while segments are removed leaves a log that opens', () => {
   expect(early).toBe(100)
 })
 
-test('a missing segment is refused', () => {
+test('a missing segment is damage', () => {
   const { harness } = sampleLog()
   const names = harness.disk.list()
   expect(names.length).toBeGreaterThan(2)
   harness.disk.remove(names[1] ?? '')
-  expect(() => harness.reopen()).toThrow('is missing')
+  expectDamageFound(harness)
 })
 
-test('a log that lacks an old segment with live entries is refused', () => {
+test('a log that lacks an old segment with live entries is damaged', () => {
   const { harness } = sampleLog()
   harness.disk.remove(segmentName(1))
-  expect(() => harness.reopen()).toThrow(LogCorrupt)
+  expectDamageFound(harness)
 })
 
-test('an empty segment is refused unless it is the newest', () => {
+test('an empty segment is damage unless it is the newest', () => {
   const { harness } = sampleLog()
   const names = harness.disk.list()
   harness.disk.truncate(names.at(-1) ?? '', 0)
   harness.reopen()
+  expect(harness.log.damage.findings).toEqual([])
   harness.disk.truncate(names[0] ?? '', 0)
-  expect(() => harness.reopen()).toThrow('is empty')
+  harness.reopen()
+  expect(harness.log.damage.findings).toEqual([expect.stringContaining('is empty')])
 })
 
 test('a torn first batch recovers as an empty log', () => {
   const harness = new LogHarness('first')
   harness.log.create(1, 1, snapshotAt(1, 1), { term: 1, vote: 0 })
   harness.commit()
-  harness.disk.flipBit(segmentName(1), 20)
+  harness.disk.spoil(segmentName(1), 0, new Uint8Array(20))
   harness.reopen()
   expect(harness.log.groups()).toEqual([])
   harness.log.create(1, 1, snapshotAt(1, 1), { term: 1, vote: 0 })

@@ -7,7 +7,7 @@ import {
   RecordKind,
   RecordReader
 } from '../../../../../src/core/storage/log/log-records.ts'
-import { segmentName } from '../../../../../src/core/storage/log/log-recovery.ts'
+import { segmentName } from '../../../../../src/core/storage/log/log-segments.ts'
 import { entries, entry, LogHarness, snapshotAt, texts } from './log-harness.ts'
 import { describeLog } from './log-model.ts'
 
@@ -221,14 +221,15 @@ test('a moved entry that differs from its original is refused', () => {
 /** The offset of a record's first entry: after the header, first index and count. */
 const HEADER_AND_COUNT = 36 + 12
 
-test('a log that lacks a segment with unmoved entries is refused', () => {
+test('a log that lacks a segment with unmoved entries has lost them', () => {
   const harness = pinnedLog(50)
   harness.log.append(2, entries(8, 3, 4))
   churn(harness, 52, 50)
   harness.log.moveOldest(0, 10_000)
   harness.commit()
   harness.disk.remove(harness.disk.list()[0] ?? '')
-  expect(() => harness.reopen()).toThrow(LogCorrupt)
+  harness.reopen()
+  expect(harness.log.damage.losses.size).toBeGreaterThan(0)
 })
 
 interface Work {

@@ -1,0 +1,124 @@
+import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import type { Index, Term } from '../../raft/types.ts'
+import {
+  checksum,
+  EntryCursor,
+  HEADER_BYTES,
+  type RecordHeader,
+  RecordKind,
+  type RecordReader
+} from './log-records.ts'
+
+const PAGE_BYTES = 4096
+/** The reflected polynomial of CRC-32. */
+const POLYNOMIAL = 0xedb88320
+/** `length` and `crc` come before the bytes that the checksum covers. */
+const LENGTH_BITS = 32
+const CHECKED_FROM = 8
+/** The first index and the count of an `entries` record. */
+const ENTRIES_HEAD_BYTES = 12
+
+/**
+ * Each bit that may be corrected is a chance of 2^-32 to take heavier damage for a flipped bit.
+ * This limit keeps that chance at two in a million.
+ */
+export const CORRECTABLE_BYTES = 1024
+
+/**
+ * Returns the bit of the segment whose flip alone explains the bad record at `offset`. CRC-32 gives
+ * each bit of a record a difference of its own between the stored and the computed checksum.
+ */
+export function findFlippedBit(reader: RecordReader, offset: number): number | undefined {
+  const { bytes } = reader
+  const claimed = reader.unverifiedAt(offset)
+  if (claimed === undefined) return undefined
+  const differenceWith = (length: number): number | undefined =>
+    length < HEADER_BYTES || length > bytes.length - offset
+      ? undefined
+      : (checksum(bytes.subarray(offset + CHECKED_FROM, offset + length)) ^ claimed.crc) >>> 0
+  for (let bit = 0; bit < LENGTH_BITS; bit++) {
+    if (differenceWith((claimed.length ^ (1 << bit)) >>> 0) === 0) return offset * 8 + bit
+  }
+  const difference = differenceWith(claimed.length)
+  if (difference === undefined || difference === 0) return undefined
+  if ((difference & (difference - 1)) === 0)
+    return offset * 8 + LENGTH_BITS + 31 - Math.clz32(difference)
+  let expected = POLYNOMIAL | 0
+  for (let bit = claimed.length * 8 - 1; bit >= CHECKED_FROM * 8; bit--) {
+    if (expected === (difference | 0)) return offset * 8 + bit
+    expected = (expected >>> 1) ^ (-(expected & 1) & POLYNOMIAL)
+  }
+  return undefined
+}
+
+/**
+ * Reads a whole file, with zeros in place of the pages that the disk cannot read. `unreadableEnd`
+ * is the end of the last of them, or 0. Throws DiskFault if the fault is not limited to some pages.
+ */
+export function readAroundFaults(disk: Disk, name: string, size: number) {
+  const read = (offset: number, length: number): Uint8Array | DiskFault => {
+    try {
+      return disk.read(name, offset, length)
+    } catch (error) {
+      if (error instanceof DiskFault && error.condition === undefined) return error
+      throw error
+    }
+  }
+  const whole = read(0, size)
+  if (!(whole instanceof DiskFault)) return { bytes: whole, unreadableEnd: 0 }
+  const bytes = new Uint8Array(size)
+  let [readable, unreadableEnd] = [0, 0]
+  for (let offset = 0; offset < size; offset += PAGE_BYTES) {
+    const page = read(offset, Math.min(PAGE_BYTES, size - offset))
+    if (page instanceof DiskFault) unreadableEnd = offset + PAGE_BYTES
+    else {
+      bytes.set(page, offset)
+      readable++
+    }
+  }
+  if (readable === 0) throw whole
+  return { bytes, unreadableEnd }
+}
+
+/** Does nothing if `bit` lies outside `bytes`. */
+export function flipBit(bytes: Uint8Array, bit: number): void {
+  const at = Math.floor(bit / 8)
+  if (at >= 0 && at < bytes.length) bytes[at] = (bytes[at] as number) ^ (1 << (bit & 7))
+}
+
+/** Yields the valid records after `offset` whose sequence lies in (after, upTo]. */
+export function* recordsAfter(
+  reader: RecordReader,
+  offset: number,
+  [after, upTo]: readonly [number, number]
+): Generator<readonly [offset: number, header: RecordHeader], void> {
+  for (let at = offset + 1; at + HEADER_BYTES <= reader.bytes.length; ) {
+    const header = reader.isPlausible(at, after, upTo) ? reader.at(at) : undefined
+    if (header !== undefined) yield [at, header]
+    at += header?.length ?? 1
+  }
+}
+
+/** What a damaged `entries` record says about itself. */
+export interface ClaimedEntries {
+  readonly first: Index
+  /** Its last entry, if the count and the lengths of the entries add up to the record's length. */
+  readonly last: { readonly index: Index; readonly term: Term } | undefined
+}
+
+export function claimedEntries(
+  reader: RecordReader,
+  offset: number,
+  { kind, length }: RecordHeader
+): ClaimedEntries | undefined {
+  const fits = length >= HEADER_BYTES + ENTRIES_HEAD_BYTES && length <= reader.bytes.length - offset
+  if (kind !== RecordKind.entries || !fits) return undefined
+  const cursor = new EntryCursor(reader.bytes.subarray(offset + HEADER_BYTES, offset + length))
+  try {
+    return { first: cursor.first, last: [...cursor].at(-1) }
+  } catch (error) {
+    if (!(error instanceof Malformed)) throw error
+    return { first: cursor.first, last: undefined }
+  }
+}

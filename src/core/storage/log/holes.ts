@@ -1,0 +1,86 @@
+import type { LogId } from '../../../base/protocol/ids.ts'
+import type { Entry, Index, SnapshotMetadata, Term } from '../../raft/types.ts'
+import type { GroupLayout, NodeLog } from './log.ts'
+import type { IndexRange } from './log-index.ts'
+
+/*
+ * Damage can leave holes in the entries of a group. The state makes up for those that it has
+ * applied, and the log of any other replica for the rest, whether that replica leads or not.
+ *
+ * Both rely on log matching (Raft paper, 5.3): all entries of a term come from one leader's log, so
+ * two logs that have entries of the same term are equal up to the earlier of these entries.
+ */
+
+/** They bound one reply, and the record that stores it. */
+const FILL_BYTES_MAX = 1024 * 1024
+const FILL_ENTRIES_MAX = 4096
+export const ANCHORS_MAX = 64
+
+/** The last entry that a log has of one term. */
+export type Anchor = readonly [index: Index, term: Term]
+
+export interface HoleQuery extends IndexRange {
+  /** Entries after the hole, which identify the log. */
+  readonly anchors: readonly Anchor[]
+}
+
+/**
+ * Compacts the log up to the state, if that drops a hole and the later entries follow the state.
+ * They also do if the log ends in the current term, because that leader has all committed entries.
+ */
+export function coverHoles(log: NodeLog, group: LogId, state: SnapshotMetadata): void {
+  const layout = log.layoutOf(group)
+  const hole = layout?.holes().findLast(({ from }) => from <= state.index)
+  if (layout === undefined || hole === undefined) return
+  const nextTerm = layout.termAt(Math.max(state.index, hole.to)) ?? 0
+  const isCurrent = layout.termAt(layout.presentUpTo(layout.last)) === layout.hardState.term
+  const follows = state.index < hole.to && nextTerm > state.term && isCurrent
+  if (nextTerm === state.term || follows) log.compact(group, state)
+}
+
+/** A hole at the end has no anchor. Raft replaces it, or finds that it was never committed. */
+export function holeQueries(layout: GroupLayout): readonly HoleQuery[] {
+  return layout.holes().flatMap((hole) => {
+    const anchors = anchorsOf(layout).filter(([index]) => index >= hole.to)
+    return anchors.length === 0 ? [] : [{ ...hole, anchors: anchors.slice(0, ANCHORS_MAX) }]
+  })
+}
+
+function anchorsOf(layout: GroupLayout): readonly Anchor[] {
+  const runs = layout.termRuns()
+  return runs.flatMap(([, term], i): Anchor[] => {
+    const index = layout.presentUpTo((runs[i + 1]?.[0] ?? layout.last + 1) - 1)
+    return layout.termAt(index) === term ? [[index, term]] : []
+  })
+}
+
+/** Returns the first consecutive entries of the hole that this log provably shares, if any. */
+export function entriesForHole(log: NodeLog, group: LogId, query: HoleQuery): readonly Entry[] {
+  const layout = log.layoutOf(group)
+  if (layout === undefined) return []
+  let shared = 0
+  for (const [index, term] of anchorsOf(layout)) {
+    const [theirs] = query.anchors.find((anchor) => anchor[1] === term) ?? [0]
+    shared = Math.max(shared, Math.min(index, theirs))
+  }
+  let from = Math.max(query.from, layout.snapshot.index + 1)
+  const hole = layout.holes().find(({ to }) => to > from)
+  if (hole !== undefined && hole.from <= from) from = hole.to
+  const end = layout.holes().find(({ to }) => to > from)?.from ?? layout.last + 1
+  const to = Math.min(query.to, shared + 1, end, from + FILL_ENTRIES_MAX)
+  return from < to ? log.entries(group, from, to, FILL_BYTES_MAX) : []
+}
+
+/** Stores those of the consecutive `entries` that are still missing. Returns whether any was. */
+export function fillHole(log: NodeLog, group: LogId, entries: readonly Entry[]): boolean {
+  const layout = log.layoutOf(group)
+  const lies = ({ index }: Entry, { from, to }: IndexRange): boolean => from <= index && index < to
+  const hole = layout?.holes().find((one) => entries.some((entry) => lies(entry, one)))
+  if (layout === undefined || hole === undefined) return false
+  const lowest = layout.termAt(hole.from - 1) ?? 0
+  const highest = layout.termAt(hole.to) ?? 0
+  const missing = entries.filter((entry) => lies(entry, hole))
+  if (missing.some(({ term }) => term < lowest || term > highest)) return false
+  log.fill(group, missing)
+  return true
+}

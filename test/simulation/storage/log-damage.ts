@@ -1,0 +1,82 @@
+import type { Random } from '../../../src/base/platform/random.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { ENTRY_REPAIR_SINCE } from '../../../src/base/protocol/formats.ts'
+import { RecordKind } from '../../../src/core/storage/log/log-records.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'
+import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { awaitIntactStores, settle } from '../harness/liveness.ts'
+import { CheckedCalls } from './row-damage.ts'
+
+const VALUES_PER_NODE = 3
+const REPAIRED_MS_MAX = 90_000
+
+const positionOf = ({ payload }: StoredRecord, value: string): number =>
+  Buffer.from(payload).indexOf(utf8(value))
+
+/** The record with `value`, unless its damage would look like a torn write. */
+export function recordWith(node: SimulatedNode, value: string): StoredRecord | undefined {
+  return syncedRecords(node).find(
+    (record) => record.header.kind === RecordKind.entries && positionOf(record, value) >= 0
+  )
+}
+
+/** Overwrites `value` in the log of a node, which no correction of a bit can undo. */
+export function spoilValue(node: SimulatedNode, value: string): void {
+  const record = recordWith(node, value)
+  if (record === undefined) throw new Error(`the log of ${node.name} lacks ${value}`)
+  const { name, offset, header, payload } = record
+  const at = offset + header.length - payload.length + positionOf(record, value)
+  node.disk.spoil(name, at, utf8('#'.repeat(value.length)))
+}
+
+export function awaitRepairedLogs(cluster: SimulatedCluster): void {
+  settle(cluster, REPAIRED_MS_MAX, () => {
+    const late = cluster.intactNodes.find(
+      ({ server }) => server === undefined || server.membership.identity.lostRecords
+    )
+    return late && `${late.name} does not repair its log (${late.fault?.message ?? 'it runs'})`
+  })
+}
+
+/**
+ * Kills all nodes of a recovered cluster after some writes, flushed or not, and damages each write
+ * in the log of one of the nodes that have it. All writes must be read, and all stores be equal.
+ */
+export function checkRepairOfAllLogs(cluster: SimulatedCluster, random: Random): void {
+  const nodes = cluster.intactNodes
+  const version = nodes[0]?.server?.membership.map?.clusterVersion ?? 0
+  if (version < ENTRY_REPAIR_SINCE) return
+  const seesLowDisk = ({ server }: SimulatedNode): boolean =>
+    nodes.some(({ name }) => server?.diskMonitor.levelOf(name) !== 'ok')
+  settle(cluster, REPAIRED_MS_MAX, () =>
+    nodes.some(seesLowDisk) ? 'a disk is still low' : placementProblem(cluster)
+  )
+  const calls = new CheckedCalls(cluster)
+  const values = Array.from({ length: VALUES_PER_NODE * nodes.length }, (_, i) => `<logged ${i}>`)
+  for (const [i, value] of values.entries()) {
+    calls.put(`logged${i}`, value)
+    calls.finish()
+  }
+  cluster.run(random.below(2) * random.below(1_500))
+  for (const node of nodes) node.kill(random.below(2) === 0)
+  for (const [i, value] of values.entries()) {
+    const holders = nodes.filter((node) => recordWith(node, value) !== undefined)
+    const isAlone = (node: SimulatedNode): boolean =>
+      values.filter((other) => positionOf(recordWith(node, value) as StoredRecord, other) >= 0)
+        .length === 1
+    const victim = holders[i % holders.length]
+    if (victim !== undefined && holders.length > 1 && holders.every(isAlone))
+      spoilValue(victim, value)
+  }
+  for (const node of nodes) node.boot()
+  cluster.run(random.below(3_000))
+  const crashed = nodes[random.below(nodes.length)]
+  crashed?.kill()
+  crashed?.boot()
+  awaitRepairedLogs(cluster)
+  for (const i of values.keys()) calls.get(`logged${i}`)
+  calls.finish()
+  awaitIntactStores(cluster)
+}
