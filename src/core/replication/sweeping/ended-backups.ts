@@ -18,6 +18,7 @@ const END_LEASES: PurgeBackup = { type: 'purge-backup', position: 0, rows: [], i
 export const ENDED_BACKUPS: SweepJob = {
   rowsInFlightMax: PURGES_MAX * ROWS_MAX,
   rowsPerTick: PURGES_MAX * ROWS_MAX,
+  deletesCopies: true,
   begin({ state: { backups, restores, time }, clock }) {
     // Purge a backup only once its lease has expired by the state machine's time. Until then,
     // writes can still save rows for it.

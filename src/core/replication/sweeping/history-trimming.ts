@@ -24,6 +24,7 @@ interface Space {
 export class HistoryTrimming implements SweepJob {
   readonly rowsInFlightMax = 16 * TRIM_ROWS_MAX
   readonly rowsPerTick = 16 * TRIM_ROWS_MAX
+  readonly deletesCopies = true
   readonly #map: () => ClusterMap | undefined
   readonly #space: Space
   readonly #awaitsErasure: (replica: ReplicaView) => boolean

@@ -22,6 +22,7 @@ class Group {
   isFlushing = true
   /** If true, commands are rejected. */
   isFailing = false
+  readonly diskSpace = { isBehind: false }
   readonly #rows: Uint8Array[]
   readonly #sweeper: Sweeper
   #now = 0
@@ -46,6 +47,7 @@ class Group {
     const host = {
       clock: { monotonic: () => this.#now },
       replicas: () => [replica],
+      diskSpace: this.diskSpace,
       clusterVersion: () => 3
     }
     const view: Pick<ReadView, 'range'> = {
@@ -116,4 +118,14 @@ test('a sweep stays within the budget of a tick, and is repeated after a failure
   group.isFailing = false
   group.tick(10)
   expect(group.swept).toEqual(names)
+})
+
+test('a sweep pauses while the flushes are behind', () => {
+  const group = new Group(['a'], () => false)
+  group.diskSpace.isBehind = true
+  group.tick(5)
+  expect(group.swept).toEqual([])
+  group.diskSpace.isBehind = false
+  group.tick(1)
+  expect(group.swept).toEqual(['a'])
 })
