@@ -76,9 +76,8 @@ test('a directory with an entry that ended version 4 starts', { timeout: TEST_MS
   // Version 4 accepts the state that this build has computed.
   const again = await start(sandbox, released)
   await using kv = again.kv
-  const earlier = await kv.snapshot({ at: before })
-  expect((await earlier.get(KEYS[0] as string)) === VALUE).toBe(true)
-  await earlier.close()
+  expect(await kv.has(KEYS[0] as string)).toBe(false)
+  expect(await metric(again.url, 'keymesh_history_bytes')).toBeGreaterThan(KEYS.length * 1e6)
 })
 
 test('a batch deletes 450 MB under an open snapshot', { timeout: TEST_MS }, async () => {
