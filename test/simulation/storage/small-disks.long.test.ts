@@ -154,6 +154,14 @@ test.each(['leader', 'follower'])('so it does if the %s restarts meanwhile', (vi
   fixture.expectCaughtUp(90_000)
 })
 
+test('so it does if the log is split meanwhile', () => {
+  const fixture = new Fixture()
+  fixture.miss(6 * LOW)
+  expect(requestChange(fixture.cluster, { type: 'set', settings: { logs: 2 } })).toBe('')
+  fixture.expectCaughtUp(90_000)
+  fixture.until(() => logsOn(fixture.small).length === 2)
+})
+
 test('a node replays what it missed if that fits', () => {
   const fixture = new Fixture()
   fixture.miss(1.5 * LOW)

@@ -23,6 +23,7 @@ import { Replica, type ReplicaLog, TRANSFER_WAIT_MS_MAX } from '../replica.ts'
 import { leaderCommand, type ReplyContent, type Responder, rejected, unknown } from '../replies.ts'
 import { mustDropAppend } from '../writes/disk-space.ts'
 import { LargeWrites } from '../writes/large-writes.ts'
+import { withoutEarlyLogChange } from '../writes/log-change-order.ts'
 import type { Write } from '../writes/write.ts'
 import { GroupClock } from './group-clock.ts'
 import type { LogHost } from './log-host.ts'
@@ -269,7 +270,8 @@ export class LogReplica implements ReplicaLog {
     // entries can still commit if a majority has space.
     if (mustDropAppend(this, message, this.#deps.diskSpace)) return
     this.locations.record(message.from, from)
-    this.raft.step({ type: 'receive', message })
+    const storable = withoutEarlyLogChange(this, message, this.#deps.diskSpace)
+    this.raft.step({ type: 'receive', message: storable })
     if (message.type === 'append') this.raft.pauseLargeDelivery()
     this.#afterStep()
   }

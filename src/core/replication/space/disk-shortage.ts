@@ -85,7 +85,9 @@ export class DiskShortage {
 
   tick(now: number): void {
     const { diskSpace } = this.#deps.host
-    this.#needsSnapshot = this.#votingLogs().some((log) => log.isDiscarded || log.suspension)
+    this.#needsSnapshot = this.#votingLogs().some(
+      (log) => log.isDiscarded || log.suspension || hasMissedSplit(log)
+    )
     if (diskSpace.stateUsableBytes >= AMPLE_FACTOR * diskSpace.lowBytes && !this.#needsSnapshot) {
       this.#shortage = undefined
       return
@@ -146,10 +148,18 @@ export class DiskShortage {
 
   /** A learner that lacks space does not limit the history. Its move chooses another node. */
   #votingLogs(): readonly LogReplica[] {
-    return [...this.#deps.host.logs()].filter(({ raft, id }) =>
-      raft.configuration.members.some(({ replica, voter }) => voter && replica === id)
-    )
+    return [...this.#deps.host.logs()].filter((log) => isVoter(log) || hasMissedSplit(log))
   }
+}
+
+const isVoter = ({ raft, id }: LogReplica): boolean =>
+  raft.configuration.members.some(({ replica, voter }) => voter && replica === id)
+
+/** Such a replica is a voter of the new log, but is empty until it gets a snapshot. */
+function hasMissedSplit({ states, damage, locations, id }: LogReplica): boolean {
+  const { initialMembers = [] } = locations.placement
+  const isEmpty = states.applied.index === 0 && damage === undefined
+  return isEmpty && initialMembers.some(({ replica }) => replica === id)
 }
 
 function noGrowth(): Shortage {

@@ -1,0 +1,34 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { operationTypeOf } from '../../../base/protocol/command.ts'
+import type { Entry, Message } from '../../raft/types.ts'
+import { decodeBody } from '../../state/log-entry.ts'
+import type { LogView } from '../replica-view.ts'
+import type { DiskSpace } from './disk-space.ts'
+
+const changesLog = ({ kind, data }: Entry): boolean =>
+  kind === 'command' &&
+  decodeBody(data).commands.some((one) => one.length > 0 && operationTypeOf(one) === 'change-log')
+
+/**
+ * Ends an append before a split or merge, while committed entries before that are yet to be
+ * applied. No snapshot may skip a split that a follower has stored, so the follower would have to
+ * apply those entries even if their history does not fit on its disk. The leader sends the rest
+ * again, as after a lost message.
+ */
+export function withoutEarlyLogChange(
+  log: LogView & { readonly damage: string | undefined },
+  message: Message,
+  diskSpace: Pick<DiskSpace, 'isBehind'>
+): Message {
+  if (message.type !== 'append' || log.damage !== undefined) return message
+  const { entries, previousIndex, commit } = message
+  const isCatchingUp = commit > previousIndex || diskSpace.isBehind
+  if (!isCatchingUp || !log.states.host.history.isRecording) return message
+  const applied = log.states.applied.index
+  const at = entries.findIndex(
+    (entry) => applied < Math.min(entry.index - 1, commit) && changesLog(entry)
+  )
+  if (at < 0) return message
+  probe('replication: a follower applies its backlog before it stores a split or merge')
+  return { ...message, entries: entries.slice(0, at) }
+}
