@@ -165,13 +165,13 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M3154',
-    detectedBy: FAULTS,
+    detectedBy: 'test/simulation/storage/small-disks.long.test.ts',
     description: 'a low disk keeps the history',
     edits: [
       {
-        file: 'src/core/replication/sweeping/history-trimming.ts',
-        from: "space.levelOf(node) !== 'ok'",
-        to: 'false'
+        file: 'src/core/replication/space/disk-shortage.ts',
+        from: "diskSpace.level === 'ok' && !this.#needsSnapshot",
+        to: '!this.#needsSnapshot'
       }
     ]
   },

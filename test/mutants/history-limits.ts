@@ -38,9 +38,9 @@ export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
     detectedBy: MEMORY,
     edits: [
       {
-        file: 'src/core/replication/sweeping/history-trimming.ts',
-        from: 'isFlushBlocked ||',
-        to: ''
+        file: 'src/core/replication/space/voter-limits.ts',
+        from: 'if (this.#mustUnblockFlush)',
+        to: 'if (false)'
       }
     ]
   },
@@ -78,13 +78,13 @@ export const HISTORY_LIMIT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M3340',
-    description: 'the history grows again between two attempts at a snapshot',
+    description: 'the history leaves no room for the snapshot of a discarded replica',
     detectedBy: 'test/simulation/storage/catch-up.long.test.ts',
     edits: [
       {
-        file: 'src/core/replication/sweeping/history-trimming.ts',
-        from: 'if (!needsRoom) ',
-        to: ''
+        file: 'src/core/replication/space/disk-shortage.ts',
+        from: 'log.isDiscarded || log.suspension',
+        to: 'log.suspension'
       }
     ]
   },

@@ -219,5 +219,53 @@ export const SPACE_MUTANTS: readonly Mutant[] = [
         to: 'false'
       }
     ]
+  },
+  {
+    id: 'M4200',
+    detectedBy: 'test/simulation/storage/small-disks.long.test.ts',
+    description: 'a follower fills its disk with the history that it missed',
+    edits: [
+      {
+        file: 'src/core/replication/space/suspensions.ts',
+        from: 'if (lacksRoom) for',
+        to: 'if (false) for'
+      }
+    ]
+  },
+  {
+    id: 'M4201',
+    detectedBy: 'test/simulation/storage/small-disks.long.test.ts',
+    description: 'a short shortage of space costs history',
+    edits: [
+      {
+        file: 'src/core/replication/space/disk-shortage.ts',
+        from: 'need === undefined || now < need.reviewAt',
+        to: 'need === undefined'
+      }
+    ]
+  },
+  {
+    id: 'M4202',
+    detectedBy: 'test/simulation/storage/small-disks.long.test.ts',
+    description: 'history is dropped for a disk that would stay low',
+    edits: [
+      {
+        file: 'src/core/replication/space/history-room.ts',
+        from: 'SCARCE_SHARE * whileLow : undefined',
+        to: 'SCARCE_SHARE * whileLow : 0'
+      }
+    ]
+  },
+  {
+    id: 'M4203',
+    detectedBy: 'test/simulation/storage/small-disks.long.test.ts',
+    description: 'a full disk limits the history of the others',
+    edits: [
+      {
+        file: 'src/core/replication/space/voter-limits.ts',
+        from: 'if (holdsForMajority(configuration, isNotFull)) continue',
+        to: ''
+      }
+    ]
   }
 ]
