@@ -1,5 +1,5 @@
+import { dateOfStamp } from '../base/protocol/dates.ts'
 import { invalid } from '../base/protocol/errors.ts'
-import { timeOfStamp } from '../base/protocol/stamp.ts'
 import { checkFlag, checkNames, checkSignal } from './arguments.ts'
 import type { ChangeBatch, ChangesOptions } from './changes-api.ts'
 import type { ClientInternals } from './internals.ts'
@@ -34,8 +34,8 @@ export function iterateChanges<V, T extends V>(
   }
   const decode = ({ stamp, changes, ...item }: FeedItem): ChangeBatch<T> => ({
     ...item,
-    time: timeOfStamp(stamp),
-    events: changes.map((change) => decodeEvent<V, T>(namespace, change))
+    time: dateOfStamp(context.map, stamp),
+    events: changes.map((change) => decodeEvent<V, T>(namespace, change, context.map))
   })
   const open = (onReadable: () => void): ChangeFeed => new ChangeFeed(context, spec, onReadable)
   return new WatchIterator(open, { decode, signal: checkSignal(signal), watches })

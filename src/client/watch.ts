@@ -1,10 +1,10 @@
+import { type Corrected, dateOfStamp } from '../base/protocol/dates.ts'
 import { rejectionWith } from './callers.ts'
 import '../base/platform/async-dispose.ts'
 import { errorOf, type Failure, invalid } from '../base/protocol/errors.ts'
 import { groupOfPartition } from '../base/protocol/ids.ts'
 import { partitionOf } from '../base/protocol/partitioning.ts'
 import { keyAfter } from '../base/protocol/scan.ts'
-import { timeOfStamp } from '../base/protocol/stamp.ts'
 import type { WatchedChange, WatchedRecord } from '../base/protocol/watch.ts'
 import { checkNames, checkSignal, describeArgument, groupsOf } from './arguments.ts'
 import type { ClientInternals } from './internals.ts'
@@ -59,7 +59,8 @@ export function iterateWatch<V, T extends V>(
   checkOpen()
   const { signal, ...request } = checkWatch(namespace, options)
   const spec = { ...request, timeoutMs, checksPermission: true }
-  const decode = (item: OpenWatchItem): WatchEvent<T> => decodeChange<V, T>(namespace, item)
+  const decode = (item: OpenWatchItem): WatchEvent<T> =>
+    decodeChange<V, T>(namespace, item, context.map)
   const open = (onReadable: () => void): OpenWatch => openWatch(context, spec, onReadable)
   return new WatchIterator(open, { decode, signal, watches })
 }
@@ -104,17 +105,19 @@ export function resolveTarget<V>(
 
 export function decodeChange<V, T extends V>(
   namespace: Namespace<V>,
-  item: OpenWatchItem
+  item: OpenWatchItem,
+  map?: Corrected
 ): WatchEvent<T> {
   if (item.type !== 'change') return item
   const { change, cursor } = item
-  return Object.assign(decodeEvent<V, T>(namespace, change, cursor), { cursor })
+  return Object.assign(decodeEvent<V, T>(namespace, change, map, cursor), { cursor })
 }
 
 /** The error of an undecodable value carries `cursor`, which must skip only this change. */
 export function decodeEvent<V, T extends V>(
   namespace: Namespace<V>,
   change: WatchedChange,
+  map: Corrected | undefined,
   cursor?: string
 ): KeyEvent<T> {
   const { revision, value, attributes, expired, stamp, previous, previousLost } = change
@@ -122,7 +125,7 @@ export function decodeEvent<V, T extends V>(
   const entryOf = (record: WatchedRecord): Entry<T> =>
     decoder.lazyEntry<T>(record, (error) => (cursor === undefined ? error : error.at(cursor)))
   const common = {
-    ...(stamp !== undefined && { time: timeOfStamp(stamp) }),
+    ...(stamp !== undefined && { time: dateOfStamp(map, stamp) }),
     ...(previous && { previous: entryOf(previous) }),
     ...(previousLost && { previousLost })
   }

@@ -1,6 +1,6 @@
 import process from 'node:process'
 import { utf8 } from '../../base/protocol/bytes.ts'
-import { timeOfMoment } from '../../base/protocol/moment.ts'
+import { dateOfMoment } from '../../base/protocol/dates.ts'
 import { DATABASES } from '../../base/protocol/redis/databases.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
@@ -63,7 +63,7 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
   return await withRouter(connection, signal, async (router) => {
     const target = targetOf(router, invocation)
     const stamp = await stampOf(router, target, String(values.get('at')))
-    const time = new Date(timeOfMoment(stamp)).toISOString()
+    const time = new Date(dateOfMoment(target.map, stamp)).toISOString()
     const moment = { time, cursor: formatMomentCursor(target.map, stamp) }
     return await withCuts(router, signal, (openCut) => {
       const restore = new MomentRestore({

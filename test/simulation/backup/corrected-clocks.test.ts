@@ -60,7 +60,7 @@ test.each([
     const startedAt = kv.runtime.monotonic()
     await scene.setClocks(byMs)
     await kv.runtime.sleep(3_000)
-    await write(scene, 'open')
+    const start = await write(scene, 'open')
     const at = await write(scene, 'paid')
     await write(scene, 'mistake')
     expect((await restoreToMoment(kv, { at, prefix: 'order' })).changes).toHaveLength(1)
@@ -69,6 +69,16 @@ test.each([
     expect(past.time).toEqual(at)
     await using present = await kv.snapshot()
     expect(+present.time).toBeCloseTo(+date(), -3)
+    for await (const event of kv.watch({ prefix: 'order', since: start })) {
+      if (event.type !== 'put') continue
+      expect([event.value, Math.round((+at - (event.time ?? 0)) / 100)]).toEqual(['paid', 1])
+      break
+    }
+    for await (const { type, time } of kv.changes({ prefix: 'order', from: start })) {
+      if (type !== 'changes') continue
+      expect(time).toBeCloseTo(+at, -4)
+      break
+    }
     const leftMs = 60_000 - (kv.runtime.monotonic() - startedAt)
     expect((await kv.getEntry('session'))?.expiresIn).toBeCloseTo(leftMs, -2)
   })

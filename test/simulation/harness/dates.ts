@@ -110,7 +110,7 @@ function checkMomentOf(cluster: SimulatedCluster, date: number, time: number): v
   const outcome = awaitResult<MomentOutcome>(cluster, (done) => resolveMoment(router, query, done))
   const errorMs = outcome.ok ? timeOfMoment(outcome.stamp) - time : 0
   if (Math.abs(errorMs) > ERROR_MS_MAX)
-    throw new Violation(`a date names a moment that is off by ${errorMs} ms`)
+    throw new Violation(`at cluster version ${map.clusterVersion}, a date is off by ${errorMs} ms`)
 }
 
 /** Returns undefined if too few machines run with a steady clock, or a node has an old version. */

@@ -89,6 +89,20 @@ test('a cluster of version 4 has the right date at once, and converts dates afte
   expect([Math.round((clock?.offsetMs ?? 0) / 1_000), warnings]).toEqual([3_600, undefined])
 })
 
+test('before the upgrade, a date from clocks that were wrong for a while is refused', () => {
+  const cluster = startHealthy(1, { version: 4, history: HISTORY, partitions: 1 })
+  restartUpdated(cluster)
+  nodeOf(cluster, 1).setClock(3_000)
+  cluster.run(RECORDED_MS)
+  const shown = trueDate(cluster) + 2_000
+  nodeOf(cluster, 1).setClock(-3_000)
+  cluster.run(RECORDED_MS)
+  expect(resolve(cluster, shown)).toMatchObject({
+    failure: { message: expect.stringMatching(/ambiguous.*set back by 3s/) }
+  })
+  expect(resolve(cluster, trueDate(cluster) - 100).ok).toBe(true)
+})
+
 test('a released client gets a map that it can read, and a range in which it refuses dates', () => {
   const cluster = startHealthy(1, { history: HISTORY, partitions: 1 })
   const refusesDates = (): boolean => {

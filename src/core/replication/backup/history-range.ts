@@ -1,4 +1,5 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { Corrected } from '../../../base/protocol/dates.ts'
 import { historyMsOf } from '../../../base/protocol/history.ts'
 import { encodeHistoryRange } from '../../../base/protocol/history-range.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -9,7 +10,11 @@ import { ok, type Responder } from '../replies.ts'
 
 interface RangeDeps {
   readonly host: ReplicaHost
-  readonly calendar: { measure(): void; readonly unrecordedOffsetMs: number | undefined }
+  readonly calendar: {
+    measure(): void
+    readonly corrections: Corrected['clockCorrections']
+    readonly unrecordedOffsetMs: number | undefined
+  }
   map(): ClusterMap | undefined
 }
 
@@ -27,7 +32,7 @@ export function serveHistoryRange(replica: Replica, deps: RangeDeps, responder: 
       // The log's time stands in while the node doubts its clock.
       time: time || replica.clock.peek(),
       isEnabled: map !== undefined && historyMsOf(map) > 0,
-      clockCorrections: deps.map()?.clockCorrections,
+      clockCorrections: deps.calendar.corrections,
       unrecordedOffsetMs: deps.calendar.unrecordedOffsetMs
     })
     responder.respond(ok(applied, body))

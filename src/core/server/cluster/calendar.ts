@@ -2,7 +2,13 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { PlacementChange } from '../../../base/protocol/cluster-operation.ts'
-import { clockOffsetOf, DATE_TOLERANCE_MS, isSameOffset } from '../../../base/protocol/dates.ts'
+import {
+  type Corrected,
+  clockOffsetOf,
+  DATE_TOLERANCE_MS,
+  isSameOffset,
+  withCorrection
+} from '../../../base/protocol/dates.ts'
 import { CLOCK_CORRECTIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Status } from '../../../base/protocol/node-messages.ts'
@@ -39,6 +45,8 @@ export class Calendar implements Part {
   readonly #readings = new Map<NodeId, { readonly offsetMs: number; readonly tick: number }>()
   /** Applies only while the map has the offset `recordedMs`. */
   #measured: { readonly offsetMs: number; readonly recordedMs: number } | undefined
+  /** The offsets that this process has used while the map had no correction. */
+  #remembered: Corrected = {}
   /** For how many ticks in a row a majority has had the measured offset. */
   #confirmations = 0
   #ticks = 0
@@ -68,6 +76,14 @@ export class Calendar implements Part {
     return measured?.recordedMs === this.recordedOffsetMs ? measured.offsetMs : undefined
   }
 
+  /**
+   * Those of the map. Without any, those that this process has seen, so that the dates of clocks
+   * that were wrong for a while are refused before cluster version 5 too.
+   */
+  get corrections(): Corrected['clockCorrections'] {
+    return this.#deps.map()?.clockCorrections ?? this.#remembered.clockCorrections
+  }
+
   onStatus(peer: NodeId, { wall, time }: Pick<Status, 'wall' | 'time'>): void {
     if (!time?.isKnown) return
     const before = this.#readings.get(peer)
@@ -94,8 +110,17 @@ export class Calendar implements Part {
     else if (before === recordedMs || Math.abs(offsetMs - before) > JITTER_MS_MAX)
       this.#measured = { offsetMs, recordedMs }
     if (!isSameOffset(this.offsetMs, before)) this.#confirmations = 0
-    if (this.offsetMs !== before) this.#deps.onChange()
+    if (this.offsetMs !== before) this.#onChange()
     return true
+  }
+
+  #onChange(): void {
+    const { offsetMs } = this
+    if (offsetMs === 0 || !isSameOffset(offsetMs, clockOffsetOf(this.#remembered))) {
+      const at = Math.max(0, this.#deps.time.now())
+      this.#remembered = withCorrection(this.#remembered, { at, offsetMs })
+    }
+    this.#deps.onChange()
   }
 
   /** What the leader of the system group should propose, if anything. */

@@ -1,14 +1,13 @@
 import { realTimers } from '../../../base/platform/system.ts'
+import { dateOfStamp } from '../../../base/protocol/dates.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
-import { timeOfStamp } from '../../../base/protocol/stamp.ts'
 import { bytesOfChange } from '../../../base/protocol/watch.ts'
 import type { FeedItem, FeedSpec } from '../../../client/operations/changes/change-feed.ts'
 import type { OpenFeed, Source } from '../../backend/backend.ts'
 import { typeOfChange } from '../change-json.ts'
-import type { Encoding } from '../url-keys.ts'
 import { FeedBudget } from './feed-budget.ts'
 import type { ResponseOutput } from './response-output.ts'
-import { dataOf, type EventPart, fieldsOf } from './watch-events.ts'
+import { dataOf, type EventFormat, type EventPart, fieldsOf } from './watch-events.ts'
 
 /** A feed needs a block of each partition. It may hold eight times what it reads ahead. */
 const READ_AHEAD_BYTES = { perPartition: 16 * 1024, min: 512 * 1024, max: 4 * 1024 * 1024 }
@@ -25,14 +24,14 @@ export const END_ID = 'end'
 
 interface FeedOptions {
   readonly partitions: number
-  readonly encoding: Encoding
+  readonly format: EventFormat
   readonly output: () => ResponseOutput
   readonly onUpdate: () => void
 }
 
 /** Each batch is one event, so a client that is cut off gets all of a transaction or none. */
 export function feedEvents(
-  { partitions, encoding, output, onUpdate }: FeedOptions,
+  { partitions, format, output, onUpdate }: FeedOptions,
   open: (limits: Pick<FeedSpec, 'sendPoll' | 'sendScan' | 'bufferBytes'>) => OpenFeed | undefined
 ): Source<EventPart> | undefined {
   let parts: Iterator<EventPart, undefined> | undefined
@@ -55,7 +54,7 @@ export function feedEvents(
   const beginEvent = (): EventPart | undefined => {
     if (parts !== undefined) budget.endGrant()
     const item = refusal === undefined ? feed.take() : undefined
-    parts = item && partsOf(item, encoding, feed.isComplete === true)
+    parts = item && partsOf(item, format, feed.isComplete === true)
     batchBytes = item?.changes.reduce((sum, change) => sum + bytesOfChange(change), 0) ?? 0
     count()
     return parts?.next().value
@@ -79,17 +78,18 @@ export function feedEvents(
 /** Encodes one change at a time, because JSON can be six times as large as the values. */
 function* partsOf(
   item: FeedItem,
-  encoding: Encoding,
+  format: EventFormat,
   isLast: boolean
 ): Generator<EventPart, undefined> {
-  const head = `event: ${item.type}\nid: ${item.cursor}\ndata: {"time":${timeOfStamp(item.stamp)}`
+  const time = dateOfStamp(format.map(), item.stamp)
+  const head = `event: ${item.type}\nid: ${item.cursor}\ndata: {"time":${time}`
   if (item.type === 'progress')
     yield [head, `,"staleness":${item.staleness},"waitingFor":[${item.waitingFor}]}\n\n`]
   else if (item.type !== 'changes') yield [head, '}\n\n']
   else {
     yield [head, ',"events":[']
     for (const [i, change] of item.changes.entries()) {
-      const fields = { type: typeOfChange(change), ...fieldsOf(change, encoding) }
+      const fields = { type: typeOfChange(change), ...fieldsOf(change, format) }
       yield [i === 0 ? '' : ',', dataOf(JSON.stringify(fields))]
     }
     yield [']}', '\n\n']

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realTimers } from '../../../base/platform/system.ts'
-import { timeOfStamp } from '../../../base/protocol/stamp.ts'
+import { type Corrected, dateOfStamp } from '../../../base/protocol/dates.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import type {
   OpenWatch,
@@ -47,10 +47,16 @@ export class LargeData {
 /** An event or a part of it. Its `data` follows its `head`. */
 export type EventPart = readonly [head: string, data: string | LargeData]
 
+export interface EventFormat {
+  readonly encoding: Encoding
+  /** The latest cluster map, which gives changes their dates. */
+  map(): Corrected | undefined
+}
+
 /** `onTaken` gets each change that is taken from `watch`, and undefined if none is left. */
 export function watchEvents(
   watch: OpenWatch,
-  encoding: Encoding,
+  format: EventFormat,
   onTaken: (change: WatchedChange | undefined) => void
 ): Source<EventPart> {
   return {
@@ -58,7 +64,7 @@ export function watchEvents(
     take: () => {
       const item = watch.take()
       if (item === undefined || item.type === 'change') onTaken(item?.change)
-      return item && formatEvent(item, encoding)
+      return item && formatEvent(item, format)
     },
     get failure() {
       return watch.failure
@@ -68,17 +74,17 @@ export function watchEvents(
 }
 
 /** The `data` of the result is the same for all watches. */
-function formatEvent(item: OpenWatchItem, encoding: Encoding): EventPart {
+function formatEvent(item: OpenWatchItem, format: EventFormat): EventPart {
   const { cursor } = item
   if (item.type === 'progress')
     return [`event: progress\nid: ${cursor}\n`, `data: {"staleness":${item.staleness}}\n\n`]
   // An EventSource ignores an event without data.
   if (item.type !== 'change') return [`event: ${item.type}\nid: ${cursor}\n`, 'data: {}\n\n']
   const { change } = item
-  const encoded = encodedChanges[encoding ?? 'text']
+  const encoded = encodedChanges[format.encoding ?? 'text']
   let data = encoded.get(change)
   if (data === undefined) {
-    const text = `data: ${JSON.stringify(fieldsOf(change, encoding))}\n\n`
+    const text = `data: ${JSON.stringify(fieldsOf(change, format))}\n\n`
     data = dataOf(text, () => encoded.delete(change))
     encoded.set(change, data)
   }
@@ -90,9 +96,9 @@ export function dataOf(text: string, forget = (): void => {}): string | LargeDat
   return text.length > COPIED_CHARACTERS_MAX ? new LargeData(text, forget) : text
 }
 
-export function fieldsOf(change: WatchedChange, encoding: Encoding): object {
+export function fieldsOf(change: WatchedChange, { encoding, map }: EventFormat): object {
   const { key, value, revision, expired, stamp, previous, previousLost } = change
-  const time = stamp ? timeOfStamp(stamp) : undefined
+  const time = stamp ? dateOfStamp(map(), stamp) : undefined
   const printed = { key, value, revision, expired, time, previous, previousLost }
   return changeJson(printed, encoding !== undefined)
 }

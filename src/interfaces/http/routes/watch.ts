@@ -55,7 +55,8 @@ export class WatchRoutes {
       const senders = { sendPoll, sendScan: output.send }
       return openAt(backend, { name: 'since', text, timeoutMs, onUpdate }, (since) => {
         const watch = backend.watch({ ...spec, ...senders, since }, onUpdate, traceOf(request))
-        return watch && watchEvents(watch, encoding, (change) => output.onTaken(change))
+        const format = { encoding, map: () => backend.map() }
+        return watch && watchEvents(watch, format, (change) => output.onTaken(change))
       })
     })
   }
@@ -75,8 +76,9 @@ export class WatchRoutes {
       const backend = this.#backend(request)
       const partitions = spec.groupsOf(backend.map()?.settings.partitions ?? 1).length
       const output = (): ResponseOutput => this.#outputOf(reply)
+      const format = { encoding, map: () => backend.map() }
       const open = (moments: Pick<FeedSpec, 'from' | 'until'>) =>
-        feedEvents({ partitions, encoding, output, onUpdate }, (limits) =>
+        feedEvents({ partitions, format, output, onUpdate }, (limits) =>
           backend.changes({ ...spec, ...limits, ...moments }, onUpdate, traceOf(request))
         )
       return openAt(backend, { name: 'since', text, timeoutMs, onUpdate }, (since) =>

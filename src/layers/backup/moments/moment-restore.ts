@@ -1,8 +1,8 @@
 import { BARRIERS_SINCE } from '../../../base/protocol/barrier.ts'
 import { equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { dateOfMoment } from '../../../base/protocol/dates.ts'
 import { errorOf, failure } from '../../../base/protocol/errors.ts'
-import { timeOfMoment } from '../../../base/protocol/moment.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { KeyMesh } from '../../../client/api.ts'
@@ -206,13 +206,13 @@ export class MomentRestore {
 
 export const isCopy = ({ selection }: Choice): boolean => !equalBytes(selection.from, selection.to)
 
-function notFound({ choices, stamp }: MomentRequest): Error {
+function notFound({ choices, map, stamp }: MomentRequest): Error {
   const missing = choices.map(({ selection, named }) =>
     named === undefined
       ? `no key that begins with ${quoteKey(selection.from)}`
       : `no ${describeScope(named.scope)} below ${JSON.stringify(named.store.source)}`
   )
-  const time = new Date(timeOfMoment(stamp)).toISOString()
+  const time = new Date(dateOfMoment(map, stamp)).toISOString()
   const message = `at ${time} there was ${missing.join(' and ')}; check the name and the time`
   return errorOf(failure('not_found', message))
 }
