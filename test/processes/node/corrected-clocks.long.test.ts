@@ -27,7 +27,13 @@ async function startCorrected(name: string, errorMs: number) {
   const node = sandbox.start(name, args, environment)
   const [http, seed] = [await node.ready(READY_MS_MAX), await node.listening()]
   const keymesh = async (...words: string[]): Promise<string> => {
-    const { code, stdout, stderr } = await runCommand([...words, '--seed', seed, '--timeout', '60s'])
+    const { code, stdout, stderr } = await runCommand([
+      ...words,
+      '--seed',
+      seed,
+      '--timeout',
+      '60s'
+    ])
     expect(code, stderr).toBe(0)
     return stdout.toString()
   }
@@ -46,7 +52,9 @@ function expectSince(start: number, date: unknown): void {
   expect(date).toBeLessThanOrEqual(Date.now() + 1_000)
 }
 
-async function firstEvent(url: string): Promise<{ readonly time: number; readonly events?: [{ time: number }] }> {
+async function firstEvent(
+  url: string
+): Promise<{ readonly time: number; readonly events?: [{ time: number }] }> {
   let text = ''
   for await (const chunk of (await fetch(url)).body ?? []) {
     text += Buffer.from(chunk)
@@ -88,14 +96,18 @@ test('all interfaces have right dates, also after a restore into another cluster
   expect(await fast.redis.call('hpexpiretime', 'h', 'fields', 2, 'a', 'b')).toEqual([expiresAt, -1])
 }, 240_000)
 
-test.each([-YEAR_MS, YEAR_MS])('a token ends on time if the clock was off by %d ms', async (ms) => {
-  using node = await startCorrected(`tokens${ms}`, ms)
-  await node.keymesh('role', 'add', 'web', '--read', 'home/')
-  const output = await node.keymesh('user', 'add', 'web', '--role', 'web', '--issuer')
-  const issuer = /km1_\S+/.exec(output)?.[0] ?? ''
-  const token = await issueToken(issuer, { subject: 'ann', read: ['home/'], ttl: 5_000 })
-  const headers = { authorization: `Bearer ${token}` }
-  const status = async () => (await fetch(`${node.http}/v1/kv/home/none`, { headers })).status
-  await expect.poll(status, { timeout: 4_000 }).toBe(404)
-  await expect.poll(status, { timeout: 10_000 }).toBe(401)
-}, 120_000)
+test.each([-YEAR_MS, YEAR_MS])(
+  'a token ends on time if the clock was off by %d ms',
+  async (ms) => {
+    using node = await startCorrected(`tokens${ms}`, ms)
+    await node.keymesh('role', 'add', 'web', '--read', 'home/')
+    const output = await node.keymesh('user', 'add', 'web', '--role', 'web', '--issuer')
+    const issuer = /km1_\S+/.exec(output)?.[0] ?? ''
+    const token = await issueToken(issuer, { subject: 'ann', read: ['home/'], ttl: 5_000 })
+    const headers = { authorization: `Bearer ${token}` }
+    const status = async () => (await fetch(`${node.http}/v1/kv/home/none`, { headers })).status
+    await expect.poll(status, { timeout: 4_000 }).toBe(404)
+    await expect.poll(status, { timeout: 10_000 }).toBe(401)
+  },
+  120_000
+)
