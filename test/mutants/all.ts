@@ -2,6 +2,7 @@ import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
+import { DATE_MUTANTS } from './dates.ts'
 import { FEED_MUTANTS } from './feed.ts'
 import { FILE_MUTANTS } from './files.ts'
 import { HEALTH_MUTANTS } from './health.ts'
@@ -73,6 +74,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...HISTORY_CHECK_MUTANTS,
   ...HTTP_HISTORY_MUTANTS,
   ...INSPECTION_MUTANTS,
+  ...DATE_MUTANTS,
   ...LOCK_MUTANTS,
   ...QUEUE_MUTANTS,
   ...BLOCK_MUTANTS,
