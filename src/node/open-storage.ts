@@ -17,7 +17,7 @@ import { awaitsTableRepair } from '../core/storage/checksums/table-repair.ts'
 import { openVerifiedLevel } from '../core/storage/checksums/verified-store.ts'
 import { makeDirectory, syncDirectoryNow } from '../core/storage/directory-sync.ts'
 import { releaseAll, releaseToStart } from '../core/storage/disk-reserve.ts'
-import { StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
+import { EntriesDamaged, StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { openFiles } from '../core/storage/files.ts'
 import { claimDataDirectory, hideFromGit } from './data-directory.ts'
 import { InvalidOptions } from './options.ts'
@@ -81,6 +81,7 @@ async function openWithReserve(data: string, limits: StoreOptions): Promise<Stat
 
 /** Corrects the advice to replace the node, if a restart is enough. The store must be closed. */
 export function diagnose<T>(data: string, fault: T): T | StoreNeedsRestart {
+  if (fault instanceof EntriesDamaged) return new StoreNeedsRestart(fault)
   const isRepairable = fault instanceof StoreDamaged && awaitsTableRepair(stateDirectory(data))
   return isRepairable ? new StoreNeedsRestart(fault) : fault
 }

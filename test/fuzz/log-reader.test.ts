@@ -14,8 +14,8 @@ import { byteCorruption, edgeInteger } from './corruption.ts'
 import { fuzz, isReplay } from './fuzz.ts'
 
 // For any file content, the log must either open or throw LogCorrupt. A log that opens must be
-// readable, accept appends, and open again unchanged or report a loss. The inputs are random bytes, and a valid log with
-// altered records whose checksums and sequence numbers are then repaired.
+// readable, accept appends, and open again unchanged or report a loss. The inputs are random bytes,
+// and a valid log with altered records whose checksums and sequence numbers are then repaired.
 
 const SEGMENT_BYTES = 600
 

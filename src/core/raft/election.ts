@@ -110,7 +110,9 @@ export function countOwnVote(core: Core, hardState: HardState): void {
   tallyVotes(core)
 }
 
-/** A replica that lacks lost entries can still win, if a quorum of others proves them uncommitted. */
+/**
+ * A replica that lacks lost entries can still win, if a quorum of others proves them uncommitted.
+ */
 const mayVoteForItself = ({ loss, log }: Core): boolean => covers(loss, log.last, log.lastTerm)
 
 /**

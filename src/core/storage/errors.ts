@@ -55,23 +55,23 @@ export class StoreDamaged extends DiskFault {
   }
 }
 
-/** LevelDB cannot go on with a damaged file, which is repaired when the store is opened again. */
+/** The node cannot go on with a damaged file, which is repaired when it is opened again. */
 export class StoreNeedsRestart extends DiskFault {
-  constructor(cause: StoreDamaged) {
+  constructor(cause: StoreDamaged | EntriesDamaged) {
     const advice = 'Start the node again with the same directory: it then repairs the file.'
     super(`${cause.problem}. ${advice}`, { cause, isDamage: true })
   }
 }
 
 /** A running node has read a damaged record. Its next start treats the entries as a hole. */
-export class EntriesDamaged extends StoreNeedsRestart {
+export class EntriesDamaged extends DiskFault {
   readonly problem: string
   readonly group: LogId
   /** The first entry that could not be read. */
   readonly index: number
 
   constructor({ problem }: LogCorrupt, group: LogId, index: number) {
-    super(new StoreDamaged(problem))
+    super(problem, { isDamage: true })
     this.problem = problem
     this.group = group
     this.index = index

@@ -94,7 +94,9 @@ export interface StoredRecord {
   readonly payload: Uint8Array
 }
 
-/** The intact records whose damage a later batch would tell from a torn write, even after a crash. */
+/**
+ * The intact records whose damage a later batch would tell from a torn write, even after a crash.
+ */
 export function syncedRecords({ disk }: Pick<SimulatedNode, 'disk'>): readonly StoredRecord[] {
   const durable = new Map(disk.list().map((name) => [name, disk.durable(name)]))
   const newest = newestBatch(durable)

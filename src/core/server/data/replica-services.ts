@@ -170,11 +170,14 @@ export function openReplicaServices(
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
     trimming.tick(now)
   }
-  const scans = new Scans(host, cache)
-  const backupReads = new BackupReads()
   const histories = new SavedHistories({ ...options, host, map: deps.map })
   const checks = createChecks({ host, cache, flusher, damaged, space, ...transfers }, options, deps)
-  const readers = { scans, backupReads, staleness, histories }
+  const readers = {
+    scans: new Scans(host, cache),
+    backupReads: new BackupReads(),
+    staleness,
+    histories
+  }
   return { log, cache, host, flusher, ...transfers, ...readers, ...checks, damaged, space, tick }
 }
 

@@ -1,6 +1,8 @@
 /** Checkpoints may add this share to the log. */
 const SHARE = 1 / 16
-/** They may also take this much for each flush that follows a change, so that an idle log gets one. */
+/**
+ * They may also take this much for each flush that follows a change, so that an idle log gets one.
+ */
 const BYTES_PER_FLUSH = 1024
 
 /** Limits the checkpoints within a segment, because those of a node with many logs are large. */

@@ -7,8 +7,9 @@ import { pick } from '../draws.ts'
 import { DurableStates } from '../durable-states.ts'
 import type { SimulatedNode } from '../node.ts'
 
-// Damage that costs a node nothing, so that any number of nodes may get it, and no invariant exempts
-// them. The node must be down. Each function returns whether it has found a record to damage.
+// Damage that costs a node nothing, so that any number of nodes may get it, and no invariant
+// exempts them. The node must be down. Each function returns whether it has found a record to
+// damage.
 
 const SECTOR_BYTES = [512, 4096] as const
 

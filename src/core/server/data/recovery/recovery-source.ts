@@ -152,8 +152,8 @@ const compareRanks = (a: Pick<StoredReplica, 'rank'>, b: Pick<StoredReplica, 'ra
   a.rank.map((own, i) => own - (b.rank[i] ?? 0)).find((one) => one !== 0) ?? 0
 
 /**
- * Whether one of `all` has or had entries that `taken` lacks. A log whose end is unknown counts like
- * a disk that was not given, unless all are like that.
+ * Whether one of `all` has or had entries that `taken` lacks. A log whose end is unknown counts
+ * like a disk that was not given, unless all are like that.
  */
 export function isBehind(taken: StoredReplica, all: readonly StoredReplica[]): boolean {
   const isKnown = ({ lostRank }: StoredReplica): boolean => lostRank?.at(-1) !== UNKNOWN_INDEX

@@ -292,7 +292,8 @@ export class LocalReplicas implements LogListener, PartitionOwners {
 
   /**
    * Checks whether replicas that the map omits were removed from their groups: local ones, and
-   * those whose term a local one waits for. The query goes to all nodes, because this node may not know the groups' current members.
+   * those whose term a local one waits for. The query goes to all nodes, because this node may not
+   * know the groups' current members.
    */
   #sendRemovalQueries(): void {
     const queries: RemovalQuery[] = []

@@ -73,7 +73,10 @@ export class Losses {
     return lossBeyond(this.#losses.get(group), { lastIndex, lastTerm, commit: applied })
   }
 
-  /** The error that ends the node if entries of `replica` are lost, and no other replica can have them. */
+  /**
+   * The error that ends the node if entries of `replica` are lost, and no other replica can have
+   * them.
+   */
   refusalOf({ id, group, raft, locations }: LogReplica): UnusableData | undefined {
     const members = [...raft.configuration.members, ...locations.placement.members]
     const hasPeer = members.some(({ replica, voter }) => voter && replica !== id)
