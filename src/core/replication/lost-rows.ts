@@ -5,13 +5,13 @@ import { partsOf } from '../../base/protocol/operations.ts'
 import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Work } from '../../base/protocol/transaction.ts'
 import { isWithin } from '../../base/protocol/watch.ts'
-import { resultUnlessDamaged, runUnlessDamaged } from '../state/damage.ts'
-import { partNeededBy } from '../state/keys.ts'
+import { runUnlessDamaged } from '../state/damage.ts'
+import { type KeyRecord, partNeededBy } from '../state/keys.ts'
 import { mayCopy } from '../state/lost-record.ts'
 import type { Quarantine } from '../state/quarantine.ts'
 import { dataLookup } from '../state/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
-import type { ReplicaView } from './replica-view.ts'
+import type { LogView, ReplicaView } from './replica-view.ts'
 import { type ReplyContent, rejected } from './replies.ts'
 
 // Decides which requests need a row in quarantine. Views ask for reads, and `refusalOf` for writes.
@@ -26,7 +26,19 @@ export interface Lost {
   readonly isForHistory?: boolean
 }
 
-interface WrittenReplica extends ReplicaView {
+/** The members of PeekView that the rules use. */
+interface KeyView {
+  peek(key: Uint8Array): KeyRecord | undefined
+  peekHead(key: Uint8Array, time?: number): KeyRecord | undefined
+}
+
+interface Partition {
+  readonly state: StateMachine
+  tryPeek(): KeyView | undefined
+}
+
+export interface GuardedReplica extends ReplicaView, Partition {
+  readonly log: LogView & { get(group: GroupId): Partition | undefined }
   readonly clusterVersion: number
 }
 
@@ -38,18 +50,17 @@ const lostIn = ({ group }: StateMachine, key?: Uint8Array): Lost => ({
   ...(key && { key })
 })
 
-export function lossOfKey(state: StateMachine, key: Uint8Array): Lost | undefined {
+export function lossOfKey(state: StateMachine, view: KeyView, key: Uint8Array): Lost | undefined {
   const { quarantine } = state
   if (quarantine === undefined) return undefined
   const isLost = quarantine.valueAt(dataLookup(key)) !== undefined
-  return isLost || (quarantine.hasUnknownKeys && !headOf(state, key))
+  return isLost || (quarantine.hasUnknownKeys && !headOf(view, key))
     ? lostIn(state, key)
     : undefined
 }
 
 /** The head of the stored record, even if it has expired. */
-const headOf = ({ transactions }: StateMachine, key: Uint8Array) =>
-  resultUnlessDamaged(() => transactions.read(key, Number.NEGATIVE_INFINITY, 'head'))
+const headOf = (view: KeyView, key: Uint8Array) => view.peekHead(key, Number.NEGATIVE_INFINITY)
 
 /**
  * Rejects a write that needs a lost row. It first reads the values that the write needs, so that
@@ -57,7 +68,7 @@ const headOf = ({ transactions }: StateMachine, key: Uint8Array) =>
  * the write only replaces.
  */
 export function lostRowRefusal(
-  replica: WrittenReplica,
+  replica: GuardedReplica,
   operation: Operation,
   readsHeads: boolean
 ): ReplyContent | undefined {
@@ -67,10 +78,11 @@ export function lostRowRefusal(
   const isTransaction = operation.type === 'transact'
   let loss = state.quarantine && lossInOperation(state, operation, clusterVersion)
   for (const [i, work] of partsOf(operation).entries()) {
-    const part = isTransaction ? log.states.get(operation.parts[i]?.group as GroupId) : state
-    if (part === undefined) continue
-    if (part.quarantine) loss ??= lossInWork(part, work, clusterVersion)
-    if (loss === undefined && !isReadable(part, work, readsHeads)) return replica.notLeader()
+    const part = isTransaction ? log.get(operation.parts[i]?.group as GroupId) : replica
+    const view = part?.tryPeek()
+    if (part === undefined || view === undefined) continue
+    if (part.state.quarantine) loss ??= lossInWork(part.state, view, work, clusterVersion)
+    if (loss === undefined && !isReadable(view, work, readsHeads)) return replica.notLeader()
   }
   const quarantine = loss?.isForHistory && log.states.get(loss.group)?.quarantine
   if (!quarantine) return loss && lossRejection(replica, loss)
@@ -79,12 +91,12 @@ export function lostRowRefusal(
   return rejected('not_leader', 'the history is being dropped, because the old value is damaged')
 }
 
-function isReadable({ transactions }: StateMachine, work: Work, readsHeads: boolean): boolean {
+function isReadable(view: KeyView, work: Work, readsHeads: boolean): boolean {
   const isReadableItem = (item: Work['checks' | 'writes'][number]): boolean => {
     if (item.type === 'range' || item.type === 'lock') return true
     const part = partNeededBy(item)
     if (part === 'head' && !readsHeads) return true
-    return runUnlessDamaged(() => transactions.read(item.key, 0, part))
+    return runUnlessDamaged(() => (part === 'head' ? view.peekHead(item.key) : view.peek(item.key)))
   }
   return work.checks.every(isReadableItem) && work.writes.every(isReadableItem)
 }
@@ -117,22 +129,33 @@ function lossInOperation(state: StateMachine, operation: Operation, version: num
   }
 }
 
-function lossInWork(state: StateMachine, work: Work, version: number): Lost | undefined {
+function lossInWork(
+  state: StateMachine,
+  view: KeyView,
+  work: Work,
+  version: number
+): Lost | undefined {
   for (const item of [...work.checks, ...work.writes]) {
     if (item.type === 'lock') continue
-    const loss = item.type === 'range' ? lossOfAnyKey(state) : lossInItem(state, item, version)
+    const loss =
+      item.type === 'range' ? lossOfAnyKey(state) : lossInItem(state, view, item, version)
     if (loss !== undefined) return loss
   }
   return undefined
 }
 
-function lossInItem(state: StateMachine, item: KeyItem, version: number): Lost | undefined {
+function lossInItem(
+  state: StateMachine,
+  view: KeyView,
+  item: KeyItem,
+  version: number
+): Lost | undefined {
   const quarantine = state.quarantine as Quarantine
   const { key, type } = item
-  const loss = lossOfKey(state, key)
+  const loss = lossOfKey(state, view, key)
   if (quarantine.forbidsAbsence) {
     // A later entry would find the key absent if this one deleted it, or if its lease ended.
-    const mayVanish = type === 'delete' || headOf(state, key)?.lease !== undefined
+    const mayVanish = type === 'delete' || headOf(view, key)?.lease !== undefined
     if (mayVanish) return loss ?? lostIn(state)
   }
   if (loss === undefined) return undefined

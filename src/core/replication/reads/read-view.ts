@@ -35,7 +35,9 @@ export interface PeekView {
   readonly position: number
   /** The stored record, unless it has expired by `time`, which defaults to the last entry's. */
   peek(key: Uint8Array, time?: number): KeyRecord | undefined
-  /** For a hint: like `peek`, but the value is incomplete, and a row in quarantine does not throw. */
+  /**
+   * For a hint: like `peek`, but the value is incomplete, and a row in quarantine does not throw.
+   */
   peekHead(key: Uint8Array, time?: number): KeyRecord | undefined
   /** Ask before an answer relies on `peek`, which may miss a key whose name is damaged. */
   lossOf(key: Uint8Array): Lost | undefined
@@ -43,7 +45,8 @@ export interface PeekView {
   pendingSince(key: Uint8Array): number | undefined
   /**
    * Reads a page of rows as of this call. `done` gets undefined if the replica is damaged or
-   * removed meanwhile, or if the page needs a row that is `lost`. It is not called if the node stops.
+   * removed meanwhile, or if the page needs a row that is `lost`. It is not called if the node
+   * stops.
    */
   range(options: RangeOptions, done: OnRange): void
 }
@@ -130,7 +133,7 @@ export class PartitionView implements ReadView {
   }
 
   lossOf(key: Uint8Array): Lost | undefined {
-    return lossOfKey(this.#replica.state, key)
+    return lossOfKey(this.#replica.state, this, key)
   }
 
   pendingSince(key: Uint8Array): number | undefined {

@@ -1,16 +1,16 @@
 import { BARRIERS_SINCE } from '../../../base/protocol/barrier.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
 import { upgradeRequiredMessage } from '../../../base/protocol/formats.ts'
-import { lostRowRefusal } from '../lost-rows.ts'
+import { type GuardedReplica, lostRowRefusal } from '../lost-rows.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
 import { diskSpaceRejection, type SpaceDeps, type WrittenPartition } from './disk-space.ts'
 import { touchRejection } from './touched-values.ts'
 
-interface RefusingReplica extends WrittenPartition {
-  readonly log: WrittenPartition['log'] & Parameters<typeof touchRejection>[2]
-  readonly clusterVersion: number
-  readonly writes: { readonly lacksVoter: boolean }
-}
+type RefusingReplica = WrittenPartition &
+  GuardedReplica & {
+    readonly log: Parameters<typeof touchRejection>[2]
+    readonly writes: { readonly lacksVoter: boolean }
+  }
 
 export interface RefusalDeps extends SpaceDeps {
   /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */

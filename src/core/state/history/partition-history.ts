@@ -210,8 +210,8 @@ export class PartitionHistory implements ChangeRecorder {
   }
 
   /**
-   * Ends the open block. Only a command may do so, or the replicas would differ. `hash` replaces the
-   * block's own in the checksum of the history.
+   * Ends the open block. Only a command may do so, or the replicas would differ. `hash` replaces
+   * the block's own in the checksum of the history.
    */
   seal(hash?: ItemHash): void {
     const { open, checksum } = this.#head

@@ -53,8 +53,8 @@ interface TableRepair {
  * Makes damaged tables usable for LevelDB. A damaged index, filter or footer is built anew. A data
  * block on which LevelDB would fail is emptied, and its checksum stays wrong, which tells the node
  * to repair its rows. A table that is missing or shortened is reduced to what is left, and the
- * verification of the rows then finds the loss. The store must be closed, because LevelDB caches blocks and errors. Resolves
- * to whether any data block is damaged.
+ * verification of the rows then finds the loss. The store must be closed, because LevelDB caches
+ * blocks and errors. Resolves to whether any data block is damaged.
  */
 export async function repairTables(directory: string, logger = silentLogger): Promise<boolean> {
   const { hasDamagedRows, unusable } = inspectStore(directory)
@@ -135,7 +135,8 @@ function eraseUnsafeBlocks(directory: string, file: Uint8Array, table: TableFile
 
 /**
  * The table keeps its number, which orders those of level 0. The manifest is replaced first: after
- * a crash between the two steps, the old file does not have the new size, and is repaired once more.
+ * a crash between the two steps, the old file does not have the new size, and is repaired once
+ * more.
  */
 function replaceTable(directory: string, number: number, logger: Logger): void {
   const manifestName = currentManifest(directory)
