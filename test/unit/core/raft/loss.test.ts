@@ -68,7 +68,7 @@ function damagesOf(count: number): readonly Damage[][] {
 /** Replica 1 commits a write on `holders`, and then all replicas restart. */
 function afterDamage(holders: readonly ReplicaId[], damages: readonly Damage[]): Group {
   const group = newGroup(damages.length)
-  expect(elect(group, 1, holders)).toBe(true)
+  expect(elect(group, 1, [...group.nodes.keys()])).toBe(true)
   group.propose(1, 'write')
   exchange(group, holders)
   expect(group.node(1).state.items).toEqual(['write'])
