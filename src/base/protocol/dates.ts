@@ -50,10 +50,11 @@ export const shiftedExpiry = (expiresAt: number, byMs: number): number =>
 export const isSameOffset = (a: number, b: number): boolean => Math.abs(a - b) <= DATE_TOLERANCE_MS
 
 /** Returns text such as "20m behind the wall clocks", of which cluster time is the subject. */
-export const describeOffset = (offsetMs: number): string =>
-  isSameOffset(offsetMs, 0)
-    ? 'in step with the wall clocks'
-    : `${formatRoundedDuration(Math.abs(offsetMs))} ${offsetMs < 0 ? 'ahead of' : 'behind'} the wall clocks`
+export function describeOffset(offsetMs: number): string {
+  if (isSameOffset(offsetMs, 0)) return 'in step with the wall clocks'
+  const direction = offsetMs < 0 ? 'ahead of' : 'behind'
+  return `${formatRoundedDuration(Math.abs(offsetMs))} ${direction} the wall clocks`
+}
 
 export function withCorrection<T extends Corrected>(
   cluster: T,

@@ -191,8 +191,8 @@ class BlockReader {
     if (version >= FORMAT_VERSION.keys && version <= FORMAT_VERSION.corrected) return version
     throw new InvalidBackup(
       `${name} has format version ${version} at byte ${MAGIC.length}; this KeyMesh reads up ` +
-        `to version ${FORMAT_VERSION.corrected}. Use the version of KeyMesh that wrote the file, or ` +
-        'a newer one'
+        `to version ${FORMAT_VERSION.corrected}. Use the version of KeyMesh that wrote the file, ` +
+        'or a newer one'
     )
   }
 

@@ -69,7 +69,7 @@ test('a correction survives a reboot of all machines, and drift needs no second 
   expect(poll(cluster).map.clockCorrections).toHaveLength(1)
 })
 
-test('a cluster of version 4 has the right date at once, and converts dates after the upgrade', () => {
+test('version 4 has the right date at once, and converts dates after the upgrade', () => {
   const cluster = startHealthy(3, { version: 4, history: HISTORY, partitions: 1 })
   for (const node of cluster.nodes) node.setClock(HOUR_MS)
   restartUpdated(cluster)

@@ -119,8 +119,9 @@ function stampIn(range: HistoryRange, { map, at }: RangeQuery): Stamp | Failure 
   const stamp = at instanceof Date ? momentAt(clusterTimeOf(range, at.getTime())) : cursor?.stamp
   if (stamp === undefined || (cursor && !map.clusterId.startsWith(cursor.cluster)))
     return refusal('the cursor belongs to another cluster')
+  const date = cursor ? dateOfMoment(range, stamp) : Number(at)
   const explain = (problem: string): string =>
-    `${isoTime(cursor ? dateOfMoment(range, stamp) : Number(at))} is ${problem}; ${describeRange(range)}`
+    `${isoTime(date)} is ${problem}; ${describeRange(range)}`
   const reason = at instanceof Date && ambiguityOf(at.getTime(), range, map.clusterVersion)
   if (reason)
     return refusal(explain(`ambiguous, because ${reason}; use a cursor, or a duration such as 10m`))

@@ -12,15 +12,13 @@ import {
 import { CLOCK_CORRECTIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Status } from '../../../base/protocol/node-messages.ts'
-import type { Part } from '../part.ts'
 import type { ClusterClock } from './cluster-clock.ts'
-import { STATUS_MS } from './status-exchange.ts'
 
 /** A reading is discarded after this many ticks without a new one. */
 const SILENT_TICKS_MAX = 2
 /** Longer than a reading lasts, so that no clock counts with what it showed earlier. */
 const CONFIRMATION_TICKS = SILENT_TICKS_MAX + 1
-/** An unrecorded offset ignores smaller changes, so that an expiry date reads back as it was set. */
+/** An unrecorded offset ignores smaller changes, so that expiry dates read back as set. */
 const JITTER_MS_MAX = DATE_TOLERANCE_MS / 10
 
 interface CalendarDeps {
@@ -38,8 +36,7 @@ interface CalendarDeps {
  * a new offset, and always before cluster version 5, the node uses the one that it has measured.
  * While no majority agrees, the offset stays as it is.
  */
-export class Calendar implements Part {
-  readonly everyMs = STATUS_MS
+export class Calendar {
   readonly #deps: CalendarDeps
   /** The wall clock of each peer minus its cluster time. No network delay affects that. */
   readonly #readings = new Map<NodeId, { readonly offsetMs: number; readonly tick: number }>()
@@ -92,6 +89,7 @@ export class Calendar implements Part {
     if (before === undefined || !isSameOffset(before.offsetMs, offsetMs)) this.measure()
   }
 
+  /** Call it once per status interval. */
   tick(): void {
     this.#ticks++
     for (const [peer, { tick }] of this.#readings) {

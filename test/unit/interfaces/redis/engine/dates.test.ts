@@ -23,12 +23,15 @@ describe.each([-20_000, 20 * YEAR_MS, -20 * YEAR_MS])(
   (offsetMs) => {
     test.each([
       `set k v pxat ${SOON}; pttl k; pexpiretime k; expiretime k`,
-      `set k v; expireat k ${SOON / 1_000}; pttl k; pexpireat k ${SOON - 1} gt; getex k pxat ${DATE}; get k`,
+      `set k v; expireat k ${SOON / 1_000}; pttl k; pexpireat k ${SOON - 1} gt`,
+      `set k v; getex k pxat ${DATE}; get k`,
       'set k v ex 9; pexpiretime k; pexpireat k 1; exists k',
       'set k v; pexpireat k 9223372036854775807; pexpire k 9223372036854775807; exists k',
-      `hset h a 1 b 2; hpexpireat h ${SOON} fields 1 a; hpttl h fields 1 a; hpexpiretime h fields 1 a`,
+      `hset h a 1 b 2; hpexpireat h ${SOON} fields 1 a; hpttl h fields 1 a`,
+      'hset h a 1; hexpire h 9 fields 1 a; hpexpiretime h fields 1 a',
       `hset h a 1 b 2; hexpireat h 1 fields 1 a; hsetex h pxat 1 fields 1 c 3; hgetall h`,
-      `${STREAM}; xclaim s g d 0 ${DATE}-0 time ${DATE - 7}; xpending s g - + 1; xinfo stream s full`,
+      `${STREAM}; xclaim s g d 0 ${DATE}-0 time ${DATE - 7}; xpending s g - + 1`,
+      `${STREAM}; xinfo stream s full`,
       `${STREAM}; dump s`,
       'hset h a 1 b 2; hexpire h 9 fields 1 a; dump h'
     ])('the replies are those without it: %s', (script) => {
