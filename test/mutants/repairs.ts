@@ -94,8 +94,8 @@ export const REPAIR_MUTANTS: readonly Mutant[] = [
     to: ''
   }),
   quarantineMutant('M2705', 'a leader proposes a write that needs a lost value', {
-    file: 'src/core/replication/writes/leader-writes.ts',
-    from: '    if (lostRow !== undefined) return lostRow\n',
+    file: 'src/core/replication/writes/refusals.ts',
+    from: '    lostRowRefusal(replica, operation, writes.lacksVoter) ??\n',
     to: ''
   }),
   {

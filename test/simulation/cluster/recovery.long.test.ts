@@ -289,7 +289,8 @@ test.each([1, PARTITIONS])(
     // Reopening the store moves its log into tables.
     survivor.store.attach(fixture.sim.spawn('rot'))
     survivor.store.crash(random)
-    const isInFirst = (key: Uint8Array): boolean => groupOfStateKey(key) === 1
+    const isInFirst = (key: Uint8Array): boolean =>
+      groupOfStateKey(key) === 1 && subKeyOf(key)[0] === META_KEY[0]
     expect(survivor.store.damageTable(random, ['value'], isInFirst)).toBe(true)
     const { partitions } = recover(fixture, 1)
     expect(partitions.map(({ lost = '', differed }) => [lost, differed])).toEqual([
@@ -321,9 +322,8 @@ function corruptRow(
 }
 
 test.each([
-  ['key', 1],
-  ['key', 2],
-  ['meta', 1]
+  ['meta', 1],
+  ['meta', 2]
 ] as const)('a shared log is replayed despite a corrupt %s row in group %i', (row, corrupt) => {
   const fixture = new RecoveryFixture('damaged and shared')
   fixture.boot(1, 2, 3)
@@ -379,7 +379,7 @@ test('a merge is replayed although the host of its source is corrupt', () => {
   for (const node of fixture.nodes) node.kill()
   survivor.store.restore(flushed)
   survivor.store.delayMs = 0
-  corruptRow(survivor, fixture, source, 'key')
+  corruptRow(survivor, fixture, source, 'meta')
   recover(fixture, 1)
   fixture.boot(1)
   const client = fixture.client(1)

@@ -130,6 +130,6 @@ test.each([
   node.markDiskLost('a damaged key')
   const reports = bootWithVerification(node, isInherited)
   cluster.run(1_000)
-  expect(node.server?.membership.identity.quarantined).toHaveLength(1)
+  expect(node.fault?.message).toMatch(/is damaged.*No other replica can repair it/)
   expect(reports).toEqual(expected)
 })

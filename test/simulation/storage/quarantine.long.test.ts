@@ -196,7 +196,7 @@ test('a put succeeds although it is the first to meet the lost value', () => {
 
 test('a write that is the first to need the lost value is not committed', () => {
   const fixture = new LossFixture(LARGE)
-  expect(fixture.mutate('touch')).toContain(`unavailable: the value of "${fixture.key}"`)
+  expect(fixture.mutate('touch')).toContain(`the value of "${fixture.key}" is damaged`)
   fixture.data.write(keysIn(2).slice(1), 'second')
   fixture.expectRepair()
 })
@@ -228,6 +228,7 @@ test.each<RowDamage>(['value', 'key'])(
     expect(fixture.scan(true)).toContain('unavailable: the request may need a key of partition 1')
     expect(fixture.mutate('delete')).toContain(`unavailable: "${key}" may be a key of partition 1`)
     for (const other of keysIn(2).slice(1)) fixture.data.calls.get(other)
+    fixture.data.calls.finish()
     fixture.data.write([...keysIn(1), ...keysIn(2).slice(1), ...keysIn(3)], 'second')
     expect(fixture.marks).toEqual(marks)
     expect(fixture.expectRepair()).toBe(0)

@@ -79,7 +79,8 @@ export class BackupReads {
       reply({ type: 'rewinding', blocks: this.#blocksLeft(backup, history) })
     else if (backup.rewoundTo > 0) responder.respond(rejected('compacted', MOMENT_DROPPED))
     else if (query.type === 'cut') send(backups.cutOf(backup))
-    else if (lost !== undefined) responder.respond(lossRejection(replica, lost))
+    else if (lost?.key && startsWith(lost.key, backup.prefix))
+      responder.respond(lossRejection(replica, lost))
     else if (!isWithin(replica, backup, query)) responder.respond(OUTSIDE)
     else if (query.type === 'keys')
       responder.respond(rowsReply(applied.index, encodeRowsOfKeys(backups, backup, query.keys)))
@@ -140,7 +141,7 @@ export class BackupReads {
 function lossAtCut({ replica, view }: BackupRead, backup: OpenBackup, query: DataQuery) {
   const keys = query.type === 'keys' ? query.keys : query.owner ? [query.owner.key] : []
   for (const key of keys) {
-    const lost = startsWith(key, backup.prefix) ? view.lossOf(key) : undefined
+    const lost = view.lossOf(key)
     if (lost && !replica.state.backups.hasSaved(backup, dataKey(key))) return lost
   }
   return undefined
