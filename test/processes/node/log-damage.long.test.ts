@@ -53,7 +53,7 @@ test(
   async () => {
     await using sandbox = new NodeSandbox()
     const cluster = await damagedCluster(sandbox)
-    await Promise.all([0, 1, 2].map((i) => cluster.restart(i)))
+    await cluster.restartExited()
     await expectValues(cluster.urls[0])
   },
   TEST_MS_MAX
