@@ -5,6 +5,7 @@ import { DATA_PREFIX } from '../../../src/core/state/row-keys.ts'
 import { RecordReader } from '../../../src/core/storage/log/log-records.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { verifiableRanges } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { IS_LONG } from '../../scale.ts'
@@ -92,8 +93,10 @@ test('detects damage in the newest batch once it is recorded as durable', () => 
   expect(put(cluster, 'key', 'value')).toBe(true)
   victim.stop()
   cluster.runTo(10_000, () => victim.server === undefined)
-  const { name, ends } = recordEnds(victim)
-  victim.disk.spoil(name, (ends.at(-1) ?? 0) - 4, Uint8Array.of(7, 7, 7, 7))
+  // A checkpoint follows the last flush, and would prove the damage by itself.
+  const { name = '', to = 0 } = verifiableRanges(victim).recorded.at(-1) ?? {}
+  victim.disk.truncateAtRest(name, to)
+  victim.disk.spoil(name, recordEnds(victim).ends.at(-2) ?? 0, new Uint8Array(36))
   victim.markDiskLost('rot')
   victim.boot()
   expectRefused(fixture, /had already been synced/)
