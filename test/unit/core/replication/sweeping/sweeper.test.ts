@@ -39,6 +39,7 @@ class Group {
       clock: { peek: () => NOW },
       state: {
         chunks: {},
+        barriers: { all: [] },
         expiries: { soonest: 0, schedule: expectIn },
         transactions: { holderOf: (key: Uint8Array) => isHeld(utf8Text(key) ?? '') || undefined }
       },
