@@ -20,8 +20,8 @@ const contentOf = (key: string, bytes = VALUE_BYTES): string => key.padEnd(bytes
 const forAll = (call: (key: string) => Promise<unknown>) => Promise.all(KEYS.map(call))
 const seed = (): string => expect.getState().currentTestName ?? ''
 
-async function fill({ clients: [kv], runtime }: Program, bytes = VALUE_BYTES): Promise<KeyMesh> {
-  for (const key of KEYS) await kv.put(key, contentOf(key, bytes))
+async function fill({ clients: [kv], runtime }: Program): Promise<KeyMesh> {
+  for (const key of KEYS) await kv.put(key, contentOf(key))
   await runtime.sleep(WAIT_MS)
   return kv
 }
@@ -90,14 +90,15 @@ test('deletes need neither memory nor spill files for their copies', () =>
 test('touches do not pile up in the history of watches, and spare those of other keys', () => {
   const limits = { nodeHistoryBytesMax: MIB }
   return runProgram(seed(), { ...ONE_LOG, limits }, async (program) => {
-    const kv = await fill(program, 1_000_000)
+    const [kv] = program.clients
+    await kv.put('key', contentOf('key', 1_000_000))
     const watch = await kv.watch({ prefix: 'other' })
     const firstKey = (async () => {
       for await (const event of watch) if (event.type !== 'progress') return event.key
       return undefined
     })()
     await program.runtime.sleep(100)
-    await forAll((key) => kv.touch(key, 3_600_000))
+    await Promise.all(Array.from({ length: 100 }, () => kv.touch('key', 3_600_000)))
     await kv.put('other', 'value')
     expect(await firstKey).toBe('other')
   })
