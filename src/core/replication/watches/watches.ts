@@ -132,9 +132,12 @@ export class Watches {
   }
 
   get historySize(): { readonly changes: number; readonly bytes: number } {
-    let changes = 0
-    for (const { history } of this.#histories.values()) changes += history.count
-    return { changes, bytes: this.#memory.bytes }
+    const size = { changes: 0, bytes: 0 }
+    for (const { history } of this.#histories.values()) {
+      size.changes += history.count
+      size.bytes += history.bytes
+    }
+    return size
   }
 
   /**
