@@ -161,3 +161,25 @@ test('a regrouping ends when only moves to a low disk remain, and those follow l
   cluster.run(30_000)
   expect(placementOf(cluster)).toMatchObject({ waiting: [], isSettled: true })
 })
+
+test('the time that a removal promises is close to the time that it takes', () => {
+  const cluster = startSettled(4, { clients: 1 })
+  const remove = { type: 'remove', node: 'node4' } as const
+  putLargeValues(cluster)
+  expect(requestChange(cluster, { type: 'set', settings: { moveBytesPerSecond: 65_536 } })).toBe('')
+  cluster.run(12_000)
+  expect(requestChange(cluster, remove)).toBe('')
+  const progress = new MoveProgress()
+  const promisedEnds: number[] = []
+  const startedAt = cluster.sim.now
+  for (let now = startedAt; now < startedAt + 120_000; now = cluster.sim.now) {
+    const placement = placementOf(cluster)
+    if (placement.view.moving.length + placement.waiting.length === 0) break
+    const [, seconds] =
+      /% of the data copied, about (\d+)s left/.exec(progress.describe(placement, now)) ?? []
+    if (seconds !== undefined) promisedEnds.push(now + 1_000 * Number(seconds) - startedAt)
+    cluster.run(1_000)
+  }
+  expect(promisedEnds.length).toBeGreaterThan(0)
+  for (const ms of promisedEnds) expect(ms / (cluster.sim.now - startedAt)).toBeCloseTo(1, 0)
+})

@@ -162,6 +162,19 @@ test('so it does if the log is split meanwhile', () => {
   fixture.until(() => logsOn(fixture.small).length === 2)
 })
 
+test('a snapshot may take the room of the last MiB of history', () => {
+  const fixture = new Fixture({ limits: { ...LIMITS, logEntriesKept: 0 } })
+  const { small, cluster } = fixture
+  const { catchUpBytesMin } = serverOf(small).diskMonitor
+  limitStore(small, catchUpBytesMin + LOW / 16)
+  small.kill(false)
+  fixture.record(LOW / 2)
+  small.boot()
+  cluster.run(5_000)
+  fixture.until(() => serverOf(small).health.report.lagging.length === 0, 120_000)
+  expect(fixture.historyBytes).toBeLessThan(MIB)
+})
+
 test('a node replays what it missed if that fits', () => {
   const fixture = new Fixture()
   fixture.miss(1.5 * LOW)
