@@ -74,6 +74,12 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.instance }} is almost full"
 
+      - alert: KeyMeshHistoryDropped
+        expr: increase(keymesh_history_dropped_bytes_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has dropped history early, because a disk lacked space"
+
       - alert: KeyMeshSlowDisk
         expr: >-
           histogram_quantile(0.99,

@@ -152,6 +152,12 @@ const CASES: Readonly<Record<string, Case>> = {
     summary: 'the disk of a is almost full',
     at: '2m'
   },
+  KeyMeshHistoryDropped: {
+    series: gauge('keymesh_history_dropped_bytes_total', 1),
+    labels: NODE,
+    summary: 'a has dropped history early, because a disk lacked space',
+    at: '2m'
+  },
   KeyMeshSlowDisk: {
     series: {
       [`keymesh_log_sync_duration_seconds_bucket{${OF},le="0.1"}`]: '0+10x80',
