@@ -129,7 +129,7 @@ export const HEALTH_MUTANTS: readonly Mutant[] = [
     id: 'M2653',
     detectedBy: STATUS,
     description: 'a zone with a majority goes unreported',
-    edits: [{ file: 'src/core/placement/advice.ts', from: ', ...zoneWarnings(view)', to: '' }]
+    edits: [{ file: 'src/core/placement/advice.ts', from: '...zoneWarnings(view),', to: '' }]
   },
   {
     id: 'M2654',

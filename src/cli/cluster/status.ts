@@ -330,8 +330,7 @@ export function partitionsResult(status: ClusterStatus): CommandResult {
 export function summarize(status: ClusterStatus): Summary {
   const { clusterId, epoch, settings, partitions, moves, system } = status
   const nodes = status.nodes.filter(({ state }) => state !== 'removed')
-  const groups = [system, ...partitions]
-  const holders = new Set(groups.flatMap(({ replicas }) => replicas.map(({ node }) => node)))
+  const holders = holdersOf(status)
   // A drained node may be switched off.
   const down = nodes
     .filter(({ id, state, reachable }) => state === 'down' || (!reachable && holders.has(id)))
@@ -378,6 +377,9 @@ export function summarize(status: ClusterStatus): Summary {
     ...behind.nodes
   }
 }
+
+const holdersOf = ({ system, partitions }: ClusterStatus): ReadonlySet<string> =>
+  new Set([system, ...partitions].flatMap(({ replicas }) => replicas.map(({ node }) => node)))
 
 type Behind = 'lagging' | 'discarded'
 

@@ -78,7 +78,7 @@ class Fixture {
     cluster.run(1_500)
   }
 
-  /** Restarts the small node with 3 times the free space of `low`, and `bytes` of history behind. */
+  /** Restarts the small node `bytes` of history behind, with 3 times the space of `low`. */
   miss(bytes: number): void {
     this.small.kill(false)
     this.record(bytes)
@@ -107,7 +107,7 @@ test.each([
   { nodes: 6, logs: 4 },
   { nodes: 3, logs: 1, limits: { ...LIMITS, logEntriesKept: 0 } }
 ])(
-  'a node catches up although the history that it missed does not fit: $nodes nodes, $logs logs, %#',
+  'a node catches up without room for the missed history: $nodes nodes, $logs logs, %#',
   (shape) => {
     const fixture = new Fixture(shape)
     fixture.miss(shape.nodes * 2 * LOW)

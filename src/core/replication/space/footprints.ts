@@ -13,7 +13,9 @@ import type { Snapshots } from '../snapshots/snapshots.ts'
 const MEASURE_MS = 10_000
 const DATA_ROWS = { gte: new Uint8Array(0), lt: HISTORY_PREFIX } as const
 const HISTORY_END = Uint8Array.of(0xff)
-/** The store does not count its newest rows, so a lower ratio is probably not due to compression. */
+/**
+ * The store does not count its newest rows, so a lower ratio is probably not due to compression.
+ */
 const DISK_RATIO_MIN = 1 / 16
 
 interface FootprintsDeps {

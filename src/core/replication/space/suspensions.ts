@@ -82,8 +82,8 @@ export class Suspensions {
 
   /**
    * If the log needs this replica, it stores entries as far as they fit, so that the leader can
-   * commit. It may then be unable to discard its state. So if the entries do fit, it finally applies
-   * them too, up to the one that shortens the history.
+   * commit. It may then be unable to discard its state. So if the entries do fit, it finally
+   * applies them too, up to the one that shortens the history.
    */
   #scopeOf(log: LogReplica, suspended: Suspended, now: number): LogReplica['suspension'] {
     const { self, host, copyOn } = this.#deps

@@ -144,19 +144,14 @@ export function openReplicaServices(
   const flusher = createFlusher(host, cache, options, deps)
   const startRepairs = (): void => checks.repairs.start()
   const damaged = new DamagedReplicas({ ...options, ...deps, host, cache, flusher, startRepairs })
-  const transfers = createSnapshots({ host, cache, flusher, damaged }, () => space, options, deps)
-  const space: SpaceKeeper = createSpaceKeeper(
-    { host, cache, flusher, ...transfers },
-    options,
-    deps
-  )
+  const parts = { host, cache, flusher, damaged }
+  const transfers = createSnapshots(parts, () => space, options, deps)
+  const space: SpaceKeeper = createSpaceKeeper({ ...parts, ...transfers }, options, deps)
   const snapshots: Snapshots = transfers.snapshots
   const staleness = createStalenessTracker(host, options, deps)
   const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, host))
-  const trimming = new Sweeper(
-    new HistoryTrimming(deps.map, space, (replica) => checks.erasure.holds(replica)),
-    host
-  )
+  const trimJob = new HistoryTrimming(deps.map, space, (replica) => checks.erasure.holds(replica))
+  const trimming = new Sweeper(trimJob, host)
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     const { level } = diskMonitor
@@ -171,7 +166,7 @@ export function openReplicaServices(
     trimming.tick(now)
   }
   const histories = new SavedHistories({ ...options, host, map: deps.map })
-  const checks = createChecks({ host, cache, flusher, damaged, space, ...transfers }, options, deps)
+  const checks = createChecks({ ...parts, space, ...transfers }, options, deps)
   const readers = {
     scans: new Scans(host, cache),
     backupReads: new BackupReads(),
