@@ -13,8 +13,8 @@ const perQueue = (name: string, help: string, read: (queue: ListedQueue) => numb
 export const QUEUE_METRICS: readonly Metric<QueueReport>[] = [
   gauge(
     'keymesh_queues',
-    `Job queues in partitions that this node leads; at most ${MEASURED_QUEUES_MAX} have metrics: an ` +
-      'equal share for each namespace, and within it those with the most jobs.',
+    `Job queues in partitions that this node leads; at most ${MEASURED_QUEUES_MAX} have ` +
+      'metrics: an equal share for each namespace, and within it those with the most jobs.',
     ({ total }) => total
   ),
   gauge(

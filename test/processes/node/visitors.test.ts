@@ -113,7 +113,7 @@ test("a visitor cannot release, renew or lease with another's lock", async () =>
   expect(await http(userToken('ada'), `DELETE ${path}?token=${token}`)).toMatch(/^200/)
 })
 
-test("a visitor cannot end or await another's place in a queue, or commit with its lock", async () => {
+test("a visitor cannot leave, await or commit with another's lock", async () => {
   const [key, value] = [utf8('ada/eve/seat'), utf8('')]
   const seeds = seedsFor('WebSocket')
   const routerOf = async (subject: string) =>

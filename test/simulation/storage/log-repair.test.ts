@@ -38,7 +38,7 @@ function expectRepaired(fixture: Fixture): number {
   return fixture.expectIntact()
 }
 
-test('different unflushed entries that are damaged on all nodes are fetched from each other', () => {
+test('nodes that have all lost different unflushed entries fetch them from each other', () => {
   const fixture = new Fixture(NO_FLUSHES)
   writeValues(fixture)
   fixture.cluster.run(1_500)
