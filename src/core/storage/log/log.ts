@@ -159,6 +159,8 @@ class SegmentedLog implements NodeLog {
   #inFlight: Done[] | undefined
   /** The callbacks of the buffered batch. */
   #waiting: Done[] = []
+  /** Until the next checkpoint, only the segments before a gap may name the replicas. */
+  #hasOpenGap: boolean
   #removing = false
   #fault: DiskFault | undefined
   #closed = false
@@ -167,6 +169,7 @@ class SegmentedLog implements NodeLog {
   constructor(recovered: RecoveredLog, segmentBytes: number) {
     const { disk, groups, segments, sequence, crc, damage } = recovered
     this.damage = damage
+    this.#hasOpenGap = damage.mayHideReplicas
     this.#disk = disk
     this.#segmentBytes = segmentBytes
     this.#groups = groups
@@ -457,6 +460,7 @@ class SegmentedLog implements NodeLog {
   }
 
   #encodeCheckpoint(): Uint8Array {
+    this.#hasOpenGap = false
     return encodeCheckpoint([...this.#groups.values()].map((index) => index.summary()))
   }
 
@@ -492,7 +496,7 @@ class SegmentedLog implements NodeLog {
     const last = this.#buffer.sequence
     // Read `oldestNeeded` before the sync. A later batch may free more segments, which must not be
     // deleted until that batch is durable.
-    const { oldestNeeded } = this.#segments
+    const oldestNeeded = this.#hasOpenGap ? 0 : this.#segments.oldestNeeded
     const onSynced: Done = (fault) => {
       if (fault !== undefined) this.#fail(fault)
       else this.#onSynced(last, oldestNeeded)
