@@ -199,6 +199,7 @@ type Checks = Pick<
 
 function tickChecks(checks: Checks, now: number): void {
   checks.repairs.tick(now)
+  checks.verifier.tick()
   checks.losses.tick()
   checks.entryExchange.tick()
   checks.scrubber.tick(now)

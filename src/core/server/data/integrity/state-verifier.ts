@@ -42,6 +42,8 @@ export class StateVerifier {
    * opened.
    */
   #deferred: GroupId[] | undefined
+  /** Set from the opening of all replicas until the verification is confirmed. */
+  #mustWait: (() => boolean) | undefined
   readonly #repaired = new Set<GroupId>()
 
   constructor(deps: StateVerifierDeps) {
@@ -66,8 +68,11 @@ export class StateVerifier {
     for (const group of groups) this.#repaired.add(group)
   }
 
-  /** Call once, when all replicas that the node had at its start are open. */
-  onAllOpen(hasDamagedReplicas: boolean): void {
+  /**
+   * Call once, when all replicas that the node had at its start are open. While one has damage that
+   * is not marked on disk, the store does not count as verified, so the next start checks it first.
+   */
+  onAllOpen(hasDamagedReplicas: boolean, hasUnmarkedDamage: () => boolean): void {
     // Rebuilding replicas is of no use if LevelDB's own structure is damaged. An inherited
     // verification finds that out by itself.
     const mustVerifyFiles = hasDamagedReplicas && this.#deferred === undefined
@@ -78,8 +83,15 @@ export class StateVerifier {
     }
     const groups = this.#deferred
     this.#deferred = undefined
-    this.#verification?.confirm(this.#deps.onFault, (done) => this.#verifyAgain(done))
+    this.#mustWait = hasUnmarkedDamage
+    this.tick()
     if (groups !== undefined) this.#verifyInBackground(groups)
+  }
+
+  tick(): void {
+    if (this.#mustWait?.() !== false) return
+    this.#mustWait = undefined
+    this.#verification?.confirm(this.#deps.onFault, (done) => this.#verifyAgain(done))
   }
 
   /** Verifies the node's log and the rows of `groups` in the background. */

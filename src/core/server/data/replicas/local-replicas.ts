@@ -22,6 +22,7 @@ import type { LogState } from '../../../state/log-state.ts'
 import type { MapManager } from '../../cluster/map-manager.ts'
 import { limitsPerGroup } from '../../limits.ts'
 import { type Identity, UnusableData } from '../identity/identity.ts'
+import { isOnlyVoter } from '../integrity/damaged-replicas.ts'
 import type { ReplicaServices } from '../replica-services.ts'
 import { LogHandover } from './log-handover.ts'
 import { type OpenDeps, openReplicas, type ReplicaSpec, replicasToOpen } from './open-replicas.ts'
@@ -98,8 +99,8 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     this.#isOpening = true
     const { services, fatal } = this.#deps
     const onOpen = (): void => {
-      const replicas = [...this.#host.logs()]
-      services.verifier.onAllOpen(replicas.some(({ damage }) => damage !== undefined))
+      const damaged = () => [...this.#host.logs()].filter(({ damage }) => damage !== undefined)
+      services.verifier.onAllOpen(damaged().length > 0, () => damaged().some(isOnlyVoter))
       if (this.#host.isStopped) return
       services.histories.restore()
       done()
