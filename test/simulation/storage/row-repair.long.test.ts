@@ -190,14 +190,17 @@ test('replicas without an intact copy wait until the node that has one is back',
 test('damaged replicas on low disks keep the entries that their repair needs', () => {
   const fixture = new Fixture()
   const { cluster, nodes } = fixture
-  const [away, ...others] = nodes
   const key = keyIn(2)
   fixture.write([key], LARGE)
-  away.kill()
-  damage(away, keyIn(3))
+  // Only an intact leader proposes a write that needs the value.
+  const away = fixture.leader
+  const others = nodes.filter((node) => node !== away)
   for (const node of others) damage(node, key)
   const touch = { kind: 'mutate', operation: { type: 'touch', key: utf8(key) } } as const
   cluster.clients[0]?.call(touch, 15_000, () => {})
+  expect(cluster.sim.runWhile(cluster.sim.now + 5_000, () => others.some(isDamaged))).toBe(true)
+  away.kill()
+  damage(away, keyIn(3))
   cluster.run(15_000)
   for (const node of others) {
     // Other logs would fill the segment.
@@ -205,6 +208,7 @@ test('damaged replicas on low disks keep the entries that their repair needs', (
     setFreeBytes(node, NODE_LIMITS.diskLowBytes / 2)
   }
   cluster.run(25_000)
+  expect(others.map(isDamaged)).toEqual([true, true])
   away.boot()
   fixture.expectIntact()
 })
