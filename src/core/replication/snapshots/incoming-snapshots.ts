@@ -97,8 +97,21 @@ export class IncomingSnapshots {
   retryAll(): void {
     for (const [group, { type }] of this.#findings)
       if (type === 'too-large') this.#findings.delete(group)
-    for (const [group, { node, receiver }] of this.#receiving)
-      if (receiver.isPaused && this.forget(group)) this.#reply(node, receiver.first, 'refused')
+    for (const transfer of this.#receiving.values()) this.#restartIfPaused(transfer)
+  }
+
+  /**
+   * Call before deleting `groups`. A snapshot that brings one of them prevents that, so it starts
+   * again if it waits for the space that they take.
+   */
+  restartWaitingFor(groups: readonly GroupId[]): void {
+    for (const transfer of this.#receiving.values())
+      if (transfer.manifest.groups.some((one) => groups.includes(one)))
+        this.#restartIfPaused(transfer)
+  }
+
+  #restartIfPaused({ node, log, receiver }: Transfer): void {
+    if (receiver.isPaused && this.forget(log.group)) this.#reply(node, receiver.first, 'refused')
   }
 
   /** The partitions of the snapshots that are arriving, or whose states are not yet in use. */

@@ -346,7 +346,9 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   }
 
   #removeUnlessNeeded(log: LogReplica): void {
-    if (!this.awaitsAdoption(log)) this.#remove(log)
+    if (this.awaitsAdoption(log)) return
+    this.#deps.services.incoming.restartWaitingFor(log.states.groups)
+    this.#remove(log)
   }
 
   awaitsAdoption(log: LogReplica): boolean {
