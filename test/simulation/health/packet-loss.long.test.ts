@@ -65,3 +65,14 @@ test('a leader whose process is often busy does not count as losing packets', ()
     expect(slowNodes(cluster)).toEqual([])
   }
 })
+
+test('links that suddenly become long do not count as losing packets', () => {
+  const { cluster, leader, others } = start(3)
+  const shape = { delayMs: 300, bytesPerMs: 64, bufferBytes: 262_144 }
+  cluster.network.shape(
+    [leader.name],
+    others.map(({ name }) => name),
+    shape
+  )
+  expect(cluster.runTo(30_000, () => slowNodes(cluster).length > 0)).toBe(false)
+})

@@ -35,6 +35,8 @@ export class PacketLoss implements Part {
   readonly #stalls = new Map<NodeId, readonly number[]>()
   /** When each link was last seen to be silent. */
   readonly #silentAt = new Map<NodeId, number>()
+  /** The peers whose latest reply was late. */
+  readonly #lastWasLate = new Set<NodeId>()
   #tickedAt = 0
   #busyAt = 0
 
@@ -44,7 +46,11 @@ export class PacketLoss implements Part {
 
   /** Undefined while there is nothing to report. */
   get report(): LossReport | undefined {
-    const stalling = [...this.#stalls].flatMap(([peer, ends]) => (isLossy(ends) ? peer : []))
+    // Links are reported one stall early. If all links begin to lose packets, the node that first
+    // has enough stalls would otherwise take the links between its peers for good ones.
+    const stalling = [...this.#stalls].flatMap(([peer, { length }]) =>
+      length >= STALLS_MIN - 1 ? peer : []
+    )
     const losesPackets = this.#probation.isActive
     return losesPackets || stalling.length > 0 ? { stalling, losesPackets } : undefined
   }
@@ -63,8 +69,9 @@ export class PacketLoss implements Part {
     const isLate = now - queriedAt >= 2 * usualMs + STALL_MS
     const wasSilent = (this.#silentAt.get(peer) ?? 0) > queriedAt
     const wasBusy = this.#busyAt > queriedAt || now - this.#tickedAt >= STALL_MS
-    // One long stall delays several replies.
-    const isNew = queriedAt >= (ends.at(-1) ?? 0)
+    // Late replies in a row count once: they come from one long stall, or from a longer route.
+    const isNew = !this.#lastWasLate.delete(peer)
+    if (isLate) this.#lastWasLate.add(peer)
     if (isLate && wasSilent && !wasBusy && isNew)
       this.#stalls.set(peer, [...ends, now].slice(-STALLS_MIN))
   }
@@ -84,6 +91,7 @@ export class PacketLoss implements Part {
 
   onNodeDown(peer: NodeId): void {
     this.#silentAt.delete(peer)
+    this.#lastWasLate.delete(peer)
   }
 
   /** Whether most of its links stall, to peers that have good links otherwise. */
