@@ -148,6 +148,13 @@ test('the speed figures of the README are those of docs/performance.md', () => {
   }
 })
 
+test('the metrics that the manual names exist', () => {
+  const reference = readFileSync('docs/metrics.md', 'utf8')
+  const metrics = findAll(/^- `(keymesh_\w+)/gm, reference)
+  const named = findAll(/\b(keymesh_\w+)\b(?!\*)/g)
+  expect(named.filter((name) => !metrics.includes(name))).toEqual([])
+})
+
 test('the documented log messages exist', () => {
   const source = filesUnder('src')
     .map((path) => readFileSync(path, 'utf8'))
