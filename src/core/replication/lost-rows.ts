@@ -17,7 +17,7 @@ import { type ReplyContent, rejected } from './replies.ts'
 // Decides which requests need a row in quarantine. Views ask for reads, and `refusalOf` for writes.
 // This matters most for writes: an entry that needs such a row stops the whole log.
 
-/** A request needs the lost value of `key`, or without one, may need any lost row. */
+/** A request needs the lost value of `key`. Without `key`, it may need any lost row. */
 export interface Lost {
   readonly type: 'lost'
   readonly group: GroupId
@@ -101,7 +101,9 @@ function isReadable(view: KeyView, work: Work, readsHeads: boolean): boolean {
   return work.checks.every(isReadableItem) && work.writes.every(isReadableItem)
 }
 
-/** For the operations whose keys are not in their `Work`. */
+/**
+ * The lost row that a backup, sweep, restore or Redis write may need. Their `Work` lists no keys.
+ */
 function lossInOperation(state: StateMachine, operation: Operation, version: number) {
   const quarantine = state.quarantine as Quarantine
   const mayReplace = !quarantine.forbidsAbsence && quarantine.keys.every(isReplaceable)
@@ -165,7 +167,7 @@ function lossInItem(
     if (partNeededBy(item) === 'whole') return loss
     return isWrite ? lossInReplacing(state, key, version) : undefined
   }
-  // The result of such a write does not depend on what the key was.
+  // A put or delete without a condition has the same result whatever the lost record was.
   const isBlind = isWrite && item.ifRevision === undefined
   if (!isBlind || quarantine.forbidsAbsence) return loss
   return value && lossInReplacing(state, key, version)
@@ -188,7 +190,10 @@ function lossInSpan(state: StateMachine, span: KeySpan): Lost | undefined {
   return lossOfAnyKey(state) ?? (key && lostIn(state, key))
 }
 
-/** Only a current leader has the last word: a committed entry may still replace the row. */
+/**
+ * The reply to a request that needs a lost row. Only a leader that has applied all committed
+ * entries reports the loss, because one of those entries may replace the row. Others redirect.
+ */
 export function lossRejection(replica: ReplicaView, { group, key }: Lost): ReplyContent {
   const quarantine = replica.log.states.get(group)?.quarantine
   if (!replica.log.isCurrent || quarantine?.mode === 'catching-up') return replica.notLeader()

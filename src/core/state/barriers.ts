@@ -89,7 +89,8 @@ export class Barriers {
     else if (own !== undefined) this.#save([...others, { ...own, expiresAt }])
     else if (step === 'renew' || !this.#add({ id, prefixes, expiresAt })) return ABSENT
     if (step !== 'raise') return DONE
-    // A prepared transaction may have committed elsewhere, so it has to pass. No other can follow.
+    // Wait for the transactions that are already prepared behind the barrier, because they may have
+    // committed elsewhere. The barrier keeps new ones from preparing.
     const by = transactions.writerIn(prefixes.map(spanOfPrefix))
     return by === undefined ? DONE : { by }
   }
@@ -113,7 +114,7 @@ export class Barriers {
     return this.all.filter(({ id, prefixes }) => id !== own && prefixes.some(isUsed))
   }
 
-  /** Returns false, and ends none, if one of them still has its lease. */
+  /** Ends the barriers if all their leases have run out. Otherwise ends none, and returns false. */
   #endIfLapsed(barriers: readonly Barrier[]): boolean {
     if (barriers.some(({ expiresAt }) => this.#time() < expiresAt)) return false
     if (barriers.length > 0) this.#save(this.all.filter((one) => !barriers.includes(one)))
@@ -127,8 +128,9 @@ export class Barriers {
 }
 
 /**
- * A step of two-phase commit is aborted instead, because it holds keys in other partitions. So is a
- * batch of Redis commands, whose other calls must not wait.
+ * Whether an operation waits at a barrier; otherwise it is aborted. A step of two-phase commit must
+ * not wait, because it holds keys in other partitions. Nor must a batch of Redis commands, because
+ * that would delay its other calls.
  */
 export function waitsAtBarrier(operation: Operation): boolean {
   const isBatch = operation.type === 'store-batch' || operation.type === 'store-chunks'

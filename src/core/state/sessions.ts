@@ -50,8 +50,9 @@ export const clientSessionsMax = ({ sessionsMax }: SessionLimits): number =>
   Math.ceil(sessionsMax * (1 - SHARE_RESERVED_FOR_NODES))
 
 /**
- * A closed session is kept this long after its last use. Evicting it rejects the first commands
- * that other clients prepared before that use, and those have usually finished by then.
+ * A closed session is kept this long after its last use. Evicting it raises the group's
+ * `minKnownApplied`, which rejects the first commands that other clients prepared before that use,
+ * and those have usually finished by then.
  */
 export const CLOSED_MS_MIN = 10_000
 
@@ -74,14 +75,17 @@ export interface Session {
    * evicted while it has any.
    */
   pins: number
-  /** Known only to a node that has admitted one of its commands, so no result may depend on it. */
+  /**
+   * The user or visitor whose session this is. Only a node that has admitted one of its commands
+   * knows that, so no result may depend on it.
+   */
   principal: string | undefined
 }
 
 /** Up to this many results, rebuilding a session's result map is cheaper than deleting from it. */
 const REBUILT_RESULTS_MAX = 8
 const SESSION_VERSION = 1
-/** A closed session, with its rank. Only cluster version 3 closes sessions. */
+/** The row format of a closed session, which also has its `closedRank`. */
 const CLOSED_SESSION_VERSION = 2
 /** This many bytes of stored Redis replies count as one key towards `sessionKeysMax`. */
 const REPLY_BYTES_PER_KEY = 16
@@ -107,7 +111,10 @@ export class Sessions {
   readonly #byAge: Set<Session>
   /** The closed ones of `#sessions`, by rank. */
   readonly #closed: Set<Session>
-  /** The highest rank in `#closed`, or 0. A restart must arrive at the same value. */
+  /**
+   * The highest rank in `#closed`, or 0. Ranks are replicated, so it must equal what a restart
+   * computes from the rows.
+   */
   #closedRankMax: number
   /** The last entry of `#sessions`, if known. Saves reordering the map on consecutive uses. */
   #mostRecent: Session | undefined
@@ -207,9 +214,10 @@ export class Sessions {
 
   /**
    * Returns the session in which `command` may run, opening it if necessary, or a rejection.
-   * `session` is the result of `find`, and must have no stored result for the command. A command
-   * that stores no Redis replies should not count those of others: a retry has the same
-   * `ackedUpTo`, so it would never fit.
+   * `session` is the result of `find`, and must have no stored result for the command. With
+   * `countsReplies`, stored Redis replies count towards the session's size limit. Pass false for
+   * other commands: if such replies fill the session, their retries would never fit, because a
+   * retry acknowledges nothing new.
    */
   admit(
     session: Session | undefined,

@@ -29,7 +29,7 @@ export function serveHistoryRange(replica: Replica, deps: RangeDeps, responder: 
       oldest: replica.group === SYSTEM_GROUP ? 0 : replica.state.history.oldestStamp,
       // The stamp of an idle log is old, and keys may have expired since.
       now: Math.max(replica.stamp, momentAt(time)),
-      // The log's time stands in while the node doubts its clock.
+      // Until the node has learned the cluster time, use the time of the log.
       time: time || replica.clock.peek(),
       isEnabled: map !== undefined && historyMsOf(map) > 0,
       clockCorrections: deps.calendar.corrections,

@@ -3,8 +3,9 @@ import type { Ready } from '../../raft/types.ts'
 import { EntriesDamaged } from '../../storage/errors.ts'
 
 /**
- * Like `raft.ready`, but goes on if `onFault` compacts the log past a damaged record. Raft has
- * handed out nothing yet when it fails to read entries for a follower, which then gets a snapshot.
+ * Like `raft.ready`, but survives a damaged log record. If Raft cannot read the entries for a
+ * follower, `onFault` may compact the log past them, and the follower then gets a snapshot. Calling
+ * `ready` again is safe, because the failed call has handed out nothing.
  */
 export function nextReady(raft: Raft, deps: { onFault(fault: Error): void }): Ready | undefined {
   try {

@@ -12,7 +12,7 @@ import { historyRoom, KEPT_BYTES_MIN, limitPerLog, SHORTAGE_MS } from './history
 const AMPLE_FACTOR = 2
 /**
  * During a shortage, the history may grow by this share of the free space between `full` and `low`.
- * So a short one costs no history, and the store keeps room for its garbage.
+ * So a brief shortage costs no history, and the store keeps room for its garbage.
  */
 const GROWTH_SHARE = 1 / 4
 
@@ -99,7 +99,7 @@ export class DiskShortage {
     else shortage.need ??= { reviewAt: now + SHORTAGE_MS, isReviewed: false, fits: false }
     const { need } = shortage
     if (need === undefined || now < need.reviewAt) return
-    // A lower limit restarts the transfers, so these first get their chance.
+    // A lower limit would restart the running snapshot transfers, so wait for their result.
     if (need.isReviewed && this.#deps.incoming.receiving > 0) return
     if (this.#review(shortage, need)) need.reviewAt = now + SHORTAGE_MS
   }
@@ -131,7 +131,7 @@ export class DiskShortage {
     const { stateUsableBytes, lowBytes, catchUpBytesMin } = host.diskSpace
     const disk = { capacityBytes: stateUsableBytes + storedBytes, lowBytes, catchUpBytesMin }
     const roomBytes = historyRoom({ ...disk, footprints, needsSnapshot: this.#needsSnapshot })
-    // A snapshot that should have fitted shows that the estimates are too low.
+    // If a snapshot did not fit although the last review expected it to, the estimates are too low.
     const wasTooLarge = need.fits && this.#needsSnapshot && incoming.hasLackedRoom
     need.isReviewed = true
     need.fits = roomBytes !== undefined && this.#needsSnapshot
@@ -155,7 +155,10 @@ export class DiskShortage {
 const isVoter = ({ raft, id }: LogReplica): boolean =>
   raft.configuration.members.some(({ replica, voter }) => voter && replica === id)
 
-/** Such a replica is a voter of the new log, but is empty until it gets a snapshot. */
+/**
+ * Whether the replica belongs to a log that was split off while this node was behind. It is a voter
+ * of that log, but is empty until it gets a snapshot.
+ */
 function hasMissedSplit({ states, damage, locations, id }: LogReplica): boolean {
   const { initialMembers = [] } = locations.placement
   const isEmpty = states.applied.index === 0 && damage === undefined

@@ -14,7 +14,8 @@ const MEASURE_MS = 10_000
 const DATA_ROWS = { gte: new Uint8Array(0), lt: HISTORY_PREFIX } as const
 const HISTORY_END = Uint8Array.of(0xff)
 /**
- * The store does not count its newest rows, so a lower ratio is probably not due to compression.
+ * The least disk space assumed for each byte of history. The store's estimate omits its newest
+ * rows, so a lower measured ratio probably comes from that, and not from compression.
  */
 const DISK_RATIO_MIN = 1 / 16
 
@@ -34,7 +35,10 @@ interface PartitionSize {
 export const historyBytesIn = ({ partitions }: LogState): number =>
   partitions.reduce((sum, { history }) => sum + history.bytes, 0)
 
-/** Estimates the disk space of the logs that this node leads, or of all while it is short of it. */
+/**
+ * Estimates the disk space of the logs that this node leads, or of all its logs while its disk is
+ * short of space.
+ */
 export class Footprints {
   readonly #deps: FootprintsDeps
   readonly #sizes = new Map<GroupId, PartitionSize>()
@@ -78,7 +82,7 @@ export class Footprints {
     return { log: log.group, dataBytes, historyDiskBytes, historyBytes, copiedBytes }
   }
 
-  /** One at a time, because each estimate may read a page of rows. */
+  /** Measures the partitions one at a time, because each estimate may read a page of rows. */
   #measureEach(states: StateMachine[]): void {
     const { cache, host } = this.#deps
     const state = host.isStopped ? undefined : states.pop()
@@ -100,7 +104,11 @@ export class Footprints {
   }
 }
 
-/** Rows are compressed on disk but not in a transfer, so the finished partitions count instead. */
+/**
+ * How much of a log's disk space a snapshot transfer has covered. The bytes sent would overstate
+ * that, because rows are compressed only on disk. So each finished partition counts with its size
+ * on disk.
+ */
 export function copiedBytesOf(
   partitionBytes: readonly number[],
   { partitions, bytes }: TransferProgress

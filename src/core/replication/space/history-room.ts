@@ -4,7 +4,8 @@ import { LOW_EXIT_FACTOR } from '../writes/disk-space.ts'
 // Decides how much history a node that is short of disk space can hold.
 
 /**
- * History is dropped for a disk only if the shortage lasts this long, and again after this time.
+ * History is dropped for a disk only once its shortage has lasted this long. The limit is then
+ * reviewed at the same interval.
  */
 export const SHORTAGE_MS = 20_000
 /** What a log keeps on a small disk: enough for the readers that follow its latest changes. */

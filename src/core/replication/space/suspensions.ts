@@ -10,8 +10,8 @@ import type { DiskShortage } from './disk-shortage.ts'
 import { SHORTAGE_MS } from './history-room.ts'
 
 /**
- * A follower stops at this share of the free space of a `low` disk. What it applies within one more
- * tick can then still be flushed without making the disk `full`.
+ * A lagging follower is suspended when its free space falls to this share of the `low` threshold.
+ * What it applies within one more tick can then still be flushed without making the disk `full`.
  */
 const FLOOR_SHARE = 0.6
 
@@ -51,7 +51,7 @@ export class Suspensions {
       if (isReplaced || log.isLeader) this.#resume(log)
     }
     const lacksRoom = this.#lacksRoom
-    // The space of a discarded state is meant for its snapshot.
+    // Do not resume on the space that a discarded state has freed; its snapshot needs that.
     if (!lacksRoom && this.#logs.size > 0 && host.discardedLogs.length === 0)
       for (const log of this.#logs.keys()) this.#resume(log)
     if (lacksRoom) for (const log of host.logs()) this.#suspendIfLagging(log)
@@ -81,9 +81,10 @@ export class Suspensions {
   }
 
   /**
-   * If the log needs this replica, it stores entries as far as they fit, so that the leader can
-   * commit. It may then be unable to discard its state. So if the entries do fit, it finally
-   * applies them too, up to the one that shortens the history.
+   * What a suspended replica must not do: store and apply entries (`all`), or only apply them.
+   * While the log has no majority without it, it stores entries as far as they fit, so that the
+   * leader can commit. It may then be unable to discard its state for a snapshot. So if the entries
+   * have fitted for SHORTAGE_MS, it applies them too, up to the one that shortens the history.
    */
   #scopeOf(log: LogReplica, suspended: Suspended, now: number): LogReplica['suspension'] {
     const { self, host, copyOn } = this.#deps

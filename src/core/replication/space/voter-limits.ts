@@ -7,7 +7,10 @@ import type { DiskSpace } from '../writes/disk-space.ts'
 import { historyBytesIn } from './footprints.ts'
 import { KEPT_BYTES_MIN, SHORTAGE_MS } from './history-room.ts'
 
-/** For a node that cannot report a limit, a log may first grow by this share of `lowBytes`. */
+/**
+ * If a node is short of space but cannot report a limit, the history of a log may first grow by
+ * this share of `lowBytes`.
+ */
 const UNKNOWN_GROWTH_SHARE = 1 / 8
 
 export interface VoterLimitsDeps {
@@ -69,7 +72,10 @@ export class VoterLimits {
     return limits.sort((a, b) => a.bytesMax - b.bytesMax)[0]
   }
 
-  /** An earlier snapshot still has the history that `node` had no room for. */
+  /**
+   * The lowest index of a snapshot that can fit on `node`. An earlier one still has the history
+   * that `node` had no room for.
+   */
   snapshotIndexMin(log: LogView, node: NodeId): Index {
     return this.#applied.get(log)?.get(node)?.shortenedAt ?? 0
   }
@@ -91,7 +97,8 @@ export class VoterLimits {
     for (const { node, voter } of configuration.members) {
       const limit = voter ? limitOf(node) : undefined
       if (limit === undefined) continue
-      // Such a node drops the entries that would shorten its history; see `mustDropAppend`.
+      // Ignore the limit of a `full` node while a majority has space. That node drops the entries
+      // that would shorten its history (see `mustDropAppend`), so the limit would not help it.
       if (!isNotFull(node) && diskSpace.level !== 'full') {
         if (holdsForMajority(configuration, isNotFull)) continue
       }
@@ -128,7 +135,10 @@ export class VoterLimits {
 const droppedBytesIn = ({ states }: LogView): number =>
   states.partitions.reduce((sum, { history }) => sum + history.recordedBytes - history.bytes, 0)
 
-/** Under constant writes, a history may never be seen within its limit. */
+/**
+ * Whether the history has been shortened as the limit demands. Under constant writes it may never
+ * be seen within the limit, so having dropped enough bytes counts too.
+ */
 function isShortened(log: LogView, { bytesMax, droppedBytesMin = 0 }: Applied): boolean {
   if (log.states.partitions.some(({ history }) => history.droppedBlocks > 0)) return false
   return droppedBytesIn(log) >= droppedBytesMin || historyBytesIn(log.states) <= bytesMax

@@ -10,10 +10,10 @@ const changesLog = ({ kind, data }: Entry): boolean =>
   decodeBody(data).commands.some((one) => one.length > 0 && operationTypeOf(one) === 'change-log')
 
 /**
- * Ends an append before a split or merge, while committed entries before that are yet to be
- * applied. No snapshot may skip a split that a follower has stored, so the follower would have to
- * apply those entries even if their history does not fit on its disk. The leader sends the rest
- * again, as after a lost message.
+ * Cuts an append off before a split or merge, while the follower has yet to apply committed entries
+ * that precede it. Once a follower has stored a split, no snapshot may skip that. The follower
+ * would then have to apply all earlier entries, even if their history does not fit on its disk. The
+ * leader sends the rest again, as after a lost message.
  */
 export function withoutEarlyLogChange(
   log: LogView & { readonly damage: string | undefined },

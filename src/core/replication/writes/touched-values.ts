@@ -9,11 +9,17 @@ import type { WrittenPartition } from './disk-space.ts'
 // A transaction keeps its new values in memory until it is decided. Those of a put count towards
 // the size of its request, but a touch takes its value from the store.
 
-/** So that the values of a transaction stay within its size limit. The client sends one. */
+/**
+ * The most touches in a transaction, so that their values stay within its size limit. The client
+ * sends only one.
+ */
 const TOUCHES_MAX = Math.floor(TRANSACTION_BYTES_MAX / VALUE_BYTES_MAX)
-/** A log prepares no touch while its undecided values have this size. */
+/** A log prepares no touch while the values of its undecided transactions have this size. */
 const UNDECIDED_BYTES_MAX = 4 * VALUE_BYTES_MAX
-/** The values of a smaller touch take about as much memory as its request. */
+/**
+ * A touch of smaller values is never refused, because they take about as much memory as its
+ * request.
+ */
 const IGNORED_BYTES_MAX = 1024
 
 /** The size of the stored values that the operation copies into intents. */

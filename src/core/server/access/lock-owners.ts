@@ -61,8 +61,9 @@ function entriesOf(operation: Operation): readonly LockEntryId[] {
 }
 
 /**
- * A lease uses up one of the grant's keys, and a commit releases its pessimistic locks. A plain
- * fence only reads the lock, so a backend may hand its own token to a visitor.
+ * Whether a check changes its lock, and so needs to be its owner's: a lease uses up one of the
+ * grant's keys, and a commit releases its pessimistic locks. A plain fence only reads the lock, so
+ * a backend may hand its own token to a visitor.
  */
 const changesLock = (check: WorkCheck): check is LockCheck =>
   check.type === 'lock' && (check.guard || check.leasedKey !== undefined)
@@ -92,7 +93,10 @@ function checkEntries(
   })
 }
 
-/** The locks of a transaction may be in any partition, whose leader checks an `await-grant`. */
+/**
+ * Checks who owns the locks of a transaction. They may be in any partition, so it sends an
+ * `await-grant` for each, whose owner that partition's leader checks.
+ */
 function askLeaders(
   deps: LockOwnersDeps,
   fences: LockCheck[],

@@ -33,7 +33,10 @@ interface SpaceKeeperDeps {
   readonly hasDiscarded: (peer: NodeId) => boolean
 }
 
-/** Connects the parts that keep the history and the catching up of replicas within the disks. */
+/**
+ * Connects the components that keep a node's disk from filling with history: they limit the
+ * history, and stop followers whose missed entries would not fit.
+ */
 export class SpaceKeeper {
   readonly drops: HistoryDrops
   readonly voterLimits: VoterLimits

@@ -104,7 +104,7 @@ export class RequestLog {
     return (operation, call, done) => {
       const startedAt = this.#clock.monotonic()
       return localClient.call(operation, call, (outcome) => {
-        // A node that stops serves its own calls no more, so their duration means nothing.
+        // Do not log calls that the shutdown cancelled; they would look slow.
         if (localClient.isOpen) this.#recordCall(operation, call, outcome, startedAt)
         done(outcome)
       })

@@ -43,9 +43,9 @@ interface StoredRow {
 }
 
 /**
- * Bounds the memory of a node's unflushed rows. The size of an entry does not: a delete of a few
- * bytes copies its old value into the history and into every open snapshot, and no flush can run
- * until the whole entry is applied. So beyond the limit, a row is offloaded:
+ * Bounds the memory of a node's unflushed rows. The limit on the size of an entry cannot do that: a
+ * delete of a few bytes copies its old value into the history and into every open snapshot, and no
+ * flush can run until the whole entry is applied. So beyond the limit, a row is offloaded:
  *
  * - If it contains the stored row that was read last, it refers to that row. This takes no disk
  *   space, so keys can be deleted from a disk that is almost full.
@@ -150,7 +150,10 @@ export class HeldRows {
   }
 }
 
-/** Tries only the first place that has the head of `part`, which begins with the row's hash. */
+/**
+ * The offset of `part` in `row`. It tries only the first place that has the head of `part`, which
+ * is enough because that head begins with a hash.
+ */
 function offsetIn(row: Uint8Array, part: Uint8Array): number | undefined {
   const buffer = Buffer.from(row.buffer, row.byteOffset, row.length)
   const at = buffer.indexOf(part.subarray(0, VALUE_HEAD_BYTES))

@@ -1,13 +1,20 @@
 /** Checkpoints may add this share to the log. */
 const SHARE = 1 / 16
 /**
- * They may also take this much for each flush that follows a change, so that an idle log gets one.
+ * Checkpoints may also add this many bytes for each flush that follows a change. Otherwise a log
+ * with few writes would never get one.
  */
 const BYTES_PER_FLUSH = 1024
 
-/** Limits the checkpoints within a segment, because those of a node with many logs are large. */
+/**
+ * Limits how often checkpoints are written within a segment, because those of a node with many logs
+ * are large.
+ */
 export class CheckpointBudget {
-  /** Whether a group may have changed since the last checkpoint. A new process cannot tell. */
+  /**
+   * Whether a group may have changed since the last checkpoint. A new process cannot tell, so it
+   * assumes so.
+   */
   hasNews = true
   #flushes = 0
   #lastBytes = 0

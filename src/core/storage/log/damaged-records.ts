@@ -20,14 +20,15 @@ const CHECKED_FROM = 8
 const ENTRIES_HEAD_BYTES = 12
 
 /**
- * Each bit that may be corrected is a chance of 2^-32 to take heavier damage for a flipped bit.
- * This limit keeps that chance at two in a million.
+ * A flipped bit is normally corrected only in this many first bytes of a record. Heavier damage can
+ * look like a flipped bit, with a chance of 2^-32 for each bit that may be corrected. This limit
+ * keeps the total at two in a million.
  */
 export const CORRECTABLE_BYTES = 1024
 
 /**
- * Returns the bit of the segment whose flip alone explains the bad record at `offset`. CRC-32 gives
- * each bit of a record a difference of its own between the stored and the computed checksum.
+ * Returns the bit of the segment whose flip alone explains the bad record at `offset`. With CRC-32,
+ * the difference between the stored and the computed checksum identifies that bit.
  */
 export function findFlippedBit(reader: RecordReader, offset: number): number | undefined {
   const { bytes } = reader

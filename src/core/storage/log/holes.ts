@@ -4,14 +4,15 @@ import type { GroupLayout, NodeLog } from './log.ts'
 import type { IndexRange } from './log-index.ts'
 
 /*
- * Damage can leave holes in the entries of a group. The state makes up for those that it has
- * applied, and the log of any other replica for the rest, whether that replica leads or not.
+ * Damage can leave holes in the entries of a group. Entries that the stored state has applied are
+ * no longer needed. The others are fetched from the log of any other replica, whether that leads or
+ * not.
  *
  * Both rely on log matching (Raft paper, 5.3): all entries of a term come from one leader's log, so
  * two logs that have entries of the same term are equal up to the earlier of these entries.
  */
 
-/** They bound one reply, and the record that stores it. */
+/** These two bound one reply with missing entries, and the record that stores it. */
 const FILL_BYTES_MAX = 1024 * 1024
 const FILL_ENTRIES_MAX = 4096
 export const ANCHORS_MAX = 64
@@ -25,8 +26,9 @@ export interface HoleQuery extends IndexRange {
 }
 
 /**
- * Compacts the log up to the state, if that drops a hole and the later entries follow the state.
- * They also do if the log ends in the current term, because that leader has all committed entries.
+ * Compacts the log up to the stored state, if that drops a hole and the entries after the hole
+ * provably continue that state. They do if they begin in the state's term. They also do if the log
+ * ends in the current term, because that term's leader has all committed entries.
  */
 export function coverHoles(log: NodeLog, group: LogId, state: SnapshotMetadata): void {
   const layout = log.layoutOf(group)
@@ -38,7 +40,10 @@ export function coverHoles(log: NodeLog, group: LogId, state: SnapshotMetadata):
   if (nextTerm === state.term || follows) log.compact(group, state)
 }
 
-/** A hole at the end has no anchor. Raft replaces it, or finds that it was never committed. */
+/**
+ * The queries for the holes of a log. A hole at the end has no anchor, and gets no query: Raft
+ * replaces its entries, or finds that they were never committed.
+ */
 export function holeQueries(layout: GroupLayout): readonly HoleQuery[] {
   return layout.holes().flatMap((hole) => {
     const anchors = anchorsOf(layout).filter(([index]) => index >= hole.to)

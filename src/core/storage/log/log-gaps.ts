@@ -39,8 +39,9 @@ export class LogGaps {
   }
 
   /**
-   * Returns false unless the damaged record continues the log of its group. If it does, its header
-   * is believed: random damage does not turn another record into one with the right next index.
+   * Handles a damaged `entries` record, and returns false unless that continues the log of its
+   * group. If it does, its header is believed, because random damage does not turn another record
+   * into one with the right next index.
    */
   onDamagedEntries(index: GroupIndex, { first, last }: ClaimedEntries): boolean {
     if (!index.alive || this.isEndUnknown(index.group) || first !== index.last + 1) return false
@@ -128,8 +129,9 @@ export class LogGaps {
 }
 
 /**
- * The log is known to have reached `last`, in `term`. A gap cannot have replaced the entries before
- * it if they end in that term too, because a leader never replaces its own entries.
+ * Call when a record after a gap shows that the log has reached `last`, in `term`. Keeps the
+ * entries from before the gap only if they end in that term too. The gap then cannot have replaced
+ * them, because a leader never replaces its own entries.
  */
 function keepEntriesOf(index: GroupIndex, last: Index, term: Term): void {
   if (index.termAt(index.presentUpTo(last)) !== term) index.forgetEntries()

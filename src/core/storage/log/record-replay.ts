@@ -106,7 +106,7 @@ export class RecordReplay {
       for (const entry of cursor) index.add(entry)
       return
     }
-    // These copies may belong to other entries than those before the gap.
+    // After a gap, the moved copies may be of entries that replaced those which the index knows.
     if (isEndUnknown) return
     const moved = [...cursor]
     for (const run of index.runsOf(first, first + count)) this.#compare(run, moved)

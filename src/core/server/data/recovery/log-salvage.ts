@@ -11,7 +11,10 @@ interface DiskLog {
   readonly cache: WriteBackCache
 }
 
-/** Closes the holes in the logs of surviving disks, in memory, from their states and each other. */
+/**
+ * Closes the holes in the logs of the surviving disks, with entries from the other disks or with
+ * their own stored states. It changes the logs only in memory.
+ */
 export function salvageLogs(disks: readonly DiskLog[]): void {
   const holed = disks.flatMap((disk) =>
     disk.log
@@ -19,7 +22,7 @@ export function salvageLogs(disks: readonly DiskLog[]): void {
       .filter(({ group }) => disk.log.layoutOf(group)?.holes().length)
       .map(({ group }) => ({ ...disk, group }))
   )
-  // A state comes last, because it drops entries that another disk may need.
+  // Fetch entries first. Covering a hole with a state drops entries that another disk may need.
   for (const { log, group, cache } of holed) {
     const others = disks.map((disk) => disk.log).filter((other) => isPeer(log, other, group))
     const flushed = flushedState(cache, group)?.index ?? 0
@@ -37,7 +40,10 @@ function flushedState(cache: WriteBackCache, group: LogId) {
   return { ...logPositionOf(meta), configuration: decodeConfiguration(meta.configuration) }
 }
 
-/** Replica ids are never reused, so they tell a log from an earlier one with the same id. */
+/**
+ * Whether both disks have replicas of the same log. Log ids are reused after a merge, but replica
+ * ids never are, so it compares those.
+ */
 function isPeer(log: NodeLog, other: NodeLog, group: LogId): boolean {
   const replica = other.layoutOf(group)?.replica
   if (other === log || replica === undefined) return false

@@ -75,7 +75,10 @@ export class EntryExchange {
     if (!this.#isFlushed(replica)) host.afterTurn(() => flusher.flush(() => {}))
   }
 
-  /** A replica is opened from its flushed state. An initial state without rows is never flushed. */
+  /**
+   * Whether the replica can be reopened without losing applied entries, because it reopens from its
+   * flushed state. An initial state without rows is never flushed, and needs no flush.
+   */
   #isFlushed(replica: LogReplica): boolean {
     const { index } = replica.states.applied
     if (index === INITIAL_POSITION.index && replica.group !== SYSTEM_GROUP) return true

@@ -74,8 +74,8 @@ export class Losses {
   }
 
   /**
-   * The error that ends the node if entries of `replica` are lost, and no other replica can have
-   * them.
+   * Returns the error that ends the node, if `replica` has lost entries that no other replica can
+   * have.
    */
   refusalOf({ id, group, raft, locations }: LogReplica): UnusableData | undefined {
     const members = [...raft.configuration.members, ...locations.placement.members]
