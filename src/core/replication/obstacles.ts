@@ -47,8 +47,8 @@ export interface ObstacleSources {
 }
 
 /**
- * The first obstacle to a write, in the order of `Obstacle`. A caller that goes on despite one
- * passes those after it as well.
+ * The first obstacle to a write, in the order of `Obstacle`. A caller that ignores it learns
+ * nothing of later ones, and so ignores those too.
  */
 export function obstacleOf(replica: ObstacleSources, access: Access): Obstacle | undefined {
   const { state, expiryPause, writePause, lockSets } = replica
@@ -60,7 +60,8 @@ export function obstacleOf(replica: ObstacleSources, access: Access): Obstacle |
     const barrier = state.barriers.blockerOf(access, replica.clock.peek())
     if (barrier !== undefined) return { type: 'barrier', id: barrier.id }
   }
-  // The holder of a barrier would wait for the locks of transactions that wait for the barrier.
+  // The holder of a barrier ignores lock sets. Their transactions may be waiting for the barrier,
+  // so waiting for them could deadlock.
   const set = work && access.barrier === undefined ? lockSets.blockerOf(work, responder) : undefined
   if (set !== undefined) return { type: 'lock-set', set }
   if (!state.transactions.holdsAny) return undefined

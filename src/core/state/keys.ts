@@ -245,8 +245,8 @@ export class Keys {
     context: CommandPosition
   ): void {
     const rowKey = dataKey(key)
-    // A moment between the commit and a later flush needs the write. The flush hides it until its
-    // sweep.
+    // If the key's Redis database was flushed after the commit, store the write nevertheless: the
+    // history needs it for the moments in between. The flush hides it until a sweep deletes it.
     const precedesFlush =
       this.#history.isRecording && this.databases.flushed.has(key, prepared.revision)
     const stored = precedesFlush
@@ -262,12 +262,18 @@ export class Keys {
     )
   }
 
-  /** A flush also deletes what the transactions that were prepared before it go on to write. */
+  /**
+   * Returns `next`, unless its Redis database was flushed after the transaction was prepared. A
+   * flush also deletes the writes that such a transaction applies later.
+   */
   unlessFlushed(key: Uint8Array, next: KeyRecord | undefined): KeyRecord | undefined {
     return next && this.databases.flushed.has(key, next.revision) ? undefined : next
   }
 
-  /** With history, it stops at a key with an intent, whose commit may have an earlier stamp. */
+  /**
+   * Deletes keys of flushed Redis databases. With history, it stops at a key with an intent,
+   * because that commit may have an earlier stamp than this deletion.
+   */
   sweepSections(
     step: SweepSections,
     context: CommandPosition,

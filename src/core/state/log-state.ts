@@ -191,7 +191,8 @@ export class LogState {
     const { host } = this
     this.#applied = { index, term }
     if (kind === 'configuration') host.setConfiguration(data, index)
-    // Released partitions stand still, because each member may adopt them at another entry.
+    // The index of a released partition must not advance. Members adopt it at different entries of
+    // this log, and must all find the same state.
     const touched = this.release === undefined ? [host] : NONE
     for (const state of touched) state.skip(state.applied.index + 1, term)
     return { results: NONE, touched, created: NONE, adopted: NONE }
@@ -257,7 +258,7 @@ export class LogState {
     return result
   }
 
-  /** The sum over the partitions that the operation may write. */
+  /** The bytes that the histories have recorded, in all partitions that the operation may write. */
   #recordedBytes({ history }: StateMachine, operation: Operation): number {
     if (operation.type !== 'transact') return history.recordedBytes
     let bytes = 0
@@ -282,7 +283,10 @@ export class LogState {
     return parts[0]?.group === anchor && parts.every(isLocal)
   }
 
-  /** The result tells the sender of `refuse` whether it may resume. */
+  /**
+   * Applies a step of a split or merge. The result of `refuse` tells its sender whether the source
+   * may resume.
+   */
   #change(change: LogChange, findLog: FindLog, moved: Moved): ApplyResult {
     const before = this.#layout ?? newLayout({ index: 0, term: 0 })
     const { epoch } = change
@@ -324,7 +328,10 @@ export class LogState {
     }
   }
 
-  /** The voters of the new logs must be those that have the data. */
+  /**
+   * Whether the new logs are on the nodes of this one, all of which must be voters. A split copies
+   * no data, so a new voter must already have it.
+   */
   #maySplit(logs: readonly NewLog[]): boolean {
     const { members, joint } = decodeConfiguration(this.host.configuration)
     const guests = new Set(this.groups.slice(1))

@@ -36,8 +36,8 @@ export function commitInOneEntry(
   }
   const result = run(command, operation, states, admissions)
   states[0]?.storeResult(admissions[0] as Admission, seq, result)
-  // Otherwise a late PREPARE of another attempt would prepare its part again, find the anchor
-  // committed, and apply the part twice.
+  // Store a result in the other partitions too. Otherwise a late PREPARE of another attempt would
+  // prepare its part again, find the anchor committed, and apply the part twice.
   for (let i = 1; i < states.length && result.type === 'transacted'; i++)
     states[i]?.storeResult(admissions[i] as Admission, seq, COMMITTED)
   return { type: 'result', result }

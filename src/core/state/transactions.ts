@@ -574,7 +574,10 @@ function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockChec
   return checks.filter(isLockCheck).filter((one) => one.guard && locks.isHeld(one, one.token))
 }
 
-/** False for work with a priority, whose turn the leader has already decided. */
+/**
+ * Whether another transaction has a pessimistic lock on the work's keys. Always false for work with
+ * a priority, because the leader has already decided its turn.
+ */
 function isLockedByOthers(
   locks: Locks,
   { checks, writes, priority }: Work,

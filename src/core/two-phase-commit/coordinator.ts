@@ -97,7 +97,10 @@ export interface StepSender extends CommandSender {
 }
 
 export interface CoordinatorDeps extends StepSender {
-  /** For the holders of locks. The load that throttles others may be waiting for their commit. */
+  /**
+   * Sends the PREPAREs of transactions that hold pessimistic locks. They must not be throttled,
+   * because the requests that cause the overload may be waiting for their commit.
+   */
   readonly unthrottled?: CommandSender
   /** Scans the ranges. Calls `done` with a reason unless all of them satisfy their checks. */
   verifyRanges(checks: readonly RangeCheck[], done: (why?: AbortReason) => void): void

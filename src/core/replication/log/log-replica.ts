@@ -132,7 +132,7 @@ export class LogReplica implements ReplicaLog {
     this.#campaignEagerly()
   }
 
-  /** The other members drop the first requests, if they have not flushed the split yet. */
+  /** Repeats the campaign, because members drop vote requests until they have flushed the split. */
   #campaignEagerly(): void {
     if (this.#eagerTicks === 0) return
     this.#eagerTicks =
@@ -562,7 +562,7 @@ export class LogReplica implements ReplicaLog {
     this.#announceCommit()
   }
 
-  /** The partitions wait for the followers, which learn of a commit with the next entry. */
+  /** A split or merge waits for the followers, so an empty entry tells them of its commit now. */
   #announceCommit(): void {
     if (this.isLeader) this.raft.propose(new Uint8Array(0), 'empty')
   }

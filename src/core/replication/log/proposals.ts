@@ -28,7 +28,7 @@ interface Item {
 
 /** The commands of one log entry and their callers, from arrival until the replies are sent. */
 export class Proposal {
-  /** Those of the commands, and of the stored values that they copy into intents. */
+  /** The size of the commands, plus that of the stored values which they copy into intents. */
   bytes = 0
   /** `index`, `term` and `proposedAt` are set when Raft appends the entry. */
   index: Index = 0
@@ -94,7 +94,9 @@ export class Proposal {
     return this.#timeItems.length === 0 ? this.#items : [...this.#items, ...this.#timeItems]
   }
 
-  /** A partition keeps its last proposal, which must not keep the requests in memory. */
+  /**
+   * Frees the requests, which would otherwise stay in memory: a partition keeps its last proposal.
+   */
   #release(): void {
     this.#items = []
     this.#timeItems.length = 0

@@ -31,7 +31,9 @@ interface ReadSource {
 }
 
 interface KeyResponder extends Responder {
-  /** Gets the record just before the reply, which does not have all of its fields. */
+  /**
+   * Called with the record just before the reply, for callers that need fields which that omits.
+   */
   onRecord?(record: KeyRecord | undefined): void
 }
 

@@ -203,7 +203,10 @@ export class ReadIndex {
     })
   }
 
-  /** Uses a new round, because a reply does not say which groups it confirms. */
+  /**
+   * Asks the voters that `round` has left out. That needs a new round, because a reply does not say
+   * which groups it confirms.
+   */
   #askRest(round: Round): void {
     round.isComplete = true
     const asked = new Map<Batch, readonly Member[]>()

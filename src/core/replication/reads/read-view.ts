@@ -183,7 +183,10 @@ export class PartitionView implements ReadView {
     return isKey && this.#replica.damage === undefined ? this.lossOf(userKeyOf(row)) : undefined
   }
 
-  /** Only a Redis key can be renewed by the write that has paused expiry. */
+  /**
+   * Whether the key's TTL has ended while expiry is paused. That matters only for a Redis key,
+   * because the write that has paused expiry cannot renew any other.
+   */
   #hasExpiredInPause(key: Uint8Array): boolean {
     const { expiryPause, clock } = this.#replica
     if (expiryPause.since === undefined || sectionOfKey(key) === undefined) return false

@@ -16,9 +16,15 @@ import type { ClusterClock } from './cluster-clock.ts'
 
 /** A reading is discarded after this many ticks without a new one. */
 const SILENT_TICKS_MAX = 2
-/** Longer than a reading lasts, so that no clock counts with what it showed earlier. */
+/**
+ * A new offset is recorded once a majority has had it for this many ticks. That is longer than a
+ * reading lasts, so no outdated reading counts towards that majority.
+ */
 const CONFIRMATION_TICKS = SILENT_TICKS_MAX + 1
-/** An unrecorded offset ignores smaller changes, so that expiry dates read back as set. */
+/**
+ * An unrecorded offset does not follow changes up to this size, which are noise. Otherwise an
+ * expiry date would read back differently from how it was set.
+ */
 const JITTER_MS_MAX = DATE_TOLERANCE_MS / 10
 
 interface CalendarDeps {
@@ -26,7 +32,7 @@ interface CalendarDeps {
   readonly clock: Clock
   readonly time: Pick<ClusterClock, 'now' | 'isKnown' | 'isWallClock'>
   map(): ClusterMap | undefined
-  /** The date has jumped. */
+  /** Called when the date has jumped. */
   onChange(): void
 }
 
@@ -40,7 +46,7 @@ export class Calendar {
   readonly #deps: CalendarDeps
   /** The wall clock of each peer minus its cluster time. No network delay affects that. */
   readonly #readings = new Map<NodeId, { readonly offsetMs: number; readonly tick: number }>()
-  /** Applies only while the map has the offset `recordedMs`. */
+  /** The offset that this node has measured. It applies only while the map has `recordedMs`. */
   #measured: { readonly offsetMs: number; readonly recordedMs: number } | undefined
   /** The offsets that this process has used while the map had no correction. */
   #remembered: Corrected = {}
@@ -74,8 +80,8 @@ export class Calendar {
   }
 
   /**
-   * Those of the map. Without any, those that this process has seen, so that the dates of clocks
-   * that were wrong for a while are refused before cluster version 5 too.
+   * The corrections of the clocks that the map records. If it has none, those that this process has
+   * seen, so that ambiguous dates are refused before cluster version 5 too.
    */
   get corrections(): Corrected['clockCorrections'] {
     return this.#deps.map()?.clockCorrections ?? this.#remembered.clockCorrections
@@ -130,7 +136,7 @@ export class Calendar {
     return { type: 'correct-clock', epoch, at: Math.max(0, this.#deps.time.now()), offsetMs }
   }
 
-  /** The processes of a machine share its clock, so they count once. */
+  /** The offset on which most machines agree. The processes of a machine count once. */
   #majorityOffset(): number | undefined {
     const { self, clock, time, map } = this.#deps
     if (!time.isKnown) return undefined

@@ -42,7 +42,8 @@ export class MapExchange implements Part {
   }
 
   onNodeUp(peer: NodeId, hello: Hello): void {
-    // The first map is already on its way to an initial member. If it is lost, statuses show that.
+    // Send no map to an initial member of a new cluster, because the first one is already on its
+    // way. If that is lost, the member's statuses show it.
     const expectsMap = this.#node.health.initialLinks.isSettling(peer)
     if (hello.epoch < this.#epoch && !expectsMap) this.#send(peer, hello)
   }

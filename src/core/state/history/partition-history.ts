@@ -48,7 +48,10 @@ interface HistoryDeps {
 
 /** The most rows that one `trim` deletes. */
 export const TRIM_ROWS_MAX = 256
-/** Only whole blocks are trimmed, so a recent change must not keep a much older one. */
+/**
+ * The longest time that one block covers. Only whole blocks are trimmed, so a longer one would keep
+ * old changes for the sake of a recent one.
+ */
 const BLOCK_SPAN_MS_MAX = 60_000
 const CACHED_STARTS_MAX = 64
 
@@ -186,7 +189,8 @@ export class PartitionHistory implements ChangeRecorder {
     const start = head.open.length
     writeKey(writer, change, { ordinal: head.ordinal, previous, wasFlushed, origin: this.#origin })
     if (this.copiedPart !== 'copy' || !previous || !isLargeCopy(previous)) return this.#endChange()
-    // Another replica may have a placeholder instead, which begins with the same hash.
+    // Hash only the first bytes of the large old value. A replica that has lost the value records a
+    // placeholder, which begins with the same bytes, and both must get the same hash.
     const earlier = head.open.bytes.subarray(0, start)
     this.seal(hashItem(previous.subarray(0, HASH_BYTES), earlier, HASH_BYTES))
   }
@@ -255,7 +259,8 @@ export class PartitionHistory implements ChangeRecorder {
   }
 
   #configure({ version, since }: HistoryVersion, counter: number): void {
-    // A transaction from before the upgrade would get a different stamp in each partition.
+    // Start no history while a transaction without a stamp, from an old release, is prepared. It
+    // would get a different stamp in each partition.
     if (version <= this.settings.version || this.#deps.stamps.closed === 0) return
     if (since !== this.settings.since) this.#dropAll(counter)
     this.#head.settings = { version, since }
