@@ -129,8 +129,8 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/requests/request-handler.ts',
-        from: 'this.#ofLockHolders.add(request)',
-        to: 'this.#ofLockHolders.delete(request)'
+        from: '?.lockSets.isOfHolder(body)',
+        to: '?.lockSets.isOfHolder(EMPTY)'
       }
     ]
   }

@@ -6,6 +6,7 @@ import {
   type Responder,
   rejected
 } from '../../replication/replies.ts'
+import type { AdmissionLimiter, RequestQueue } from './admission-control.ts'
 
 /** Handling this many body bytes costs about as much as one small request. */
 const BYTES_PER_WEIGHT = 16 * 1024
@@ -20,11 +21,20 @@ export interface RequestTracker {
   park(active: ActiveRequest, mustRun: boolean): void
 }
 
+/** The limits and the queue of one class of requests. All requests of the class share it. */
+export interface Admission {
+  readonly requests: AdmissionLimiter | undefined
+  readonly bytes: AdmissionLimiter | undefined
+  readonly queue: RequestQueue<ActiveRequest>
+}
+
 interface Arrival {
   readonly from: PeerId
   readonly request: Request
   readonly respond: Respond
   readonly now: number
+  readonly admission: Admission | undefined
+  readonly cost: number
 }
 
 /**
@@ -37,10 +47,12 @@ export class ActiveRequest implements Responder {
   readonly id: number
   readonly bytes: number
   readonly weight: number
+  /** How many units of the limit on requests it uses. */
+  readonly cost: number
   readonly request: Request
   readonly receivedAt: number
-  /** False once the request no longer counts against the admission limits. */
-  isAdmitted = true
+  /** The limits that the request counts against. Undefined if it bypasses or has left them. */
+  admission: Admission | undefined
   /** What it counts against the limit of parked requests instead. */
   parkedBytes = 0
   /** Set for a strong read at a busy leader; see `Reply.waitMs`. */
@@ -53,12 +65,14 @@ export class ActiveRequest implements Responder {
   #isCancelled = false
   #endListeners: Respond[] | undefined
 
-  constructor(tracker: RequestTracker, { from, request, respond, now }: Arrival) {
+  constructor(tracker: RequestTracker, { from, request, respond, now, admission, cost }: Arrival) {
     this.#tracker = tracker
     this.from = from
     this.id = request.id
     this.request = request
     this.receivedAt = now
+    this.admission = admission
+    this.cost = cost
     this.#isRead = request.kind !== 'mutate'
     this.bytes = request.body.length
     this.weight = 1 + Math.floor(this.bytes / BYTES_PER_WEIGHT)
@@ -93,7 +107,16 @@ export class ActiveRequest implements Responder {
   }
 
   park(options?: ParkOptions): void {
-    if (this.isAdmitted) this.#tracker.park(this, options?.mustRun ?? false)
+    if (this.admission !== undefined) this.#tracker.park(this, options?.mustRun ?? false)
+  }
+
+  releaseAdmission(isCompleted: boolean): void {
+    if (this.admission === undefined) return
+    const { requests, bytes, queue } = this.admission
+    this.admission = undefined
+    queue.release(this)
+    requests?.release(this.cost, isCompleted, this.request.principal)
+    bytes?.release(this.bytes, isCompleted)
   }
 
   shedIfLate(now: number): void {

@@ -130,6 +130,7 @@ type Fits<T> = (request: T, runningBytes: number) => boolean
  */
 export class AdmissionLimiter {
   readonly #bounds: AdmissionBounds
+  /** How much of `inFlight` belongs to each authenticated caller. */
   readonly #byPrincipal = new Tally()
   #inFlight = 0
   #limit: number
@@ -158,11 +159,6 @@ export class AdmissionLimiter {
     return this.#limit
   }
 
-  /** Records a change in how much of `inFlight` belongs to `principal`. */
-  attribute(principal: string, change: number): void {
-    this.#byPrincipal.add(principal, change)
-  }
-
   /**
    * The part of the limit by which `principal` may exceed it, so that those who overload the node
    * are rejected first. Visitors get none, because there can be any number of them.
@@ -183,12 +179,13 @@ export class AdmissionLimiter {
    * Returns whether a request of size `cost` is admitted; if so, the caller must call `release`
    * once. `extra` raises the limit for this request only.
    */
-  admit(cost: number, extra = 0): boolean {
+  admit(cost: number, extra = 0, principal = ''): boolean {
     if (!this.fits(cost, this.#inFlight - extra)) {
       this.#rejected++
       return false
     }
     this.#inFlight += cost
+    if (principal !== '') this.#byPrincipal.add(principal, cost)
     return true
   }
 
@@ -196,8 +193,9 @@ export class AdmissionLimiter {
    * Set `isCompleted` if the request succeeded asynchronously; only such requests count towards the
    * measured throughput.
    */
-  release(cost: number, isCompleted: boolean): void {
+  release(cost: number, isCompleted: boolean, principal = ''): void {
     this.#inFlight -= cost
+    if (principal !== '') this.#byPrincipal.add(principal, -cost)
     if (isCompleted) this.#completed += cost
   }
 

@@ -31,21 +31,16 @@ export interface KeyReadsDeps {
 export const costOfGetMany = (body: Uint8Array): number =>
   Math.ceil(Math.max(keyCountOf(body) / PER_REQUEST.keys, body.length / PER_REQUEST.bytes))
 
-interface Admission {
-  readonly limiter: AdmissionLimiter
-  release(active: ActiveRequest): void
-}
-
 /** Serves admitted `get` and `get-many` requests. */
 export class KeyReads {
   readonly #deps: KeyReadsDeps
   readonly #pacer: ReadPacer
-  readonly #admission: Admission
+  readonly #limiter: AdmissionLimiter
 
-  constructor(deps: KeyReadsDeps, admission: Admission) {
+  constructor(deps: KeyReadsDeps, limiter: AdmissionLimiter) {
     this.#deps = deps
     this.#pacer = new ReadPacer(deps.host.clock, deps.timers)
-    this.#admission = admission
+    this.#limiter = limiter
   }
 
   get(replica: Replica, active: ActiveRequest): void {
@@ -72,7 +67,7 @@ export class KeyReads {
   /** The number of reads shows a burst at once, and the utilization only after a tick. */
   get #isBusy(): boolean {
     const { utilization, limits } = this.#deps
-    if (this.#admission.limiter.inFlight > CONCURRENCY_MIN) return true
+    if (this.#limiter.inFlight > CONCURRENCY_MIN) return true
     return 100 * utilization.latest >= limits.busyPercent
   }
 
@@ -108,7 +103,7 @@ export class KeyReads {
     else {
       const { host } = this.#deps
       const { kind, body } = active.request
-      if (kind === 'get') this.#admission.release(active)
+      if (kind === 'get') active.releaseAdmission(false)
       const run = (): void => {
         if (!host.isStopped && !active.isExpired(host.clock.monotonic())) runUnlessDamaged(read)
       }
