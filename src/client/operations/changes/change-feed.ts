@@ -4,27 +4,20 @@ import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/watch.ts'
-import { backOff } from '../../routing/retry.ts'
 import { type MomentOutcome, resolveMoment } from '../moments/history-range.ts'
 import { type At, foreignTagOfMoment, formatMomentCursor } from '../moments/moment-cursor.ts'
 import { refuseForeignCursor } from '../watches/foreign-cursor.ts'
-import {
-  isTemporary,
-  NO_CURSOR,
-  type OpenWatch,
-  type OpenWatchSpec,
-  RELOAD_BACK_OFF
-} from '../watches/initial-watcher.ts'
+import { NO_CURSOR, type OpenWatch } from '../watches/initial-watcher.ts'
 import type { LoadSpec } from '../watches/range-loader.ts'
+import { type RestartSpec, Restarts } from '../watches/restarts.ts'
 import type { WatchContext } from '../watches/watch-context.ts'
-import { PROGRESS_MS } from '../watches/watcher.ts'
 import { ChangeMerger, type MergeSpec } from './change-merger.ts'
 import { FeedLoad } from './feed-load.ts'
 
 export interface FeedSpec
   extends Omit<LoadSpec, 'isRaw'>,
     Omit<MergeSpec, 'groups' | 'since' | 'upTo'>,
-    Pick<OpenWatchSpec, 'initial' | 'retriesStart'> {
+    RestartSpec {
   /** The moment to resume from. By default the feed starts now. */
   readonly from?: At | undefined
   /** The moment at which the feed ends. It needs `from`, and cannot be combined with `initial`. */
@@ -57,6 +50,7 @@ const ENDS_BEFORE_START = failure('invalid_argument', 'until is earlier than the
 
 /** Delivers whole transactions in the order of their stamps, optionally after the current keys. */
 export class ChangeFeed implements OpenWatch<FeedItem> {
+  readonly restarts: Restarts
   readonly #context: WatchContext
   readonly #spec: FeedSpec
   readonly #onReadable: () => void
@@ -68,18 +62,8 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   #upTo: Stamp | undefined
   #isComplete = false
   #mustLoad: boolean
-  #hasStarted = false
-  #failure: Failure | undefined
-  #lastProblem: Failure | undefined
-  #restarts = 0
-  /** When the consumer was last known to be current, unless the phase is `following`. */
-  #currentAt: number
-  #isProgressDue = false
-  #isClosed = false
   #stopStart: Cancel = () => {}
   #stopEnd: Cancel = () => {}
-  #stopRestart: Cancel = () => {}
-  #stopProgress: Cancel = () => {}
   #stopNotice: Cancel | undefined
 
   /** `onReadable` signals that an item or a failure may be available. */
@@ -88,28 +72,22 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
     this.#spec = spec
     this.#onReadable = onReadable
     this.#mustLoad = Boolean(spec.initial) && !spec.from
-    this.#currentAt = context.clock.monotonic()
+    this.restarts = new Restarts(context, spec, {
+      restart: () => this.start(),
+      onLost: (failed) => this.#endAttempt(failed),
+      staleness: () => (this.#run?.phase === 'following' ? this.#run.merger.staleness : undefined),
+      onProgressDue: onReadable
+    })
   }
 
   /** Undefined until `take` has returned all items. */
   get failure(): Failure | undefined {
-    return this.#failure
+    return this.restarts.failure
   }
 
   /** Whether `take` has returned the item whose cursor is `until`. */
   get isComplete(): boolean {
     return this.#isComplete
-  }
-
-  /** The latest failure that did not end the feed. */
-  get lastProblem(): Failure | undefined {
-    return this.#lastProblem
-  }
-
-  /** It keeps growing until a load is complete. */
-  get staleness(): number {
-    if (this.#run?.phase === 'following') return this.#run.merger.staleness
-    return Math.round(this.#context.clock.monotonic() - this.#currentAt)
   }
 
   /** Estimates the memory of what has been fetched and not taken. */
@@ -120,7 +98,9 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   start(): void {
     const { map } = this.#context.view ?? {}
     if (map === undefined) {
-      this.#onLost(failure('unavailable', 'the cluster map is not known yet; retry shortly'))
+      this.restarts.onLost(
+        failure('unavailable', 'the cluster map is not known yet; retry shortly')
+      )
       return
     }
     this.#map = map
@@ -129,15 +109,17 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
     const tag = this.#mustLoad ? undefined : foreignTagOfMoment(from, map.clusterId)
     if (tag !== undefined && !spec.initial) {
       const cursor = { tag, group: spec.groups[0] as GroupId, timeoutMs: spec.timeoutMs }
-      this.#stopStart = refuseForeignCursor(this.#context, cursor, (failed) => this.#onLost(failed))
+      this.#stopStart = refuseForeignCursor(this.#context, cursor, (failed) =>
+        this.restarts.onLost(failed)
+      )
       return
     }
     // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
     this.#mustLoad ||= tag !== undefined
     const query = { ...spec, map, at: this.#mustLoad ? undefined : from }
     this.#stopStart = resolveMoment(this.#context, query, (outcome) => {
-      if (this.#isClosed) return
-      if (!outcome.ok) return this.#onLost(outcome.failure)
+      if (this.restarts.isClosed) return
+      if (!outcome.ok) return this.restarts.onLost(outcome.failure)
       this.#stamp = outcome.stamp
       if (spec.until === undefined || this.#upTo !== undefined) return this.#merge(spec.groups)
       this.#stopEnd = resolveMoment(this.#context, { ...query, at: spec.until }, (end) =>
@@ -150,8 +132,8 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
     const run = this.#run
     const item = run && this.#next(run)
     if (item !== undefined) return item
-    if (run?.merger.failure !== undefined) this.#onLost(run.merger.failure)
-    return this.#isProgressDue && !this.#isClosed ? this.#progress() : undefined
+    if (run?.merger.failure !== undefined) this.restarts.onLost(run.merger.failure)
+    return this.restarts.isProgressDue ? this.#progress() : undefined
   }
 
   /**
@@ -166,11 +148,9 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
 
   /** `onReadable` is not called afterwards. */
   close(): void {
-    this.#isClosed = true
+    this.restarts.close()
     this.#stopStart()
     this.#stopEnd()
-    this.#stopRestart()
-    this.#stopProgress()
     this.#endRun()
     this.#stopNotice?.()
   }
@@ -180,11 +160,12 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   }
 
   #onEndResolved(end: MomentOutcome, groups: readonly GroupId[]): void {
-    if (this.#isClosed) return
+    if (this.restarts.isClosed) return
     // The history has the start, so a moment that is too old lies before it.
     const isBeforeStart = end.ok ? end.stamp < this.#stamp : end.failure.code === 'compacted'
-    if (isBeforeStart) return this.#onLost(ENDS_BEFORE_START)
-    if (!end.ok) return this.#onLost({ ...end.failure, message: `until: ${end.failure.message}` })
+    if (isBeforeStart) return this.restarts.onLost(ENDS_BEFORE_START)
+    if (!end.ok)
+      return this.restarts.onLost({ ...end.failure, message: `until: ${end.failure.message}` })
     this.#upTo = end.stamp
     this.#merge(groups)
   }
@@ -193,7 +174,7 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
     const spec = { ...this.#spec, groups, since: this.#stamp, upTo: this.#upTo }
     const merger = new ChangeMerger(this.#context, spec, this.#notify)
     this.#run = { merger, phase: 'starting' }
-    if (!this.#hasStarted) this.#scheduleProgress()
+    if (!this.restarts.hasStarted) this.restarts.scheduleProgress()
     merger.start()
   }
 
@@ -221,10 +202,7 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
       const spec = { ...this.#spec, map: this.#map, isRaw: this.#spec.previous ?? true }
       run.load = new FeedLoad(this.#context, spec, run.merger, {
         onProgress: this.#notify,
-        onFailure: (failed) => {
-          if (isTemporary(failed)) this.#lastProblem = failed
-          else this.#onLost(failed)
-        }
+        onFailure: (failed) => this.restarts.onLoadFailure(failed)
       })
     }
     return this.#item({ type: 'reset' })
@@ -233,56 +211,35 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   #follow(run: Run): void {
     run.phase = 'following'
     this.#mustLoad = false
-    this.#restarts = 0
+    this.restarts.resetBackOff()
   }
 
   #progress(): FeedItem {
     const merger = this.#run?.merger
     const waitingFor = merger?.waitingFor ?? []
     merger?.refresh()
-    return this.#item({ type: 'progress', staleness: this.staleness, waitingFor })
+    return this.#item({ type: 'progress', staleness: this.restarts.staleness, waitingFor })
   }
 
   #item(kind: ItemKind, changes: readonly WatchedChange[] = []): FeedItem {
-    this.#hasStarted = true
+    this.restarts.hasStarted = true
     this.#isComplete = this.#stamp === this.#upTo
     if (this.#isComplete) this.close()
-    else this.#scheduleProgress()
+    else this.restarts.scheduleProgress()
     return { ...kind, stamp: this.#stamp, cursor: this.#cursor, changes }
   }
 
-  #onLost(failed: Failure): void {
-    if (this.#isClosed) return
-    const { clock, timers, random } = this.#context
-    const mayRetry = this.#hasStarted || this.#spec.retriesStart === true
-    const isCompacted = failed.code === 'compacted'
-    if (isCompacted ? !this.#spec.initial : !(mayRetry && isTemporary(failed))) {
-      this.#failure = failed
-      this.close()
-      this.#stopNotice = timers.after(0, this.#onReadable)
-      return
-    }
-    this.#lastProblem = failed
-    this.#mustLoad ||= isCompacted
-    this.#currentAt = clock.monotonic() - this.staleness
-    this.#endRun()
-    const delayMs = backOff(this.#restarts++, random, RELOAD_BACK_OFF)
-    this.#stopRestart = timers.after(delayMs, () => this.start())
+  #endAttempt({ code }: Failure): void {
+    this.#mustLoad ||= code === 'compacted'
+    if (!this.restarts.isClosed) return this.#endRun()
+    this.close()
+    this.#stopNotice = this.#context.timers.after(0, this.#onReadable)
   }
 
   #endRun(): void {
     this.#run?.merger.close()
     this.#run?.load?.close()
     this.#run = undefined
-  }
-
-  #scheduleProgress(): void {
-    this.#isProgressDue = false
-    this.#stopProgress()
-    this.#stopProgress = this.#context.timers.after(PROGRESS_MS, () => {
-      this.#isProgressDue = true
-      this.#onReadable()
-    })
   }
 
   /** Notifies in a later turn, because a request that `take` sends may complete at once. */

@@ -1,26 +1,18 @@
-import type { Cancel } from '../../../base/platform/clock.ts'
-import { CODES, type Failure } from '../../../base/protocol/errors.ts'
-import { type BackOffPolicy, backOff } from '../../routing/retry.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
 import type { LoadSpec } from './range-loader.ts'
+import { type RestartSpec, Restarts } from './restarts.ts'
 import type { WatchContext } from './watch-context.ts'
 import { foreignTagOf } from './watch-cursor.ts'
 import { WatchLoad } from './watch-load.ts'
 import { type PollSender, sendOnce } from './watch-polls.ts'
-import { PROGRESS_MS, Watcher, type WatchItem, type WatchSpec } from './watcher.ts'
+import { Watcher, type WatchItem, type WatchSpec } from './watcher.ts'
 
-/** All watches lose their positions together, for example in a restore, and must not load so. */
-export const RELOAD_BACK_OFF: BackOffPolicy = { firstMs: 1_000, maxMs: 8_000, jitter: 'full' }
 /** Makes a node answer an idle poll at its next tick. */
 const URGENT = { holdMs: 1, mayHoldLong: false, isUrgent: true } as const
 /** The cursor between `reset` and `synced`. A watch that resumes from it loads again. */
 export const NO_CURSOR = ''
 
-export interface OpenWatchSpec extends WatchSpec, LoadSpec {
-  /** With `empty`, nothing is loaded between `reset` and `synced`. */
-  readonly initial?: boolean | 'empty' | undefined
-  /** With `initial`: a temporary failure does not end the watch even before its first item. */
-  readonly retriesStart?: boolean
-}
+export interface OpenWatchSpec extends WatchSpec, LoadSpec, RestartSpec {}
 
 export type OpenWatchItem =
   | WatchItem
@@ -50,44 +42,34 @@ type State =
 
 /** A watch that begins with the current keys, and loads them again if it has lost its position. */
 export class InitialWatcher implements OpenWatch {
+  readonly restarts: Restarts
   readonly #context: WatchContext
   readonly #spec: OpenWatchSpec
   readonly #onReadable: () => void
   #state: State = { type: 'idle' }
-  #failure: Failure | undefined
-  #lastProblem: Failure | undefined
-  #hasStarted = false
-  #reloads = 0
-  /** When the reader was last known to be current, unless the state is `following`. */
-  #currentAt: number
-  #isProgressDue = false
   #isTaking = false
   #mustLookAgain = false
-  #stopReload: Cancel = () => {}
-  #stopProgress: Cancel = () => {}
 
   /** `onReadable` signals that an item or a failure may be available. */
   constructor(context: WatchContext, spec: OpenWatchSpec, onReadable: () => void) {
     this.#context = context
     this.#spec = spec
     this.#onReadable = onReadable
-    this.#currentAt = context.clock.monotonic()
+    this.restarts = new Restarts(context, spec, {
+      restart: () => this.#watch(undefined),
+      onLost: () => {
+        if (this.#state.type === 'following') this.restarts.scheduleProgress()
+        this.#leave()
+      },
+      staleness: () =>
+        this.#state.type === 'following' ? this.#state.watcher.staleness : undefined,
+      onProgressDue: this.#notify
+    })
   }
 
   /** Undefined until `take` has returned all items. */
   get failure(): Failure | undefined {
-    return this.#failure
-  }
-
-  /** The latest failure that did not end the watch. */
-  get lastProblem(): Failure | undefined {
-    return this.#lastProblem
-  }
-
-  /** As for a `Watcher`, but it keeps growing until a load is complete. */
-  get staleness(): number {
-    if (this.#state.type === 'following') return this.#state.watcher.staleness
-    return Math.round(this.#context.clock.monotonic() - this.#currentAt)
+    return this.restarts.failure
   }
 
   start(): void {
@@ -108,14 +90,13 @@ export class InitialWatcher implements OpenWatch {
       item = this.#next()
     } while (item === undefined && this.#mustLookAgain)
     this.#isTaking = false
-    if (item !== undefined || !this.#isProgressDue) return item
-    this.#scheduleProgress()
-    return { type: 'progress', cursor: NO_CURSOR, staleness: this.staleness }
+    if (item !== undefined || !this.restarts.isProgressDue) return item
+    this.restarts.scheduleProgress()
+    return { type: 'progress', cursor: NO_CURSOR, staleness: this.restarts.staleness }
   }
 
   close(): void {
-    this.#stopReload()
-    this.#cancelProgress()
+    this.restarts.close()
     this.#leave()
   }
 
@@ -126,10 +107,10 @@ export class InitialWatcher implements OpenWatch {
     if (state.type === 'loading') return this.#nextOfLoad(watcher, state.load)
     const item = watcher.take()
     if (item === undefined) {
-      if (watcher.failure !== undefined) this.#onLost(watcher.failure)
+      if (watcher.failure !== undefined) this.restarts.onLost(watcher.failure)
       return undefined
     }
-    this.#hasStarted = true
+    this.restarts.hasStarted = true
     if (state.type === 'starting') return this.#beginLoad(watcher)
     if (state.type === 'resuming') this.#state = { type: 'following', watcher }
     return item
@@ -137,8 +118,7 @@ export class InitialWatcher implements OpenWatch {
 
   #beginLoad(watcher: Watcher): OpenWatchItem {
     const onFailure = (failed: Failure): void => {
-      if (isTemporary(failed)) this.#lastProblem = failed
-      else this.#onLost(failed)
+      this.restarts.onLoadFailure(failed)
       this.#notify()
     }
     const load =
@@ -146,7 +126,7 @@ export class InitialWatcher implements OpenWatch {
         ? undefined
         : new WatchLoad(this.#context, this.#spec, { onProgress: this.#notify, onFailure })
     this.#state = { type: 'loading', watcher, load }
-    this.#scheduleProgress()
+    this.restarts.scheduleProgress()
     return { type: 'reset', cursor: NO_CURSOR }
   }
 
@@ -158,15 +138,15 @@ export class InitialWatcher implements OpenWatch {
     for (let item = watcher.take(); item !== undefined; item = watcher.take()) {
       if (item.type === 'change' && load.isNews(item.change)) return { ...item, cursor: NO_CURSOR }
     }
-    if (watcher.failure !== undefined) this.#onLost(watcher.failure)
+    if (watcher.failure !== undefined) this.restarts.onLost(watcher.failure)
     else if (load.advance(watcher.positions)) return this.#endLoad(watcher)
     return undefined
   }
 
   #endLoad(watcher: Watcher): OpenWatchItem {
     this.#state = { type: 'following', watcher }
-    this.#reloads = 0
-    this.#cancelProgress()
+    this.restarts.resetBackOff()
+    this.restarts.cancelProgress()
     return { type: 'synced', cursor: watcher.cursor }
   }
 
@@ -189,24 +169,6 @@ export class InitialWatcher implements OpenWatch {
     })
   }
 
-  #onLost(failed: Failure): void {
-    const mayRetry = this.#hasStarted || this.#spec.retriesStart === true
-    const { clock, timers, random } = this.#context
-    if (failed.code !== 'compacted' && !(mayRetry && isTemporary(failed))) {
-      this.#failure ??= failed
-      this.close()
-      return
-    }
-    this.#lastProblem = failed
-    if (this.#state.type === 'following') {
-      this.#currentAt = clock.monotonic() - this.staleness
-      this.#scheduleProgress()
-    }
-    this.#leave()
-    const delayMs = backOff(this.#reloads++, random, RELOAD_BACK_OFF)
-    this.#stopReload = timers.after(delayMs, () => this.#watch(undefined))
-  }
-
   #leave(): void {
     const state = this.#state
     this.#state = { type: 'idle' }
@@ -214,23 +176,8 @@ export class InitialWatcher implements OpenWatch {
     if (state.type === 'loading') state.load?.close()
   }
 
-  #scheduleProgress(): void {
-    this.#cancelProgress()
-    this.#stopProgress = this.#context.timers.after(PROGRESS_MS, () => {
-      this.#isProgressDue = true
-      this.#notify()
-    })
-  }
-
-  #cancelProgress(): void {
-    this.#isProgressDue = false
-    this.#stopProgress()
-  }
-
   readonly #notify = (): void => {
     if (this.#isTaking) this.#mustLookAgain = true
     else this.#onReadable()
   }
 }
-
-export const isTemporary = ({ code }: Failure): boolean => CODES[code].retryable
