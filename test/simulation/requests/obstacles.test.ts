@@ -8,15 +8,18 @@ import { keyAfter } from '../../../src/base/protocol/scan.ts'
 import { groupOf } from '../../../src/client/routing/transaction-plan.ts'
 import type { CallOperation } from '../../../src/client/routing/types.ts'
 import type { Obstacle } from '../../../src/core/replication/obstacles.ts'
+import type { ReadObstacle } from '../../../src/core/replication/reads/read-view.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import { readWhole } from '../../../src/core/replication/replies.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
+import { dataKey } from '../../../src/core/state/row-keys.ts'
 import { reportTransactions } from '../../../src/interfaces/inspection/node/transactions.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../harness/cluster.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, numbered } from '../redis/connection.ts'
+import { damageRow, storeKeyOf } from '../storage/row-damage.ts'
 
 // Goal: each way into a partition reacts to each obstacle as the table REACTIONS says.
 
@@ -28,6 +31,10 @@ const keyIn = (group: number): Uint8Array =>
     .find((key) => groupOf(key, PARTITIONS) === group) as Uint8Array
 /** Long enough for any request that need not wait, and shorter than any obstacle lasts. */
 const OBSERVED_MS = 120
+/** A client repeats a refused call until its timeout. */
+const CALL_TIMEOUT_MS = 5_000
+/** A write that is refused has no result. */
+type Answer = Result | { readonly type: 'refused' }
 const putOf = (key: Uint8Array) => ({ type: 'put', key, value: utf8('new') }) as const
 const workOn = (key: Uint8Array) => ({ checks: [], writes: [putOf(key)] })
 const partOn = (key: Uint8Array) => ({
@@ -43,27 +50,49 @@ class Fixture {
   readonly redis: Connection
   readonly replica: Replica
   readonly group = groupOf(KEY, PARTITIONS)
+  readonly #observedMs: number
   #seq = 0
 
   constructor(obstacle = '') {
     const limits = obstacle === 'chunks' ? { redisInlineUnitsMax: 0, redisChunkRowsMax: 1 } : {}
-    const options = { replicas: 1, partitions: PARTITIONS, logs: 1, limits }
+    const scrubs = obstacle === 'lost' ? { scrubMs: 3_000 } : {}
+    const options = {
+      replicas: 1,
+      partitions: PARTITIONS,
+      logs: 1,
+      limits: { ...limits, ...scrubs }
+    }
     this.cluster = startCluster('obstacles', 1, 0, options)
     const node = this.cluster.nodes[0] as SimulatedNode
     node.disk.syncDelayMs = 2
+    new Connection(this.cluster).run('set k old')
+    if (obstacle === 'lost') this.#damageValue(node)
+    this.#observedMs = obstacle === 'lost' ? 6 * CALL_TIMEOUT_MS : OBSERVED_MS
     this.server = serverOf(node)
     this.replica = this.server.host.get(this.group) as Replica
     this.redis = new Connection(this.cluster)
-    this.redis.run('set k old')
+  }
+
+  #damageValue(node: SimulatedNode): void {
+    const { cluster, group } = this
+    cluster.run(2_500)
+    node.kill()
+    damageRow(node, storeKeyOf(node, group, dataKey(KEY)), 'value')
+    node.boot()
+    const isLost = (): boolean => {
+      const replica = node.server?.host.get(group)
+      return Boolean(replica?.log.isCurrent && replica.state.quarantine)
+    }
+    expect(cluster.runTo(30_000, isLost)).toBe(true)
   }
 
   /** Returns a function that waits a while for the result. */
-  send(operation: Operation, group = this.group): () => Result | undefined {
-    let result: Result | undefined
+  send(operation: Operation, group = this.group): () => Answer | undefined {
+    let result: Answer | undefined
     const id = { session: 'a'.repeat(32), seq: ++this.#seq, ackedUpTo: 0, knownApplied: 1 }
     this.server.host.get(group)?.mutate(encodeCommand({ ...id, operation }), {
-      respond: ({ body }) => {
-        result = readWhole(body, readResult)
+      respond: ({ code, body }) => {
+        result = code === 'unavailable' ? { type: 'refused' } : readWhole(body, readResult)
       },
       isExpired: () => false
     })
@@ -74,21 +103,23 @@ class Fixture {
   }
 
   call(operation: CallOperation): string {
-    let isDone = false
-    this.server.localClient.call(operation, { timeoutMs: 5_000 }, ({ ok }) => {
-      isDone = ok
+    let message: string | undefined
+    this.server.localClient.call(operation, { timeoutMs: CALL_TIMEOUT_MS }, (outcome) => {
+      message = outcome.ok ? '' : outcome.failure.message
     })
-    return this.observe(() => isDone)
+    const reaction = this.observe(() => message !== undefined)
+    return message ? refusalOr(message) : reaction
   }
 
   runRedis(command: string): string {
     const pending = this.redis.send(command)
-    return this.observe(() => pending.reply !== undefined)
+    const reaction = this.observe(() => pending.reply !== undefined)
+    return JSON.stringify(pending.reply)?.includes('damaged') ? 'refused' : reaction
   }
 
   observe(isDone: () => boolean): string {
     const { sim } = this.cluster
-    return isDone() || sim.runWhile(sim.now + OBSERVED_MS, isDone) ? 'runs' : 'waits'
+    return isDone() || sim.runWhile(sim.now + this.#observedMs, isDone) ? 'runs' : 'waits'
   }
 
   /** Takes a pessimistic lock through the log, and returns its token. */
@@ -100,9 +131,12 @@ class Fixture {
   }
 }
 
-function reactionOf(wait: () => Result | undefined): string {
+const refusalOr = (message: string): string => (message.includes('damaged') ? 'refused' : message)
+
+function reactionOf(wait: () => Answer | undefined): string {
   const result = wait()
   if (result === undefined) return 'waits'
+  if (result.type === 'refused') return 'refused'
   return result.type === 'aborted' ? 'aborts' : 'runs'
 }
 
@@ -128,8 +162,11 @@ const OBSTACLES = {
     f.call({ kind: 'lock-set', group: f.group, request: { type: 'acquire', number: 0, ...locks } })
   },
   intent: (f: Fixture) => prepare(f)(),
-  'logged-lock': (f: Fixture) => f.lock(KEY)
-} satisfies Record<Obstacle['type'], (fixture: Fixture) => void>
+  'logged-lock': (f: Fixture) => f.lock(KEY),
+  // The fixture has damaged the value, because that needs a restart.
+  lost: ({ replica }: Fixture) =>
+    expect(replica.tryRead()?.get(KEY)).toMatchObject({ type: 'lost' })
+} satisfies Record<(Obstacle | ReadObstacle)['type'], (fixture: Fixture) => void>
 
 function commitInLog(f: Fixture, keys: readonly [Uint8Array, Uint8Array]): string {
   const { counts } = f.server.transactions.coordinator
@@ -148,6 +185,7 @@ const scan = (consistency: Consistency) => (f: Fixture) => {
 
 const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
   put: (f) => reactionOf(f.send(putOf(KEY))),
+  increment: (f) => reactionOf(f.send({ type: 'increment', key: KEY, by: 1 })),
   'transaction in one partition': (f) =>
     reactionOf(f.send({ type: 'transact', inOrder: false, parts: [partOn(KEY)] })),
   'anchor within a log': (f) => commitInLog(f, [KEY, keyIn(f.group + 1)]),
@@ -168,20 +206,21 @@ const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
 }
 
 const REACTIONS = `
-  path                          chunks  expiry  backup     barrier  lock-set  intent  logged-lock
-  put                           waits   runs    waits      waits    waits     waits   waits
-  transaction in one partition  waits   runs    waits      waits    waits     waits   aborts
-  anchor within a log           waits   runs    waits      waits    waits     aborts  two-phase
-  participant within a log      waits   runs    two-phase  waits    aborts    aborts  two-phase
-  PREPARE                       waits   runs    waits      aborts   aborts    aborts  aborts
-  Redis write                   waits   runs    waits      waits    waits     waits   waits
-  start of a sweep              waits   waits   runs       runs     runs      runs    runs
-  strong get                    waits   waits   runs       runs     runs      waits   runs
-  session get                   waits   waits   runs       runs     runs      waits   runs
-  eventual get                  runs    runs    runs       runs     runs      runs    runs
-  strong scan                   waits   waits   runs       runs     runs      waits   runs
-  eventual scan                 waits   runs    runs       runs     runs      runs    runs
-  Redis read                    waits   waits   runs       runs     runs      waits   runs`
+  path                          chunks  expiry  backup     barrier  lock-set  intent  logged-lock  lost
+  put                           waits   runs    waits      waits    waits     waits   waits        runs
+  increment                     waits   runs    waits      waits    waits     waits   waits        refused
+  transaction in one partition  waits   runs    waits      waits    waits     waits   aborts       runs
+  anchor within a log           waits   runs    waits      waits    waits     aborts  two-phase    runs
+  participant within a log      waits   runs    two-phase  waits    aborts    aborts  two-phase    runs
+  PREPARE                       waits   runs    waits      aborts   aborts    aborts  aborts       runs
+  Redis write                   waits   runs    waits      waits    waits     waits   waits        refused
+  start of a sweep              waits   waits   runs       runs     runs      runs    runs         runs
+  strong get                    waits   waits   runs       runs     runs      waits   runs         refused
+  session get                   waits   waits   runs       runs     runs      waits   runs         refused
+  eventual get                  runs    runs    runs       runs     runs      runs    runs         refused
+  strong scan                   waits   waits   runs       runs     runs      waits   runs         refused
+  eventual scan                 waits   runs    runs       runs     runs      runs    runs         refused
+  Redis read                    waits   waits   runs       runs     runs      waits   runs         refused`
 
 const [HEAD = [], ...ROWS] = REACTIONS.trim()
   .split('\n')
