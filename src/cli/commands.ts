@@ -470,7 +470,7 @@ const upgrade: ClientCommand = {
   summary: 'finish a rolling upgrade',
   description: `Enables the features of a new version after all nodes run it. Afterwards, nodes
 cannot be downgraded. Exits with 1 if a node is down or too old. Begin every
-upgrade with "keymesh backup", or at cluster version 1 with "keymesh export".`,
+upgrade with "keymesh backup".`,
   options: options(CLIENT_SETTINGS, []),
   examples: ['keymesh cluster upgrade'],
   run: async (invocation) => (await import('./cluster/change.ts')).upgrade(invocation)

@@ -24,8 +24,7 @@ export type Consistency = 'strong' | 'session' | 'eventual'
 export interface TransactionOptions extends CallOptions {
   /**
    * Lets the transaction put keys although disks are low on space. Use it only for the small writes
-   * that a cleanup needs, because a disk that becomes full refuses deletes too. Until the cluster
-   * has version 4, a low disk still refuses the transaction. Default: false.
+   * that a cleanup needs, because a disk that becomes full refuses deletes too. Default: false.
    */
   allowLowDisk?: boolean
 }

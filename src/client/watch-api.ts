@@ -28,7 +28,7 @@ export type Change<V> =
       readonly revision: number
       /**
        * When the change was committed, in Unix ms of cluster time. The initial keys have none, nor
-       * has a change or a watch from before cluster version 4.
+       * has a change from before cluster version 4.
        */
       readonly time?: number
       /** With the option `previous`: the entry before the change, unless the key did not exist. */

@@ -31,8 +31,8 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/cluster/cluster-clock.ts',
-        from: 'areMeasured(readings) ? 0 : SKEW_MS_MAX',
-        to: 'SKEW_MS_MAX'
+        from: 'Math.max(this.#offset, earliest), latest)',
+        to: 'Math.max(this.#offset, earliest), latest + SKEW_MS_MAX)'
       }
     ]
   },

@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../src/base/protocol/bytes.ts'
 import { SYSTEM_GROUP } from '../../src/base/protocol/ids.ts'
+import { homePrefix, spreadPrefix } from '../../src/client/redis/key-layout.ts'
 import { groupOf } from '../../src/client/routing/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../src/client/routing/types.ts'
 import type { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
@@ -22,9 +23,11 @@ import {
   type Released,
   replace,
   restart,
+  second,
   startReleasedCluster,
   third
 } from './harness/releases.ts'
+import { Connection, numbered, spread } from './redis/connection.ts'
 
 // Goal: the data of a release whose cluster version this build does not serve is upgraded to one
 // that it does, whatever the release has left unfinished. Method: the release itself writes the
@@ -85,15 +88,15 @@ describe.each(earlier)('the data of version $version', (release) => {
 
   test('is not served by a minority, and is upgraded while a member is down', () => {
     const cluster = start('member down', release)
-    const [first, second, last] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const [first, next, last] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
     cluster.run(1_500)
     updateAtOnce(cluster, [first])
     cluster.run(8_000)
     expect(first.server?.notReadyReasons.join()).toContain(`from version ${release.version} to 4`)
     const read = { kind: 'get', key: utf8('k0'), consistency: 'eventual' } as const
     expect(call(cluster, read)).toMatchObject({ failure: { code: 'unavailable' } })
-    restart(cluster, second)
-    expectServed(cluster, [first, second])
+    restart(cluster, next)
+    expectServed(cluster, [first, next])
     restart(cluster, last)
     expectServed(cluster)
   })
@@ -172,6 +175,44 @@ describe.each(earlier)('the data of version $version', (release) => {
     cluster.runTo(60_000, () => replicaCounts(cluster).node2 === 0 && hasNoMoves(cluster))
     expect(replicaCounts(cluster)).toEqual({ node1: 4, node2: 0, node3: 4, node4: 4 })
     expect(missingKeys(cluster, KEYS)).toEqual([])
+  })
+})
+
+describe.skipIf(second === undefined)('the Redis keys of version 2', () => {
+  /** A Redis string is stored like any other value. */
+  function store(cluster: SimulatedCluster, prefix: string, count: number): void {
+    const keys = numbered(`${prefix}key`, count).map((key) => utf8(key))
+    while (keys.length > 0) {
+      const writes = keys.splice(0, 100).map((key) => ({ type: 'put', key, value: key }) as const)
+      const outcome = call(cluster, { kind: 'transact', checks: [], writes, inOrder: false })
+      expect(outcome).toMatchObject({ decision: { type: 'committed' } })
+    }
+  }
+
+  longTest('are counted after the upgrade, while they change', () => {
+    const cluster = start('redis', second as Released)
+    spread(cluster, 1)
+    store(cluster, homePrefix(0), 3_000)
+    store(cluster, spreadPrefix(1), 900)
+    store(cluster, homePrefix(2), 3_000)
+    updateAtOnce(cluster)
+    const isUpgraded = () => versionsOf(cluster.nodes).every((version) => version === 4)
+    expect(cluster.sim.runWhile(cluster.sim.now + 10_000, isUpgraded)).toBe(true)
+    const [redis, flusher] = [new Connection(cluster), new Connection(cluster)]
+    flusher.database = 2
+    for (let i = 0; i < 40; i++) {
+      const [deleted, expiring] = [`key${i * 70}`, `key${i * 70 + 1}`]
+      redis.pipeline([`del ${deleted}`, `set ${expiring} x ex 900`, `mset new${i} 1 key${i}x 1`])
+      if (i === 10) flusher.run('flushdb')
+      cluster.run(15)
+    }
+    cluster.run(2_000)
+    updateAtOnce(cluster)
+    expectServed(cluster)
+    const sizes = new Connection(cluster).exec('dbsize', 'select 1', 'dbsize', 'select 2', 'dbsize')
+    expect(sizes).toEqual([3_040, 'OK', 900, 'OK', 0])
+    const scansOf = ({ server }: SimulatedNode) => server?.requestLog.stats.self.kinds.get('scan')
+    expect(cluster.nodes.flatMap((node) => scansOf(node) ?? [])).toEqual([])
   })
 })
 

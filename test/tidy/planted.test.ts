@@ -24,6 +24,8 @@ import { obsoleteGates } from './version-gates.ts'
 
 type Rule = (source: Source) => readonly (string | Finding)[]
 
+const gates: Rule = (source) => obsoleteGates([source])
+
 /** Title, rule, path, code to report, code to accept. */
 const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['any', languageFindings, 'src/core/raft/x.ts', 'let a: any', 'let any = 1'],
@@ -31,13 +33,9 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['range', access, 'src/core/x.ts', 'deps.cache.readRange()', 'view.range()'],
   ['chunks', access, 'src/core/x.ts', 'let { chunks } = a.state', 'let { chunks } = a.operation'],
   ['pause', access, 'src/core/x.ts', '({ expiryPause }) => 1', '({ clockTime }) => 1'],
-  [
-    'gate',
-    (source) => obsoleteGates([source]),
-    'src/core/x.ts',
-    'const A_SINCE = 2; a < A_SINCE',
-    'const A_SINCE = 99; a < A_SINCE'
-  ],
+  ['gate', gates, 'src/core/x.ts', 'let A_SINCE = 2; a < A_SINCE', 'let A_SINCE = 9; a < A_SINCE'],
+  ['literal gate', gates, 'src/core/x.ts', 'a?.clusterVersion > 2', 'a.clusterVersion > 9'],
+  ['gate of a request', gates, 'src/core/x.ts', 'a >= REQUESTS.steps.since', 'a >= b.since'],
   ['realm', languageFindings, 'src/x.ts', 'a instanceof Error', 'a instanceof Malformed'],
   ['enum', languageFindings, 'src/core/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
   ['namespace', languageFindings, 'src/core/raft/x.ts', 'namespace A {}', 'const namespace = 1'],

@@ -1,5 +1,7 @@
 import * as formats from '../../src/base/protocol/formats.ts'
 import { SERVED_VERSION_MIN } from '../../src/base/protocol/handshake.ts'
+import { OPERATIONS } from '../../src/base/protocol/operations.ts'
+import { REQUESTS } from '../../src/base/protocol/request.ts'
 import { lineOf, type Source, type Syntax, walk } from './source.ts'
 
 // A node upgrades an old cluster before it serves. A comparison with a version that every served
@@ -13,37 +15,40 @@ const EXEMPT = [
   /^src\/core\/server\/requests\/(map-queries|request-frames)\.ts$/
 ]
 
-/** These still have such a comparison. Do not add to this list. */
-const REMAINING = [
-  'cli/backup/target',
-  'client/routing/node-links',
-  'client/routing/request-router',
-  'core/replication/writes/leader-writes',
-  'core/server/cluster/clock-queries',
-  'core/server/cluster/status-exchange',
-  'core/server/data/integrity/damaged-replicas',
-  'core/server/data/integrity/repair/repairs',
-  'core/server/health/metrics',
-  'core/server/health/node-health',
-  'core/server/local-client',
-  'core/server/replica-frames'
-].map((name) => `src/${name}.ts`)
-
-/** The comparisons with a constant `…_SINCE` whose value is at most SERVED_VERSION_MIN. */
+/**
+ * The comparisons with a version of at most SERVED_VERSION_MIN. That is a constant `…_SINCE`, the
+ * `since` of a request or operation, or a number that is compared with `clusterVersion`.
+ */
 export function obsoleteGates(sources: readonly Source[]): string[] {
   const versions = versionsByName(sources)
   const found: string[] = []
   for (const { path, tree } of sources) {
-    if (REMAINING.includes(path) || EXEMPT.some((pattern) => pattern.test(path))) continue
+    if (EXEMPT.some((pattern) => pattern.test(path))) continue
     walk(tree, (node) => {
       if (node.type !== 'BinaryExpression' || !/^[<>]=?$/.test(String(node.operator))) return
-      for (const { name } of [node.left, node.right] as Syntax[]) {
-        if ((versions.get(name) ?? Infinity) <= SERVED_VERSION_MIN)
-          found.push(`${path}:${lineOf(node)} ${name}: every served cluster has this version`)
-      }
+      const [left, right] = [node.left, node.right] as [Syntax, Syntax]
+      const version = versionOf(right, left, versions) ?? versionOf(left, right, versions)
+      if (version !== undefined && version <= SERVED_VERSION_MIN)
+        found.push(`${path}:${lineOf(node)} every served cluster has version ${version}`)
     })
   }
   return found
+}
+
+/** The version that `side` of a comparison stands for, if any. */
+function versionOf(
+  side: Syntax,
+  other: Syntax,
+  versions: ReadonlyMap<unknown, number>
+): number | undefined {
+  if (side.type !== 'NumericLiteral') return versions.get(pathOf(side))
+  return pathOf(other).endsWith('clusterVersion') ? Number(side.value) : undefined
+}
+
+/** `a.b.c` for a chain of names, however they are written. */
+function pathOf({ object, property, name, value }: Syntax): string {
+  if (object === undefined) return String(name ?? value)
+  return `${pathOf(object as Syntax)}.${pathOf(property as Syntax)}`
 }
 
 /** If several files use one name, the highest version counts. */
@@ -54,6 +59,10 @@ function versionsByName(sources: readonly Source[]): ReadonlyMap<unknown, number
       versions.set(name, Math.max(value, versions.get(name) ?? 0))
   }
   for (const [name, value] of Object.entries(formats)) add(name, value)
+  for (const [table, kinds] of Object.entries({ OPERATIONS, REQUESTS })) {
+    for (const [kind, { since }] of Object.entries(kinds))
+      versions.set(`${table}.${kind}.since`, since)
+  }
   for (const { tree } of sources) {
     walk(tree, ({ type, id, init }) => {
       if (type === 'VariableDeclarator') add((id as Syntax).name, (init as Syntax | null)?.value)

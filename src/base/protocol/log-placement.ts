@@ -1,5 +1,4 @@
 import type { ClusterMap, Placement, PlacementMode } from './cluster-map.ts'
-import { SHARED_LOGS_SINCE } from './formats.ts'
 import type { GroupId, LogId, NodeId } from './ids.ts'
 import { logsDefault } from './log-settings.ts'
 
@@ -9,7 +8,7 @@ export const placementModeOf = ({ settings }: ClusterMap): PlacementMode =>
 /** The least number of logs that the cluster should have. */
 export function logsWanted(map: ClusterMap): number {
   const { partitions, logs = logsDefault(map) } = map.settings
-  return map.clusterVersion < SHARED_LOGS_SINCE ? partitions : Math.min(logs, partitions)
+  return Math.min(logs, partitions)
 }
 
 /** The id of the log that holds the partition. */

@@ -1,15 +1,10 @@
-import { policySince } from '../../base/protocol/access/policy.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import {
-  BACKUPS_SINCE,
-  isOlderVersion,
-  upgradeRequiredMessage
-} from '../../base/protocol/formats.ts'
+import { CLOCK_CORRECTIONS_SINCE, upgradeRequiredMessage } from '../../base/protocol/formats.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
-import { valueSince } from '../../interfaces/redis/engine/values/stored-version.ts'
+import { hasShiftedExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
 import type { RestoreRequest } from '../../layers/backup/restore-plan.ts'
 import { quoteKey } from '../../layers/backup/selection.ts'
 import { InvalidOptions } from '../../node/options.ts'
@@ -29,13 +24,10 @@ export interface Target {
   readonly signal: AbortSignal
 }
 
-/** Describes the connected cluster. Throws KeyMeshError if it is too old for backups. */
+/** Describes the connected cluster. */
 export function targetOf({ view }: RequestRouter, invocation: Invocation): Target {
   if (view === undefined) throw new TypeError('the connected client has no cluster view')
   const { clusterId, clusterVersion, settings } = view.map
-  if (clusterVersion < BACKUPS_SINCE) {
-    throw errorOf(failure('too_few_nodes', upgradeRequiredMessage(BACKUPS_SINCE, clusterVersion)))
-  }
   const { values, connection, signal } = invocation
   const timeoutMs = values.has('timeout') ? connection.timeoutMs : REQUEST_TIMEOUT_MS
   const { partitions } = settings
@@ -45,21 +37,11 @@ export function targetOf({ view }: RequestRouter, invocation: Invocation): Targe
 /** The check throws KeyMeshError for a Redis value that an older node would misread. */
 export function pagedValueCheck(clusterVersion: number): RestoreRequest['checkPagedValue'] {
   return (key, head) => {
-    const since = isOlderVersion(clusterVersion) ? valueSince(head) : 0
-    if (since > clusterVersion)
-      throw tooNew(`the Redis key ${quoteKey(key)}`, since, clusterVersion)
+    if (clusterVersion >= CLOCK_CORRECTIONS_SINCE || !hasShiftedExpiries(head)) return
+    const reason = upgradeRequiredMessage(CLOCK_CORRECTIONS_SINCE, clusterVersion)
+    const message = `cannot restore the Redis key ${quoteKey(key)}: ${reason}. Nothing was changed`
+    throw errorOf(failure('too_few_nodes', message))
   }
-}
-
-/** Throws KeyMeshError if the cluster is too old for the users of a backup. */
-export function checkUsers(users: Uint8Array, { clusterVersion }: Target): void {
-  const since = policySince(users)
-  if (since > clusterVersion) throw tooNew('users with issuers or rates', since, clusterVersion)
-}
-
-function tooNew(what: string, since: number, clusterVersion: number): Error {
-  const reason = upgradeRequiredMessage(since, clusterVersion)
-  return errorOf(failure('too_few_nodes', `cannot restore ${what}: ${reason}. Nothing was changed`))
 }
 
 /** Throws InvalidOptions. */

@@ -75,7 +75,7 @@ export interface Completed {
   readonly reply: Reply
   /** The Pub/Sub messages to publish once the call has taken effect. */
   readonly messages: readonly Message[]
-  /** One for each partition in which the messages have an order. From cluster version 4 on. */
+  /** One for each partition in which the messages have an order. */
   readonly sequence?: readonly SequenceNumber[]
   readonly hasChangedCatalog: boolean
   readonly lookups?: Lookups | undefined

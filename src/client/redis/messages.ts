@@ -29,7 +29,7 @@ export interface Program {
   readonly runs: readonly (readonly Call[])[]
   /**
    * For each run of writes, what the sender has reserved for the replies. Without this list, their
-   * size is not limited. From cluster version 3 on, every program of a Redis connection has it; for
+   * size is not limited. Every program of a Redis connection has it; for
    * reads it is empty.
    */
   readonly reservedBytes?: readonly number[] | undefined
@@ -90,9 +90,9 @@ export type Query =
       readonly program: Program
     }
   | { readonly type: 'size'; readonly database: number }
-  /** The numbers of keys in all databases. From cluster version 3 on. */
+  /** The numbers of keys in all databases. */
   | { readonly type: 'count' }
-  /** See `listNewKeys`. From cluster version 3 on. */
+  /** See `listNewKeys`. */
   | {
       readonly type: 'new-keys'
       readonly start: ByteString
@@ -222,7 +222,7 @@ export function decodeSize(body: Uint8Array): DatabaseSize {
   return { bytes: decoder.number(), isOversized: decoder.boolean() }
 }
 
-/** Only nodes can read `lookups`, from cluster version 3 on. */
+/** Only nodes can read `lookups`. */
 export function encodeOutcomes(outcomes: Outcomes, withLookups = false): Uint8Array {
   const write = withLookups ? writeWithLookups : writeOutcome
   return new Encoder().list(outcomes, (encoder, run) => encoder.list(run, write)).finish()

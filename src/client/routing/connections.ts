@@ -133,10 +133,10 @@ export class Connections {
     )
   }
 
-  onLinkUp(node: NodeId, canRelay: boolean, now: number): void {
+  onLinkUp(node: NodeId, now: number): void {
     this.#links.add(node)
     this.#isRejected = false
-    this.relays.onLinkUp(node, canRelay)
+    this.relays.onLinkUp(node)
     this.#histories.set(node, { upAt: now, flaps: this.#histories.get(node)?.flaps ?? 0, until: 0 })
     for (const [address, dial] of this.#dials) {
       if (dial.node === node) this.#dials.delete(address)

@@ -28,7 +28,6 @@ interface UnlinkedNode {
  */
 export class RelayPicker {
   readonly #random: Random
-  /** The linked nodes that support relaying. */
   #linked: readonly NodeId[] = []
   readonly #unlinked = new Map<NodeId, UnlinkedNode>()
   readonly #canDial: boolean
@@ -39,9 +38,9 @@ export class RelayPicker {
     this.#canDial = canDial
   }
 
-  onLinkUp(node: NodeId, canRelay: boolean): void {
+  onLinkUp(node: NodeId): void {
     this.#unlinked.delete(node)
-    if (canRelay) this.#linked = [...this.#linked.filter((other) => other !== node), node]
+    this.#linked = [...this.#linked.filter((other) => other !== node), node]
   }
 
   onLinkDown(node: NodeId): void {

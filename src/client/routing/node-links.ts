@@ -1,11 +1,6 @@
 import type { Cancel, Clock, Timers } from '../../base/platform/clock.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
-import {
-  isOlderVersion,
-  RELAYS_SINCE,
-  requestSince,
-  SCANS_SINCE
-} from '../../base/protocol/formats.ts'
+import { isOlderVersion, requestSince } from '../../base/protocol/formats.ts'
 import { FragmentJoiner } from '../../base/protocol/fragments.ts'
 import { decodeFrame, FRAME, type Frame } from '../../base/protocol/frame.ts'
 import {
@@ -46,11 +41,10 @@ const NODE_ROUND_TRIPS = 3
 export interface LinkHandlers {
   /** Empty until the cluster map is known. */
   clusterId(): ClusterId
-  clusterVersion(): number
   newRequestId(): number
   /** Runs `event` at the end of this turn, unless the router has stopped by then. */
   soon(event: () => void): void
-  onUp(node: NodeId, canRelay: boolean): void
+  onUp(node: NodeId): void
   onDown(node: NodeId): void
   onDialFailed(error: DialError): void
   onReply(link: NodeId, reply: Reply): void
@@ -147,8 +141,7 @@ export class NodeLinks {
   }
 
   send(sent: SentRequest, request: Request): void {
-    const mayBatch = request.kind === 'scan' && this.#handlers.clusterVersion() >= SCANS_SINCE
-    if (!mayBatch || !this.#batches.add(sent, request)) this.#send(sent, request)
+    if (request.kind !== 'scan' || !this.#batches.add(sent, request)) this.#send(sent, request)
   }
 
   /**
@@ -231,7 +224,7 @@ export class NodeLinks {
       if (address !== undefined && this.#local === undefined)
         this.#speeds.onLinkUp(peer, address, this.#clock.monotonic())
       this.#versions.set(peer, hello.version)
-      this.#handlers.onUp(peer, hello.version >= RELAYS_SINCE)
+      this.#handlers.onUp(peer)
       return
     }
     this.#transport.close(peer, hello)

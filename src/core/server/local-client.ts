@@ -1,7 +1,6 @@
 import type { Clock, Timers } from '../../base/platform/clock.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
-import { BULK_REQUESTS_SINCE } from '../../base/protocol/formats.ts'
 import { decodeFrame, FRAME } from '../../base/protocol/frame.ts'
 import { encodeHello, type Hello } from '../../base/protocol/handshake.ts'
 import type { Reply, Request } from '../../base/protocol/request.ts'
@@ -42,9 +41,7 @@ const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set([
   'merged-scan'
 ])
 
-type LocalHandler = Omit<LocalNode, 'self'> & {
-  versionOf(node: PeerId): number | undefined
-}
+type LocalHandler = Omit<LocalNode, 'self'>
 
 /** Whether a request can be queued for `peer` without delaying Raft messages. */
 export function mayForward(
@@ -55,17 +52,13 @@ export function mayForward(
   return transport.fill(peer) <= (isSmall(parts) ? SMALL_FILL_MAX : FORWARD_FILL_MAX)
 }
 
-/**
- * Sends a request to a node of `version`, unless its link is too busy. Small ones pass a backlog.
- */
+/** Sends a request to a node, unless its link is too busy. Small ones pass a backlog. */
 export function forward(
   transport: Pick<Transport, 'send' | 'fill' | 'queuedBytes'>,
   peer: PeerId,
-  parts: readonly Uint8Array[],
-  version = 1
+  parts: readonly Uint8Array[]
 ): boolean {
   const overtakes =
-    version >= BULK_REQUESTS_SINCE &&
     quickerChannel(transport, peer) === 'bulk' &&
     transport.queuedBytes(peer, 'bulk') < DRAINED_BYTES &&
     isSmall(parts) &&
@@ -138,7 +131,7 @@ export class LocalTransport implements RouterTransport, LocalNode {
   dial(): void {}
 
   send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
-    return forward(this.#outer, peer, parts, this.#node.versionOf(peer))
+    return forward(this.#outer, peer, parts)
   }
 
   close(): void {}

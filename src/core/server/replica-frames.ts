@@ -1,5 +1,3 @@
-import { Malformed } from '../../base/protocol/bytes.ts'
-import { JOINT_CONSENSUS_SINCE } from '../../base/protocol/formats.ts'
 import { FRAME_HEAD_BYTES_MAX } from '../../base/protocol/limits.ts'
 import { asBytes, asTuple } from '../../base/protocol/msgpack.ts'
 import {
@@ -16,7 +14,7 @@ import {
   encodeConfirmReply,
   encodeIndexReply
 } from '../../base/protocol/node-messages.ts'
-import { decodeConfiguration, decodeGroupMessages } from '../raft/codec.ts'
+import { decodeGroupMessages } from '../raft/codec.ts'
 import type { Entry } from '../raft/types.ts'
 import { checkEntry } from '../state/log-entry.ts'
 import type { Relays } from './cluster/relays.ts'
@@ -109,11 +107,5 @@ function readFrames({ services, relays, bootNonce }: ReplicaFramesDeps): FrameHa
 
 /** Rejects unreadable entries on receipt; once committed, they would stop the replica. */
 function checkEntries(entries: readonly Entry[], version: number): void {
-  for (const { kind, data } of entries) {
-    if (kind === 'command') checkEntry(data, version)
-    else if (kind === 'configuration' && version < JOINT_CONSENSUS_SINCE) {
-      if (decodeConfiguration(data).joint !== undefined)
-        throw new Malformed(`version ${version} does not support joint configurations`)
-    }
-  }
+  for (const { kind, data } of entries) if (kind === 'command') checkEntry(data, version)
 }

@@ -33,10 +33,7 @@ interface ChangeOptions extends FileCallOptions {
 }
 
 export interface DeleteFileOptions extends ChangeOptions {
-  /**
-   * Frees the space now instead of after `grace`, so running reads fail. Before cluster version 4,
-   * an error may leave an unreadable file. In that case, repeat the delete.
-   */
+  /** Frees the space now instead of after `grace`, so running reads fail. */
   immediate?: boolean
 }
 

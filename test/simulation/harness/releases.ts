@@ -46,7 +46,7 @@ const RENAMED = [
 
 const [firstBuild, secondBuild] = [IS_LONG ? releasedBuild(1) : undefined, releasedBuild(2)]
 const first = firstBuild && (await loadFirst(firstBuild.module))
-const second = secondBuild && (await loadSecond(secondBuild.module))
+export const second = secondBuild && (await loadSecond(secondBuild.module))
 export const third = await withReleasedSource(3, (module) => loadSource(3, module))
 export const earlier = [first, second, third].filter((release) => release !== undefined)
 export const latest = await withReleasedSource(4, (module) => loadSource(4, module))

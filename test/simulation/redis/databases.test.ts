@@ -12,7 +12,7 @@ import {
   restartUpdated,
   startCluster
 } from '../harness/cluster.ts'
-import { Connection, homeLeader, numbered, spread } from './connection.ts'
+import { Connection, homeLeader, numbered } from './connection.ts'
 
 const NO_BYTES = new Uint8Array(0)
 
@@ -134,32 +134,6 @@ test('other interfaces and later backups do not see flushed keys, but earlier ba
   expect([earlier(), later()]).toEqual([111, 1])
   expect(cluster.runTo(5_000, () => storedKeys(cluster) === 2)).toBe(true)
   expect([earlier(), later()]).toEqual([111, 1])
-})
-
-longTest('the keys that version 2 has written are counted after the upgrade', () => {
-  const [cluster, old] = start('upgrade', { version: 2 })
-  spread(cluster, 1)
-  for (const database of [0, 1, 2]) {
-    old.database = database
-    fill(old, database === 1 ? 900 : 3_000)
-  }
-  const redis = restart(cluster)
-  expect(requestChange(cluster, { type: 'upgrade', version: 4 })).toBe('')
-  const flusher = new Connection(cluster)
-  flusher.database = 2
-  for (let i = 0; i < 40; i++) {
-    redis.pipeline([
-      `del key${i * 70}`,
-      `set key${i * 70 + 1} x ex 900`,
-      `mset new${i} 1 key${i}x 1`
-    ])
-    if (i === 10) flusher.run('flushdb')
-    cluster.run(15)
-  }
-  cluster.run(2_000)
-  const restarted = restart(cluster)
-  const sizes = (): unknown => restarted.exec('dbsize', 'select 1', 'dbsize', 'select 2', 'dbsize')
-  expect(withoutScans(cluster, sizes)).toEqual([3_040, 'OK', 900, 'OK', 0])
 })
 
 longTest('counts, a pending flush and expiring fields survive a split and a move', () => {

@@ -55,13 +55,11 @@ export class OneNode implements Transport {
   #linked = false
   #counter = 0
 
-  /** `version` is that of the client. */
-  constructor(version?: number) {
+  constructor() {
     this.driver = new RequestRouter({
       random: this.process.random,
       seeds: ['/ip4/127.0.0.1/tcp/1'],
       transport: this,
-      version,
       timers: this.process.timers,
       clock: this.process.clock
     })
@@ -169,7 +167,7 @@ export class OneNode implements Transport {
     const map = {
       clusterId: ID,
       epoch: 1,
-      clusterVersion: 1,
+      clusterVersion: PROTOCOL_VERSION,
       settings: { ...SETTINGS, partitions: 1, replicas: 1 },
       nodes: [{ id: NODE, storeId: ID, ...record }],
       placements: [0, 1].map((group) => ({ group, members })),

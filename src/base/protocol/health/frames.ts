@@ -5,9 +5,6 @@ import { FRAME_BODY_BYTES_MAX } from '../limits.ts'
 import { asArray, asBoolean, asBytes, asInteger, asPeerId, asText, asTuple } from '../msgpack.ts'
 import { decodeHealthReport, type HealthReport } from './report.ts'
 
-/** The first version in which a boot query may have a filter. */
-export const BOOT_FILTERS_SINCE = 4
-
 const DIGEST_BYTES = 32
 const NOTICE_NONCE = 2 ** 32
 const SEEN_MAX = 4_096

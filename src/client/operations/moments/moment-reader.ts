@@ -111,7 +111,7 @@ export class MomentReader {
   }
 
   /**
-   * Reads the entries of `keys`, in their order. It needs cluster version 4. `done` is called once,
+   * Reads the entries of `keys`, in their order. `done` is called once,
    * also after cancellation.
    */
   getMany(

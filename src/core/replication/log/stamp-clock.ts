@@ -1,5 +1,4 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { HISTORY_SINCE } from '../../../base/protocol/formats.ts'
 import { historyMsOf } from '../../../base/protocol/history.ts'
 import {
   STAMP_LEAD_MS_MAX,
@@ -44,14 +43,6 @@ export class StampClock implements StampCarrier {
     return map !== undefined && historyMsOf(map) > 0
   }
 
-  /**
-   * The cluster version of a new entry. A stamp proves the upgrade even if the map has not arrived,
-   * so a transaction with a stamp in one part always gets one for its commit.
-   */
-  get entryVersion(): number {
-    return Math.max(this.#deps.clusterVersion(), this.#highest > 0 ? HISTORY_SINCE : 1)
-  }
-
   observe(stamp: Stamp): void {
     if (stamp > this.#highest) this.#highest = stamp
   }
@@ -69,7 +60,7 @@ export class StampClock implements StampCarrier {
 
   /** `time` is that of the log's own clock. */
   headAt(time: number): EntryHead {
-    return { time, stamp: this.next(), clusterVersion: this.entryVersion }
+    return { time, stamp: this.next(), clusterVersion: this.#deps.clusterVersion() }
   }
 
   /** A wall clock that the node still doubts must not move the stamps, which never go back. */

@@ -1,5 +1,4 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { DISCARDED_LOGS_SINCE } from '../../../base/protocol/formats.ts'
 import type { Hello } from '../../../base/protocol/handshake.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { decodeStatus, encodeStatus, type Status } from '../../../base/protocol/node-messages.ts'
@@ -22,7 +21,6 @@ import type { Membership } from './membership.ts'
 import type { PeerLinks } from './peer-links.ts'
 import type { MoveTracker, PlacementLoop } from './placement-loop.ts'
 import type { Relays } from './relays.ts'
-import type { Versions } from './versions.ts'
 
 export const STATUS_MS = 1_000
 /** A link on which this many statuses are missing is dead. */
@@ -49,7 +47,6 @@ interface StatusExchangeDeps {
   readonly relays: Relays
   readonly services: Pick<ReplicaServices, 'host' | 'log'>
   readonly time: ClusterClock
-  readonly versions: Versions
 }
 
 /** Sends this node's status to all others once a second, and receives theirs. */
@@ -103,19 +100,18 @@ export class StatusExchange implements Part {
   }
 
   send(peer: NodeId): void {
-    const { membership, services, formation, diskMonitor, time, versions } = this.#node
+    const { membership, services, formation, diskMonitor, time } = this.#node
     const { host, log } = services
-    const version = Math.min(versions.own, versions.of(peer) ?? 1)
     const damaged: number[] = []
     for (const { group, damage } of host.replicas()) if (damage !== undefined) damaged.push(group)
     const status = {
       ...this.#node.placementLoop.report,
       epoch: membership.map?.epoch ?? 0,
       wall: host.clock.wall(),
-      time: version > 1 ? { time: time.now(), isKnown: time.isKnown } : undefined,
+      time: { time: time.now(), isKnown: time.isKnown },
       durableSequence: log.durableSequence,
       ineligible: damaged,
-      discarded: version < DISCARDED_LOGS_SINCE ? [] : host.discardedLogs,
+      discarded: host.discardedLogs,
       disk: diskMonitor.level,
       peers: membership.isMember ? [] : formation.peersFor(peer)
     }

@@ -95,7 +95,7 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
   readonly checkChange: (change: ClusterChange) => string | undefined
-  readonly peerLinks: Pick<PeerLinks, 'isDamaged' | 'hasDiscardedAny'>
+  readonly peerLinks: Pick<PeerLinks, 'hasDiscardedAny'>
   readonly relays: Relays
   readonly links: LinkTimes
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
@@ -235,7 +235,6 @@ function createChecks(
     ...deps,
     ...parts,
     verifier,
-    isDamaged: (peer, log) => deps.peerLinks.isDamaged(peer, log),
     wantsSnapshot: (replica) => parts.space.wantsSnapshot(replica),
     arriving: () => incoming.groups,
     isBusy

@@ -1,5 +1,4 @@
 import { counter, gauge, labelled, type Metric } from '../../../base/platform/metrics.ts'
-import { BACKUP_TIMES_SINCE } from '../../../base/protocol/formats.ts'
 import { DELAYED_WORK, isBlocked } from '../../../base/protocol/health/delays.ts'
 import { clusterStatus } from '../../placement/cluster-status.ts'
 import { Majorities } from '../../placement/majorities.ts'
@@ -63,11 +62,12 @@ export const HEALTH_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_last_backup_timestamp_seconds',
-    'Time of the last backup of all keys, or 0 if there is none. Needs cluster version 4.',
+    'Time of the last backup of all keys, or 0 if there is none.',
     ({ server }) => {
-      const { clusterVersion = 0, lastBackupAt = 0 } = server.membership.map ?? {}
-      const date = lastBackupAt === 0 ? 0 : lastBackupAt + server.calendar.offsetMs
-      return clusterVersion < BACKUP_TIMES_SINCE ? undefined : date / 1_000
+      const { map } = server.membership
+      if (map === undefined) return undefined
+      const { lastBackupAt = 0 } = map
+      return lastBackupAt === 0 ? 0 : (lastBackupAt + server.calendar.offsetMs) / 1_000
     }
   ),
   gauge(

@@ -1,6 +1,5 @@
-import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
-import { VersionRaiser } from '../../migration/version-raiser.ts'
+import type { VersionRaiser } from '../../migration/version-raiser.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { ClusterClock } from '../cluster/cluster-clock.ts'
 import type { Formation } from '../cluster/formation.ts'
@@ -19,9 +18,9 @@ interface ReadinessDeps {
   readonly linkLog: LinkLog
   readonly maps: MapManager
   readonly membership: Membership
-  readonly localClient: RequestRouter
   readonly stopping: boolean
   readonly time: ClusterClock
+  readonly versionRaiser: Pick<VersionRaiser, 'reason'>
 }
 
 /**
@@ -33,17 +32,14 @@ export class Readiness implements Part {
   /** Whether the node has been ready at some time since it started. */
   wasReady = false
   readonly #node: ReadinessDeps
-  readonly #raiser: VersionRaiser
   /** The monotonic time at which the node finished opening its replicas. */
   #openAt = Number.POSITIVE_INFINITY
 
   constructor(node: ReadinessDeps) {
     this.#node = node
-    this.#raiser = new VersionRaiser(node)
   }
 
   tick(now: number): void {
-    if (!this.#node.stopping) this.#raiser.tick()
     if (this.#node.maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
     this.wasReady ||= this.reasons.length === 0
   }
@@ -62,7 +58,7 @@ export class Readiness implements Part {
     if (this.#isRefused) reasons.push(...linkLog.reasons)
     else if (time.isWaiting) reasons.push('this node waits for the cluster time')
     const openMs = deps.clock.monotonic() - this.#openAt
-    let reason = this.#raiser.reason ?? leaderlessReason(host.logs(), openMs)
+    let reason = this.#node.versionRaiser.reason ?? leaderlessReason(host.logs(), openMs)
     if (!this.wasReady) reason ??= addressReason(membership.record, locationOf(deps), openMs)
     return reason === undefined ? reasons : [...reasons, reason]
   }

@@ -44,8 +44,8 @@ const WATCH_RESPONSE: ResponseShape = {
     'Server-sent events of the types `put`, `delete` and `progress`, until the client ' +
     'disconnects. The first event is `progress`; it is delayed while partitions are ' +
     'unreachable. `id` is the cursor for resuming after the event. `data` is JSON with `key` ' +
-    'and `revision`, plus `value` for a put or `"expired":true` for an expiry. From cluster ' +
-    'version 4, `time` is that of the commit in Unix ms. A `progress` has ' +
+    'and `revision`, plus `value` for a put or `"expired":true` for an expiry. ' +
+    '`time` is that of the commit in Unix ms. A `progress` has ' +
     '`staleness`, the ms since the watch last heard from all its partitions. If the watch ' +
     'fails, the last event is `error`, with a Problem as its `data`.',
   content: ['text/event-stream', { type: 'string' }]

@@ -77,5 +77,5 @@ export function outcomesOf(runs: readonly (readonly Step[])[]): Outcomes {
   return runs.map((steps) => steps.map(({ outcome }) => outcome))
 }
 
-/** Only the programs of Redis connections have reservations, from cluster version 3 on. */
+/** Only the programs of Redis connections have reservations. */
 export const wantsLookups = ({ reservedBytes }: Program): boolean => reservedBytes !== undefined

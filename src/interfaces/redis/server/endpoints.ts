@@ -3,13 +3,13 @@ import type { RedisExecutor } from '../executor/api.ts'
 
 const NAME_BYTES_MAX = 256
 
-/** `leaderTerm` is that of database 0; see `RedisExecutor`. Nodes before version 4 omit it. */
+/** `leaderTerm` is that of database 0; see `RedisExecutor`. */
 export type Endpoint = readonly [
   host: string,
   port: number,
   runId: string,
   startedAt: number,
-  leaderTerm?: number
+  leaderTerm: number
 ]
 
 /**
@@ -25,11 +25,7 @@ export async function findEndpoints(executor: RedisExecutor, masterName = ''): P
   )
 }
 
-/**
- * Moves the leader of database 0 to the front, if it is among the endpoints. Older nodes name the
- * longest-running one, and all must agree, so nothing moves while there is an older node.
- */
+/** Moves the leader of database 0 to the front, if it is among the endpoints. */
 export function leaderFirst(endpoints: readonly Endpoint[]): readonly Endpoint[] {
-  if (endpoints.some(([, , , , term]) => term === undefined)) return endpoints
-  return endpoints.toSorted(([, , , , termA = 0], [, , , , termB = 0]) => termB - termA)
+  return endpoints.toSorted(([, , , , termA], [, , , , termB]) => termB - termA)
 }

@@ -9,7 +9,7 @@ import { planResult } from '../../../../src/cli/cluster/plan.ts'
 import { parseSetting } from '../../../../src/cli/cluster/set.ts'
 import { computePlan } from '../../../../src/core/placement/preview.ts'
 import { DrivenMap, nodesOf } from '../../core/placement/driven-map.ts'
-import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../core/state/cluster-maps.ts'
+import { clusterMap, NOTHING_KNOWN, nodeRecord, SETTINGS } from '../../core/state/cluster-maps.ts'
 
 const NODES = ['a', 'b', 'c', 'd']
 
@@ -25,7 +25,8 @@ function placement(
   ]
   const map = clusterMap(
     NODES.map((id) => nodeRecord(id)),
-    placed
+    placed,
+    { settings: { ...SETTINGS, logs: 2 } }
   )
   return { view: { map, leaders: [], ...NOTHING_KNOWN, ...more }, waiting, isSettled: true }
 }
@@ -93,7 +94,7 @@ test('the preview of a regrouping has the copies and the logs that it then leads
 })
 
 test('the plan shows a pending merge', () => {
-  const at = placement({ map: { ...placement().view.map, clusterVersion: 3 } })
+  const at = placement({ map: { ...placement().view.map, settings: SETTINGS } })
   const plan = computePlan(at, [])
   if ('code' in plan) throw new Error(plan.message)
   const result = planResult(plan, at.view.map)

@@ -37,8 +37,8 @@ function view(
     map: {
       clusterId: CLUSTER,
       epoch: 7,
-      clusterVersion: 1,
-      settings: SETTINGS,
+      clusterVersion: 4,
+      settings: { ...SETTINGS, logs: 2 },
       nodes,
       placements: [0, 1, 2].map((group) => ({ group, members })),
       firstReplicas: 0,
@@ -81,7 +81,7 @@ exit 0`)
 
 test('--wait also waits for the merges and splits that are due or running', () => {
   const old = view([A, B, C])
-  const unmerged = { ...old.map, clusterVersion: 3 }
+  const unmerged = { ...old.map, settings: SETTINGS }
   const withLast = (fields: object) =>
     unmerged.placements.map((one) => (one.group === 2 ? { ...one, ...fields } : one))
   const merged = { ...unmerged, placements: withLast({ log: 1 }) }
@@ -96,7 +96,7 @@ test('--wait also waits for the merges and splits that are due or running', () =
 
 test('the status shows a pending merge, and the node that blocks it', () => {
   const old = view([A, B, B])
-  const due = { ...old, map: { ...old.map, clusterVersion: 3 } }
+  const due = { ...old, map: { ...old.map, settings: SETTINGS } }
   expect(statusText(due)).toContain('\npending     logs are being split or merged\n')
   const delays = [{ work: 'merge', count: 1, cause: 'slow-disk', node: C }] as const
   const blocked = withReports(due, { [A]: { delays }, [C]: { slowSyncMs: 400 } })
@@ -127,9 +127,9 @@ PARTITION  STATE    LEADER    REPLICAS                    LOG
 })
 
 test('status of a cluster that can be upgraded', () => {
-  const versions = new Map([A, B, C].map((id) => [id, 2]))
+  const versions = new Map([A, B, C].map((id) => [id, 5]))
   expect(statusText({ ...view([A, B, C]), versions }).split('\n')[6]).toBe(
-    'version     1; to enable 2, run keymesh cluster upgrade'
+    'version     4; to enable 5, run keymesh cluster upgrade'
   )
 })
 
@@ -189,7 +189,7 @@ test('the JSON summary lists node ids and partition numbers', () => {
   expect(summarize(clusterStatus(view([A, B, ''], [C])))).toEqual({
     state: 'unavailable',
     clusterId: CLUSTER,
-    clusterVersion: 1,
+    clusterVersion: 4,
     epoch: 7,
     replicas: 3,
     nodes: { total: 3, up: 2, down: [C], withoutRoom: [] },

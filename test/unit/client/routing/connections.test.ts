@@ -40,8 +40,7 @@ class Dialler {
       clock,
       timers,
       transport,
-      seeds,
-      version: 2
+      seeds
     })
   }
 

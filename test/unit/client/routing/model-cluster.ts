@@ -13,6 +13,7 @@ import type { NodeId } from '../../../../src/base/protocol/ids.ts'
 import { encodeRead } from '../../../../src/base/protocol/read.ts'
 import {
   decodeCancel,
+  decodeRelay,
   decodeRequest,
   encodeReply,
   type Reply,
@@ -63,14 +64,13 @@ export const NO_FAULTS: Faults = {
   wrongHint: 0
 }
 
-/** A link to a node of version 1, which does not relay. */
 export function linkTo(peer: NodeId, clusterId = CLUSTER, address?: string): Link {
   const identity = { client: false, clusterId, nodeId: peer, storeId: CLUSTER }
   return {
     peer,
     role: 'node',
     address,
-    hello: encodeHello({ ...CLIENT_HELLO, ...identity, version: 1 })
+    hello: encodeHello({ ...CLIENT_HELLO, ...identity })
   }
 }
 
@@ -124,7 +124,7 @@ export class ModelCluster {
       timers: this.#timers(),
       transport: this.#transport()
     }
-    this.router = new RequestRouter({ ...ports, random, seeds, version: 2, ...options })
+    this.router = new RequestRouter({ ...ports, random, seeds, ...options })
   }
 
   get now(): number {
@@ -208,7 +208,7 @@ export class ModelCluster {
     const map = {
       clusterId: CLUSTER,
       epoch,
-      clusterVersion: 1,
+      clusterVersion: PROTOCOL_VERSION,
       settings: { ...SETTINGS, partitions: PARTITIONS },
       nodes: NODES.map((id) => ({
         id,
@@ -280,7 +280,10 @@ export class ModelCluster {
       send: (node, parts) => {
         const { kind, head, body } = decodeFrame(concatBytes(parts))
         if (kind === FRAME.cancel) this.cancelled.push(decodeCancel(head, body))
-        else {
+        else if (kind === FRAME.relay) {
+          const { node: target, request } = decodeRelay(head, body)
+          this.#outgoing.push(() => this.#transmit(node, request, target))
+        } else {
           const request = decodeRequest(head, body)
           this.sent.push({ node, request })
           this.#outgoing.push(() => this.#transmit(node, request))
@@ -307,7 +310,8 @@ export class ModelCluster {
     return percent > 0 && this.#random.below(100) < percent
   }
 
-  #transmit(node: NodeId, request: Request): void {
+  /** `node` relays the request if `target` is another node. */
+  #transmit(node: NodeId, request: Request, target = node): void {
     this.onSend(request)
     const link = this.#links.get(node)
     if (link === undefined || this.#happens(this.faults.loseRequest)) return
@@ -319,8 +323,8 @@ export class ModelCluster {
     }
     const late = this.#happens(this.faults.late) ? this.#random.below(4_000) : 0
     this.later(delay + late, () => {
-      if (!this.alive.has(node) || this.frozen.has(node)) return
-      this.#reply(node, link, this.#serve(node, request))
+      if (!this.alive.has(node) || this.frozen.has(node) || this.frozen.has(target)) return
+      this.#reply(node, link, this.#serve(target, request))
     })
   }
 
@@ -342,6 +346,8 @@ export class ModelCluster {
     const rejected = (code: Reply['code'], more: Partial<Reply> = {}): Reply => {
       return { ...reply, outcome: 'rejected', code, ...more }
     }
+    // The relay has no link to the node.
+    if (!this.alive.has(node)) return rejected('closed')
     if (epoch === 0) return rejected('not_leader')
     if (request.kind === 'map') return { ...reply, body: encodeClusterView(this.view(epoch)) }
     if (request.epoch < epoch) return rejected('wrong_epoch')

@@ -86,18 +86,18 @@ test('a node with an incompatible version gets no requests', () => {
 })
 
 test('a request too new for a node fails without closing the link', () => {
-  const node = new OneNode(2)
-  node.hello = { ...node.hello, version: 1 }
+  const node = new OneNode()
+  node.hello = { ...node.hello, version: 4 }
   node.driver.start(() => {})
   node.run(50)
   const outcomes: CallOutcome[] = []
-  const change = { type: 'upgrade', version: 2 } as const
-  const upgrade = { kind: 'mutate', operation: { type: 'change-cluster', change } } as const
-  for (const call of [upgrade, mutate]) {
+  const change = { type: 'correct-clock', epoch: 1, at: 1, offsetMs: 1 } as const
+  const tooNew = { kind: 'mutate', operation: { type: 'change-cluster', change } } as const
+  for (const call of [tooNew, mutate]) {
     node.driver.call(call, { timeoutMs: 1_000 }, (outcome) => outcomes.push(outcome))
     node.run(900)
   }
-  const message = expect.stringContaining('node node1 runs version 1')
+  const message = expect.stringContaining('node node1 runs version 4')
   expect(outcomes).toMatchObject([
     { ok: false, failure: { code: 'too_few_nodes', outcome: 'not_applied', message } },
     { ok: true }

@@ -38,10 +38,6 @@ test('only logs on the same nodes merge, whichever they prefer as leader', () =>
   })
 })
 
-test('nothing merges before the upgrade', () => {
-  expect(plan({ ...mapOf(FOUR, 1), clusterVersion: 2 })).toEqual(NOTHING)
-})
-
 test.each([
   [1, [4]],
   [2, [2, 2]],

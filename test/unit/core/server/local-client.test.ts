@@ -27,8 +27,7 @@ function createTransport(
     cancel: () => {},
     relayFor: () => undefined,
     stamps: { outgoing: 0, observe: () => {} },
-    roundTripMs: () => 0,
-    versionOf: () => 1
+    roundTripMs: () => 0
   })
 }
 

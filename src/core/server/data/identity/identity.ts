@@ -55,7 +55,7 @@ export interface Identity {
   readonly logBorn: boolean
   /** The logs whose local replica is damaged, and must not serve until it is repaired. */
   readonly damaged: readonly GroupId[]
-  /** The partitions of those logs in which the damage was found. Only from cluster version 3 on. */
+  /** The partitions of those logs in which the damage was found. */
   readonly damageFoundIn?: readonly (readonly [log: LogId, partition: GroupId])[] | undefined
   /** Those of the logs that may serve again once their checksums match. From version 4 on. */
   readonly repairable?: readonly LogId[] | undefined

@@ -121,10 +121,6 @@ export class PagedValue {
     return this.#roots.length
   }
 
-  get hasUnusedPages(): boolean {
-    return this.#unusedList !== 0
-  }
-
   charge(units: number): void {
     this.#rows.charge(units)
   }

@@ -22,13 +22,13 @@ interface Topology {
 
 type Describe = (topology: Topology, name: string) => Reply
 
-const endpointOf = ({
+const endpointOf = ({ host, port, runId, startedAt, executor }: ServerState): Endpoint => [
   host,
   port,
   runId,
   startedAt,
-  executor
-}: ServerState): Required<Endpoint> => [host, port, runId, startedAt, executor.leaderTerm(0)]
+  executor.leaderTerm(0)
+]
 
 export const DISCOVERY_QUERIES: Queries = {
   endpoint: (server, [masterName = '']) => {

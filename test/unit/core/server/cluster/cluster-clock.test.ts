@@ -24,8 +24,6 @@ class Fixture {
   readonly down = new Set<number>()
   /** The delays of a query and of its reply. */
   delaysMs: readonly [number, number] = [0, 0]
-  /** Whether the nodes send statuses instead of queries, as at cluster version 2. */
-  isOneWay = false
 
   constructor(errors: readonly number[], origins: readonly Origin[] = []) {
     this.wallErrors = [...errors]
@@ -60,8 +58,7 @@ class Fixture {
     const reported = { time: peer.now(), isKnown: peer.isKnown }
     this.elapsed += this.delaysMs[1]
     reader.onWallClock(`n${from}`, START + this.elapsed + (this.wallErrors[from] as number))
-    if (this.isOneWay) reader.onReport(`n${from}`, reported)
-    else reader.onReply(`n${from}`, { ...reported, queriedAt })
+    reader.onReply(`n${from}`, { ...reported, queriedAt })
   }
 
   run(ticks: number): void {
@@ -162,24 +159,6 @@ test('a reply that was overtaken, or that no query can have caused, is ignored',
     fixture.first.onReply('n1', { queriedAt, time: START, isKnown: true })
   }
   fixture.expectAt(0, 0)
-})
-
-test.each([
-  [-4_000, 0],
-  [4_000, 4_000],
-  [HOUR_MS, 0]
-])('with statuses alone, an error of %i ms becomes %i ms', (error, left) => {
-  const fixture = new Fixture([error, 0, 0])
-  fixture.isOneWay = true
-  fixture.run(4)
-  expect(Math.abs((fixture.errors[0] as number) - left)).toBeLessThanOrEqual(3)
-})
-
-test('statuses that waited during a pause do not set the time back', () => {
-  const { first } = new Fixture([0, 0, 0])
-  for (const node of ['n1', 'n2']) first.onReport(node, { time: START - 60_000, isKnown: true })
-  first.tick()
-  expect(first.now()).toBe(START)
 })
 
 test('the node that forms a cluster waits for all clocks, and takes their median', () => {

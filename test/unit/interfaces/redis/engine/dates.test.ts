@@ -1,7 +1,9 @@
 import { describe, expect, test } from 'vitest'
 import type { Head } from '../../../../../src/interfaces/redis/engine/rows.ts'
-import { shiftFieldExpiries } from '../../../../../src/interfaces/redis/engine/values/expiry-header.ts'
-import { valueSince } from '../../../../../src/interfaces/redis/engine/values/stored-version.ts'
+import {
+  hasShiftedExpiries,
+  shiftFieldExpiries
+} from '../../../../../src/interfaces/redis/engine/values/expiry-header.ts'
 import { MemoryEngine } from '../../../../compatibility/redis/memory-engine.ts'
 import { type PlainReply, plainReply } from '../../../../simulation/redis/plain-reply.ts'
 
@@ -65,7 +67,7 @@ describe.each([-20_000, 20 * YEAR_MS, -20 * YEAR_MS])(
       const rows = shifted.database(0)
       const head = rows.head('h') as Head
       const bytes = shiftFieldExpiries(head.bytes, -offsetMs)
-      expect([valueSince(head.bytes) < 5, valueSince(bytes)]).toEqual([true, 5])
+      expect([head.bytes, bytes].map(hasShiftedExpiries)).toEqual([false, true])
       rows.setHead('h', { ...head, bytes })
       Object.assign(shifted, { clockOffsetMs: offsetMs, nowMs: shifted.nowMs - offsetMs })
       both('hlen h; hpexpire h 30 fields 2 b f399; copy h i; hpexpiretime i fields 3 a b c')
