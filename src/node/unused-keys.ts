@@ -7,10 +7,12 @@ import { MARKER, markerOf } from '../client/claim-prefix.ts'
 import { bytes } from '../client/codecs.ts'
 import type { CallOptions } from '../client/key-api.ts'
 import { isTemporary } from '../client/promises.ts'
+import { endAbandonedUploads } from '../layers/files/abandoned-uploads.ts'
 import { collectAll } from '../layers/files/collector.ts'
 import { LAYOUT as FILES } from '../layers/files/layout.ts'
 import { REQUEST_TIMEOUT_MS, Store, StoreState } from '../layers/files/store.ts'
 import { LAYOUT as TABLES } from '../layers/tables/catalogue.ts'
+import { purgeAllIndexes } from '../layers/tables/migration.ts'
 import { purgeAllDropped } from '../layers/tables/tombstones.ts'
 
 const OPENING_BRACE = 0x7b
@@ -33,7 +35,8 @@ interface Search {
 
 /**
  * Deletes the keys that the layers have left for later, in all their stores: the chunks of deleted
- * files and ended uploads, and the rows of tables whose drop was interrupted. It retries temporary
+ * files and of ended or abandoned uploads, and the keys of tables and indexes whose drop was
+ * interrupted. It retries temporary
  * failures until `signal` is aborted. Resolves with false if it has logged any other failure.
  */
 export async function deleteUnusedKeys(
@@ -75,9 +78,15 @@ async function findStores({ kv, call }: Job, search: Search, start: Uint8Array):
 async function cleanStore({ kv, call }: Job, prefix: string): Promise<boolean> {
   const value = await kv.get(prefix + MARKER, call)
   const marker = value && utf8Text(value)
-  if (marker === markerOf(FILES))
-    return await collectAll(new Store(kv.namespace('') as KeyMesh, new StoreState(prefix), call))
-  if (marker === markerOf(TABLES)) await purgeAllDropped(kv.namespace(prefix), call)
+  if (marker === markerOf(FILES)) {
+    const store = new Store(kv.namespace('') as KeyMesh, new StoreState(prefix), call)
+    await endAbandonedUploads(store)
+    return await collectAll(store)
+  }
+  if (marker === markerOf(TABLES)) {
+    await purgeAllIndexes(kv.namespace(prefix), call)
+    await purgeAllDropped(kv.namespace(prefix), call)
+  }
   return true
 }
 

@@ -1,11 +1,20 @@
 import type { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { CallOptions } from '../../client/key-api.ts'
+import { hasCode } from '../../client/promises.ts'
 import { Backfill } from './backfill.ts'
-import { checkCompatible, extendDescriptor, type Index, indexNamed } from './catalogue.ts'
+import {
+  checkCompatible,
+  extendDescriptor,
+  type Index,
+  indexNamed,
+  isMaintained,
+  readCatalogue,
+  type Store
+} from './catalogue.ts'
 import type { Definition } from './definition.ts'
 import { DuplicateError, IndexDroppedError } from './errors.ts'
 import { inBatches, readerOf } from './reader.ts'
-import type { StoredTable } from './stored-table.ts'
+import { StoredTable } from './stored-table.ts'
 
 // Every step here can be repeated, by any process, and none takes a lock.
 
@@ -51,6 +60,19 @@ export async function dropIndex(
     await setState(table, index, { from: ['building', 'ready'], to: 'dropping' }, options)
   await purge(table, options)
   return named.length > 0
+}
+
+/** Completes the drops of indexes that were interrupted, in all tables of the store. */
+export async function purgeAllIndexes(store: Store, options: CallOptions): Promise<void> {
+  for (const [name, { indexes }] of await readCatalogue(store, options)) {
+    if (indexes.every(isMaintained)) continue
+    try {
+      await purge(await StoredTable.open(store, name, options), options)
+    } catch (error) {
+      // The drop of a table deletes the keys of all its indexes.
+      if (!hasCode(error, 'not_found')) throw error
+    }
+  }
 }
 
 async function build(table: StoredTable, index: Index, options: CallOptions): Promise<void> {
