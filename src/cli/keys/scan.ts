@@ -1,11 +1,13 @@
 import { Buffer } from 'node:buffer'
+import { compareBytes } from '../../base/protocol/bytes.ts'
+import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Consistency } from '../../client/api.ts'
 import type { CallOptions, Entry, KeyEntry, Range } from '../../client/key-api.ts'
 import type { Snapshot, SnapshotScanOptions } from '../../client/snapshot-api.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
-import { parseKeyPart } from '../input.ts'
+import { NO_PREFIX, parseKeyPart } from '../input.ts'
 import { momentOption } from '../moment-option.ts'
 import type { Invocation, StreamedResult } from '../result.ts'
 import { type CommandResult, EXIT } from '../result.ts'
@@ -14,6 +16,7 @@ import { jsonList, type ListFormat, lines, printItems } from '../streamed-output
 import { formatBytes } from '../table.ts'
 
 type ScanItem = Entry<Uint8Array> | KeyEntry
+type ByteRange = { [Bound in keyof Range]?: Uint8Array }
 type Keys = Pick<Snapshot<Uint8Array>, 'scan' | 'count'>
 
 /** Prints entries as they arrive. */
@@ -32,7 +35,7 @@ export async function scan(invocation: Invocation): Promise<StreamedResult | Com
 /** Runs `work` on the current keys, or on a snapshot of the moment that `--at` names. */
 function withKeys<T>(
   invocation: Invocation,
-  range: Range,
+  range: ByteRange,
   work: (keys: Keys, options: Range & CallOptions) => Promise<T>
 ): Promise<T> {
   const { values, connection, signal } = invocation
@@ -43,12 +46,21 @@ function withKeys<T>(
       const options = { ...range, ...call, consistency }
       return await work(kv, options)
     }
-    await using snapshot = await kv.snapshot({ prefix: range.prefix ?? '', at, ...call })
+    await using snapshot = await kv.snapshot({ prefix: prefixOf(range), at, ...call })
     return await work(snapshot, { ...range, ...call })
   })
 }
 
-async function count(invocation: Invocation, range: Range): Promise<CommandResult> {
+/** The longest prefix of all keys in the range. A snapshot needs the permission to read it. */
+function prefixOf({ prefix, start, end }: ByteRange): Uint8Array {
+  if (prefix !== undefined || start === undefined) return prefix ?? NO_PREFIX
+  for (let length = start.length; ; length--) {
+    const span = spanOfPrefix(start.subarray(0, length))
+    if (span.end === undefined || (end && compareBytes(end, span.end) <= 0)) return span.start
+  }
+}
+
+async function count(invocation: Invocation, range: ByteRange): Promise<CommandResult> {
   const { values } = invocation
   if (values.has('limit') || values.get('reverse') === true || values.get('keysOnly') === true)
     throw new InvalidOptions('--count cannot be combined with --limit, --reverse or --keys-only')
@@ -90,8 +102,8 @@ function startScan(
   return keys.scan({ ...scanOptions, keysOnly: false })
 }
 
-function parseRange(values: SettingValues, isBase64url: boolean): Range {
-  const range: Range = {}
+function parseRange(values: SettingValues, isBase64url: boolean): ByteRange {
+  const range: ByteRange = {}
   for (const name of ['prefix', 'start', 'end'] as const) {
     const text = values.get(name) as string | undefined
     if (text !== undefined) range[name] = parseKeyPart(`--${name}`, text, isBase64url)
