@@ -3,6 +3,7 @@ import type { Mutant } from './mutant.ts'
 const UNDO = 'test/simulation/backup/undo.test.ts'
 const BARRIER = 'test/simulation/backup/barrier.test.ts'
 const WINDOW = 'test/simulation/backup/undo-window.test.ts'
+const CROSSINGS = 'test/simulation/backup/crossings.test.ts'
 const READS = 'test/simulation/backup/consistent-read.long.test.ts'
 
 export const UNDO_MUTANTS: readonly Mutant[] = [
@@ -193,7 +194,7 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/layers/backup/undo/reverter.ts',
-        from: 'states.set(key, { ...state, isBlocked: true })',
+        from: 'states.set(key, { ...state, ...BLOCKED })',
         to: `{
           const change = candidate.changes.find((one) => one.key === key)
           states.set(key, { ...state, digest: digestOf(change?.previous?.value) })
@@ -234,6 +235,18 @@ export const UNDO_MUTANTS: readonly Mutant[] = [
         file: 'src/layers/backup/undo/revert-work.ts',
         from: 'owner !== ABSENT && !isSame(owner, id)',
         to: 'owner === -1'
+      }
+    ]
+  },
+  {
+    id: 'M4611',
+    detectedBy: CROSSINGS,
+    description: 'a restore does not look for crossing transactions once its barrier stands',
+    edits: [
+      {
+        file: 'src/layers/backup/moments/moment-restore.ts',
+        from: 'beforeWrites(await this.checkCrossings())',
+        to: 'beforeWrites(undefined)'
       }
     ]
   }

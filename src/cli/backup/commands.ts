@@ -73,7 +73,8 @@ interrupted restore can be run again.
 
 With --at, reads the cluster's history instead of a file. It writes only what
 differs, deletes what was created since, and leaves locks and watches alone.
-Other writers of the selection wait meanwhile. It prints the command that
+Other writers of the selection wait meanwhile. It is refused if a transaction
+has written both inside and outside the selection. It prints the command that
 undoes it.`,
   options: options(CLIENT_SETTINGS, [
     momentFor('restore'),
@@ -85,6 +86,7 @@ undoes it.`,
     ...namesFor('restore'),
     setting('to', 'NAME', 'restore the table, folder or file under this name'),
     flag('deleteOthers', 'delete keys that have the prefix but are not in the backup'),
+    flag('splitTransactions', 'with --at, restore even if a transaction then loses a part'),
     flag('yes', 'do not ask for confirmation'),
     flag('withUsers', 'restore the users of the backup even if a prefix is given'),
     BASE64URL

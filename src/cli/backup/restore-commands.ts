@@ -9,7 +9,7 @@ import { readScope, renamedScope } from './names.ts'
 
 const REPEATED = [
   ...['prefix', 'toPrefix', 'table', 'folder', 'file', 'to', 'database'],
-  ...['deleteOthers', 'base64url', 'yes'],
+  ...['deleteOthers', 'splitTransactions', 'base64url', 'yes'],
   ...CLIENT_SETTINGS.map(({ name }) => name)
 ]
 

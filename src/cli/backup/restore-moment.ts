@@ -4,10 +4,16 @@ import { dateOfMoment } from '../../base/protocol/dates.ts'
 import { DATABASES } from '../../base/protocol/redis/databases.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
+import { hasCode } from '../../client/promises.ts'
 import { homePrefix, spreadPrefix } from '../../client/redis/key-layout.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { Choice } from '../../layers/backup/choice.ts'
-import { isCopy, MomentRestore } from '../../layers/backup/moments/moment-restore.ts'
+import { type Crossing, describeCrossing } from '../../layers/backup/moments/crossings.ts'
+import {
+  CROSSING_ADVICE,
+  isCopy,
+  MomentRestore
+} from '../../layers/backup/moments/moment-restore.ts'
 import { withCuts } from '../../layers/backup/open-cuts.ts'
 import { SCOPE_KINDS } from '../../layers/backup/scope.ts'
 import { selectionOf } from '../../layers/backup/selection.ts'
@@ -41,6 +47,9 @@ interface Job extends Invocation {
 const LISTED_DEFAULT = 100
 const NO_UNDO =
   'this cannot be undone, because the history no longer reaches back to the start of the restore'
+const CROSSINGS_UNKNOWN =
+  'a transaction may also have written outside the selection; checking that needs the read ' +
+  'permission on all keys'
 const OTHER_WRITERS =
   'other programs wrote to the selection during the restore, so a transaction may have lost a ' +
   'part. Stop them, or run "keymesh cluster upgrade", which lets a restore keep them out. Then run'
@@ -51,6 +60,7 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
   const choices = readChoices(invocation)
   const copies = choices.some(isCopy)
   const deletesOthers = values.get('deleteOthers') === true || !copies
+  const splitsTransactions = values.get('splitTransactions') === true
   const coversAllKeys = choices.some(({ selection }) => selection.to.length === 0)
   const tally = { keysRead: 0, skipped: 0, skips: [] as string[] }
   const onRead = (keys: number): void => {
@@ -68,7 +78,7 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
     return await withCuts(router, signal, (openCut) => {
       const restore = new MomentRestore({
         ...{ ...target, context: createCallContext(router), openCut },
-        ...{ stamp, choices, deletesOthers, onRead, onSkipped }
+        ...{ stamp, choices, deletesOthers, splitsTransactions, onRead, onSkipped }
       })
       return run({ ...invocation, router, target, restore, coversAllKeys, copies, moment, tally })
     })
@@ -110,17 +120,41 @@ async function run(job: Job): Promise<CommandResult> {
     Object.defineProperty(progress, 'keys', { get: () => tally.keysRead })
     return restore.check(planned.add)
   })
+  const warnings = await withProgress({ label: 'checking transactions', ...connection }, () =>
+    checkTransactions(job, isDryRun)
+  )
   const what = coversAllKeys ? `all keys to ${moment.time}` : moment.time
   const effect = `restoring ${what} would ${planned.describe('present')}`
   const mustAsk = planned.hasDeletions || (coversAllKeys && planned.total > 0)
   if (!isDryRun && (!mustAsk || (await isConfirmed(job, effect)))) return await write(job, planned)
   const command = repeatCommand(values, moment.cursor)
-  const report = [...planned.lines(), effect, `to restore this moment: ${command}`]
+  const report = [...planned.lines(), effect, ...warnings, `to restore this moment: ${command}`]
   return {
-    json: () => ({ ...moment, dryRun: true, ...planned.counts, changes: planned.json(), command }),
+    json: () => ({
+      ...{ ...moment, dryRun: true, ...planned.counts },
+      ...{ changes: planned.json(), command, warnings }
+    }),
     plain: () => (isDryRun ? report.join('\n') : 'nothing was changed'),
     exitCode: isDryRun ? EXIT.done : EXIT.no
   }
+}
+
+/** Rejects if a transaction would lose a part. A dry run gets that as a warning. */
+async function checkTransactions(job: Job, isDryRun: boolean): Promise<readonly string[]> {
+  const { restore } = job
+  if (!isDryRun) return warningsOf(job, await restore.checkCrossings())
+  try {
+    return warningsOf(job, await restore.findCrossing())
+  } catch (error) {
+    if (hasCode(error, 'forbidden')) return [CROSSINGS_UNKNOWN]
+    throw error
+  }
+}
+
+function warningsOf({ target }: Job, crossing: Crossing | undefined): readonly string[] {
+  if (crossing === undefined) return []
+  const text = escapeControls(describeCrossing(target.map, crossing))
+  return [crossing.isCertain ? `the restore will be refused: ${text}; ${CROSSING_ADVICE}` : text]
 }
 
 async function isConfirmed({ values, signal }: Job, effect: string): Promise<boolean> {
@@ -135,7 +169,7 @@ async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
   const { router, target, restore, values, moment, tally } = job
   const warnings = [...(await restore.placements.apply(router, target.timeoutMs))]
   for (const warning of warnings) printMessage(warning)
-  const { done, undoing, isExact } = await writeChanges(job, planned)
+  const { done, undoing, isExact } = await writeChanges(job, planned, warnings)
   const { skipped } = tally
   const rest = skipped > 0 ? `; ${formatCount(skipped, 'item')} could not be restored` : ''
   const canUndo = !(await isDropped(router, target, undoing.undoCursor))
@@ -153,18 +187,22 @@ async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
   }
 }
 
-async function writeChanges(job: Job, planned: ChangeSummary) {
+async function writeChanges(job: Job, planned: ChangeSummary, warnings: string[]) {
   const { router, target, restore, values, moment, connection, signal } = job
   const done = new ChangeSummary()
   const undoing = { undoCursor: '', undo: '' }
   let advice: string | undefined
-  const beforeWrites = async (): Promise<void> => {
+  const beforeWrites = async (crossing: Crossing | undefined): Promise<void> => {
+    for (const warning of warningsOf(job, crossing)) {
+      warnings.push(warning)
+      printMessage(warning)
+    }
     undoing.undoCursor = formatMomentCursor(target.map, await stampOf(router, target, 'now'))
     undoing.undo = undoCommand(values, undoing.undoCursor, job.copies)
     const repeat = repeatCommand(values, moment.cursor)
     advice = `finish it with "${repeat}", or undo it with "${undoing.undo}"`
     // A process that is killed cannot say this afterwards, and "10m" would then be another moment.
-    if (!connection.isQuiet) printMessage(`if the restore is interrupted, ${advice}`)
+    printMessage(`if the restore is interrupted, ${advice}`)
   }
   const isExact = await withProgress({ label: 'restoring', ...connection }, (progress) => {
     Object.defineProperty(progress, 'fraction', { get: () => done.total / (planned.total || 1) })

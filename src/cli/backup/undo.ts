@@ -1,9 +1,11 @@
 import process from 'node:process'
+import { errorMessage } from '../../base/platform/errors.ts'
 import { dateOfMoment, dateOfStamp } from '../../base/protocol/dates.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
+import { hasCode } from '../../client/promises.ts'
 import { quoteKey } from '../../layers/backup/selection.ts'
 import { Undo, type WindowSummary } from '../../layers/backup/undo/undo.ts'
 import { InvalidOptions } from '../../node/options.ts'
@@ -28,6 +30,10 @@ interface Job extends Invocation {
   readonly prefix: Uint8Array
   readonly isDryRun: boolean
 }
+
+const PERMISSIONS =
+  'an undo needs to read all keys, and to write the selection or the store of its table. Nothing ' +
+  'was changed'
 
 /** `keymesh undo`. */
 export async function undo(invocation: Invocation): Promise<CommandResult> {
@@ -67,7 +73,7 @@ async function run(job: Job, undoing: Undo): Promise<CommandResult> {
     return { json, plain: () => 'nothing was changed', exitCode: EXIT.no }
   }
   const advice = `finish it with "${command}"`
-  if (!isDryRun && !connection.isQuiet) printMessage(`if the undo is interrupted, ${advice}`)
+  if (!isDryRun) printMessage(`if the undo is interrupted, ${advice}`)
   const limit = (values.get('limit') as number | undefined) ?? LISTED_DEFAULT
   const report = new UndoReport(limit, (stamp) => new Date(dateOfStamp(map, stamp)).toISOString())
   await withProgress({ label: isDryRun ? 'checking' : 'reverting', ...connection }, (progress) =>
@@ -77,6 +83,8 @@ async function run(job: Job, undoing: Undo): Promise<CommandResult> {
       progress.fraction = progress.keys / summary.writes
     })
   ).catch((error: unknown) => {
+    if (hasCode(error, 'forbidden') && (isDryRun || report.counts.reverted === 0))
+      throw errorOf(failure('forbidden', `${errorMessage(error)}; ${PERMISSIONS}`))
     throw isDryRun ? error : incomplete('undo', error, signal, advice)
   })
   return {

@@ -19,12 +19,16 @@ import {
 } from '../../client/redis/settings.ts'
 
 const [HOME_START, SPREAD_START] = [utf8('{redis:'), utf8('redis:')]
+const BOOKKEEPING = /^(?:\{redis:catalog\}|redis:(?:catalog|messages):)/
 const UNSPREAD = new KeyLayout(NO_PLACEMENTS, 1)
 
 /**
  * A restore does not overwrite or delete the Redis settings key. RedisPlacements merges it instead.
  */
 export const isRedisSettings = (key: Uint8Array): boolean => equalBytes(key, SETTINGS_KEY)
+
+/** Whether the key belongs to the Redis interface, but to none of its databases. */
+export const isRedisBookkeeping = (key: Uint8Array): boolean => BOOKKEEPING.test(toByteString(key))
 
 /**
  * Sets the placement (one partition, or spread over all) of each Redis database that a restore or

@@ -14,6 +14,7 @@ import { RawClient } from '../redis/raw-client.ts'
 const sandbox = new NodeSandbox()
 const environment = { KEYMESH_SEED: '', KEYMESH_TIMEOUT: '60s' }
 let url: URL
+let socket: string
 
 /** Returns standard output, or standard error if the command is to fail. */
 async function keymesh(args: string[], code = 0, stdin?: string): Promise<string> {
@@ -40,8 +41,9 @@ const cursor = async (): Promise<string> =>
 
 beforeAll(async () => {
   const node = sandbox.start('node', ['--bootstrap', '--partitions', '4', '--redis', '0'])
-  await node.ready(READY_MS_MAX)
+  const http = await node.ready(READY_MS_MAX)
   environment.KEYMESH_SEED = await node.listening()
+  socket = http.replace('http', 'ws')
   url = new URL(await node.listening('redis'))
   expect(await keymesh(['restore', '--at', '10m'], 2)).toContain('keymesh cluster set history')
   await keymesh(['cluster', 'set', 'history', '1h'])
@@ -121,6 +123,38 @@ test('a restore keeps the total of a busy bank', async () => {
   await keymesh(['restore', '--at', at, '--prefix', BANK])
   await bank.stop()
   expect(await bank.totalIn(kv)).toBe(bank.total)
+})
+
+test('a restore splits a transaction only on request', async () => {
+  await using kv = await connect({ seeds: environment.KEYMESH_SEED, timeout: 60_000 })
+  const set = (value: number) => kv.batch(['in/a', 'out/a'].map((put) => ({ put, value })))
+  await set(1)
+  const restore = ['restore', '--at', await cursor(), '--prefix', 'in/', '--yes']
+  await set(2)
+  expect(await keymesh([...restore, '--dry-run'])).toContain('the restore will be refused')
+  expect(await keymesh(restore, 1)).toContain('wrote "in/a" and also "out/a"')
+  // A killed process prints no report, so the advice must not depend on the output format.
+  const { stderr } = await runCommand([...restore, '--split-transactions', '--json'], {
+    environment
+  })
+  expect(stderr).toMatch(/finish it with "keymesh restore --at \S+ --prefix in\/ --split-trans/)
+  expect(await kv.getMany(['in/a', 'out/a'])).toEqual([1, 2])
+})
+
+test('a user with one prefix reads its past, and learns what an undo needs', async () => {
+  await keymesh(['role', 'add', 'shop', '--read', 'shop/', '--write', 'shop/'])
+  const [token = ''] =
+    /km1_\S+/.exec(await keymesh(['user', 'add', 'shop', '--role', 'shop'])) ?? []
+  await keymesh(['put', 'shop/a', '1'])
+  const at = await cursor()
+  await keymesh(['txn'], 0, '{"ops":[{"put":"shop/a","value":"2"},{"put":"shop/b","value":"2"}]}')
+  const options = { environment: { ...environment, KEYMESH_SEED: socket, KEYMESH_TOKEN: token } }
+  const scan = await runCommand(['scan', '--start', 'shop/', '--end', 'shop0', '--at', at], options)
+  expect(String(scan.stdout)).toBe('shop/a\t1\n')
+  const plan = await runCommand(['restore', '--at', at, '--prefix', 'shop/', '--dry-run'], options)
+  expect(String(plan.stdout)).toContain('checking that needs the read permission on all keys')
+  const undo = await runCommand(['undo', '--since', at, '--prefix', 'shop/', '--yes'], options)
+  expect(undo).toMatchObject({ code: 2, stderr: expect.stringContaining('Nothing was changed') })
 })
 
 test('an undo reverts only the mistake, and lists what it skips', async () => {

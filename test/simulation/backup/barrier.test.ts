@@ -162,7 +162,7 @@ scenario('a paused restore goes on only if nobody has written meanwhile', async 
 scenario('of two restores of the same keys, one is refused', async (kv, { clients }) => {
   const options = await spoil(kv)
   const beforeWrites = async (): Promise<void> => {
-    const second = restoreToMoment(clients[1], { ...options, prefix: 'a/1' })
+    const second = restoreToMoment(clients[1], { ...options, prefix: 'a' })
     expect(await errorOf(second)).toMatchObject({ code: 'conflict' })
   }
   await restoreToMoment(kv, { ...options, beforeWrites })

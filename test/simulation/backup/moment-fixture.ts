@@ -6,6 +6,7 @@ import { bytes } from '../../../src/client/codecs.ts'
 import { internalsOf } from '../../../src/client/internals.ts'
 import type { At } from '../../../src/client/operations/moments/moment-cursor.ts'
 import { resolveTypedTime } from '../../../src/client/typed-time.ts'
+import type { Crossing } from '../../../src/layers/backup/moments/crossings.ts'
 import { MomentRestore } from '../../../src/layers/backup/moments/moment-restore.ts'
 import { findMoment, withCuts } from '../../../src/layers/backup/open-cuts.ts'
 import type { Scope } from '../../../src/layers/backup/scope.ts'
@@ -16,8 +17,10 @@ export interface MomentOptions {
   readonly prefix?: string
   readonly toPrefix?: string
   readonly scope?: Scope
+  readonly splitsTransactions?: boolean
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
+  readonly afterCheck?: () => void
   readonly beforeWrites?: () => Promise<void>
   /** Is called for each change while the restore writes. */
   readonly onChange?: () => void
@@ -44,14 +47,18 @@ export async function restoreToMoment<V>(client: KeyMesh<V>, options: MomentOpti
   const { stamp } = await findMoment(context, { map, timeoutMs, at }, signal)
   const [planned, changes, skipped]: [string[], string[], string[]] = [[], [], []]
   const onSkipped = (message: string): void => void skipped.push(message)
-  const request = { context, map, stamp, choices, timeoutMs, signal, onSkipped }
+  const { splitsTransactions = false } = options
+  const request = { context, map, stamp, choices, splitsTransactions, timeoutMs, signal, onSkipped }
   return await withCuts(context, signal, async (openCut) => {
     const restore = new MomentRestore({ ...request, openCut, deletesOthers: true })
     await restore.open()
     await restore.check((change) => planned.push(lineOf(change)))
+    options.afterCheck?.()
     let undoCursor = ''
+    let doubt: Crossing | undefined
     const isExact = await restore.run({
-      async beforeWrites() {
+      async beforeWrites(crossing) {
+        doubt = crossing
         undoCursor = String(await momentOf(kv))
         await options.beforeWrites?.()
       },
@@ -60,7 +67,8 @@ export async function restoreToMoment<V>(client: KeyMesh<V>, options: MomentOpti
         options.onChange?.()
       }
     })
-    return { planned: planned.sort(), changes: changes.sort(), skipped, undoCursor, isExact }
+    const lines = { planned: planned.sort(), changes: changes.sort() }
+    return { ...lines, skipped, undoCursor, isExact, doubt }
   })
 }
 

@@ -30,7 +30,13 @@ test('1,024 counters return at once, and too large a revert is listed', async ()
 test('the table of keys grows up to its limit', () => {
   const keys = namesOf('key', 5_000).map(utf8)
   const states = new KeyStates(keys.length)
-  const stateOf = (i: number) => ({ revision: i, digest: i, reverted: i, isBlocked: i % 2 === 0 })
+  const stateOf = (i: number) => ({
+    revision: i,
+    digest: i,
+    writes: i,
+    reverted: i,
+    isBlocked: i % 2 === 0
+  })
   for (const [i, key] of keys.entries()) states.set(key, stateOf(i))
   expect(keys.map((key) => states.get(key))).toEqual(keys.map((_, i) => stateOf(i)))
   expect(states.get(utf8('other'))).toBeUndefined()

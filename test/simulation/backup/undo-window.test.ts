@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { z } from 'zod'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { bytes } from '../../../src/client/codecs.ts'
+import type { At } from '../../../src/client/operations/moments/moment-cursor.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
 import { checkTables } from '../../../src/layers/tables/check/check-tables.ts'
@@ -118,6 +119,41 @@ scenario('an interrupted undo goes on, although values recur', async (kv) => {
   expect(await valuesOf(kv)).toEqual({ a: 0, b: 0, c: 0 })
 })
 
+scenario('a mistake that has returned is not reported as reverted', async (kv) => {
+  const returns = {
+    undo: (since: At, until: At) => undoWindow(kv, { since, until }),
+    restore: (at: At) => restoreToMoment(kv, { at })
+  }
+  for (const [key, bringBack] of Object.entries(returns)) {
+    await kv.put(key, 0)
+    const window = await windowOf(kv, async () => {
+      for (const value of [1, 2]) await kv.put(key, value)
+    })
+    const { until } = await windowOf(kv, () => undoWindow(kv, window))
+    await bringBack(window.until, until)
+    await expectUndo(kv, window, [`${key}: changed ${key}`, `${key}: changed ${key}`])
+    expect(await kv.get(key)).toBe(2)
+  }
+})
+
+scenario('a reverted transaction stays so after a good write, or a wider undo', async (kv) => {
+  await set(kv, 0, 'a', 'b')
+  const { since } = await windowOf(kv, () => kv.put('b', 1))
+  const window = await windowOf(kv, () => Promise.all([kv.put('a', 2), kv.put('b', 2)]))
+  await undoWindow(kv, { ...window, since })
+  await kv.put('a', 3)
+  await expectUndo(kv, window, ['a: already_reverted', 'b: already_reverted'])
+})
+
+scenario('a row outside the selection is named by its table', async (kv) => {
+  const db = await openTables(kv, { users, others: users })
+  const row = { id: 1, email: 'a' }
+  const window = await windowOf(kv, () =>
+    db.transaction((tx) => Promise.all([tx.users.insert(row), tx.others.insert(row)]))
+  )
+  await expectUndo(kv, { ...window, prefix: ROWS }, ['users { id: 1 }: outside others'])
+})
+
 scenario('a write during the undo is kept', async (kv, { clients }) => {
   const window = await windowOf(kv, async () => {
     await set(kv, 1, 'a', 'b', 'chain')
@@ -149,7 +185,11 @@ scenario('counters and expiry times return, and leased keys stay', async (kv, { 
   await expectUndo(kv, window, lines)
   expect(await valuesOf(kv)).toEqual({ counter: 5, hour: 0, permanent: 0, leased: 1 })
   expect((await kv.getEntry('hour'))?.expiresIn).toBeLessThan(HOUR_MS - 1_900)
-  const copy = await restoreToMoment(kv, { at: window.since, prefix: 'counter' })
+  const copy = await restoreToMoment(kv, {
+    at: window.since,
+    prefix: 'counter',
+    splitsTransactions: true
+  })
   expect(copy.changes).toEqual([])
 })
 

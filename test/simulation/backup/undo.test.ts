@@ -62,7 +62,8 @@ scenario('only the keys that differ are written, and the undo can be undone', as
   await kv.put('a/expired', 1, { ttl: 1_000 })
   await kv.increment('a/counter')
   const at = await momentOf(kv)
-  await kv.batch(['a/changed', 'a/new', 'b'].map((put) => ({ put, value: 2 })))
+  await kv.batch(['a/changed', 'a/new'].map((put) => ({ put, value: 2 })))
+  await kv.put('b', 2)
   await kv.batch([
     { delete: 'a/gone' },
     { put: 'a/same', value: 1 },

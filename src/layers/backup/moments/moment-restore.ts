@@ -19,9 +19,10 @@ import { batchesOf, WHOLE_SCAN } from '../scan-batches.ts'
 import { describeScope } from '../scope.ts'
 import { quoteKey } from '../selection.ts'
 import { checkTarget, type LocatedStore, locateStores, storeAround } from '../stores/locate.ts'
-import { actionOf, type OnChange, type StoreContext } from '../stores/store-restore.ts'
+import { actionOf, type OnChange, refusal, type StoreContext } from '../stores/store-restore.ts'
 import { StoreSet } from '../stores/store-set.ts'
 import { changesBetween } from './changes-between.ts'
+import { type Crossing, CrossingSearch, describeCrossing } from './crossings.ts'
 import { differencesOf, type KeyPair, recordsOf } from './key-differences.ts'
 import { MomentSource, type SourceOptions } from './moment-source.ts'
 import { WriteBarrier } from './write-barrier.ts'
@@ -35,13 +36,18 @@ export interface MomentRequest extends SourceOptions {
   readonly choices: readonly Choice[]
   /** Whether to delete what the moment lacks. */
   readonly deletesOthers: boolean
+  /** Whether to revert a transaction in part if it also wrote outside the selection. */
+  readonly splitsTransactions: boolean
   /** Reports something that cannot be restored. The restore continues with the rest. */
   readonly onSkipped: (message: string) => void
 }
 
 export interface RunHooks {
-  /** Runs before the first write, when other writers are already kept out. */
-  readonly beforeWrites: () => Promise<void>
+  /**
+   * Runs before the first write, when other writers are already kept out. Gets two writes that the
+   * restore separates, if the history does not show whether one transaction made them.
+   */
+  readonly beforeWrites: (crossing: Crossing | undefined) => Promise<void>
   readonly onChange: OnChange
 }
 
@@ -51,6 +57,10 @@ interface Part extends Choice {
   readonly stores: readonly LocatedStore[]
   readonly storeSet: StoreSet
 }
+
+export const CROSSING_ADVICE =
+  'select all its keys with --prefix, revert whole transactions with "keymesh undo", or accept ' +
+  'that with --split-transactions'
 
 /**
  * Returns keys and stores to a moment of the history, by writing what differs. Unlike the restore
@@ -67,6 +77,7 @@ export class MomentRestore {
   readonly #kv: KeyMesh<Uint8Array>
   readonly #restorer: Restorer
   readonly #parts: Part[] = []
+  #crossings: CrossingSearch | undefined
   #onChange: OnChange = () => {}
 
   constructor(request: MomentRequest) {
@@ -84,9 +95,13 @@ export class MomentRestore {
 
   /** Must be called first. Takes time in proportion to the changes since the moment. */
   async open(onRewind: (fraction: number) => void = () => {}): Promise<void> {
-    const { choices } = this.#request
+    const { choices, stamp, splitsTransactions } = this.#request
     for (const [i, choice] of choices.entries())
       this.#parts.push(await this.#openPart(choice, (own) => onRewind((i + own) / choices.length)))
+    if (splitsTransactions || choices.some(isCopy)) return
+    const prefixes = choices.map(({ selection }) => selection.to)
+    const stores = this.#parts.flatMap((part) => part.stores)
+    this.#crossings = new CrossingSearch({ ...this.#request, since: stamp, prefixes, stores })
   }
 
   /** Writes nothing. Reports what `run` would change, or rejects with the reason against it. */
@@ -106,6 +121,18 @@ export class MomentRestore {
     if (!isFound) throw notFound(this.#request)
   }
 
+  /** A transaction that `run` may split, unless the request allows that. */
+  async findCrossing(): Promise<Crossing | undefined> {
+    return await this.#crossings?.find()
+  }
+
+  /** Like `findCrossing`, but rejects if the crossing is certain. */
+  async checkCrossings(): Promise<Crossing | undefined> {
+    const crossing = await this.findCrossing()
+    if (!crossing?.isCertain) return crossing
+    throw refusal(`${describeCrossing(this.#request.map, crossing)}; ${CROSSING_ADVICE}`)
+  }
+
   /** Rejects unless the caller may restore. */
   authorize(): Promise<void> {
     return this.#restorer.authorize()
@@ -116,6 +143,8 @@ export class MomentRestore {
    * with false if other writers may have interfered, which only a cluster without barriers allows.
    */
   async run(hooks: RunHooks): Promise<boolean> {
+    // Leave little of the search for the time in which writers wait.
+    await this.checkCrossings()
     if (this.#request.map.clusterVersion >= BARRIERS_SINCE) {
       await this.#barrier.hold(() => this.#write(hooks))
       return true
@@ -151,7 +180,7 @@ export class MomentRestore {
   }
 
   async #write({ beforeWrites, onChange }: RunHooks): Promise<void> {
-    await beforeWrites()
+    await beforeWrites(await this.checkCrossings())
     this.#onChange = onChange
     for (const part of this.#parts) {
       await this.#restorer.write(recordsOf(part.past, this.#differences(part)))

@@ -15,6 +15,8 @@ export interface Layer {
   readonly noun: string
   /** The sections whose keys only the layer's StoreRestore may write. */
   readonly sections: readonly string[]
+  /** The section in which an application can write several keys in one transaction. */
+  readonly rows?: string
   /** A section whose keys never change, so that adding them does no harm. */
   readonly immutable?: string
   /** How to restore a part of a store. */
@@ -42,6 +44,7 @@ export const TABLES_LAYER: Layer = {
   marker: markerOf(TABLES_LAYOUT),
   noun: 'table store',
   sections: TABLES_LAYOUT.sections,
+  rows: 'r/',
   advice: 'use --table, or the prefix of the whole store',
   canRestore: (from, to) =>
     from === to ? from.startsWith('r/') : WHOLE_TABLE.test(from) && WHOLE_TABLE.test(to),

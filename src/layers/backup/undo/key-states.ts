@@ -7,14 +7,23 @@ export interface KeyState {
   readonly revision: number
   /** See `digestOf`. */
   readonly digest: number
+  /** How many transactions of the window wrote the key. */
+  readonly writes: number
   /** How many of the key's newest changes in the window another undo has reverted. */
   readonly reverted: number
-  /** A write that stays has followed, so no earlier one may be reverted. */
+  /** A write has followed that reverts none of the window, so no earlier one may be reverted. */
   readonly isBlocked: boolean
 }
 
 export const ABSENT = 0
-/** The table then takes 176 MiB. */
+export const UNWRITTEN: KeyState = {
+  revision: 0,
+  digest: ABSENT,
+  writes: 0,
+  reverted: 0,
+  isBlocked: false
+}
+/** The table then takes 208 MiB. */
 export const KEYS_MAX = 6_000_000
 const LOAD_MAX = 0.75
 const FIRST_SLOTS = 1_024
@@ -29,6 +38,7 @@ class Columns {
   readonly hashes: Float64Array
   readonly revisions: Float64Array
   readonly digests: Uint16Array
+  readonly writes: Uint32Array
   /** `reverted`, plus BLOCKED. */
   readonly marks: Uint32Array
 
@@ -36,6 +46,7 @@ class Columns {
     this.hashes = new Float64Array(slots)
     this.revisions = new Float64Array(slots)
     this.digests = new Uint16Array(slots)
+    this.writes = new Uint32Array(slots)
     this.marks = new Uint32Array(slots)
   }
 
@@ -52,21 +63,24 @@ class Columns {
     return {
       revision: this.revisions[slot] as number,
       digest: this.digests[slot] as number,
+      writes: this.writes[slot] as number,
       reverted: mark % BLOCKED,
       isBlocked: mark >= BLOCKED
     }
   }
 
-  write(slot: number, hash: number, { revision, digest, reverted, isBlocked }: KeyState): void {
+  write(slot: number, hash: number, state: KeyState): void {
+    const { revision, digest, writes, reverted, isBlocked } = state
     this.hashes[slot] = hash
     this.revisions[slot] = revision
     this.digests[slot] = digest
+    this.writes[slot] = writes
     this.marks[slot] = reverted + (isBlocked ? BLOCKED : 0)
   }
 }
 
 /**
- * A hash table with 22 bytes per slot, whatever the sizes of keys and values. If two keys have the
+ * A hash table with 26 bytes per slot, whatever the sizes of keys and values. If two keys have the
  * same hash, the revision check of a commit fails, so nothing wrong is written.
  */
 export class KeyStates {

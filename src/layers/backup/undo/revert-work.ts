@@ -7,11 +7,11 @@ import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import type { Entry } from '../../../client/key-api.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { EMPTY } from '../../tables/layout.ts'
+import type { PastTransaction } from '../moments/transactions.ts'
 import type { Cluster } from '../stores/locate.ts'
-import { ABSENT, digestOf, type KeyState, type KeyStates } from './key-states.ts'
+import { ABSENT, digestOf, type KeyState, type KeyStates, UNWRITTEN } from './key-states.ts'
 import type { RowIndexes, RowRevert } from './rows.ts'
 import type { TableStores } from './stores.ts'
-import type { PastTransaction } from './transactions.ts'
 
 /** Why a transaction is left as it is. */
 export interface Obstacle {
@@ -104,12 +104,7 @@ export class RevertWork {
       states.set(key, { ...state, digest, revision })
     }
     for (const [key, id] of this.#writtenClaims.values())
-      unwrittenClaims?.set(key, {
-        revision: 0,
-        digest: digestOf(id),
-        reverted: 0,
-        isBlocked: false
-      })
+      unwrittenClaims?.set(key, { ...UNWRITTEN, digest: digestOf(id) })
   }
 
   #checkOf({ key, value, details }: WatchedChange): KeyCheck {

@@ -8,9 +8,9 @@ import { toByteString } from '../../../client/redis/byte-string.ts'
 import { backOff } from '../../../client/routing/retry.ts'
 import { Session } from '../../../client/routing/session.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
+import type { PastTransaction } from '../moments/transactions.ts'
 import { digestOf, type KeyState } from './key-states.ts'
 import { type Obstacle, RevertWork, type WorkDeps } from './revert-work.ts'
-import type { PastTransaction } from './transactions.ts'
 
 /** A transaction of the window, with only its changes in the selection. */
 export interface Candidate extends PastTransaction {
@@ -37,6 +37,7 @@ const BATCH_BYTES_MAX = 1024 * 1024
 /** After this many aborts, the transactions of a batch are committed one by one. */
 const ABORTS_PER_BATCH = 3
 const BACK_OFF = { firstMs: 5, maxMs: 1_000, jitter: 'equal' } as const
+const BLOCKED = { reverted: 0, isBlocked: true } as const
 const CONTENDED = failure(
   'contention',
   'other transactions kept holding the keys that are to be reverted'
@@ -114,7 +115,7 @@ export class Reverter {
       }
       for (const { key } of candidate.changes) {
         const state = states.get(key) as KeyState
-        if (verdict !== 'already_reverted') states.set(key, { ...state, isBlocked: true })
+        if (verdict !== 'already_reverted') states.set(key, { ...state, ...BLOCKED })
         else states.set(key, { ...state, reverted: Math.max(0, state.reverted - 1) })
       }
       await onVerdict(candidate, verdict)
@@ -124,7 +125,12 @@ export class Reverter {
 
   #verdictOf({ changes, obstacle }: Candidate): Verdict | undefined {
     const stateOf = ({ key }: WatchedChange) => this.#deps.states.get(key) as KeyState
-    if (changes.some((change) => stateOf(change).reverted > 0)) return 'already_reverted'
+    // An earlier undo counts for nothing if later writes have brought back all that it reverted.
+    const hasReturned =
+      changes.some((change) => stateOf(change).isBlocked) &&
+      changes.every((change) => stateOf(change).digest === digestOf(change.value))
+    if (!hasReturned && changes.some((change) => stateOf(change).reverted > 0))
+      return 'already_reverted'
     const change = changes.find((one) => this.#hasChanged(one, stateOf(one)))
     return obstacle ?? (change && { reason: 'changed', change })
   }

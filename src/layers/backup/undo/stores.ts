@@ -4,7 +4,7 @@ import type { WatchedChange } from '../../../base/protocol/watch.ts'
 import { MARKER } from '../../../client/claim-prefix.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { redisKeyOf } from '../../../client/redis/key-layout.ts'
-import { isRedisSettings } from '../redis-placements.ts'
+import { isRedisBookkeeping } from '../redis-placements.ts'
 import { prefixOfMarker } from '../restore-source.ts'
 import { quoteKey } from '../selection.ts'
 import { layerOf, TABLES_LAYER } from '../stores/layers.ts'
@@ -24,7 +24,6 @@ export type KeyRole =
   | { readonly type: 'plain' | 'index' | 'definition' }
   | { readonly type: 'row'; readonly store: string; readonly table: string }
 
-const REDIS_BOOKKEEPING = /^(?:\{redis:catalog\}|redis:(?:catalog|messages):)/
 const QUEUE = /queue\/\{[^{}]+\}\//
 const ROW = /^r\/([^/]+)\//
 
@@ -40,7 +39,7 @@ export class TableStores {
   add({ key, value, previous, attributes }: WatchedChange): void {
     const text = toByteString(key)
     const isPaged = (attributes ?? previous?.attributes)?.pageSet !== undefined
-    if (isPaged || redisKeyOf(text) || REDIS_BOOKKEEPING.test(text) || isRedisSettings(key))
+    if (isPaged || redisKeyOf(text) || isRedisBookkeeping(key))
       throw unsupported(`the Redis key ${quoteKey(key)}`)
     if (QUEUE.test(text)) throw unsupported(`the key ${quoteKey(key)} of a queue`)
     const content = value ?? previous?.value

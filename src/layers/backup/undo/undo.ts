@@ -10,15 +10,15 @@ import { sizeOf } from '../../../client/operations/changes/change-buffer.ts'
 import { bytesClient } from '../bytes-client.ts'
 import type { Batches } from '../merge.ts'
 import { changesBetween } from '../moments/changes-between.ts'
+import { isByUndo, type PastTransaction, transactionsOf } from '../moments/transactions.ts'
 import { findMoment } from '../open-cuts.ts'
 import type { Cluster } from '../stores/locate.ts'
 import { actionOf, type Change } from '../stores/store-restore.ts'
-import { digestOf, KeyStates } from './key-states.ts'
+import { digestOf, type KeyState, KeyStates, UNWRITTEN } from './key-states.ts'
 import type { Obstacle } from './revert-work.ts'
 import { type Candidate, Reverter, type Verdict } from './reverter.ts'
 import { RowIndexes } from './rows.ts'
 import { TableStores } from './stores.ts'
-import { isByUndo, type PastTransaction, transactionsOf } from './transactions.ts'
 
 export interface UndoRequest {
   readonly context: CallContext
@@ -101,8 +101,10 @@ export class Undo {
     for await (const batch of this.#changes(since, until, prefix)) {
       for (const change of batch) {
         const { key, revision, value, expired, previous } = change
-        if (expired && this.#states.get(key) === undefined) continue
-        this.#states.set(key, { revision, digest: digestOf(value), reverted: 0, isBlocked: false })
+        const state = this.#states.get(key) ?? UNWRITTEN
+        if (expired && state === UNWRITTEN) continue
+        const writes = state.writes + (expired || revision === state.revision ? 0 : 1)
+        this.#states.set(key, { ...state, revision, digest: digestOf(value), writes })
         if (expired) continue
         this.#stores.add(change)
         this.#addToSlices(change)
@@ -153,15 +155,8 @@ export class Undo {
     this.#timeOffsetMs = range.time - context.clock.monotonic()
     for await (const batch of this.#changes(this.#caughtUpTo, stamp, prefix, false)) {
       for (const change of batch) {
-        const { key, revision, value, expired } = change
-        const state = this.#states.get(key)
-        if (state === undefined || state.isBlocked) continue
-        if (!expired && !isByUndo(change)) this.#states.set(key, { ...state, isBlocked: true })
-        // The state already has the writes of this run.
-        else if (revision > state.revision) {
-          const reverted = state.reverted + (expired ? 0 : 1)
-          this.#states.set(key, { ...state, revision, digest: digestOf(value), reverted })
-        }
+        const state = this.#states.get(change.key)
+        if (state !== undefined) this.#states.set(change.key, stateAfter(state, change))
       }
     }
     this.#caughtUpTo = Math.max(this.#caughtUpTo, stamp)
@@ -209,8 +204,8 @@ export class Undo {
 
   async #nameOf(change: WatchedChange): Promise<Pick<Change, 'kind' | 'name'>> {
     const role = this.#stores.roleOf(change.key)
-    const isRow = role.type === 'row' && (change.value ?? change.previous) !== undefined
-    if (!isRow) return { kind: 'key', name: change.key }
+    if (role.type !== 'row') return { kind: 'key', name: change.key }
+    if ((change.value ?? change.previous) === undefined) return { kind: 'table', name: role.table }
     return { kind: 'row', name: await this.#rows.nameOf(role, change) }
   }
 
@@ -219,6 +214,19 @@ export class Undo {
     const query = { since, upTo, prefix, previous, details: true, timeoutMs, signal }
     return changesBetween(context, { ...query, partitions: map.settings.partitions })
   }
+}
+
+/** `change` is later than the window. */
+function stateAfter(state: KeyState, change: WatchedChange): KeyState {
+  const { revision, expired } = change
+  const digest = digestOf(change.value)
+  if (state.isBlocked || (!expired && !isByUndo(change)))
+    return { ...state, digest, isBlocked: true }
+  // The state already has the writes of this run.
+  if (revision <= state.revision) return state
+  const reverted = state.reverted + (expired ? 0 : 1)
+  // A further revert is that of a write before the window, or of another revert.
+  return { ...state, revision, digest, reverted, isBlocked: reverted > state.writes }
 }
 
 /** Keeps only the key, because the values outside the selection do not count towards a slice. */
