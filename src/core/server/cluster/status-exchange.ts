@@ -26,7 +26,7 @@ export const STATUS_MS = 1_000
 /** A link on which this many statuses are missing is dead. */
 const SILENCE_MS_MAX = 5 * STATUS_MS
 
-/** A status has a fact from each of these, or brings one to it. */
+/** The components that supply a field of the status, or use one from a peer's status. */
 interface StatusExchangeDeps {
   readonly clientLinks: Pick<Transport, 'self' | 'close'>
   readonly clockQueries: ClockQueries
