@@ -2,24 +2,76 @@ import { expect, test } from 'vitest'
 import { fixedPorts, type ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { ClientLoad } from '../client-load.ts'
 import { runCommand } from '../command.ts'
-import { NodeSandbox, put } from '../harness.ts'
+import { metric, NodeSandbox, put } from '../harness.ts'
 import { ALL_RELEASES, CURRENT_BUILD, releasedBuild } from '../released.ts'
 
 // The current build takes over the real directories of each release after SIGKILL of all nodes, in
-// the middle of a move and of transactions, with a member down and a further kill at its start.
+// the middle of a move and of prepared transactions, with a member down and a further kill at its start.
 // test/simulation/migration.test.ts chooses the exact moments.
 
 const NODES = [0, 1, 2, 3]
 const DRAINED = 3
-/** Their copy takes seconds at the rate below. */
+/** Their copy outlasts the old cluster, at the rate below. */
 const LARGE_KEYS = Array.from({ length: 12 }, (_, i) => `large${i}`)
 const LARGE_VALUE = 'x'.repeat(500_000)
+
+/** More than the transfers of ClientLoad can have prepared at a time. */
+const INTENTS_MIN = 16
+const TIMEOUT = ['--timeout', '60s']
+const WAIT = { timeout: 120_000 }
 
 const killAll = (cluster: ProcessCluster) => Promise.all(NODES.map((i) => cluster.kill(i)))
 
 /** Starts the current build on the nodes, and resolves when they are ready. */
 const update = (cluster: ProcessCluster, nodes: readonly number[]) =>
   Promise.all(nodes.map((i) => cluster.restart(i, CURRENT_BUILD.programUrl)))
+
+/** Two nodes that are a majority of some partitions, but not of all. */
+async function partialMajority(cluster: ProcessCluster): Promise<readonly number[]> {
+  const { partitions } = await cluster.status(0)
+  const pairs = NODES.flatMap((a) => NODES.slice(a + 1).map((b) => [a, b]))
+  const pair = pairs.find((nodes) => {
+    const served = partitions.filter(({ replicas }) =>
+      nodes.every((i) => replicas.some(({ node, voter }) => voter && node === cluster.ids[i]))
+    )
+    return served.length > 0 && served.length < partitions.length
+  })
+  return pair ?? expect.unreachable('all partitions are on the same nodes')
+}
+
+/**
+ * Kills all nodes while transactions are prepared in some partitions and wait for others. Returns
+ * the keys of each transaction.
+ */
+async function killWhilePrepared(cluster: ProcessCluster): Promise<string[][]> {
+  const survivors = await partialMajority(cluster)
+  await Promise.all(NODES.filter((i) => !survivors.includes(i)).map((i) => cluster.kill(i)))
+  const url = cluster.urls[survivors[0] ?? 0]
+  const transactions: string[][] = []
+  const requests: Promise<unknown>[] = []
+  const sendMore = (): Promise<number> => {
+    const keys = Array.from({ length: 8 }, (_, i) => `open${transactions.length}-${i}`)
+    transactions.push(keys)
+    const body = JSON.stringify({ ops: keys.map((key) => ({ put: key, value: 'open' })) })
+    // The kill ends the request.
+    requests.push(Promise.allSettled([fetch(`${url}/v1/txn`, { method: 'POST', body })]))
+    return metric(url, 'keymesh_transaction_intents')
+  }
+  await expect.poll(sendMore, WAIT).toBeGreaterThan(INTENTS_MIN)
+  await killAll(cluster)
+  await Promise.all(requests)
+  return transactions
+}
+
+/** Expects that each transaction has written all of its keys or none, and holds none any more. */
+async function expectEnded(url: string, transactions: readonly string[][]): Promise<void> {
+  for (const keys of transactions) {
+    const statuses = new Set<number>()
+    for (const key of keys) statuses.add((await fetch(`${url}/v1/kv/${key}?timeout=60000`)).status)
+    expect([[200], [404]], keys.join()).toContainEqual([...statuses])
+  }
+  await expect.poll(() => metric(url, 'keymesh_transaction_intents'), WAIT).toBe(0)
+}
 
 test.for(ALL_RELEASES)(
   'a killed cluster of version %i is taken over',
@@ -29,9 +81,12 @@ test.for(ALL_RELEASES)(
     await using sandbox = new NodeSandbox()
     const options = { nodes: NODES.length, partitions: 4, portsOf: await fixedPorts(NODES.length) }
     const cluster = await sandbox.cluster({ ...options, program: release.programUrl }).start()
+    // Separate logs on different nodes let some partitions lose their majority before others.
+    if (version >= 4) await cluster.run('cluster', 'set', 'placement', 'partitions', ...TIMEOUT)
+    if (version >= 3) await cluster.setLogs(4)
     const [url = ''] = cluster.urls
     const run = async (...args: string[]): Promise<void> => {
-      const result = await runCommand([...args, '--seed', cluster.seeds.join(), '--timeout', '60s'])
+      const result = await runCommand([...args, '--seed', cluster.seeds.join(), ...TIMEOUT])
       expect(result.code, result.stderr).toBe(0)
     }
     for (const key of LARGE_KEYS) expect((await put(url, key, LARGE_VALUE)).status).toBe(200)
@@ -41,10 +96,10 @@ test.for(ALL_RELEASES)(
     const drainedId = cluster.ids[DRAINED] ?? ''
     const drained = async () => (await cluster.status(0)).nodes.find(({ id }) => id === drainedId)
     expect((await drained())?.replicas).toBeGreaterThan(0)
-    await cluster.run('cluster', 'set', 'move-rate', '1MiB', '--timeout', '60s')
-    await cluster.run('cluster', 'drain', drainedId, '--timeout', '60s')
+    await cluster.run('cluster', 'set', 'move-rate', '64KiB', ...TIMEOUT)
+    await cluster.run('cluster', 'drain', drainedId, ...TIMEOUT)
     await expect.poll(async () => (await cluster.status(0)).moves.running).toBeGreaterThan(0)
-    await killAll(cluster)
+    const transactions = await killWhilePrepared(cluster)
 
     const starting = update(cluster, [0, 1, 2]).catch((error: unknown) => error)
     const hasBegun = ({ log }: { readonly log: string }) => /upgrading an old cluster/.test(log)
@@ -57,10 +112,13 @@ test.for(ALL_RELEASES)(
     await update(cluster, [0, 1, 2])
     expect((await cluster.status(0)).settings.clusterVersion).toBe(4)
     await load.waitForCalls(50)
+    expect((await drained())?.replicas).toBeGreaterThan(0)
     await update(cluster, [DRAINED])
-    await expect.poll(async () => (await drained())?.replicas, { timeout: 120_000 }).toBe(0)
+    await run('cluster', 'set', 'move-rate', '64MiB')
+    await expect.poll(async () => (await drained())?.replicas, WAIT).toBe(0)
     await run('cluster', 'upgrade')
     await load.stop()
+    await expectEnded(url, transactions)
     expect(load.failures).toEqual([])
     expect(await load.lost(CURRENT_BUILD.module('client/index.js'), cluster.seeds)).toEqual([])
     for (const key of LARGE_KEYS)
@@ -76,7 +134,7 @@ test('the current command refuses nodes that serve an older cluster, and says wh
   const options = { nodes: 1, partitions: 2, program: old.programUrl }
   const cluster = await sandbox.cluster(options).start()
   await cluster.update(0, latest.programUrl)
-  const args = ['--seed', cluster.seeds.join(), '--timeout', '60s']
+  const args = ['--seed', cluster.seeds.join(), ...TIMEOUT]
   const advice = /runs version 3.*"keymesh cluster upgrade" with the program that the nodes run/
   expect((await runCommand(['put', 'k', 'v', ...args])).stderr).toMatch(advice)
   await runCommand(['cluster', 'upgrade', ...args], { program: latest.program })
