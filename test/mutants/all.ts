@@ -15,6 +15,7 @@ import { LINK_MUTANTS } from './links.ts'
 import { LOCK_MUTANTS } from './locks.ts'
 import { LOG_MUTANTS } from './logs.ts'
 import { LOST_RECORD_MUTANTS } from './lost-records.ts'
+import { MIGRATION_MUTANTS } from './migration.ts'
 import { MQTT_MUTANTS } from './mqtt.ts'
 import type { Mutant } from './mutant.ts'
 import { PLACEMENT_MUTANTS } from './placement.ts'
@@ -69,6 +70,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...TABLE_MUTANTS,
   ...REDIS_MUTANTS,
   ...REDIS_OUTCOME_MUTANTS,
+  ...MIGRATION_MUTANTS,
   ...MQTT_MUTANTS,
   ...HEALTH_MUTANTS,
   ...HISTORY_CHECK_MUTANTS,

@@ -110,8 +110,9 @@ function copySource(root: string): string {
   for (const part of ['src', 'test', 'cluster', 'package.json', 'vitest.config.ts']) {
     cpSync(join(root, part), join(copy, part), { recursive: true })
   }
-  // A command that a test starts is the unchanged build.
-  for (const part of ['node_modules', 'bin']) symlinkSync(join(root, part), join(copy, part))
+  // A command that a test starts is the unchanged build. Releases are built from the git history.
+  for (const part of ['node_modules', 'bin', 'bench', '.git'])
+    symlinkSync(join(root, part), join(copy, part))
   return copy
 }
 
