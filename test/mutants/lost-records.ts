@@ -77,5 +77,15 @@ export const LOST_RECORD_MUTANTS: readonly Mutant[] = [
     'server/data/recovery/recovery-source',
     '(isKnown(one) && one.lostRank) || []',
     '[]'
+  ]),
+  mutant('M4313', 'the damaged end of a log is dropped like a torn write', STORAGE, [
+    'storage/log/log-recovery',
+    "bad <= this.#syncedSequence || this.#after === 'gap'",
+    "this.#after === 'gap'"
+  ]),
+  mutant('M4314', 'the sequences in the damaged end of a log are used again', STORAGE, [
+    'storage/log/log-recovery',
+    'const end = { sequence, crc',
+    'const end = { sequence: this.#sequence, crc'
   ])
 ]

@@ -99,7 +99,9 @@ export class DurableLog {
       const header = reader.at(this.#offset)
       if (header === undefined) return
       // Stop at a record that is out of sequence: it is stale data left by a power loss.
-      if (this.#sequence > 0 && header.sequence !== this.#sequence + 1) return
+      // Only a new segment may skip sequences, as it does after a damaged end.
+      const isLater = this.#offset === 0 && header.sequence > this.#sequence
+      if (this.#sequence > 0 && header.sequence !== this.#sequence + 1 && !isLater) return
       this.#sequence = header.sequence
       const end = this.#offset + header.length
       this.#replay(header, bytes.subarray(this.#offset + HEADER_BYTES, end))

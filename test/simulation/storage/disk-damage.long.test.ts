@@ -9,6 +9,7 @@ import { verifiableRanges } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { IS_LONG } from '../../scale.ts'
+import { awaitRepairedLogs } from './log-damage.ts'
 
 // Goal: a node that lost durable data reports the loss and stops, and the cluster continues.
 // Method: damage one disk of three in each possible way.
@@ -87,7 +88,7 @@ test('detects a log truncated at a record boundary', () => {
   expectRefused(fixture, /the log ends at record \d+, but record \d+ had already been synced/)
 })
 
-test('detects damage in the newest batch once it is recorded as durable', () => {
+test('repairs damage in the newest batch once it is recorded as durable', () => {
   const fixture = startCluster('rotten end')
   const { cluster, victim } = fixture
   expect(put(cluster, 'key', 'value')).toBe(true)
@@ -97,9 +98,10 @@ test('detects damage in the newest batch once it is recorded as durable', () => 
   const { name = '', to = 0 } = verifiableRanges(victim).recorded.at(-1) ?? {}
   victim.disk.truncateAtRest(name, to)
   victim.disk.spoil(name, recordEnds(victim).ends.at(-2) ?? 0, new Uint8Array(36))
-  victim.markDiskLost('rot')
   victim.boot()
-  expectRefused(fixture, /had already been synced/)
+  expect(victim.server?.services.log.damage.findings).toHaveLength(1)
+  awaitRepairedLogs(cluster)
+  expect(get(cluster, 'key')).toBe('value')
 })
 
 /** Copies the victim's disk and lets the peers see newer writes. The result restores the copy. */

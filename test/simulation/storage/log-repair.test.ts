@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { RecordKind } from '../../../src/core/storage/log/log-records.ts'
+import { segmentName } from '../../../src/core/storage/log/log-segments.ts'
 import { type StoredRecord, syncedRecords } from '../../../src/testing/simulation/disk-state.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { longTest } from '../../long-test.ts'
@@ -68,6 +69,24 @@ longTest('a follower gets lost entries again from a leader that has its acknowle
   expect(expectRepaired(fixture)).toBe(0)
 })
 
+/** Zeroes the log from the record with `value` to its end. */
+function zeroEnd(node: SimulatedNode, value: string): void {
+  const { name, offset } = recordWith(node, value) as StoredRecord
+  zeroFrom(node, value, node.disk.size(name) - offset)
+}
+
+test.each(['leader', 'follower'])('a %s whose log has a damaged end rejoins', (role) => {
+  const fixture = new Fixture()
+  writeValues(fixture)
+  fixture.cluster.run(2_500)
+  const isVictim = (node: SimulatedNode) => (node === fixture.leader) === (role === 'leader')
+  const victim = fixture.nodes.find(isVictim) as SimulatedNode
+  victim.kill()
+  zeroEnd(victim, VALUES[3])
+  victim.boot()
+  expectRepaired(fixture)
+})
+
 /** The leader and one follower commit the values, and all nodes are then killed. */
 function withValuesOnTwoNodes(fixture: Fixture) {
   const { leader, nodes, cluster } = fixture
@@ -83,9 +102,16 @@ function withValuesOnTwoNodes(fixture: Fixture) {
   return { leader, follower, absent }
 }
 
+/** Without flushes, only the file of the next segment shows that the end had been synced. */
+function zeroEndBeforeRotation(node: SimulatedNode): void {
+  node.disk.restore(new Map([...node.disk.image(), [segmentName(2), new Uint8Array(0)]]))
+  zeroEnd(node, VALUES[0])
+}
+
 test.each([
   ['entries', (node: SimulatedNode) => spoilValue(node, VALUES[0])],
-  ['a sector', (node: SimulatedNode) => zeroFrom(node, VALUES[0], 512)]
+  ['a sector', (node: SimulatedNode) => zeroFrom(node, VALUES[0], 512)],
+  ['its last records', zeroEndBeforeRotation]
 ])('a replica that has lost %s elects no leader without them, even after a restart', (_, spoil) => {
   const fixture = new Fixture(NO_FLUSHES)
   const { leader, follower, absent } = withValuesOnTwoNodes(fixture)

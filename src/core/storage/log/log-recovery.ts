@@ -40,7 +40,10 @@ export interface RecoveredLog {
   readonly disk: Disk
   readonly groups: Map<LogId, GroupIndex>
   readonly segments: Segments
-  /** The sequence and checksum of the last record. Both are 0 for an empty log. */
+  /**
+   * The sequence and checksum of the last record. Both are 0 for an empty log. After a gap at the
+   * end, the sequence is an upper bound, and nothing checks the checksum.
+   */
   readonly sequence: number
   readonly crc: number
   readonly damage: LogDamage
@@ -61,9 +64,12 @@ export function recover(disk: Disk, syncedSequence: number): RecoveredLog {
   const scan = new SegmentScan(disk, segments, syncedSequence)
   for (const segment of segments.all) scan.read(segment, segment === newest)
   const log = scan.finish()
+  if (newest === undefined) return log
+  // A record after a gap needs a checkpoint before it, and must not share a damaged page.
+  if (scan.endsInGap && newest.bytes > 0) segments.begin()
   // Sync the newest batch: Raft treats it as durable, but it may be only in the page cache.
   // `settle` rewrites it first, because Linux marks pages clean after a failed sync.
-  if (newest !== undefined) disk.settle(segmentName(newest.number), scan.newestBatchAt)
+  else disk.settle(segmentName(newest.number), scan.newestBatchAt)
   return log
 }
 
@@ -94,6 +100,8 @@ class SegmentScan {
    * after a `gap` or at the `start` by any higher one.
    */
   #after: 'start' | 'record' | 'entries' | 'gap' = 'start'
+  /** The size of the gap since the last valid record. It is Infinity if a file is missing. */
+  #gapBytes = 0
   #file = ''
   readonly #disk: Disk
   readonly #segments: Segments
@@ -115,6 +123,10 @@ class SegmentScan {
     this.#replay = new RecordReplay(this.#disk, segments)
   }
 
+  get endsInGap(): boolean {
+    return this.#after === 'gap'
+  }
+
   /** Only the newest segment can have a torn end. */
   read(segment: Segment, isNewest: boolean): void {
     const { number, bytes: size } = segment
@@ -125,7 +137,7 @@ class SegmentScan {
     // previous one, if any, still exists.
     const mayBeginTorn = isNewest && (this.#after !== 'start' || number === 1)
     if (size === 0) {
-      if (!mayBeginTorn) this.#onGap(0, 'the file is empty or missing')
+      if (!mayBeginTorn) this.#onGap(0, Infinity, 'the file is empty or missing')
       return
     }
     const { bytes, unreadableEnd } = readAroundFaults(this.#disk, this.#file, size)
@@ -147,10 +159,11 @@ class SegmentScan {
 
   finish(): RecoveredLog {
     const { groups, gaps } = this.#replay
-    const isCutShort = this.#sequence < this.#syncedSequence
-    const refusal = isCutShort
-      ? logTruncated(this.#sequence, this.#syncedSequence)
-      : this.#refusal()
+    const isEndLost = this.endsInGap && (this.#sequence === 0 || this.#gapBytes === Infinity)
+    // No sequence may be used twice, so a gap at the end counts as all the records that fit in it.
+    const sequence = this.#sequence + (isEndLost ? 0 : Math.floor(this.#gapBytes / HEADER_BYTES))
+    const isCutShort = sequence < this.#syncedSequence
+    const refusal = this.#refusal(isEndLost, isCutShort)
     this.#checked(0, INVALID_MOVES, () => {
       if (isCutShort) this.#replay.onGap()
       this.#replay.finish()
@@ -161,12 +174,13 @@ class SegmentScan {
       if (loss !== undefined) losses.set(index.group, loss)
     }
     const damage = { findings: this.#findings, losses, mayHideReplicas: gaps.isOpen, refusal }
-    const end = { sequence: this.#sequence, crc: this.#crc }
+    const end = { sequence, crc: this.#crc }
     return { disk: this.#disk, groups, segments: this.#segments, ...end, damage }
   }
 
-  #refusal(): LogCorrupt | undefined {
-    if (this.#after === 'gap') return this.#damaged(0, 'the end of the log is unreadable')
+  #refusal(isEndLost: boolean, isCutShort: boolean): LogCorrupt | undefined {
+    if (isEndLost) return this.#damaged(0, 'the end of the log is unreadable')
+    if (isCutShort) return logTruncated(this.#sequence, this.#syncedSequence)
     const [group] = this.#replay.gaps.unnamed
     if (group === undefined) return undefined
     return this.#damaged(0, `no intact record names this node's replica of ${groupName(group)}`)
@@ -188,6 +202,7 @@ class SegmentScan {
     this.#sequence = header.sequence
     this.#crc = header.crc
     this.#after = after
+    this.#gapBytes = 0
   }
 
   /** The input is a file, so a failed assertion in the index means damage, not a bug. */
@@ -264,11 +279,12 @@ class SegmentScan {
   #skipGap(reader: RecordReader, offset: number): number {
     const [next] = this.#recordsAfter(reader, offset)
     const end = next?.[0] ?? reader.bytes.length
-    this.#onGap(offset, `the next ${end - offset} bytes hold no valid record`)
+    this.#onGap(offset, end - offset, `the next ${end - offset} bytes hold no valid record`)
     return end
   }
 
-  #onGap(offset: number, reason: string): void {
+  #onGap(offset: number, bytes: number, reason: string): void {
+    this.#gapBytes += bytes
     this.#report(offset, reason)
     this.#checked(offset, INVALID_MOVES, () => this.#replay.onGap())
     this.#after = 'gap'
@@ -292,7 +308,7 @@ class SegmentScan {
     if (offset === 0 && !checkpoint) throw this.#damaged(0, 'the checkpoint is missing')
     if (this.#after === 'start' || this.#after === 'gap') return
     if (offset === 0 && sequence > this.#sequence + 1)
-      return this.#onGap(0, 'the end of the previous segment is missing')
+      return this.#onGap(0, Infinity, 'the end of the previous segment is missing')
     const isChained = this.#after === 'record'
     if (sequence !== this.#sequence + 1 || (isChained && previous !== this.#crc))
       throw this.#damaged(offset, `record ${sequence} does not follow the previous record`)

@@ -49,7 +49,7 @@ export class MembershipInvariants {
 
   /**
    * Checks that a replica always opens on the same node. If its disk is intact, also checks that
-   * its term has not decreased.
+   * its term has not decreased, unless it knows that it must recover its term first.
    */
   onOpened(node: NodeId, { group, id, raft }: LogView, isIntact: boolean): void {
     const key = `${group}/${id}`
@@ -60,7 +60,7 @@ export class MembershipInvariants {
       )
     this.#nodes.set(key, node)
     const promised = this.#promised.get(key) ?? 0
-    if (isIntact && raft.currentTerm < promised) {
+    if (isIntact && !raft.loss?.isTermLost && raft.currentTerm < promised) {
       throw new Violation(
         `group ${group}: replica ${id} restarted on ${node} with a term below its earlier ` +
           `term ${promised}`

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
-import { covers, UNKNOWN_INDEX } from '../../../../../src/core/raft/loss.ts'
+import { covers, UNKNOWN_INDEX, UNKNOWN_LOSS } from '../../../../../src/core/raft/loss.ts'
 import { EntriesDamaged, LogCorrupt } from '../../../../../src/core/storage/errors.ts'
 import {
   coverHoles,
@@ -184,6 +184,8 @@ test('a checkpoint shows that a gap has changed nothing else', () => {
   }
 })
 
+const unknownLoss = (lastTerm: number) => ({ ...UNKNOWN_LOSS, lastTerm })
+
 test('unreadable pages are a gap, and never a torn write', () => {
   const harness = new LogHarness('unreadable', 100_000)
   harness.log.create(1, 1, snapshotAt(1, 1), { term: 1, vote: 0 })
@@ -196,13 +198,38 @@ test('unreadable pages are a gap, and never a torn write', () => {
   harness.reopen()
   expect(layoutOf(harness.log, 1).holes()).toHaveLength(1)
   harness.disk.corrupt(name, harness.disk.size(name) - 1, harness.disk.size(name))
-  expect(readLog(harness.disk, 0).damage.refusal?.message).toMatch(/end of the log is unreadable/)
+  expect(openLog(harness.disk).damage.losses.get(1)).toEqual(unknownLoss(1))
+})
+
+test.each([2, 30, 200])('a log whose last %i synced bytes are damaged goes on', (length) => {
+  const harness = sampleLog()
+  const { disk, log } = harness
+  const [name = ''] = disk.list()
+  const options = { syncedSequence: log.durableSequence }
+  disk.spoil(name, disk.size(name) - length, new Uint8Array(length).fill(0xa5))
+  harness.log = openLog(disk, options)
+  expect([...harness.log.damage.losses]).toEqual([1, 2].map((id) => [id, unknownLoss(2)]))
+  // Peers refuse a node whose sequence has decreased.
+  expect(harness.log.durableSequence).toBeGreaterThanOrEqual(options.syncedSequence)
+  const { lastIndex } = harness.log.group(1).start
+  harness.log.append(1, [entry(lastIndex + 1, 3)])
+  harness.commit()
+  const reopened = openLog(disk, options)
+  expect(reopened.durableSequence).toBe(harness.log.durableSequence)
+  expect(layoutOf(reopened, 1).termAt(lastIndex + 1)).toBe(3)
+})
+
+test('a log without any intact record is refused', () => {
+  const { disk } = sampleLog()
+  const [name = ''] = disk.list()
+  disk.spoil(name, 0, new Uint8Array(disk.size(name)))
+  expect(() => openLog(disk, { syncedSequence: 1 })).toThrow(/end of the log is unreadable/)
 })
 
 test('a log that lacks its synced end is refused and left as it is', () => {
   const { disk, log } = sampleLog()
   const [name = ''] = disk.list()
-  disk.spoil(name, disk.size(name) - 30, new Uint8Array(30))
+  disk.truncateAtRest(name, disk.size(name) - 30)
   const before = disk.image()
   const open = () => openLog(disk, { syncedSequence: log.durableSequence })
   expect(open).toThrow(LogCorrupt)
