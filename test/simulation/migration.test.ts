@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../src/base/protocol/bytes.ts'
+import type { Placement } from '../../src/base/protocol/cluster-map.ts'
 import { SYSTEM_GROUP } from '../../src/base/protocol/ids.ts'
 import { homePrefix, spreadPrefix } from '../../src/client/redis/key-layout.ts'
 import { groupOf } from '../../src/client/routing/transaction-plan.ts'
@@ -7,7 +8,7 @@ import type { CallOperation, CallOutcome } from '../../src/client/routing/types.
 import type { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/testing/simulation/node.ts'
 import { longTest } from '../long-test.ts'
-import { scaled } from '../scale.ts'
+import { IS_LONG, scaled } from '../scale.ts'
 import {
   awaitResult,
   fill,
@@ -101,6 +102,23 @@ describe.each(earlier)('the data of version $version', (release) => {
     expectServed(cluster)
   })
 
+  test('gets no leader for a partition while the system group has no majority', () => {
+    const cluster = start('no system group', release, 5)
+    cluster.run(1_500)
+    const placements = cluster.nodes[0]?.server?.membership.map?.placements ?? []
+    const holdersOf = ({ members }: Placement): SimulatedNode[] =>
+      cluster.nodes.filter(({ name }) => members.some(({ node }) => node === name))
+    const [system = [], ...partitions] = placements.map(holdersOf)
+    const pairs = partitions.flatMap((nodes) => nodes.map((one) => nodes.filter((n) => n !== one)))
+    const pair = pairs.find((nodes) => system.length > 3 || nodes.some((n) => !system.includes(n)))
+    expect(pair).toHaveLength(2)
+    updateAtOnce(cluster, pair)
+    cluster.run(5_000)
+    const replicas = cluster.nodes.flatMap(({ server }) => [...(server?.host.replicas() ?? [])])
+    expect(replicas.length).toBeGreaterThan(2)
+    expect(replicas.filter(({ isLeader }) => isLeader).map(({ group }) => group)).toEqual([])
+  })
+
   test.each(scaled([0, 3], [0, 1, 2, 3, 5, 8, 13]))(
     'survives a power cut %i ms after the election',
     (ms) => {
@@ -178,7 +196,7 @@ describe.each(earlier)('the data of version $version', (release) => {
   })
 })
 
-describe.skipIf(second === undefined)('the Redis keys of version 2', () => {
+describe.skipIf(!IS_LONG || second === undefined)('the Redis keys of version 2', () => {
   /** A Redis string is stored like any other value. */
   function store(cluster: SimulatedCluster, prefix: string, count: number): void {
     const keys = numbered(`${prefix}key`, count).map((key) => utf8(key))
@@ -189,7 +207,7 @@ describe.skipIf(second === undefined)('the Redis keys of version 2', () => {
     }
   }
 
-  longTest('are counted after the upgrade, while they change', () => {
+  test('are counted after the upgrade, while they change', () => {
     const cluster = start('redis', second as Released)
     spread(cluster, 1)
     store(cluster, homePrefix(0), 3_000)
