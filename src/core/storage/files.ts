@@ -41,7 +41,7 @@ export function openFiles(directory: string): Disk & { closeReaders(): void } {
     size: (name) =>
       attempt(`stat ${name}`, () => fs.statSync(at(name), { throwIfNoEntry: false })?.size ?? -1),
     read: (name, offset, length) =>
-      attempt(`read ${name}`, () => readFully(readers.open(at(name)), offset, length)),
+      attempt(`read ${name}`, () => readers.read(at(name), offset, length)),
     open: (name) => openAppend(at(name)),
     truncate: (name, size) => {
       attempt(`truncate ${name}`, () => {
@@ -120,8 +120,13 @@ export function syncFile(file: string): void {
   }
 }
 
-function readFully(fd: number, offset: number, length: number): Uint8Array {
-  const left = Math.max(0, fs.fstatSync(fd).size - offset)
+function readFully(
+  fd: number,
+  offset: number,
+  length: number,
+  { size } = fs.fstatSync(fd)
+): Uint8Array {
+  const left = Math.max(0, size - offset)
   const bytes = new Uint8Array(Math.min(length, left))
   let read = 0
   while (read < bytes.length) {
@@ -185,7 +190,16 @@ function openAppend(file: string): AppendFile {
 class Readers {
   readonly #fds = new Map<string, number>()
 
-  open(file: string): number {
+  read(file: string, offset: number, length: number): Uint8Array {
+    const fd = this.#open(file)
+    const stats = fs.fstatSync(fd)
+    if (stats.nlink > 0) return readFully(fd, offset, length, stats)
+    // Another program has deleted the file. Its descriptor would hide that until the next start.
+    this.close(file)
+    return readFully(this.#open(file), offset, length)
+  }
+
+  #open(file: string): number {
     const known = this.#fds.get(file)
     if (known !== undefined) return known
     const fd = fs.openSync(file, 'r')

@@ -25,6 +25,15 @@ test('list hides temporary files and directories', () => {
   expect(utf8Text(disk.read('identity', 0, 100))).toBe('again')
 })
 
+test('a file that another program has deleted cannot be read any longer', () => {
+  const directory = path.join(root, 'deleted')
+  const disk = openFiles(directory)
+  disk.replace('values', utf8('whole'))
+  expect(utf8Text(disk.read('values', 0, 100))).toBe('whole')
+  fs.rmSync(path.join(directory, 'values'))
+  expect(() => disk.read('values', 0, 100)).toThrow(/^cannot read values: ENOENT/)
+})
+
 test('a fault names the action and keeps its cause', () => {
   const disk = openFiles(path.join(root, 'refusal'))
   const refused = (): Uint8Array => disk.read('none', 0, 1)
