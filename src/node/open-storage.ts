@@ -10,8 +10,8 @@ import {
 import { errorMessage } from '../base/platform/errors.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import type { StateStore } from '../base/platform/state-store.ts'
-import { generateIdentity, peerIdOf } from '../base/transport/libp2p-host.ts'
-import { UnusableData } from '../core/server/data/identity/identity.ts'
+import { generateIdentity, isKeyPair } from '../base/transport/libp2p-host.ts'
+import { fileDamaged } from '../core/server/data/identity/identity.ts'
 import type { NodeLimits } from '../core/server/limits.ts'
 import { awaitsTableRepair } from '../core/storage/checksums/table-repair.ts'
 import { openVerifiedLevel } from '../core/storage/checksums/verified-store.ts'
@@ -22,7 +22,7 @@ import { openFiles } from '../core/storage/files.ts'
 import { claimDataDirectory, hideFromGit } from './data-directory.ts'
 import { InvalidOptions } from './options.ts'
 
-const KEY_FILE = 'node.key'
+export const KEY_FILE = 'node.key'
 
 export const logDirectory = (data: string): string => path.join(data, 'log')
 
@@ -91,13 +91,7 @@ export async function loadNodeKey(data: string): Promise<Uint8Array> {
   const file = path.join(data, KEY_FILE)
   if (!fs.existsSync(file)) writeNodeKey(file, await generateIdentity())
   const key = withDiskFault(`read ${file}`, () => fs.readFileSync(file))
-  try {
-    peerIdOf(key)
-  } catch (cause) {
-    throw new UnusableData(`${file} is damaged: restore it, or start with an empty directory`, {
-      cause
-    })
-  }
+  if (!isKeyPair(key)) throw fileDamaged(`${file} is damaged`)
   return key
 }
 

@@ -33,6 +33,7 @@ import { linkSocketLimit } from './connection-limits.ts'
 import { checkDataDirectory, cleanDataPath, markDataDirectory } from './data-directory.ts'
 import { addFeatures, type Features } from './features.ts'
 import { scheduleFileCollection, unusedKeyDeletion } from './file-collection.ts'
+import { correctNodeFiles } from './file-correction.ts'
 import { closeStore, Lifecycle, type NodeResources, stopTransport } from './lifecycle.ts'
 import {
   announcedUrl,
@@ -286,6 +287,7 @@ async function openResources(
   let transport: Libp2pTransport | undefined
   const listeners = new Map<ListenerName, Listener>()
   try {
+    correctNodeFiles(checked.data, logger)
     const privateKey = await loadNodeKey(checked.data)
     const { listen, announce, clusterKey, oldClusterKey } = checked
     transport = await awaitListening(

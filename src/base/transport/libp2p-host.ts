@@ -202,6 +202,18 @@ export function peerIdOf(privateKey: Uint8Array): PeerId {
   return peerIdFromPrivateKey(privateKeyFromProtobuf(privateKey)).toString()
 }
 
+/** Whether `privateKey` is a libp2p private key whose private and public halves belong together. */
+export function isKeyPair(privateKey: Uint8Array): boolean {
+  try {
+    const key = privateKeyFromProtobuf(privateKey)
+    const message = Uint8Array.of(0)
+    return key.publicKey.verify(message, key.sign(message) as Uint8Array) === true
+  } catch {
+    // libp2p throws errors of several classes for bytes that are no key.
+    return false
+  }
+}
+
 /** Checks an Ed25519 signature. On Node.js, libp2p returns the result itself and not a promise. */
 export function verifySignature(
   key: Uint8Array,

@@ -59,6 +59,8 @@ export async function runDev({
     timeoutMs: 0,
     warmsUp,
     json,
+    // Opening also starts the other nodes, which can happen only once.
+    reopens: others.length === 0,
     open: (options, stopping) => cluster.open(options, stopping),
     printReady: (first) => {
       sinkFor(1).write(json ? cluster.json(first) : cluster.text(first))

@@ -12,6 +12,8 @@ export interface BlockKeys {
 interface DamagePlace {
   readonly row?: Uint8Array
   readonly block?: BlockKeys
+  /** Whether the block has a flipped bit, which opening the store again would correct. */
+  readonly isCorrectable?: boolean
 }
 
 /** The rows of one group are wrong, but the store works. Another replica can replace them. */

@@ -4,11 +4,8 @@ import type { LogId } from '../../base/protocol/ids.ts'
 /** The node cannot know whether other copies exist, so it must not advise erasing its own. */
 export const KEEP_DIRECTORY =
   'Keep this data directory: it may hold the only copy of some writes. If the other nodes serve ' +
-  'all partitions, start this node with another, empty directory. Otherwise stop all nodes, and ' +
-  'run `keymesh recover` with all their directories.'
-export const REPLACE_NODE =
-  'This node cannot continue. Remove it from the cluster and start it with an empty data ' +
-  'directory: it rejoins as a new node and copies its data from the others.'
+  'all partitions, start this node with another, empty data directory. Otherwise stop all nodes, ' +
+  'and run `keymesh recover` with all their directories.'
 
 /** The log is damaged or unreadable. The node must not start. */
 export class LogCorrupt extends Error {
@@ -44,13 +41,13 @@ export function segmentTooNew(file: string, version: number): LogCorrupt {
   )
 }
 
-/** The store as a whole is damaged, so the node must be replaced. */
+/** The store as a whole is damaged, so the node must be replaced or recovered. */
 export class StoreDamaged extends DiskFault {
   /** The message without the advice to replace the node. */
   readonly problem: string
 
   constructor(problem: string, options: ErrorOptions = {}) {
-    super(`${problem}. ${REPLACE_NODE}`, { ...options, isDamage: true })
+    super(`${problem}. ${KEEP_DIRECTORY}`, { ...options, isDamage: true })
     this.problem = problem
   }
 }

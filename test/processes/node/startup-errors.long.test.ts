@@ -172,7 +172,7 @@ test('a data directory that is damaged or belongs to another node is rejected', 
   for (const [i, [file, line]] of parts.entries()) {
     const bytes = readFileSync(file)
     const middle = bytes.length >> 1
-    writeFileSync(file, bytes.with(middle, (bytes[middle] ?? 0) ^ 1))
+    writeFileSync(file, bytes.with(middle, (bytes[middle] ?? 0) ^ 3))
     expect(await startupError(sandbox.run(`damaged-${i}`, [...first.args]))).toMatch(line)
     writeFileSync(file, bytes)
   }

@@ -15,7 +15,7 @@ test.each([
   { when: 'while it serves', isVerified: true, key: 20, reason: 'its checksum' },
   { when: 'at its start', isVerified: false, key: 20, reason: 'its hash' },
   { when: 'in a value file', isVerified: true, key: 0, reason: 'its checksum' }
-])('a node that finds a flipped bit $when repairs the replica', async (variant) => {
+])('a node that finds a damaged byte $when repairs the replica', async (variant) => {
   await using sandbox = new NodeSandbox()
   const cluster = await sandbox.cluster({ partitions: 4 }).start()
   const putAll = async (): Promise<void> => {

@@ -20,8 +20,9 @@ export function changeBytes({ file, offset, length }: FilePart, change: (byte: n
   fs.closeSync(descriptor)
 }
 
+/** Flips two bits, because a node would correct one. */
 export function flipByte({ file, offset, length }: FilePart, at = length >> 1): void {
-  changeBytes({ file, offset: offset + at, length: 1 }, (byte) => byte ^ 1)
+  changeBytes({ file, offset: offset + at, length: 1 }, (byte) => byte ^ 3)
 }
 
 /** Finds `bytes` in a table or a value file of the directory `state`. */

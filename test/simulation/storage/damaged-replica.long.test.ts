@@ -135,7 +135,7 @@ test.each<[string, CallOperation]>([
   const leader = leaderOf(cluster)
   const [file = ''] = leader.disk.list().filter(isValueFile)
   leader.markDiskLost('rot')
-  leader.disk.flipBit(file, 80_000)
+  for (const bit of [80_000, 80_001]) leader.disk.flipBit(file, bit)
   const keys = call(cluster, {
     kind: 'scan',
     group: GROUP,

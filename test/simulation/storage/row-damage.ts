@@ -15,7 +15,7 @@ import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { awaitIntactStores, settle } from '../harness/liveness.ts'
 
-/** A flipped bit in the value or in the key, or the loss of the row. */
+/** Flipped bits in the value or in the key, or the loss of the row. */
 export type RowDamage = 'value' | 'key' | 'lost'
 
 const KEYS_PER_NODE = 3
@@ -36,6 +36,8 @@ export function damageRow({ store, disk }: SimulatedNode, key: Uint8Array, kind:
   switch (kind) {
     case 'value':
       if (reference === undefined) return store.alter([{ key, value: flipped(value) }])
+      // A node would correct a single bit.
+      disk.flipBit(valueFileName(reference.file), 8 * reference.offset + 1)
       return disk.flipBit(valueFileName(reference.file), 8 * reference.offset)
     case 'key':
       return store.alter([lost, { key: flipped(key), value }])

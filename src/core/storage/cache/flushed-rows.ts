@@ -1,6 +1,7 @@
 import { type Coroutine, suspend } from '../../../base/platform/coroutine.ts'
 import type { DiskFault } from '../../../base/platform/disk.ts'
 import {
+  type KeyRange,
   PAGE_BYTES,
   type PageEntry,
   readLatestPage,
@@ -12,7 +13,7 @@ import { concatBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import type { BlockKeys } from '../../state/damage.ts'
-import { prefixRange, subKeyOf } from '../store-keys.ts'
+import { prefixRange, rangeAfter, subKeyOf } from '../store-keys.ts'
 import { decodeReference, headOf, isReference } from '../values/reference.ts'
 import type { SalvagedValue, SeparatedStore } from '../values/separated-store.ts'
 import type { GroupCache } from './group-cache.ts'
@@ -78,11 +79,7 @@ export class FlushedRows {
    * satisfies `isHeadEnough`.
    */
   *page(from: Uint8Array, isHeadEnough?: (key: Uint8Array) => boolean): Coroutine<FlushedRow[]> {
-    const range = { gte: this.#storeKey(from), lt: prefixRange(this.#prefix).lt }
-    const [fault, entries] = yield* suspend<[DiskFault | undefined, readonly PageEntry[]]>((done) =>
-      readLatestPage(this.#stores.rows, range, PAGE_ROWS, (...result) => done(result))
-    )
-    if (fault !== undefined) throw fault
+    const entries = yield* this.#read({ ...prefixRange(this.#prefix), gte: this.#storeKey(from) })
     const rows: FlushedRow[] = []
     let bytes = 0
     for (const [storeKey, value] of entries) {
@@ -100,6 +97,15 @@ export class FlushedRows {
     return rows
   }
 
+  /** Makes the store verify the blocks of all rows again, and report the damaged ones. */
+  *recheckBlocks(): Coroutine {
+    for (let range = prefixRange(this.#prefix); ; ) {
+      const last = (yield* this.#read({ ...range, isRechecked: true })).at(-1)
+      if (last === undefined) return
+      range = rangeAfter(range, last[0])
+    }
+  }
+
   /** The group must be out of service, and its cache must be reverted before it serves again. */
   *write(writes: readonly StateWrite[]): Coroutine {
     const batch = writes.map(({ key, value }) => ({ key: this.#storeKey(key), value }))
@@ -115,6 +121,14 @@ export class FlushedRows {
     const key = concatBytes([first, UNUSED_KEY_SUFFIX])
     yield* unlessFailed((done) => queue.write([{ key, value: undefined }], done))
     yield* unlessFailed((done) => rows.compact(first, last, done))
+  }
+
+  *#read(range: KeyRange): Coroutine<readonly PageEntry[]> {
+    const [fault, entries] = yield* suspend<[DiskFault | undefined, readonly PageEntry[]]>((done) =>
+      readLatestPage(this.#stores.rows, range, PAGE_ROWS, (...result) => done(result))
+    )
+    if (fault !== undefined) throw fault
+    return entries
   }
 
   #storeKey(key: Uint8Array): Uint8Array {

@@ -24,6 +24,7 @@ import {
 } from '../store-keys.ts'
 import { fixed32At } from '../workarounds/little-endian.ts'
 import { BlockReader } from '../workarounds/table-reader.ts'
+import { correctBlock } from './bit-correction.ts'
 import {
   type ConfineDamage,
   type DamagedBlock,
@@ -82,11 +83,13 @@ export class BlockDamage {
     if (store === undefined || groups === undefined) return false
     if (!isSafeToRead(this.#directory, damaged.bytes, block)) return false
     this.#known.add(name)
+    const isInUse = fs.existsSync(path.join(this.#directory, fileName(table.number, 'ldb')))
+    const isCorrectable = isInUse && correctBlock(new Uint8Array(damaged.bytes))
     for (const group of groups) {
       const prefix = statePrefix(group, currentGeneration(store, group))
       this.#report(
         prefix,
-        new StateDamaged(group, `${name} does not match its checksum`, { block })
+        new StateDamaged(group, `${name} does not match its checksum`, { block, isCorrectable })
       )
     }
     return true

@@ -372,5 +372,10 @@ export const checksumOf = (bytes: Uint8Array): number => masked(crc32c.buf(bytes
 /** LevelDB stores the CRC-32C rotated by 15 bits, plus a constant. */
 const masked = (crc: number): number => (((crc >>> 15) | (crc << 17)) + 0xa282ead8) >>> 0
 
+export function unmasked(checksum: number): number {
+  const rotated = checksum - 0xa282ead8
+  return (rotated >>> 17) | (rotated << 15)
+}
+
 const viewOf = ({ buffer, byteOffset, length }: Uint8Array): DataView =>
   new DataView(buffer, byteOffset, length)

@@ -1,7 +1,14 @@
 import fs from 'node:fs'
 import path from 'node:path'
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { StateStore } from '../../../base/platform/state-store.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
+import { StoreDamaged } from '../errors.ts'
+import { Database } from '../level/database.ts'
+import { openLevel, toOpenError } from '../leveldb.ts'
+import { ALL_STATES } from '../store-keys.ts'
 import { encodeManifest } from '../workarounds/file-writers.ts'
+import { openSafeLevel } from '../workarounds/safe-level.ts'
 import { ignoringFileErrors } from './file-errors.ts'
 import { type Manifest, readManifest } from './file-formats.ts'
 import { removeMarker } from './marker.ts'
@@ -41,4 +48,28 @@ export function restoreManifest(known: KnownManifest): void {
     removeMarker(path.dirname(file))
     replaceFile(path.dirname(file), path.basename(file), encodeManifest(manifest))
   })
+}
+
+/**
+ * Opens a copy of a store for a recovery. If LevelDB refuses it, a new manifest is derived from all
+ * files. Those may include replaced tables, so the rows must be verified. Rejects with DiskFault.
+ */
+export async function openWithNewManifestIfNeeded(directory: string): Promise<StateStore> {
+  try {
+    return await openSafeLevel(directory)
+  } catch (error) {
+    if (!(error instanceof StoreDamaged)) throw error
+  }
+  await Database.repair(directory).catch((cause: unknown) => {
+    throw toOpenError(directory, cause)
+  })
+  // A read takes a key from the table with the highest number, which need not have its latest
+  // version. A compaction orders the versions by their sequence numbers.
+  const store = await openLevel(directory)
+  const fault = await new Promise<DiskFault | undefined>((done) =>
+    store.compact(Uint8Array.of(0), ALL_STATES.lt, done)
+  )
+  await new Promise<void>((done) => store.close(done))
+  if (fault !== undefined) throw fault
+  return await openSafeLevel(directory)
 }

@@ -25,6 +25,8 @@ import {
 } from '../store-keys.ts'
 import { decodeReference } from '../values/reference.ts'
 
+type RowCounts = Map<Generation, number>
+
 const PAGE_ROWS = 1_024
 const NO_BYTES = new Uint8Array(0)
 
@@ -50,9 +52,10 @@ export function rebuildStoreRecords(store: StateStore): Promise<void> {
 }
 
 function* rebuild(store: StateStore): Coroutine {
-  const generations = new Map<GroupId, Set<Generation>>()
+  const generations = new Map<GroupId, RowCounts>()
   const add = (group: GroupId, generation: Generation): void => {
-    generations.set(group, (generations.get(group) ?? new Set()).add(generation))
+    const counts: RowCounts = generations.get(group) ?? new Map()
+    generations.set(group, counts.set(generation, (counts.get(generation) ?? 0) + 1))
   }
   yield* visit(store, STALE_MARKERS, ([key]) => {
     add(...readStaleMarkerKey(key))
@@ -64,19 +67,21 @@ function* rebuild(store: StateStore): Coroutine {
     const reference = decodeReference(key, row)
     return reference ? [{ key: valueIndexKey(reference.file, key), value: NO_BYTES }] : []
   })
-  for (const [group, used] of generations) yield* write(store, recordsOf(store, group, [...used]))
+  for (const [group, used] of generations) yield* write(store, recordsOf(store, group, used))
 }
 
-/** The latest generation that is not marked as stale becomes current, and all others stale. */
-function recordsOf(store: StateStore, group: GroupId, used: readonly Generation[]): StateWrite[] {
+/**
+ * Of the generations that are not marked as stale, the largest becomes current, and all others
+ * stale. The latest could consist of a few rows whose keys are damaged.
+ */
+function recordsOf(store: StateStore, group: GroupId, counts: RowCounts): StateWrite[] {
+  const used = [...counts].sort(([a, m], [b, n]) => n - m || b - a).map(([one]) => one)
   const row = store.get(pointerKey(group))
   const stored = row && decodePointer(row)
   const isStale = (one: Generation): boolean => store.get(staleMarkerKey(group, one)) !== undefined
   const candidates = used.filter((one) => !isStale(one) && one >= (stored?.generation ?? 0))
   const live = candidates.length > 0
-  const generation = live
-    ? Math.max(...candidates)
-    : Math.max(stored?.generation ?? 0, Math.max(...used) + 1)
+  const generation = candidates[0] ?? Math.max(stored?.generation ?? 0, Math.max(...used) + 1)
   const markers = used
     .filter((one) => one !== generation)
     .map((one) => ({ key: staleMarkerKey(group, one), value: NO_BYTES }))

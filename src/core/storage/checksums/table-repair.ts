@@ -1,7 +1,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault } from '../../../base/platform/disk.ts'
-import { errorMessage } from '../../../base/platform/errors.ts'
+import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../../../base/platform/logger.ts'
 import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { syncDirectoryNow } from '../directory-sync.ts'
@@ -9,7 +9,8 @@ import { ALL_STATES } from '../store-keys.ts'
 import { encodeManifest } from '../workarounds/file-writers.ts'
 import { openSafeLevel } from '../workarounds/safe-level.ts'
 import { withStoreLock } from '../workarounds/store-lock.ts'
-import { withNewIndex } from '../workarounds/table-rewrite.ts'
+import { withNewIndex, withoutStoreRecords } from '../workarounds/table-rewrite.ts'
+import { correctBlock, correctedFiles } from './bit-correction.ts'
 import { holdsOnlyGroups, isSafeToRead, keysOf } from './block-damage.ts'
 import { isFileError } from './file-errors.ts'
 import {
@@ -44,17 +45,20 @@ interface TableInspection {
 
 interface TableRepair {
   /** Undefined if nothing is left of the table. */
-  readonly replacement?: { readonly table: TableFile; readonly contents: Uint8Array }
+  readonly replacement?: { readonly table: TableFile; readonly contents: Uint8Array } | undefined
   /** Set if the entries from this key on are lost. */
   readonly lostFrom?: Uint8Array | undefined
+  /** Whether a damaged block had records of the store or the node, which are dropped. */
+  readonly losesRecords?: boolean
+  readonly hasCorrectedBits?: boolean
 }
 
 /**
- * Makes damaged tables usable for LevelDB. A damaged index, filter or footer is built anew. A data
- * block on which LevelDB would fail is emptied, and its checksum stays wrong, which tells the node
- * to repair its rows. A table that is missing or shortened is reduced to what is left, and the
- * verification of the rows then finds the loss. The store must be closed, because LevelDB caches
- * blocks and errors. Resolves to whether any data block is damaged.
+ * Makes damaged tables usable for LevelDB. A flipped bit is corrected, and a damaged index, filter
+ * or footer is built anew. A data block on which LevelDB would fail is emptied, and its checksum
+ * stays wrong, which tells the node to repair its rows. A table that is missing or shortened is
+ * reduced to what is left, and the verification of the rows then finds the loss. The store must be
+ * closed, because LevelDB caches blocks and errors. Resolves to whether any data block is damaged.
  */
 export async function repairTables(directory: string, logger = silentLogger): Promise<boolean> {
   const { hasDamagedRows, unusable } = inspectStore(directory)
@@ -71,6 +75,25 @@ export async function repairTables(directory: string, logger = silentLogger): Pr
     throw new DiskFault(`cannot repair ${directory}: ${errorMessage(cause)}`, { cause })
   }
   return hasDamagedRows
+}
+
+/** Corrects flipped bits in the manifest and the write-ahead logs. The store must be closed. */
+export async function correctLogFiles(directory: string, logger = silentLogger): Promise<void> {
+  try {
+    if (!fs.existsSync(directory) || correctedFiles(directory).next().done) return
+    await withStoreLock(directory, () => {
+      removeMarker(directory)
+      for (const [name, contents] of correctedFiles(directory)) {
+        replaceFile(directory, name, contents)
+        logger.log('error', 'flipped bit corrected', { file: path.join(directory, name) })
+      }
+    })
+  } catch (cause) {
+    // A process that still has the store open may have deleted a file. Opening reports the lock.
+    if (errorCode(cause) === 'ENOENT') return
+    if (!isFileError(cause)) throw cause
+    throw new DiskFault(`cannot verify ${directory}: ${errorMessage(cause)}`, { cause })
+  }
 }
 
 /** Whether the next opening repairs a table, and leaves only damage that replicas can repair. */
@@ -101,7 +124,7 @@ function inspectTable(directory: string, table: TableFile): TableInspection {
   const name = fileName(table.number, 'ldb')
   const file = fs.existsSync(path.join(directory, name)) ? readFile(directory, name) : NO_BYTES
   try {
-    return eraseUnsafeBlocks(directory, file, table)
+    return repairBlocks(directory, file, table)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
     const rebuilt = withNewIndex(file, table)
@@ -109,16 +132,21 @@ function inspectTable(directory: string, table: TableFile): TableInspection {
     const { contents, largest } = rebuilt
     const resized = tableFile({ ...table, bytes: contents.length, largest })
     const lostFrom = equalBytes(largest, table.largest) ? undefined : largest
-    const { hasDamagedRows } = eraseUnsafeBlocks(directory, contents, resized)
-    return { hasDamagedRows, repair: { replacement: { table: resized, contents }, lostFrom } }
+    const { hasDamagedRows, repair } = repairBlocks(directory, contents, resized)
+    const replacement = { table: resized, contents }
+    return { hasDamagedRows, repair: { ...(repair ?? { replacement }), lostFrom } }
   }
 }
 
-/** Changes `file` in memory. Throws Malformed for damage that reaches beyond the rows of groups. */
-function eraseUnsafeBlocks(directory: string, file: Uint8Array, table: TableFile): TableInspection {
-  let hasDamagedRows = false
-  let isErased = false
+/** Changes `file` in memory. Throws Malformed unless its index, filter and footer are intact. */
+function repairBlocks(directory: string, file: Uint8Array, table: TableFile): TableInspection {
+  let [hasDamagedRows, hasCorrectedBits, isErased] = [false, false, false]
+  const withRecords: Uint8Array[] = []
   checkTable(file, table, (_, block) => {
+    if (correctBlock(block.bytes)) {
+      hasCorrectedBits = true
+      return true
+    }
     const keys = keysOf(table, block)
     hasDamagedRows = true
     if (!isSafeToRead(directory, block.bytes, keys)) {
@@ -127,10 +155,14 @@ function eraseUnsafeBlocks(directory: string, file: Uint8Array, table: TableFile
       file.fill(0, trailer - COUNT_BYTES, trailer + 1)
       isErased = true
     }
-    return holdsOnlyGroups(keys)
+    if (!holdsOnlyGroups(keys)) withRecords.push(block.bytes)
+    return true
   })
-  if (!isErased) return { hasDamagedRows }
-  return { hasDamagedRows, repair: { replacement: { table, contents: file } } }
+  const losesRecords = withRecords.length > 0
+  if (!isErased && !hasCorrectedBits && !losesRecords) return { hasDamagedRows }
+  const contents = losesRecords ? withoutStoreRecords(file, table, withRecords) : file
+  const replacement = contents && { table: { ...table, bytes: contents.length }, contents }
+  return { hasDamagedRows, repair: { replacement, losesRecords, hasCorrectedBits } }
 }
 
 /**
@@ -145,12 +177,16 @@ function replaceTable(directory: string, number: number, logger: Logger): void {
   const repair = table && inspectTable(directory, table).repair
   if (table === undefined || repair === undefined) return
   const name = fileName(number, 'ldb')
-  const { lostFrom, replacement } = repair
+  const { lostFrom, replacement, losesRecords, hasCorrectedBits } = repair
+  const file = path.join(directory, name)
+  if (hasCorrectedBits) logger.log('error', 'flipped bit corrected', { file })
+  if (losesRecords) logger.log('error', "block with the node's records damaged", { file })
   if (lostFrom !== undefined) {
     const message = replacement === undefined ? 'table lost' : 'end of a table lost'
-    logger.log('error', message, { file: path.join(directory, name) })
-    if (compareBytes(lostFrom, ALL_STATES.gte) < 0) replaceFile(directory, REBUILD_FILE, NO_BYTES)
+    logger.log('error', message, { file })
   }
+  if (losesRecords || (lostFrom !== undefined && compareBytes(lostFrom, ALL_STATES.gte) < 0))
+    replaceFile(directory, REBUILD_FILE, NO_BYTES)
   if (replacement === undefined) manifest.tables.delete(number)
   else manifest.tables.set(number, replacement.table)
   if (lostFrom !== undefined || replacement?.table.bytes !== table.bytes)

@@ -22,7 +22,7 @@ import { currentManifest, fileName, LINK_PREFIX } from './file-names.ts'
 import { isManifestDamaged, restoreManifest } from './manifest-repair.ts'
 import { readMarker, removeMarker, writeMarker } from './marker.ts'
 import { removeLinks, TableLinks } from './table-links.ts'
-import { repairTables } from './table-repair.ts'
+import { correctLogFiles, repairTables } from './table-repair.ts'
 import { TableVerifier, tableChecks, verifyAllTables } from './table-verifier.ts'
 
 // This folder relies on LevelDB's file formats. In return, a node serves before it has verified all
@@ -74,6 +74,7 @@ export async function openVerifiedLevel(
   let store: StateStore
   let hasDamage: boolean
   try {
+    await correctLogFiles(directory, options.logger)
     if (isLarge()) tables = inheritVerification(directory, prefix, links)
     hasDamage = tables === undefined && (await repairTables(directory, options.logger))
     await watching

@@ -88,6 +88,11 @@ export class Database {
     return new Database(level, options)
   }
 
+  /** Writes a new manifest with all tables and logs of the closed store, as tables of level 0. */
+  static async repair(directory: string): Promise<void> {
+    await (await loadLevel()).repair(directory)
+  }
+
   /** Throws DiskFault. */
   get(key: Uint8Array): Uint8Array | undefined {
     try {

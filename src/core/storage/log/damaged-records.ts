@@ -1,6 +1,7 @@
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { Index, Term } from '../../raft/types.ts'
+import { CRC_32, isSingleBit, locateFlippedBit } from '../flipped-bit.ts'
 import {
   checksum,
   EntryCursor,
@@ -11,8 +12,6 @@ import {
 } from './log-records.ts'
 
 const PAGE_BYTES = 4096
-/** The reflected polynomial of CRC-32. */
-const POLYNOMIAL = 0xedb88320
 /** `length` and `crc` come before the bytes that the checksum covers. */
 const LENGTH_BITS = 32
 const CHECKED_FROM = 8
@@ -43,14 +42,9 @@ export function findFlippedBit(reader: RecordReader, offset: number): number | u
   }
   const difference = differenceWith(claimed.length)
   if (difference === undefined || difference === 0) return undefined
-  if ((difference & (difference - 1)) === 0)
-    return offset * 8 + LENGTH_BITS + 31 - Math.clz32(difference)
-  let expected = POLYNOMIAL | 0
-  for (let bit = claimed.length * 8 - 1; bit >= CHECKED_FROM * 8; bit--) {
-    if (expected === (difference | 0)) return offset * 8 + bit
-    expected = (expected >>> 1) ^ (-(expected & 1) & POLYNOMIAL)
-  }
-  return undefined
+  if (isSingleBit(difference)) return offset * 8 + LENGTH_BITS + 31 - Math.clz32(difference)
+  const bit = locateFlippedBit(CRC_32, difference, claimed.length - CHECKED_FROM)
+  return bit === undefined ? undefined : (offset + CHECKED_FROM) * 8 + bit
 }
 
 /**
@@ -80,12 +74,6 @@ export function readAroundFaults(disk: Disk, name: string, size: number) {
   }
   if (readable === 0) throw whole
   return { bytes, unreadableEnd }
-}
-
-/** Does nothing if `bit` lies outside `bytes`. */
-export function flipBit(bytes: Uint8Array, bit: number): void {
-  const at = Math.floor(bit / 8)
-  if (at >= 0 && at < bytes.length) bytes[at] = (bytes[at] as number) ^ (1 << (bit & 7))
 }
 
 /** Yields the valid records after `offset` whose sequence lies in (after, upTo]. */

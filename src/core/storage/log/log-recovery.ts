@@ -5,11 +5,11 @@ import { Malformed } from '../../../base/protocol/bytes.ts'
 import { groupName, type LogId } from '../../../base/protocol/ids.ts'
 import type { Loss } from '../../raft/types.ts'
 import { type LogCorrupt, logTruncated, segmentDamaged, segmentTooNew } from '../errors.ts'
+import { flipBit } from '../flipped-bit.ts'
 import {
   CORRECTABLE_BYTES,
   claimedEntries,
   findFlippedBit,
-  flipBit,
   readAroundFaults,
   recordsAfter
 } from './damaged-records.ts'

@@ -10,12 +10,14 @@ import { startsWith } from '../../../base/protocol/bytes.ts'
 import { VALUE_FILES_SINCE } from '../../../base/protocol/formats.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { StateDamaged } from '../../state/damage.ts'
+import { hasValidHash } from '../../state/record-hash.ts'
 import { isBlockKey } from '../../state/row-keys.ts'
 import { keyText } from '../cache/record-cache.ts'
 import {
   currentGeneration,
   PREFIX_BYTES,
   statePrefix,
+  subKeyOf,
   VERSION_KEY,
   valueIndexKey
 } from '../store-keys.ts'
@@ -30,7 +32,7 @@ import {
   REFERENCE_BYTES,
   type Reference
 } from './reference.ts'
-import { attempt, readValue, ValueFiles } from './value-files.ts'
+import { attempt, correctedValue, readValue, ValueFiles } from './value-files.ts'
 import { ValueView } from './value-views.ts'
 
 type Done = (fault: DiskFault | undefined) => void
@@ -65,8 +67,8 @@ interface LargeWrite extends RowWrite {
 export interface SalvagedValue {
   readonly value: Uint8Array
   /**
-   * Of an `unreadable` value, only the head is left. An `unlisted` value is whole, but would be
-   * deleted with its file, whose index has lost it.
+   * Of an `unreadable` value, only the head is left. An `unlisted` value is whole, but must be
+   * stored again: its file has a flipped bit, or the index of the file has lost it.
    */
   readonly condition: 'whole' | 'unreadable' | 'unlisted'
 }
@@ -170,8 +172,12 @@ export class SeparatedStore implements StateStore {
       const value = readValue(this.#options.disk, key, row)
       return { value, condition: isListed ? 'whole' : 'unlisted' }
     } catch (error) {
-      if (error instanceof StateDamaged) return { value: headOf(row), condition: 'unreadable' }
-      throw error
+      if (!(error instanceof StateDamaged)) throw error
+      const value = correctedValue(this.#options.disk, key, row)
+      // Only the hash of a row can confirm the correction of so many bytes.
+      return value && hasValidHash(subKeyOf(key), value)
+        ? { value, condition: 'unlisted' }
+        : { value: headOf(row), condition: 'unreadable' }
     }
   }
 

@@ -7,6 +7,7 @@ import {
 } from '../../../base/platform/disk.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { StoreDamaged } from '../errors.ts'
+import { CRC_32, flipBit, locateFlippedBit } from '../flipped-bit.ts'
 import { groupOfStateKey, subKeyOf } from '../store-keys.ts'
 import { OffloadedRow, type UnflushedRow } from './offloaded-row.ts'
 import { decodeReference, type FileNumber, type Reference } from './reference.ts'
@@ -145,12 +146,37 @@ export function readValue(disk: Pick<Disk, 'read'>, key: Uint8Array, row: Uint8A
   try {
     value = disk.read(valueFileName(file), offset, length)
   } catch (error) {
-    const isDamage = error instanceof DiskFault && !isTemporaryFault(error) && !isUnwritable(error)
-    throw isDamage ? damageAt(key, (error as DiskFault).message) : error
+    throw isDamage(error) ? damageAt(key, error.message) : error
   }
   if (value.length === length && crc32(value) === checksum) return value
   throw damageAt(key, `${valueFileName(file)} at offset ${offset} does not match its checksum`)
 }
+
+/** The value of the reference `row`, if one flipped bit explains its damage. Throws DiskFault. */
+export function correctedValue(
+  disk: Pick<Disk, 'read'>,
+  key: Uint8Array,
+  row: Uint8Array
+): Uint8Array | undefined {
+  const reference = decodeReference(key, row)
+  if (reference === undefined) return undefined
+  const { file, offset, length, checksum } = reference
+  let value: Uint8Array
+  try {
+    value = new Uint8Array(disk.read(valueFileName(file), offset, length))
+  } catch (error) {
+    if (isDamage(error)) return undefined
+    throw error
+  }
+  if (value.length < length) return undefined
+  const bit = locateFlippedBit(CRC_32, crc32(value) ^ checksum, length)
+  if (bit === undefined) return undefined
+  flipBit(value, bit)
+  return value
+}
+
+const isDamage = (error: unknown): error is DiskFault =>
+  error instanceof DiskFault && !isTemporaryFault(error) && !isUnwritable(error)
 
 function damageAt(key: Uint8Array, reason: string): DiskFault {
   const group = groupOfStateKey(key)

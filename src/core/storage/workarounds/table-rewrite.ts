@@ -8,8 +8,10 @@ import {
   uncompressed,
   withoutSuffix
 } from '../checksums/file-formats.ts'
+import { groupOfStateKey } from '../store-keys.ts'
 import { keyHash } from './bloom-filter.ts'
 import { type DataBlock, encodeBlock, encodeTable, type TableEntry } from './file-writers.ts'
+import { fixed32At } from './little-endian.ts'
 import { BlockReader, loadTable } from './table-reader.ts'
 
 interface RewrittenTable extends Pick<TableFile, 'smallest' | 'largest'> {
@@ -60,16 +62,36 @@ export function withoutKeys(
  * ends before its first block that is damaged or cut off. Returns undefined if no block is left.
  */
 export function withNewIndex(file: Uint8Array, table: TableFile): RewrittenTable | undefined {
-  const indexed = indexedBlocks(file, table)
+  // The sizes differ after a crash between the replacement of the manifest and that of the table.
+  const indexed = indexedBlocks(file, table.bytes) ?? indexedBlocks(file, file.length)
   const blocks = indexed ?? scannedBlocks(file, table)
   const largest = indexed ? table.largest : blocks.at(-1)?.separator
   return largest && { contents: encodeTable(blocks), smallest: table.smallest, largest }
 }
 
-function indexedBlocks(file: Uint8Array, table: TableFile): DataBlock[] | undefined {
+/**
+ * Returns the table `file` with only the rows of groups in its `damaged` blocks, which are views of
+ * `file` and safe to read. The hashes of the groups verify those rows, but nothing verifies the
+ * other records. Returns undefined if no block is left.
+ */
+export function withoutStoreRecords(
+  file: Uint8Array,
+  table: TableFile,
+  damaged: readonly Uint8Array[]
+): Uint8Array | undefined {
+  const isRow = ([key]: TableEntry): boolean => groupOfStateKey(withoutSuffix(key)) !== undefined
+  const blocks = (indexedBlocks(file, table.bytes) ?? []).flatMap((block) => {
+    if (!damaged.some(({ byteOffset }) => byteOffset === block.stored.byteOffset)) return block
+    const rows = uncheckedEntriesOf(block.stored).filter(isRow)
+    return rows.length === 0 ? [] : dataBlock(encodeBlock(rows), block.separator)
+  })
+  return blocks.length === 0 ? undefined : encodeTable(blocks)
+}
+
+function indexedBlocks(file: Uint8Array, tableBytes: number): DataBlock[] | undefined {
   const read: ReadFile = (start, end) => file.subarray(start, end)
   try {
-    const index = new TableIndex(table.bytes, read, { checksFilter: false })
+    const index = new TableIndex(tableBytes, read, { checksFilter: false })
     return Array.from({ length: index.blockCount }, (_, i) =>
       dataBlock(index.uncheckedBlock(read, i), index.separator(i))
     )
@@ -110,7 +132,14 @@ const isAmong = (keys: readonly Uint8Array[], suffixed: Uint8Array): boolean =>
 
 function entriesOf(block: Uint8Array): TableEntry[] {
   if (!isIntactBlock(block)) throw new Malformed('a block does not match its checksum')
-  const reader = new BlockReader().reset(uncompressed(block))
+  return uncheckedEntriesOf(block)
+}
+
+function uncheckedEntriesOf(block: Uint8Array): TableEntry[] {
+  const contents = uncompressed(block)
+  // An erased block has no restart points.
+  if (contents.length < 4 || fixed32At(contents, contents.length - 4) === 0) return []
+  const reader = new BlockReader().reset(contents)
   const entries: TableEntry[] = []
   while (reader.next()) entries.push([reader.key.slice(), reader.value])
   return entries

@@ -21,6 +21,7 @@ import {
   type NodeId,
   type StoreId
 } from '../../../../base/protocol/ids.ts'
+import { KEEP_DIRECTORY } from '../../../storage/errors.ts'
 import { checksum } from '../../../storage/log/log-records.ts'
 
 const IDENTITY_FILE = 'identity.json'
@@ -80,15 +81,21 @@ export class UnusableData extends Error {
   override readonly name = 'UnusableData'
   /** Why the cluster refuses this node, if that is the cause. */
   readonly refusal: 'removed' | 'stale_disk' | undefined
+  /** The message without its advice, if the key, the identity or a map is damaged. */
+  readonly damage: string | undefined
 
   constructor(
     message: string,
-    options: ErrorOptions & Partial<Pick<UnusableData, 'refusal'>> = {}
+    options: ErrorOptions & Partial<Pick<UnusableData, 'refusal' | 'damage'>> = {}
   ) {
     super(message, options)
     this.refusal = options.refusal
+    this.damage = options.damage
   }
 }
+
+export const fileDamaged = (damage: string): UnusableData =>
+  new UnusableData(`${damage}. ${KEEP_DIRECTORY}`, { damage })
 
 export function otherClusterError({ clusterId }: Identity, seed: string): UnusableData {
   return new UnusableData(
@@ -121,7 +128,7 @@ export function openIdentity(disk: Disk, nodeId: NodeId, random: Random): Identi
   if (identity.nodeId !== nodeId) {
     throw new UnusableData(
       `the data directory belongs to node ${identity.nodeId}, but node.key belongs to node ` +
-        `${nodeId}. Restore the original node.key, or start with an empty directory`
+        `${nodeId}. Restore the original node.key. ${KEEP_DIRECTORY}`
     )
   }
   return saveIdentity(disk, { ...identity, bootCount: identity.bootCount + 1 })
@@ -147,7 +154,9 @@ function currentFormat(disk: Disk): number {
 const hasChecksum = (format: unknown): format is number =>
   typeof format === 'number' && format >= IDENTITY_FORMAT && format <= PROTOCOL_VERSION
 
-function identityFields(disk: Disk): Readonly<Record<string, unknown>> | undefined {
+function identityFields(
+  disk: Pick<Disk, 'size' | 'read'>
+): Readonly<Record<string, unknown>> | undefined {
   const size = disk.size(IDENTITY_FILE)
   return size < 0 ? undefined : parse(utf8Text(disk.read(IDENTITY_FILE, 0, size)) ?? '')
 }
@@ -159,7 +168,7 @@ function writeIdentity(disk: Disk, identity: Identity, format: number): Identity
 }
 
 /** Returns undefined if the file does not exist. Throws UnusableData. */
-export function readIdentity(disk: Disk): Identity | undefined {
+export function readIdentity(disk: Pick<Disk, 'size' | 'read'>): Identity | undefined {
   const fields = identityFields(disk)
   if (fields === undefined) return undefined
   const { format, nodeId, storeId, clusterId, bootCount, logBorn, damaged, check } = fields
@@ -209,10 +218,7 @@ function identityChecksum(identity: Identity, format: number): number {
 }
 
 const damagedIdentityError = (): UnusableData =>
-  new UnusableData(
-    `${IDENTITY_FILE} in the data directory is damaged. Restore it, or start with an empty ` +
-      'directory'
-  )
+  fileDamaged(`${IDENTITY_FILE} in the data directory is damaged`)
 
 function isNumbers(value: unknown): value is readonly number[] {
   return Array.isArray(value) && value.every((item) => Number.isSafeInteger(item))
@@ -311,6 +317,6 @@ function readMapFile(disk: Pick<Disk, 'size' | 'read'>, name: string): ClusterMa
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
     const problem = `${name} in the data directory cannot be read (${error.message})`
-    throw new UnusableData(`${problem}: restore it or start with an empty directory`)
+    throw fileDamaged(problem)
   }
 }

@@ -32,7 +32,7 @@ import type { Table } from '../../../state/rows.ts'
 import type { StateLimits } from '../../../state/state-limits.ts'
 import { StateMachine } from '../../../state/state-machine.ts'
 import type { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
-import { REPLACE_NODE } from '../../../storage/errors.ts'
+import { KEEP_DIRECTORY } from '../../../storage/errors.ts'
 import { coverHoles } from '../../../storage/log/holes.ts'
 import type { NodeLog, RecoveredGroup } from '../../../storage/log/log.ts'
 import { NO_HARD_STATE, NO_SNAPSHOT } from '../../../storage/log/log-records.ts'
@@ -173,7 +173,7 @@ function addReplica(
     hasFailed = true
     if (!(fault instanceof StateDamaged)) fatal(fault)
     else if (spec.origin === 'log') openDamaged(spec.known, fault)
-    else fatal(new UnusableData(`${fault.message}, and its log is missing. ${REPLACE_NODE}`))
+    else fatal(new UnusableData(`${fault.message}, and its log is missing. ${KEEP_DIRECTORY}`))
   }
   if (spec.origin === 'log' && damaged.isMarked(group)) openDamaged(spec.known)
   else openVerified({ ...deps, fatal: onFault, isClosed: () => hasFailed || isClosed() }, spec, add)

@@ -86,9 +86,10 @@ function openDamaged(change: (table: Buffer) => void, isVerified = true, source 
   return open(directory)
 }
 
+/** Flips two bits, because opening the store would correct one. */
 function flipValue(table: Buffer): void {
   const at = table.indexOf(valueAt(2, 'row130'))
-  table[at] = (table[at] as number) ^ 1
+  table[at] = (table[at] as number) ^ 3
 }
 
 test('a read reports a damaged value for its group, and other groups stay readable', async () => {
@@ -202,7 +203,7 @@ test.each([
   await closeStore(store)
 })
 
-test.each([4, 64, -1])('a compressed block whose length is off by %i is erased', async (error) => {
+test.each([6, 80, -1])('a compressed block whose length is off by %i is erased', async (error) => {
   const directory = fs.mkdtempSync(path.join(root, 'compressed-'))
   for (const name of ['first', 'later']) {
     const store = await open(directory)
@@ -230,7 +231,7 @@ test('a crash between a rebuilt table and its manifest loses nothing', async () 
 
 test.each<[string, (table: Buffer, valueAt: number) => void]>([
   ['keys out of order', (table, at) => table.write('z', at - 9)],
-  ['the sequence number of a future write', (table, at) => table.writeUint8(1, at - 4)],
+  ['the sequence number of a future write', (table, at) => table.writeUint8(3, at - 4)],
   ['a lost sector', (table, at) => table.fill(0xff, at, at + 4_096)]
 ])('a block with %s is erased by a restart, and costs only its own rows', async (_, change) => {
   const damage = (table: Buffer): void => change(table, table.indexOf(valueAt(2, 'row133')))
