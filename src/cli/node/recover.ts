@@ -88,7 +88,8 @@ export async function recover(values: SettingValues): Promise<CommandResult> {
 function toRecoveryError(data: string, error: unknown): unknown {
   if (!isError(error) || error instanceof InvalidOptions) return error
   const hasAdvice = error instanceof LogCorrupt || error instanceof StoreDamaged
-  const message = hasAdvice ? error.problem : error.message
+  const damage = error instanceof UnusableData ? error.damage : undefined
+  const message = hasAdvice ? error.problem : (damage ?? error.message)
   const isBadData = [UnusableData, LogCorrupt, StoreNewer].some((type) => error instanceof type)
   if (isBadData || isDiskDamage(error)) {
     return new InvalidOptions(`${data} cannot be recovered: ${message}`, { cause: error })

@@ -6,21 +6,23 @@ import type { StateStore } from '../../base/platform/state-store.ts'
 import { systemRandom } from '../../base/platform/system.ts'
 import { removeTemporary } from '../../base/platform/temporary-files.ts'
 import { loadHash } from '../../base/protocol/partitioning.ts'
+import { isKeyPair, peerIdOf } from '../../base/transport/libp2p-host.ts'
 import { readIdentity } from '../../core/server/data/identity/identity.ts'
 import { type Recovery, recoverCluster } from '../../core/server/data/recovery/recovery.ts'
 import type { SurvivingNode } from '../../core/server/data/recovery/recovery-source.ts'
 import { LINK_PREFIX } from '../../core/storage/checksums/file-names.ts'
-import { repairTables } from '../../core/storage/checksums/table-repair.ts'
+import { openWithNewManifestIfNeeded } from '../../core/storage/checksums/manifest-repair.ts'
+import { correctLogFiles, repairTables } from '../../core/storage/checksums/table-repair.ts'
 import { syncDirectoryNow } from '../../core/storage/directory-sync.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
 import { openFiles, syncFile } from '../../core/storage/files.ts'
 import { isOldValuesDirectory } from '../../core/storage/level/old-values.ts'
 import { openLevel } from '../../core/storage/leveldb.ts'
 import { isValueFile } from '../../core/storage/values/value-files.ts'
-import { openSafeLevel } from '../../core/storage/workarounds/safe-level.ts'
 import { linkLockFile } from '../../core/storage/workarounds/store-lock.ts'
 import { checkDataDirectory, RECOVERED_DIRECTORY } from '../../node/data-directory.ts'
 import { closeStore } from '../../node/lifecycle.ts'
+import { KEY_FILE, loadNodeKey } from '../../node/open-storage.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { directoryOf, processNumbers } from './processes/layout.ts'
 
@@ -190,6 +192,13 @@ function copyState(from: string, to: string, isTemporary: boolean): void {
   }
 }
 
+/** The new node keeps the key in `data`. If that is lost, it gets a new one in `work`. */
+async function keyOf(data: string, work: string): Promise<Uint8Array> {
+  const file = path.join(data, KEY_FILE)
+  const key = fs.existsSync(file) ? fs.readFileSync(file) : undefined
+  return key && isKeyPair(key) ? key : await loadNodeKey(work)
+}
+
 /** The copy of the first node's store becomes that of the new cluster. */
 async function buildCluster(nodes: readonly string[], work: string): Promise<Recovery> {
   const stores: StateStore[] = []
@@ -197,8 +206,9 @@ async function buildCluster(nodes: readonly string[], work: string): Promise<Rec
   const open = async (i: number): Promise<SurvivingNode> => {
     const [name, copy] = [nodes[i] as string, copyOf(i)]
     copyState(path.join(name, 'state'), copy, i > 0)
+    await correctLogFiles(copy)
     await repairTables(copy)
-    const store = await openSafeLevel(copy)
+    const store = await openWithNewManifestIfNeeded(copy)
     stores.push(store)
     return { name, disk: openFiles(path.join(name, 'log')), store, valueDisk: openFiles(copy) }
   }
@@ -207,8 +217,9 @@ async function buildCluster(nodes: readonly string[], work: string): Promise<Rec
     const siblings: SurvivingNode[] = []
     for (let i = 1; i < nodes.length; i++) siblings.push(await open(i))
     const target = openFiles(path.join(work, 'log'))
+    const nodeId = peerIdOf(await keyOf(own.name, work))
     const result = await new Promise<Recovery | Error>((resolve) => {
-      recoverCluster({ ...own, siblings, target, random: systemRandom() }, resolve)
+      recoverCluster({ ...own, siblings, target, nodeId, random: systemRandom() }, resolve)
     })
     if (isError(result)) throw result
     for (let i = 1; i < nodes.length; i++) removeTemporary(copyOf(i))
@@ -236,6 +247,7 @@ async function swapDirectories(data: string, locks: readonly StateStore[]): Prom
       if (exists(data, state)) move(path.join(data, state), path.join(old, state))
       move(path.join(from, state), path.join(data, state))
     }
+    if (exists(from, KEY_FILE)) move(path.join(from, KEY_FILE), path.join(data, KEY_FILE))
     move(path.join(from, log), path.join(data, log))
   }
   let number = 1

@@ -1,18 +1,20 @@
 import type { Coroutine } from '../../../../base/platform/coroutine.ts'
 import type { Disk, DiskFault } from '../../../../base/platform/disk.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
-import type { ClusterMap } from '../../../../base/protocol/cluster-map.ts'
-import type { GroupId, LogId } from '../../../../base/protocol/ids.ts'
+import { Malformed } from '../../../../base/protocol/bytes.ts'
+import { type ClusterMap, decodeClusterMap } from '../../../../base/protocol/cluster-map.ts'
+import { type GroupId, type LogId, SYSTEM_GROUP } from '../../../../base/protocol/ids.ts'
 import { lossBeyond, UNKNOWN_INDEX, UNKNOWN_LOSS } from '../../../raft/loss.ts'
 import type { Loss } from '../../../raft/types.ts'
 import { emptyBlock } from '../../../state/history/rows.ts'
 import { isIntactRow } from '../../../state/keys.ts'
 import { type LogLayout, type LogPosition, latestCopy } from '../../../state/log-layout.ts'
-import type { Meta } from '../../../state/meta.ts'
-import { blockKey } from '../../../state/row-keys.ts'
+import { logPositionOf, type Meta } from '../../../state/meta.ts'
+import { blockKey, CLUSTER_MAP_KEY } from '../../../state/row-keys.ts'
 import { WriteBackCache } from '../../../storage/cache/write-back-cache.ts'
 import { LogCorrupt } from '../../../storage/errors.ts'
 import { type NodeLog, type RecoveredGroup, readLog } from '../../../storage/log/log.ts'
+import { currentGeneration, stateKey, statePrefix } from '../../../storage/store-keys.ts'
 import {
   type Identity,
   readBootstrapMap,
@@ -76,8 +78,16 @@ export function openSource(
   { name, disk, store, valueDisk }: SurvivingNode,
   onFault: (fault: Error) => void
 ): RecoverySource {
-  const identity = readMemberIdentity(disk)
-  const map = readMap(disk)
+  const readOwnMap = () =>
+    unlessFileDamaged(
+      () => readMap(disk),
+      () => mapInState(store)
+    )
+  const identity = unlessFileDamaged(
+    () => readMemberIdentity(disk),
+    () => onlyMemberOf(readOwnMap())
+  )
+  const map = readOwnMap()
   if (map === undefined)
     throw new UnusableData('log/cluster-map is missing from the data directory')
   const [logEnd = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
@@ -100,10 +110,41 @@ export function openOtherSources(
       return source
     } catch (cause) {
       if (!(cause instanceof UnusableData || cause instanceof LogCorrupt)) throw cause
-      const problem = cause instanceof LogCorrupt ? cause.problem : cause.message
+      const problem = cause instanceof LogCorrupt ? cause.problem : (cause.damage ?? cause.message)
       throw new UnusableData(`${node.name} cannot be used: ${problem}`, { cause })
     }
   })
+}
+
+/** Throws UnusableData if `substitute` has no result either. */
+function unlessFileDamaged<T>(read: () => T, substitute: () => T | undefined): T {
+  try {
+    return read()
+  } catch (error) {
+    const found = error instanceof UnusableData && error.damage ? substitute() : undefined
+    if (found === undefined) throw error
+    return found
+  }
+}
+
+/** The recovery verifies this row later, with all rows of the system group. */
+function mapInState(store: StateStore): ClusterMap | undefined {
+  const prefix = statePrefix(SYSTEM_GROUP, currentGeneration(store, SYSTEM_GROUP))
+  const row = store.get(stateKey(prefix, CLUSTER_MAP_KEY))
+  try {
+    return row && decodeClusterMap(row)
+  } catch (error) {
+    if (error instanceof Malformed) return undefined
+    throw error
+  }
+}
+
+/** Among several nodes, only the identity tells whose replicas differ or have lost entries. */
+function onlyMemberOf(map: ClusterMap | undefined): Identity | undefined {
+  const [node, ...others] = map?.nodes ?? []
+  if (map === undefined || node === undefined || others.length > 0) return undefined
+  const ids = { nodeId: node.id, storeId: node.storeId, clusterId: map.clusterId }
+  return { ...ids, bootCount: 0, logBorn: true, damaged: [] }
 }
 
 function readMemberIdentity(disk: Disk): Identity {
@@ -160,6 +201,13 @@ export function isBehind(taken: StoredReplica, all: readonly StoredReplica[]): b
   if (!all.some(isKnown)) return true
   const ranks = all.flatMap((one) => [one.rank, (isKnown(one) && one.lostRank) || []])
   return ranks.some((rank) => compareRanks({ rank }, taken) > 0)
+}
+
+/** Whether the stored state tells which entries it lacks, and the log still has them. */
+export function continuesInLog({ cache, group, log }: StoredReplica): boolean {
+  const meta = metaOf(cache, group)
+  if (meta === undefined) return false
+  return meta.role === 'guest' || logPositionOf(meta).index >= (log?.start.snapshot.index ?? 0)
 }
 
 /** The partitions of the log `host`, if the node has it. */

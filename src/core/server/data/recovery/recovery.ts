@@ -39,6 +39,7 @@ import { INITIAL_POSITION, openState } from '../replicas/stored-states.ts'
 import { type AbsentNode, absentNodes } from './absent-nodes.ts'
 import { LogReplay } from './log-replay.ts'
 import {
+  continuesInLog,
   copyRows,
   isBehind,
   openOtherSources,
@@ -58,6 +59,8 @@ interface RecoveryDeps extends SurvivingNode {
   /** An empty disk that receives the log, identity and map of the new cluster. */
   readonly target: Disk
   readonly random: Random
+  /** The id of the new node, if it does not keep the key of the old one. */
+  readonly nodeId?: NodeId | undefined
   readonly stateLimits?: Partial<StateLimits> | undefined
 }
 
@@ -181,9 +184,16 @@ class ClusterRecovery {
     const replicas = this.#replicas.get(group) ?? []
     let reason = this.#sources.length === 1 ? NO_REPLICA : NO_REPLICAS
     // Damaged rows are dropped only if no replica can be made intact.
-    for (const [i, replica] of [...replicas, ...replicas].entries()) {
+    for (const [i, stored] of [...replicas, ...replicas].entries()) {
       const mayDrop = i >= replicas.length && group !== SYSTEM_GROUP
-      const dropped = mayDrop ? yield* dropDamagedRows(replica.cache.flushedRows(group)) : undefined
+      const rows = stored.cache.flushedRows(group)
+      // Without its position in the log, or the entries after it, a state is kept as it was
+      // flushed.
+      const replica =
+        mayDrop && !continuesInLog(stored)
+          ? { ...stored, log: undefined, layout: undefined }
+          : stored
+      const dropped = mayDrop ? yield* dropDamagedRows(rows) : undefined
       if (i >= replicas.length && dropped === undefined) continue
       if (dropped !== undefined) replica.cache.revert([group])
       const others = replicas.filter(({ cache }) => cache !== replica.cache)
@@ -334,8 +344,8 @@ class ClusterRecovery {
 
   /** Returns this node's record with a new store id, so that copies of the old disk are refused. */
   #newNode(): NodeRecord {
-    const { nodeId: id } = this.#identity
-    const known = this.#map.nodes.find((node) => node.id === id)
+    const id = this.#deps.nodeId ?? this.#identity.nodeId
+    const known = this.#map.nodes.find((node) => node.id === this.#identity.nodeId)
     const { addresses = [], http = '', zone = '' } = known ?? {}
     const storeId = hex(this.#deps.random.bytes(16))
     return { id, storeId, addresses, http, zone, state: 'up' }

@@ -14,6 +14,7 @@ import { MultisetHash } from '../../../state/multiset-hash.ts'
 import { withoutCounts } from '../../../state/redis/databases.ts'
 import { Pages, pageSetOfRow } from '../../../state/redis/pages.ts'
 import {
+  CHUNK_PREFIX,
   DATA_PREFIX,
   dataKey,
   IDEMPOTENCY_PREFIX,
@@ -26,6 +27,7 @@ import {
   numberInKey,
   PAGE_PREFIX,
   SESSION_PREFIX,
+  TRANSACTION_PREFIX,
   userKeyOf
 } from '../../../state/row-keys.ts'
 import type { Table } from '../../../state/rows.ts'
@@ -34,6 +36,7 @@ import { visitIndexes } from '../integrity/repair/key-indexes.ts'
 import { flushedMeta } from '../integrity/repair/meta-rules.ts'
 import { surveyRows } from '../integrity/repair/row-comparison.ts'
 import { hashOfRow } from '../integrity/repair/row-hashes.ts'
+import { INITIAL_POSITION } from '../replicas/stored-states.ts'
 
 /** What a partition has lost, although its other keys are kept. */
 export interface DroppedKeys {
@@ -48,21 +51,22 @@ export interface DroppedKeys {
 
 /**
  * Deletes the damaged rows of a partition that no disk can repair, and makes its indexes and its
- * meta row match the rest. Returns undefined without a meta row. The result must still be verified,
- * because a transaction that has lost a row cannot be mended.
+ * meta row match the rest. Returns undefined if nothing is stored. The result must still be
+ * verified.
  */
 export function* dropDamagedRows(rows: FlushedRows): Coroutine<DroppedKeys | undefined> {
-  const meta = flushedMeta(rows)
-  if (meta === undefined) return undefined
+  if (!rows.isCurrent) return undefined
+  const meta = flushedMeta(rows) ?? (yield* substituteMeta(rows))
   const { isAccountedFor: isComplete } = yield* surveyRows(rows)
-  if (!isComplete && meta.chunks !== undefined) return undefined
   const keys: Uint8Array[] = []
   const brokenSets = new Set<PageSet>()
   const queue = new QueueCheck()
   yield* rewriteRows(rows, (row) => {
     const { key } = row
     // A history that may lack a block could not be trimmed. A recovery drops it anyway.
-    if (isHistoryKey(key) && !isComplete) return { key, value: undefined }
+    if (isHistoryKey(key) && !isComplete) return deletion(key)
+    // A large write that may lack a chunk is not completed.
+    if (key[0] === CHUNK_PREFIX[0] && !isComplete) return deletion(key)
     if (isValid(row)) return isIdempotencyRow(key) ? void queue.add(key, row.value) : undefined
     if (key[0] === DATA_PREFIX[0]) keys.push(userKeyOf(key).slice())
     if (key[0] === PAGE_PREFIX[0]) brokenSets.add(pageSetOfRow(key))
@@ -79,9 +83,33 @@ export function* dropDamagedRows(rows: FlushedRows): Coroutine<DroppedKeys | und
   yield* dropStaleIndexRows(rows)
   const mayMiscount = !isComplete || keys.some((key) => sectionOfKey(key) !== undefined)
   const databases = mayMiscount ? withoutCounts(meta.databases, meta.counter) : meta.databases
-  const value = encodeMeta({ ...meta, ...(yield* sumsOf(rows)), databases })
-  yield* rows.write([{ key: META_KEY, value }])
+  const kept = { ...meta, databases, chunks: isComplete ? meta.chunks : undefined }
+  yield* storeMeta(rows, kept)
+  if (!isComplete && !(yield* surveyRows(rows)).isIntact) {
+    // A transaction that has lost a row, or its session, cannot be mended.
+    yield* rewriteRows(rows, ({ key }) =>
+      key[0] === TRANSACTION_PREFIX[0] ? deletion(key) : undefined
+    )
+    yield* storeMeta(rows, kept)
+  }
   return { keys, isComplete }
+}
+
+function* storeMeta(rows: FlushedRows, meta: Meta): Coroutine {
+  yield* rows.write([{ key: META_KEY, value: encodeMeta({ ...meta, ...(yield* sumsOf(rows)) }) }])
+}
+
+/** Describes a partition that has lost its meta row as a guest of no log. */
+function* substituteMeta(rows: FlushedRows): Coroutine<Meta> {
+  let counter = 0
+  yield* rewriteRows(rows, (row) => {
+    if (row.key[0] === DATA_PREFIX[0] && isValid(row))
+      counter = Math.max(counter, decodeRecord(row.value).revision)
+    return undefined
+  })
+  const position = { ...INITIAL_POSITION, counter, time: 0, minKnownApplied: 0 }
+  const configuration = { configurationIndex: 0, configuration: new Uint8Array(0) }
+  return { ...position, ...configuration, ...(yield* sumsOf(rows)), role: 'guest' }
 }
 
 const deletion = (key: Uint8Array): StateWrite => ({ key, value: undefined })
