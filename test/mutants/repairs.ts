@@ -15,6 +15,11 @@ function quarantineMutant(id: string, description: string, edit: Mutant['edits']
   return { id, description, detectedBy, edits: [edit] }
 }
 
+function lossMutant(id: string, description: string, edit: Mutant['edits'][number]): Mutant {
+  const detectedBy = 'test/simulation/storage/lost-values.long.test.ts'
+  return { id, description, detectedBy, edits: [edit] }
+}
+
 export const REPAIR_MUTANTS: readonly Mutant[] = [
   {
     id: 'M2600',
@@ -98,6 +103,28 @@ export const REPAIR_MUTANTS: readonly Mutant[] = [
     from: '    lostRowRefusal(replica, operation, writes.lacksVoter) ??\n',
     to: ''
   }),
+  lossMutant('M2710', 'each replica uses its own head of a lost record', {
+    file: `${FOLDER}/integrity/repair/loss-agreement.ts`,
+    from: 'return { head, stage: PROPOSED }',
+    to: 'return { head, stage: DECIDED }'
+  }),
+  lossMutant('M2711', 'replicas agree on a lost record without a member that is down', {
+    file: `${FOLDER}/integrity/repair/loss-agreement.ts`,
+    from: '      replies.push(',
+    to: '      if (reply !== undefined) replies.push('
+  }),
+  {
+    id: 'M2712',
+    description: 'a change of a lost page stores a part of the page',
+    detectedBy: 'test/unit/core/state/lost-pages.test.ts',
+    edits: [
+      {
+        file: 'src/core/state/redis/pages.ts',
+        from: 'const stored = this.#read(rowKey)\n',
+        to: 'const stored = this.#read(rowKey) ?? NO_BYTES\n'
+      }
+    ]
+  },
   {
     id: 'M2706',
     description: 'all damaged replicas drop the entries that they have not applied',

@@ -196,15 +196,19 @@ function lossInSpan(state: StateMachine, span: KeySpan): Lost | undefined {
  */
 export function lossRejection(replica: ReplicaView, { group, key }: Lost): ReplyContent {
   const quarantine = replica.log.states.get(group)?.quarantine
-  if (!replica.log.isCurrent || quarantine?.mode === 'catching-up') return replica.notLeader()
+  const mayEndSoon = quarantine?.mode === 'catching-up' || quarantine?.awaitsRepair
+  if (!replica.log.isCurrent || mayEndSoon) return replica.notLeader()
   const name = key && JSON.stringify(new TextDecoder().decode(key))
-  const isKnown = key && quarantine?.valueAt(dataLookup(key))?.head !== undefined
+  const value = key && quarantine?.valueAt(dataLookup(key))
+  const isKnown = value?.head !== undefined
   const subject = name === undefined ? 'the request may need' : `${name} may be`
   const anyKey = `${subject} a key of ${groupName(group)} that is`
-  if (quarantine?.mode === 'alone') {
+  const isAgreed = !quarantine?.forbidsAbsence && !value?.isProven && quarantine?.hasUnknownKeys
+  if (quarantine?.mode === 'alone' || isAgreed) {
+    const state = quarantine?.mode === 'alone' ? ', and has no other replica' : ' on all replicas'
     // The caller may lack the right to know other keys, so only the log names them.
     const message = isKnown
-      ? `the value of ${name} is damaged, and has no other replica. Put or delete the key`
+      ? `the value of ${name} is damaged${state}. Put or delete the key`
       : `${anyKey} damaged. Put or delete the keys in the log message "keys quarantined"`
     return rejected('unavailable', message)
   }

@@ -98,6 +98,11 @@ export class IntegrityCheck {
     this.#keyCount++
   }
 
+  /** The same for a page. */
+  countPage(row: Uint8Array): void {
+    this.#data.add(recordHash(row))
+  }
+
   /** Adds a block of the history without verifying it. */
   countBlock(key: Uint8Array): void {
     this.#data.add(hashOfBlock(key))

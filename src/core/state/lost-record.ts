@@ -26,7 +26,8 @@ export const isPlaceholder = (record: Uint8Array): boolean =>
 export function mayCopy(quarantine: Quarantine, rowKey: Uint8Array): boolean {
   const value = quarantine.valueAt(rowKey)
   if (value?.head === undefined) return false
-  return quarantine.mode === 'alone' || (quarantine.mode === 'shared' && isLargeCopy(value))
+  if (quarantine.mode === 'alone' || value.isAgreed) return true
+  return quarantine.mode === 'shared' && isLargeCopy(value)
 }
 
 /** What stands in for the lost record of `rowKey`, if anything can. */

@@ -8,6 +8,8 @@ export interface LostValue {
    * own, but one hash covers the key and the value of a small record.
    */
   readonly isProven: boolean
+  /** Whether all members of the log have lost the record, and use the same unproven head. */
+  readonly isAgreed?: boolean
   /** The first bytes of the record, with all fields before the value. Undefined if unknown. */
   readonly head: Uint8Array | undefined
   /** The length of the whole record. */
@@ -36,11 +38,15 @@ export type QuarantineMode = 'shared' | 'alone' | 'catching-up'
 export class Quarantine {
   /** Set by a leader when a write needs a lost value only to record it, below cluster version 5. */
   suspendsHistory = false
+  /** Set while a peer may have the lost rows, and is about to be asked for them. */
+  awaitsRepair = false
   readonly mode: QuarantineMode
   readonly #stored: Map<string, LostValue>
   /** Those of `#stored` that no unflushed write has replaced. */
   readonly #current: Map<string, LostValue>
   readonly #unproven: Set<string>
+  /** Those of `#unproven` that another replica may have intact. */
+  readonly #unagreed: Set<string>
   readonly #blocks: Set<number>
 
   constructor({ values, blocks }: Losses, mode: QuarantineMode) {
@@ -48,7 +54,9 @@ export class Quarantine {
     this.#blocks = new Set(blocks)
     this.#stored = new Map(values.map((value) => [keyText(value.rowKey), value]))
     this.#current = new Map(this.#stored)
-    this.#unproven = new Set(values.filter((one) => !one.isProven).map((v) => keyText(v.rowKey)))
+    const namesOf = (some: readonly LostValue[]) => new Set(some.map((one) => keyText(one.rowKey)))
+    this.#unproven = namesOf(values.filter((one) => !one.isProven))
+    this.#unagreed = namesOf(values.filter((one) => !one.isProven && !one.isAgreed))
   }
 
   /** Whether the damage may be in a key, so that any key which seems absent may be a lost one. */
@@ -58,7 +66,7 @@ export class Quarantine {
 
   /** Whether no entry may find a key absent, because another replica may have it. */
   get forbidsAbsence(): boolean {
-    return this.hasUnknownKeys && this.mode !== 'alone'
+    return this.#unagreed.size > 0 && this.mode !== 'alone'
   }
 
   /** The user keys whose current values are lost, as the damaged records name them. */
@@ -89,6 +97,7 @@ export class Quarantine {
     const name = keyText(rowKey)
     this.#current.delete(name)
     this.#unproven.delete(name)
+    this.#unagreed.delete(name)
   }
 
   onFlushed(rows: readonly { readonly key: Uint8Array }[]): void {

@@ -124,6 +124,16 @@ test.each([HOST, 2])('a lost large value in group %i fails only its own readers'
   expect(fixture.expectRepair()).toBe(0)
 })
 
+test('a get does not ask for a node that has returned', () => {
+  const fixture = new LossFixture(LARGE).awaitQuarantine()
+  const { away, cluster, running } = fixture
+  away.boot()
+  const isLinked = ({ server }: SimulatedNode) => server?.relays.isConnected(away.name) === true
+  expect(cluster.runTo(10_000, () => running.every(isLinked))).toBe(true)
+  cluster.run(100)
+  expect(fixture.get()).toBe('ok')
+})
+
 test.each(['put', 'delete'])(
   'a %s ends the quarantine, as an intact replica applies it',
   (type) => {

@@ -12,8 +12,6 @@ export interface PageDifference {
 
 type OptionalRow = Uint8Array | undefined
 
-const NO_BYTES = new Uint8Array(0)
-
 /** Reverses a change, given the row that it has left. */
 export const pageBefore = (change: PageDifference, rowAfter: OptionalRow): OptionalRow =>
   rebuild(change, change.before, rowAfter)
@@ -28,8 +26,9 @@ function rebuild(
   other: OptionalRow
 ): OptionalRow {
   if (own === undefined) return undefined
-  const parts = kept ? splicedParts(other?.subarray(HASH_BYTES) ?? NO_BYTES, own, kept) : [own]
-  return sealedRow(rowKey, parts)
+  if (kept === undefined) return sealedRow(rowKey, [own])
+  // Without the other version, the page was dropped as damaged.
+  return other && sealedRow(rowKey, splicedParts(other.subarray(HASH_BYTES), own, kept))
 }
 
 /** `kept` comes from the command that has changed the row, which saves comparing the two. */

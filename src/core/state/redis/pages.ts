@@ -60,7 +60,11 @@ export class Pages {
       const rowKey = pageKey(pageSet, page)
       if (bytes === undefined) this.#write(rowKey, undefined)
       else if (kept === undefined) this.#write(rowKey, [bytes])
-      else this.#write(rowKey, splicedParts(this.#read(rowKey) ?? NO_BYTES, bytes, kept), kept)
+      else {
+        // A page that was dropped as damaged stays absent, because its kept ranges are unknown.
+        const stored = this.#read(rowKey)
+        if (stored !== undefined) this.#write(rowKey, splicedParts(stored, bytes, kept), kept)
+      }
     }
   }
 
@@ -133,6 +137,11 @@ export function pageSpan(pageSet: PageSet, first = 0): { gte: Uint8Array; lt: Ui
 export const isOwnerRow = (rowKey: Uint8Array): boolean =>
   rowKey[0] === PAGE_PREFIX[0] && rowKey.length === SET_KEY_BYTES
 
+export const isPageRow = (rowKey: Uint8Array): boolean =>
+  rowKey[0] === PAGE_PREFIX[0] && rowKey.length === PAGE_KEY_BYTES
+
+export const ownerRowOf = (pageRow: Uint8Array): Uint8Array => pageRow.subarray(0, SET_KEY_BYTES)
+
 export const pageSetOfRow = (rowKey: Uint8Array): PageSet => hex(rowKey.subarray(1, SET_KEY_BYTES))
 
 export function pageOfRow(rowKey: Uint8Array): number {
@@ -142,8 +151,9 @@ export function pageOfRow(rowKey: Uint8Array): number {
 
 /** Checks a row under PAGE_PREFIX or UNREFERENCED_PREFIX. Throws Malformed. */
 export function checkPageRow(rowKey: Uint8Array, row: Uint8Array): void {
-  const isPage = rowKey[0] === PAGE_PREFIX[0] && rowKey.length === PAGE_KEY_BYTES
-  const isValid = isPage ? Number.isSafeInteger(pageOfRow(rowKey)) : rowKey.length === SET_KEY_BYTES
+  const isValid = isPageRow(rowKey)
+    ? Number.isSafeInteger(pageOfRow(rowKey))
+    : rowKey.length === SET_KEY_BYTES
   if (!isValid) throw new Malformed('invalid row key of a page')
   if (!hasValidHash(rowKey, row)) throw new Malformed('a page does not match its hash')
 }

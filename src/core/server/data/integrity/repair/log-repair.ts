@@ -1,6 +1,8 @@
 import { type Coroutine, suspend } from '../../../../../base/platform/coroutine.ts'
+import type { Logger } from '../../../../../base/platform/logger.ts'
 import type { ClusterMap } from '../../../../../base/protocol/cluster-map.ts'
-import type { GroupId, NodeId } from '../../../../../base/protocol/ids.ts'
+import { LOST_VALUES_SINCE } from '../../../../../base/protocol/formats.ts'
+import { type GroupId, groupName, type NodeId } from '../../../../../base/protocol/ids.ts'
 import type { Index } from '../../../../raft/types.ts'
 import type { Flusher } from '../../../../replication/log/flusher.ts'
 import type { LogReplica } from '../../../../replication/log/log-replica.ts'
@@ -13,11 +15,15 @@ import type { FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
 import type { WriteBackCache } from '../../../../storage/cache/write-back-cache.ts'
 import { isOnlyVoter } from '../damaged-replicas.ts'
 import type { Findings } from './findings.ts'
-import { withRebuiltHeads } from './lost-values.ts'
+import { agreeOnHeads } from './loss-agreement.ts'
+import { dropLostPages } from './lost-pages.ts'
+import { lostValueAt, withRebuiltHeads } from './lost-values.ts'
 import { flushedMeta, guestRule, hostRule, type MetaRule } from './meta-rules.ts'
 import { PartitionRepair } from './partition-repair.ts'
 import type { Peer } from './peer.ts'
+import { LOGGED_KEYS_MAX } from './quarantines.ts'
 import type { RowExchange } from './row-exchange.ts'
+import type { RowVersion } from './row-hashes.ts'
 
 export interface LogRepairDeps {
   readonly host: ReplicaHost
@@ -25,6 +31,7 @@ export interface LogRepairDeps {
   readonly flusher: Flusher
   readonly exchange: RowExchange
   readonly findings: Findings
+  readonly logger: Logger
   readonly map: () => ClusterMap | undefined
   /** The partitions of the snapshots that are arriving. */
   readonly arriving: () => ReadonlySet<GroupId>
@@ -33,12 +40,16 @@ export interface LogRepairDeps {
 /** Brings the stored partitions of a damaged replica back to its last flush. */
 export class LogRepair {
   writtenRows = 0
+  /** Whether an entry may now replace a lost record that it could not replace before. */
+  hasAgreedOnHeads = false
   /** The rows without which the last attempt would let the replica serve. */
   readonly losses = new Map<GroupId, Losses>()
   readonly #replica: LogReplica
   readonly #deps: LogRepairDeps
   /** The partitions that are read only if damage is reported in them. */
   readonly #trusted: Set<GroupId>
+  /** Those of `#trusted` that no attempt has read. */
+  readonly #unread: Set<GroupId>
   readonly #partitions = new Map<GroupId, FlushedRows>()
   readonly #rewritten = new Set<BlockKeys>()
   /** The nodes that have failed a query in this attempt. */
@@ -49,6 +60,7 @@ export class LogRepair {
   constructor(replica: LogReplica, trusted: readonly GroupId[], deps: LogRepairDeps) {
     this.#replica = replica
     this.#trusted = new Set(trusted.filter((group) => !deps.cache.table(group).quarantine))
+    this.#unread = new Set(this.#trusted)
     this.#deps = deps
     this.#partitions.set(replica.group, deps.cache.flushedRows(replica.group))
   }
@@ -80,8 +92,8 @@ export class LogRepair {
    * StateDamaged.
    */
   *attempt(): Coroutine<boolean> {
-    const { cache, flusher, findings, map } = this.#deps
-    const { group: log, raft, states } = this.#replica
+    const { flusher, findings } = this.#deps
+    const { states } = this.#replica
     this.#unavailable.clear()
     this.losses.clear()
     if (flusher.busy) yield* suspend((done) => flusher.flush(done))
@@ -90,6 +102,12 @@ export class LogRepair {
       const { rows, damage } = findings.get(group) ?? {}
       if (rows && damage?.place.row) yield* this.#repairOf(rows).repairRow(damage.place.row)
     }
+    return yield* this.#repairAll()
+  }
+
+  *#repairAll(): Coroutine<boolean> {
+    const { cache, map } = this.#deps
+    const { group: log, raft } = this.#replica
     const metaOf = (group: GroupId) => flushedMeta(cache.flushedRows(group))
     const copies = (map()?.placements ?? []).map(({ group }) => metaOf(group)?.copy)
     let isIntact = yield* this.#repair(log, hostRule(raft, latestCopy(log, copies)))
@@ -105,42 +123,101 @@ export class LogRepair {
     for (const guest of role.guests) {
       if (!(yield* this.#repair(guest.group, guestRule(log, role, guest)))) isIntact = false
     }
-    return isIntact
+    if (!isIntact || !this.#suspectsOtherPartitions()) return isIntact
+    for (const group of this.#unread) this.#trusted.delete(group)
+    this.#unread.clear()
+    return yield* this.#repairAll()
+  }
+
+  /**
+   * Returns whether nothing has been reported since the last attempt that needs another one. Scrubs
+   * and the collector of values keep reporting the rows in `losses`, so those reports are dropped.
+   */
+  settleFindings(): boolean {
+    const { findings } = this.#deps
+    for (const group of this.losses.keys()) {
+      const finding = findings.get(group)
+      if (finding?.blocks.length === 0) findings.resolve(finding)
+    }
+    return this.groups.every((group) => findings.get(group) === undefined)
+  }
+
+  /**
+   * Several lost values suggest a lost value file, which all partitions share. A replica gets only
+   * one chance to catch up without a snapshot, so it must know all its losses first.
+   */
+  #suspectsOtherPartitions(): boolean {
+    const lost = [...this.losses.values()].flatMap(({ values }) => values)
+    const isFileLost = lost.filter(({ isProven }) => isProven).length > 1
+    return isFileLost && this.#unread.size > 0 && !isOnlyVoter(this.#replica)
   }
 
   *#repair(group: GroupId, rule: MetaRule): Coroutine<boolean> {
+    if (this.losses.has(group)) return true
     const { findings } = this.#deps
     const rows = this.#partitions.get(group) as FlushedRows
     const finding = findings.get(group)
     const meta = flushedMeta(rows)
     if (finding === undefined && this.#trusted.has(group) && meta && rule.accepts(meta)) return true
     this.#trusted.delete(group)
+    this.#unread.delete(group)
     for (const block of finding?.blocks ?? []) {
       if (!this.#rewritten.has(block)) yield* rows.rewriteBlock(block)
       this.#rewritten.add(block)
     }
     const result = yield* this.#repairOf(rows).run(rule)
+    // A flipped bit in a table is better corrected, and only the report of its block starts that.
+    if (result !== 'intact' && isOnlyVoter(this.#replica)) yield* rows.recheckBlocks()
     if (result === 'damaged') return false
-    if (result === 'intact') this.#trusted.add(group)
+    if (
+      result !== 'intact' &&
+      result.pages.length > 0 &&
+      !(yield* this.#dropPages(rows, result.pages))
+    )
+      return false
+    if (result === 'intact' || result.values.length + result.blocks.length === 0)
+      this.#trusted.add(group)
     else this.losses.set(group, yield* this.#withHeads(rows, result))
     if (finding !== undefined) findings.resolve(finding)
     return true
   }
 
-  /** Only a replica from which no other can differ may use a head that is not proven. */
+  /** Returns false if another member may have the pages. */
+  *#dropPages(rows: FlushedRows, pages: readonly RowVersion[]): Coroutine<boolean> {
+    if (this.#peersOf(rows).length > 0) return false
+    const keys = yield* dropLostPages(rows, pages)
+    this.writtenRows += pages.length
+    const named = { count: keys.length, keys: JSON.stringify(keys.slice(0, LOGGED_KEYS_MAX)) }
+    this.#deps.logger.log('error', 'Redis values damaged', {
+      partition: groupName(rows.group),
+      ...named
+    })
+    return true
+  }
+
+  /** A replica may use a head that is not proven only if no other replica can differ from it. */
   *#withHeads(rows: FlushedRows, losses: Losses): Coroutine<Losses> {
-    if (!isOnlyVoter(this.#replica)) return losses
+    const isAlone = isOnlyVoter(this.#replica)
+    if (!isAlone && this.#replica.clusterVersion < LOST_VALUES_SINCE) return losses
     const { counter = 0 } = flushedMeta(rows) ?? {}
-    return { ...losses, values: yield* withRebuiltHeads(rows, losses.values, counter) }
+    const values = yield* withRebuiltHeads(rows, losses.values, counter)
+    if (isAlone) return { ...losses, values }
+    const open = values.filter(({ isProven, isAgreed }) => !isProven && !isAgreed)
+    if ((yield* agreeOnHeads(rows, this.#peersOf(rows), open)) === 0) return losses
+    this.hasAgreedOnHeads = true
+    return { ...losses, values: losses.values.map(({ rowKey }) => lostValueAt(rows, rowKey)) }
   }
 
   #repairOf(rows: FlushedRows): PartitionRepair {
-    const { raft, id } = this.#replica
-    const others = raft.configuration.members.filter(({ replica }) => replica !== id)
-    const peers = others.map(({ node }) => this.#peer(node, rows.group))
-    return new PartitionRepair(rows, peers, (count) => {
+    return new PartitionRepair(rows, this.#peersOf(rows), (count) => {
       this.writtenRows += count
     })
+  }
+
+  #peersOf({ group }: FlushedRows): readonly Peer[] {
+    const { raft, id } = this.#replica
+    const others = raft.configuration.members.filter(({ replica }) => replica !== id)
+    return others.map(({ node }) => this.#peer(node, group))
   }
 
   #peer(node: NodeId, group: GroupId): Peer {

@@ -7,28 +7,30 @@ import { HASH_BYTES } from '../../../../state/record-hash.ts'
 import { dataKey, keyText } from '../../../../state/row-keys.ts'
 import type { FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
 import { type IndexedFields, visitIndexes } from './key-indexes.ts'
+import { agreedHead } from './loss-agreement.ts'
 
 const NO_BYTES = new Uint8Array(0)
 
-/** Describes the damaged record of `rowKey` as far as checksums prove it. */
+/** Describes the damaged record of `rowKey` as far as it is proven or agreed. */
 export function lostValueAt(rows: FlushedRows, rowKey: Uint8Array): LostValue {
   const large = rows.head(rowKey)
   if (large && readableRecord(large.head)) return { rowKey, isProven: true, ...large }
-  return { rowKey, isProven: false, head: undefined, length: 0 }
+  const head = agreedHead(rows, rowKey)
+  return { rowKey, isProven: false, isAgreed: head !== undefined, head, length: head?.length ?? 0 }
 }
 
 /**
- * Gives the unproven values a head with which a write can replace them. The expiry, the lease and
- * the pages come from the indexes, which are proven intact, so that the write removes those rows
- * too. The revisions come from the damaged record if they are possible. `counter` is that of the
- * partition.
+ * Gives the values without a head one with which a write can replace them. The expiry, the lease
+ * and the pages come from the indexes, which are proven intact, so that the write removes those
+ * rows too. The revisions come from the damaged record if they are possible. `counter` is that of
+ * the partition.
  */
 export function* withRebuiltHeads(
   rows: FlushedRows,
   values: readonly LostValue[],
   counter: number
 ): Coroutine<readonly LostValue[]> {
-  const unproven = values.filter(({ isProven }) => !isProven)
+  const unproven = values.filter(({ head }) => head === undefined)
   if (unproven.length === 0) return values
   const fields = new Map<string, IndexedFields>(unproven.map(({ rowKey }) => [keyText(rowKey), {}]))
   yield* visitIndexes(rows, (key, found) => {

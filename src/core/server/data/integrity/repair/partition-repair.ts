@@ -4,7 +4,14 @@ import type { StateWrite } from '../../../../../base/platform/state-store.ts'
 import { isSealedRow } from '../../../../state/keys.ts'
 import { encodeMeta, type Meta } from '../../../../state/meta.ts'
 import type { Losses } from '../../../../state/quarantine.ts'
-import { isBlockKey, keyText, META_KEY, numberInKey } from '../../../../state/row-keys.ts'
+import { isPageRow } from '../../../../state/redis/pages.ts'
+import {
+  DATA_PREFIX,
+  isBlockKey,
+  keyText,
+  META_KEY,
+  numberInKey
+} from '../../../../state/row-keys.ts'
 import type { FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
 import { chooseCorrections, type Difference } from './corrections.ts'
 import { lostValueAt } from './lost-values.ts'
@@ -14,7 +21,12 @@ import { compareRows, type Survey, surveyRows } from './row-comparison.ts'
 import { hashOfPartition, hashOfRow, isVersion, type RowVersion } from './row-hashes.ts'
 
 /** With losses, all other rows are intact. */
-type RepairResult = 'intact' | 'damaged' | (Losses & { readonly hasOnlyBlocks: boolean })
+type RepairResult = 'intact' | 'damaged' | RepairLosses
+
+interface RepairLosses extends Losses {
+  readonly pages: readonly RowVersion[]
+  readonly hasOnlyBlocks: boolean
+}
 
 const KEYS_PER_QUERY = 256
 
@@ -63,7 +75,10 @@ export class PartitionRepair {
     const keys = invalid.map(({ key }) => key)
     return {
       hasOnlyBlocks: keys.every((key) => isBlockKey(key)),
-      values: keys.filter((key) => !isBlockKey(key)).map((key) => lostValueAt(this.#rows, key)),
+      pages: invalid.filter(({ key }) => isPageRow(key)),
+      values: keys
+        .filter((key) => key[0] === DATA_PREFIX[0])
+        .map((key) => lostValueAt(this.#rows, key)),
       blocks: keys.filter((key) => isBlockKey(key)).map(numberInKey)
     }
   }
@@ -80,17 +95,23 @@ export class PartitionRepair {
     const choose = (differences: readonly Difference[], meta: Meta | undefined) =>
       meta &&
       chooseCorrections(differences, survey.invalid, hashOfPartition(meta).minus(survey.hash))
+    // The references name these rows and their hashes, and no peer has had those versions.
+    const hasOnlyKnownLosses =
+      own !== undefined &&
+      survey.isAccountedFor &&
+      survey.invalid.every(({ key }) => this.#rows.head(key) !== undefined)
     let pooled: readonly Difference[] = []
     for (const peer of this.#peers) {
       const other = readableMeta((yield* peer('values', [META_KEY]))?.[0]?.[1])
+      const isLater = other !== undefined && other.index > storedIndex
+      if (hasOnlyKnownLosses && !(isLater && rule.adopt(other))) continue
       const all = yield* compareRows(this.#rows, survey, peer)
       if (all === undefined) continue
       // The peer has yet to flush the keys with a later revision.
       const older = all.filter(({ ownRevision }) => ownRevision <= (other?.counter ?? Infinity))
       pooled = pooled.concat(older)
       const restoring = choose(older, own) ?? choose(pooled, own)
-      const mayAdopt = !restoring && other !== undefined && other.index > storedIndex
-      const adopted = mayAdopt ? rule.adopt(other) : undefined
+      const adopted = !restoring && isLater ? rule.adopt(other) : undefined
       const corrections = restoring ?? choose(all, adopted)
       if (corrections === undefined) continue
       probe('server: finds damaged rows by a comparison')

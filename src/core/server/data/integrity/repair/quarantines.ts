@@ -1,7 +1,8 @@
 import type { Random } from '../../../../../base/platform/random.ts'
 import { type GroupId, groupName, type NodeId } from '../../../../../base/protocol/ids.ts'
+import type { Replica } from '../../../../replication/replica.ts'
 import type { ReplicaHost } from '../../../../replication/replica-host.ts'
-import type { LogView, ReplicaView } from '../../../../replication/replica-view.ts'
+import type { LogView } from '../../../../replication/replica-view.ts'
 import type { SnapshotSpaceDeps } from '../../../../replication/snapshots/snapshot-space.ts'
 import { StateDamaged } from '../../../../state/damage.ts'
 import type { Quarantine } from '../../../../state/quarantine.ts'
@@ -16,7 +17,7 @@ import type { DamageDeps, DamagedReplicas } from '../damaged-replicas.ts'
 const RETRY_MS = 600_000
 /** A peer may have become intact by an entry, which then ends this quarantine too. */
 const NEWS_DELAY_MS = 1_000
-const LOGGED_KEYS_MAX = 20
+export const LOGGED_KEYS_MAX = 20
 
 export interface QuarantinesDeps
   extends Pick<DamageDeps, 'marks' | 'saveMarks'>,
@@ -31,6 +32,7 @@ export interface QuarantinesDeps
 interface Retry {
   /** The peers that were asked for the rows. */
   readonly asked: readonly NodeId[]
+  readonly beganAt: number
   at: number
 }
 
@@ -64,8 +66,9 @@ export class Quarantines {
     const { host, cache, logger } = this.#deps
     if (!this.#saved.includes(group)) this.#save([...this.#saved, group])
     cache.quarantine(group, quarantine)
-    const at = host.clock.monotonic() + RETRY_MS + this.#random.below(RETRY_MS)
-    this.#retries.set(quarantine, { asked, at })
+    const beganAt = host.clock.monotonic()
+    const at = beganAt + RETRY_MS + this.#random.below(RETRY_MS)
+    this.#retries.set(quarantine, { asked, beganAt, at })
     const { keys, hasUnknownKeys } = quarantine
     const first = keys.slice(0, LOGGED_KEYS_MAX).map((key) => new TextDecoder().decode(key))
     const named = { count: keys.length, keys: JSON.stringify(first) }
@@ -88,13 +91,18 @@ export class Quarantines {
     }
   }
 
-  #retryIfDue({ group, log, state }: ReplicaView, quarantine: Quarantine, now: number): void {
+  #retryIfDue(replica: Replica, quarantine: Quarantine, now: number): void {
+    const { group, log, state, staleness, leaderNode } = replica
     const { copyOn, damaged } = this.#deps
     const retry = this.#retries.get(quarantine) as Retry
     const mayHelp = (node: NodeId): boolean =>
       !retry.asked.includes(node) || copyOn(node, log.group) === 'current'
-    if (quarantine.mode === 'catching-up' || this.connectedPeers(log).some(mayHelp))
-      retry.at = Math.min(retry.at, now + NEWS_DELAY_MS)
+    const isCatchingUp = quarantine.mode === 'catching-up'
+    quarantine.awaitsRepair = isCatchingUp || this.connectedPeers(log).some(mayHelp)
+    if (quarantine.awaitsRepair) retry.at = Math.min(retry.at, now + NEWS_DELAY_MS)
+    // The entries that replace the lost values may be among those that it has yet to apply.
+    const isBehind = !log.isLeader && staleness.currentAt(state.applied.index) < retry.beganAt
+    if (isCatchingUp && isBehind && leaderNode !== undefined) return
     const lacksBlock = quarantine.lastBlock >= state.history.firstBlock
     if (now >= retry.at && (quarantine.keys.length > 0 || lacksBlock))
       damaged.onFault(new StateDamaged(group, 'it has keys in quarantine'))

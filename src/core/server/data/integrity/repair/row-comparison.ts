@@ -5,6 +5,7 @@ import { IntegrityCheck } from '../../../../state/integrity-check.ts'
 import { decodeRecord, isSealedRow } from '../../../../state/keys.ts'
 import { MultisetHash } from '../../../../state/multiset-hash.ts'
 import { hasValidHash } from '../../../../state/record-hash.ts'
+import { isPageRow } from '../../../../state/redis/pages.ts'
 import { DATA_PREFIX, isBlockKey, isMetaKey, keyText } from '../../../../state/row-keys.ts'
 import type { FlushedRow, FlushedRows } from '../../../../storage/cache/flushed-rows.ts'
 import type { Difference } from './corrections.ts'
@@ -16,8 +17,8 @@ export interface Survey {
   /** Whether the rows are exactly those that the meta row describes. */
   readonly isIntact: boolean
   /**
-   * Whether they are, if the `invalid` ones are blocks, or key records with the hashes that they
-   * claim.
+   * Whether they are, if the `invalid` ones are blocks, or key records and pages with the hashes
+   * that they claim.
    */
   readonly isAccountedFor: boolean
   /** The first ROWS_MAX rows that are invalid by themselves, with the hashes that they claim. */
@@ -44,10 +45,8 @@ export function* surveyRows(rows: FlushedRows): Coroutine<Survey> {
   for (let page = yield* rows.page(FIRST_KEY); page.length > 0; ) {
     for (const { key, value, condition } of page) {
       const isValid = condition === 'whole' && check.addPage([[key, value]]) === undefined
-      const isCountable = key[0] === DATA_PREFIX[0] && invalid.length < ROWS_MAX
-      if (!isValid && isCountable) check.countKey(value)
-      else if (!isValid && isBlockKey(key) && invalid.length < ROWS_MAX) check.countBlock(key)
-      else if (!isValid) hasOtherDamage = true
+      if (!isValid && !(invalid.length < ROWS_MAX && countInvalid(check, key, value)))
+        hasOtherDamage = true
       if (isMetaKey(key)) continue
       const hash = hashOfRow(key, value)
       if (isValid) sum = sum.plus(hash)
@@ -57,6 +56,17 @@ export function* surveyRows(rows: FlushedRows): Coroutine<Survey> {
   }
   const isAccountedFor = !hasOtherDamage && check.addPage([]) === undefined
   return { isIntact: isAccountedFor && invalid.length === 0, isAccountedFor, invalid, hash: sum }
+}
+
+/**
+ * Returns false for a row whose part in the hash of the partition is unknown once it is damaged.
+ */
+function countInvalid(check: IntegrityCheck, key: Uint8Array, value: Uint8Array): boolean {
+  if (key[0] === DATA_PREFIX[0]) check.countKey(value)
+  else if (isPageRow(key)) check.countPage(value)
+  else if (isBlockKey(key)) check.countBlock(key)
+  else return false
+  return true
 }
 
 /** Returns undefined if `peer` does not reply, or differs in more than ROWS_MAX rows. */
