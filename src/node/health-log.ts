@@ -2,6 +2,7 @@ import type { Clock } from '../base/platform/clock.ts'
 import type { LogFields, Logger } from '../base/platform/logger.ts'
 import type { GroupId } from '../base/protocol/ids.ts'
 import { groupsByLog } from '../base/protocol/log-placement.ts'
+import { RECENT_MS } from '../base/protocol/timing.ts'
 import type { NodeServer } from '../core/server/node.ts'
 
 export const HEALTH_CHECK_MS = 1_000
@@ -24,7 +25,6 @@ const LOGGED_GROUPS_MAX = 16
 
 /** How long a check must pass before the recovery is logged. */
 const RECOVERY_MS = 3_000
-const REMINDER_MS = 60_000
 
 interface HealthChecks {
   readonly leaderless: HealthCheck
@@ -229,8 +229,7 @@ export class HealthCheck {
     this.#failingSince ??= now
     this.#lastFailedAt = now
     const forMs = Math.round(now - this.#failingSince)
-    const due =
-      this.#loggedAt === undefined ? forMs >= afterMs : now - this.#loggedAt >= REMINDER_MS
+    const due = this.#loggedAt === undefined ? forMs >= afterMs : now - this.#loggedAt >= RECENT_MS
     if (!due) return
     this.#loggedAt = now
     this.#logger.log('warn', warning, { ...fields(), forMs })

@@ -257,8 +257,8 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/snapshots/snapshot-sender.ts',
-        from: '#sentAt) > RESEND_MS + this.#replyMs',
-        to: '#sentAt) > RESEND_MS'
+        from: '#sentAt) > RETRY_MS + this.#replyMs',
+        to: '#sentAt) > RETRY_MS'
       }
     ]
   },
@@ -349,7 +349,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/server/health/link-monitor.ts',
-        from: 'ROUND_TRIP_MS_MAX = 3_000',
+        from: 'ROUND_TRIP_MS_MAX = 10 * ROUND_TRIP_MS',
         to: 'ROUND_TRIP_MS_MAX = Infinity'
       }
     ]

@@ -5,6 +5,7 @@ import type { Operation } from '../../base/protocol/command.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { keyOf } from '../../base/protocol/operations.ts'
 import type { Reply, RequestKind } from '../../base/protocol/request.ts'
+import { ELECTION_MS } from '../../base/protocol/timing.ts'
 import type { GroupRoute } from './call.ts'
 import type { CallKind } from './types.ts'
 
@@ -12,7 +13,7 @@ import type { CallKind } from './types.ts'
  * No call to a leader is hedged sooner. It matches the election timeout, not the link: a hedge that
  * comes too early costs only a small request, and the first one stays valid.
  */
-export const HEDGE_MS = 1_000
+export const HEDGE_MS = ELECTION_MS
 /** For long polls, and for calls that name their node. */
 export const NEVER = Number.POSITIVE_INFINITY
 const EMPTY = new Uint8Array(0)

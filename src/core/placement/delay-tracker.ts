@@ -3,12 +3,11 @@ import type { GroupMove } from '../../base/protocol/cluster-view.ts'
 import { type Delay, type DelayCause, isBlocked } from '../../base/protocol/health/delays.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { placementOf } from '../../base/protocol/log-placement.ts'
+import { FAILOVER_MS } from '../../base/protocol/timing.ts'
 import type { ClusterHealth } from './cluster-health.ts'
 import { type MergeTrialDeps, slowToFlush } from './merge-trial.ts'
 import { type Receiver, type SnapshotHealth, SnapshotRestarts } from './snapshot-restarts.ts'
 
-/** A fault is reported once it has lasted longer than an election. */
-const BLOCKED_AFTER_MS = 3_000
 /** Long enough for a replica to install a large snapshot, during which nothing is sent. */
 const NO_PROGRESS_MS = 60_000
 
@@ -79,7 +78,7 @@ export class DelayTracker {
     const blockers = items.filter(isBlocked).map(blockerOf)
     this.#seenSince = new Map(blockers.map((key) => [key, this.#seenSince.get(key) ?? now]))
     const isLasting = (key: string): boolean =>
-      now - (this.#seenSince.get(key) ?? now) >= BLOCKED_AFTER_MS
+      now - (this.#seenSince.get(key) ?? now) >= FAILOVER_MS
     this.#latest = [...Map.groupBy(items, keyOf)]
       .map(([, same]) => ({ ...(same[0] as Item), count: same.length }))
       .filter((delay) => !isBlocked(delay) || isLasting(blockerOf(delay)))

@@ -7,16 +7,12 @@ import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { LogChange } from '../../base/protocol/log-change.ts'
 import { groupsByLog } from '../../base/protocol/log-placement.ts'
 import type { Result } from '../../base/protocol/result.ts'
+import { REQUEST_HOLD_MS } from '../../base/protocol/timing.ts'
 import type { Flusher } from '../replication/log/flusher.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
 import type { Release } from '../state/log-layout.ts'
 import { MergeTrial, type MergeTrialDeps } from './merge-trial.ts'
 
-/**
- * A merge is refused after this time, plus a few commits and round trips to the farthest member, so
- * that the source serves again.
- */
-const MERGE_MS_MAX = 500
 const MERGE_COMMITS_MAX = 4
 const MERGE_ROUND_TRIPS_MAX = 2
 
@@ -143,7 +139,8 @@ export class LogChanger {
     const { links } = this.#deps.host
     const roundTripsMs = raft.configuration.members.map(({ node }) => links.roundTripMs(node) ?? 0)
     const farthestMs = Math.max(...roundTripsMs)
-    return MERGE_MS_MAX + MERGE_COMMITS_MAX * commitMs + MERGE_ROUND_TRIPS_MAX * farthestMs
+    // A merge that takes longer is refused, so that the source serves again.
+    return REQUEST_HOLD_MS + MERGE_COMMITS_MAX * commitMs + MERGE_ROUND_TRIPS_MAX * farthestMs
   }
 
   #resume(log: LogReplica, epoch: number): void {

@@ -6,13 +6,13 @@ import {
   SPLIT_SIZE_DEFAULT,
   splitSizeOf
 } from '../../base/protocol/log-settings.ts'
+import { MEASURE_MS } from '../../base/protocol/timing.ts'
 import type { Index } from '../raft/types.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'
 import { HISTORY_PREFIX } from '../state/row-keys.ts'
 import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
 import type { LogChangerDeps } from './log-changer.ts'
 
-const MEASURE_MS = 10_000
 /** Each report changes the cluster map, so a size is reported only if it is off by this much. */
 const CHANGE_RATIO_MIN = 0.25
 const CHANGE_MIN = 4

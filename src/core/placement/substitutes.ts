@@ -1,6 +1,7 @@
 import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
 import { type LogId, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { logOf } from '../../base/protocol/log-placement.ts'
+import { BACKOFF_MS_MAX } from '../../base/protocol/timing.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
 import type { ClusterHealth } from './cluster-health.ts'
@@ -10,10 +11,9 @@ import { layoutOf, type Target } from './target.ts'
 
 /**
  * A disk that a copy has made low seems usable again once it has deleted that copy. It is avoided
- * for a time that doubles with each such copy, within these bounds.
+ * for a time that doubles with each such copy, from this one.
  */
 const AVOID_MS_MIN = 30_000
-const AVOID_MS_MAX = 600_000
 
 /** The number of partitions that each node is to hold. */
 type Loads = Map<NodeId, number>
@@ -69,7 +69,7 @@ export class Substitutes {
   #onOverfilled(node: NodeId, now: number): void {
     if (this.wasOverfilled(node, now)) return
     const last = this.#overfilled.get(node)
-    const avoidMs = last === undefined ? AVOID_MS_MIN : Math.min(AVOID_MS_MAX, 2 * last.avoidMs)
+    const avoidMs = last === undefined ? AVOID_MS_MIN : Math.min(BACKOFF_MS_MAX, 2 * last.avoidMs)
     this.#overfilled.set(node, { until: now + avoidMs, avoidMs })
   }
 

@@ -10,6 +10,7 @@ import type { NodeId } from '../../base/protocol/ids.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import { type Result, writeResult } from '../../base/protocol/result.ts'
 import { decodeScan, type ScanRequest } from '../../base/protocol/scan.ts'
+import { TICK_MS } from '../../base/protocol/timing.ts'
 import {
   needsTwoPhases,
   readTransactionId,
@@ -109,7 +110,7 @@ export function leaderCommand(operation: Operation): Uint8Array {
 
 export function commandReply(applied: number, final: FinalResult): ReplyContent {
   if (final.type !== 'rejected') return resultReply(applied, final.result)
-  const details = { applied: final.applied, waitMs: 100 }
+  const details = { applied: final.applied, waitMs: TICK_MS }
   return rejected(final.code, REJECTION_MESSAGES[final.code], details)
 }
 

@@ -1,3 +1,12 @@
+import {
+  ELECTION_MS,
+  ELECTION_TICKS,
+  FAILOVER_MS,
+  HEARTBEAT_TICKS,
+  REPLY_MS,
+  SLOW_REPLY_MS,
+  TICK_MS
+} from '../../base/protocol/timing.ts'
 import type { RowMemoryLimits } from '../storage/cache/row-memory.ts'
 import { VALUE_LIMITS, type ValueLimits } from '../storage/values/separated-store.ts'
 
@@ -99,16 +108,16 @@ const MIB = 1024 * 1024
 
 export const NODE_LIMITS: NodeLimits = {
   ...VALUE_LIMITS,
-  tickMs: 100,
+  tickMs: TICK_MS,
   redisDatabaseBytesMax: 1024 ** 3,
   redisReplyBytesMax: 256 * MIB,
   redisScriptMsMax: 5_000,
   redisInlineUnitsMax: 40 * MIB,
   redisChunkRowsMax: 1_024,
   redisThreadsMax: 4,
-  electionTicks: 10,
-  heartbeatTicks: 2,
-  syncStallMs: 1_000,
+  electionTicks: ELECTION_TICKS,
+  heartbeatTicks: HEARTBEAT_TICKS,
+  syncStallMs: ELECTION_MS,
   flushMs: 1_000,
   flushBytes: 2 * MIB,
   unflushedBytesMax: 96 * MIB,
@@ -119,10 +128,10 @@ export const NODE_LIMITS: NodeLimits = {
   inputBytesMax: 128 * MIB,
   outputBytesMax: 256 * MIB,
   keyFilterMisses: 4_096,
-  waitedForMsMax: 2_000,
-  partAgeMsMax: 3_000,
+  waitedForMsMax: SLOW_REPLY_MS,
+  partAgeMsMax: FAILOVER_MS,
   forgetMs: 1_000,
-  stepMsMax: 4_000,
+  stepMsMax: FAILOVER_MS + REPLY_MS,
   busyEntriesPerTick: 100,
   busyPercent: 80,
   logEntriesKept: 10_000,

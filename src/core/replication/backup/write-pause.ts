@@ -1,8 +1,7 @@
 import type { Operation } from '../../../base/protocol/command.ts'
+import { REQUEST_DELAY_MS_MAX } from '../../../base/protocol/timing.ts'
 import type { HeldRequests } from '../writes/held-requests.ts'
 
-/** The longest pause. It is below the default timeout of a call. */
-const BUDGET_MS_MAX = 3_000
 /**
  * The pause budget grows by this many ms for each ms without a pause. The budget keeps backups from
  * starving writes.
@@ -18,7 +17,7 @@ export class WritePause {
   readonly #held: HeldRequests
   /** The time by which each backup's pause must end, keyed by backup id. */
   readonly #deadlines = new Map<string, number>()
-  #budgetMs = BUDGET_MS_MAX
+  #budgetMs = REQUEST_DELAY_MS_MAX
   #budgetAt: number
 
   constructor(now: () => number, held: HeldRequests) {
@@ -62,7 +61,8 @@ export class WritePause {
     const change = (now - this.#budgetAt) * (this.#deadlines.size > 0 ? -1 : BUDGET_RATE)
     // Limit how far the budget can go negative. Otherwise a process that was suspended during a
     // pause would refuse new pauses for a long time.
-    this.#budgetMs = Math.max(-BUDGET_MS_MAX, Math.min(BUDGET_MS_MAX, this.#budgetMs + change))
+    const budgetMs = Math.min(REQUEST_DELAY_MS_MAX, this.#budgetMs + change)
+    this.#budgetMs = Math.max(-REQUEST_DELAY_MS_MAX, budgetMs)
     this.#budgetAt = now
     return now
   }

@@ -12,6 +12,12 @@ import {
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
 import type { LogChange } from '../../../base/protocol/log-change.ts'
+import {
+  ELECTION_TICKS,
+  LOCAL_COMMIT_MS,
+  REQUEST_HOLD_MS,
+  TICK_MS
+} from '../../../base/protocol/timing.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, ReplicaLinks, Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
@@ -19,7 +25,7 @@ import type { AppliedEntry, LogState } from '../../state/log-state.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
 import { replicaLinks } from '../link-times.ts'
 import { ApplyWaits } from '../reads/apply-waits.ts'
-import { Replica, type ReplicaLog, TRANSFER_WAIT_MS_MAX } from '../replica.ts'
+import { Replica, type ReplicaLog } from '../replica.ts'
 import { leaderCommand, type ReplyContent, type Responder, rejected, unknown } from '../replies.ts'
 import { mustDropAppend } from '../writes/disk-space.ts'
 import { LargeWrites } from '../writes/large-writes.ts'
@@ -34,13 +40,6 @@ import { type PersistBatch, UnsyncedBatches } from './unsynced-batches.ts'
 
 /** A proposal is submitted before the end of the turn once it reaches this size. */
 const ENTRY_BYTES_MAX = 512 * 1024
-/**
- * A shared log collects commands while an entry is in flight, so that they share one sync and one
- * round trip. If entries take longer than this to commit, waiting costs more than it saves.
- */
-const BATCHING_COMMIT_MS_MAX = 25
-/** For this many ticks, the leader of a log that has split keeps campaigning in the new one. */
-const EAGER_TICKS = 10
 
 export type SnapshotReceived = Extract<Input, { readonly type: 'snapshot-received' }>
 
@@ -116,7 +115,8 @@ export class LogReplica implements ReplicaLog {
     if (parent === undefined) this.#matchReplicas()
     else {
       this.#isDormant = true
-      this.#eagerTicks = parent.isLeader ? EAGER_TICKS : 0
+      // The leader of a log that has split keeps campaigning in the new one.
+      this.#eagerTicks = parent.isLeader ? ELECTION_TICKS : 0
       this.#hasSeenLeader = parent.#hasSeenLeader
       this.#takeReplicas(parent, states)
     }
@@ -254,7 +254,7 @@ export class LogReplica implements ReplicaLog {
   get awaitsNewLeader(): boolean {
     const { raft, states } = this
     if (!raft.transferring && raft.leader !== 0 && states.release === undefined) return false
-    return this.#deps.clock.monotonic() - this.#leaderChangeAt < TRANSFER_WAIT_MS_MAX
+    return this.#deps.clock.monotonic() - this.#leaderChangeAt < REQUEST_HOLD_MS
   }
 
   get mayServe(): boolean {
@@ -338,7 +338,8 @@ export class LogReplica implements ReplicaLog {
   get #collectsCommands(): boolean {
     if (this.#nextProposal?.isDue === false && this.mayServe) return true
     const isShared = this.states.size > 1
-    return isShared && this.#proposals.length > 0 && this.commitMs < BATCHING_COMMIT_MS_MAX
+    // Commands wait for the entry in flight to share a sync, unless commits are slow.
+    return isShared && this.#proposals.length > 0 && this.commitMs < LOCAL_COMMIT_MS
   }
 
   get installing(): boolean {
@@ -435,7 +436,7 @@ export class LogReplica implements ReplicaLog {
       this.#deps.counts.entryCommands.observe(proposal.size)
     } else if (result.reason === 'overloaded') {
       proposal.respondAll((group) => {
-        const details = { waitMs: 100, applied: this.states.get(group)?.applied.index ?? 0 }
+        const details = { waitMs: TICK_MS, applied: this.states.get(group)?.applied.index ?? 0 }
         return rejected(
           'overloaded',
           `${groupName(group)} has too many uncommitted writes`,

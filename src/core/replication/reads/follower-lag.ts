@@ -1,5 +1,5 @@
-/** A lagging follower refuses strong reads for this long, and then tries again. */
-const REFUSAL_MS = 2_000
+/** For this long, a busy leader spreads strong reads, and a lagging follower refuses them. */
+export const SPREAD_MS = 2_000
 /** A follower lags if its reads take this much longer on average than they would at the leader. */
 const EXTRA_MS_MAX = 5
 const SMOOTHING = 1 / 8
@@ -21,6 +21,6 @@ export class FollowerLag {
   }
 
   onLate(now: number): void {
-    this.#refusesUntil = now + REFUSAL_MS
+    this.#refusesUntil = now + SPREAD_MS
   }
 }

@@ -5,6 +5,7 @@ import type { Member } from '../../../base/protocol/cluster-map.ts'
 import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { ConfirmGroup } from '../../../base/protocol/node-messages.ts'
 import type { Confirmation } from '../../../base/protocol/read.ts'
+import { HEARTBEAT_MS, ROUND_TRIP_MS, SLOW_REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { Index, Term } from '../../raft/types.ts'
 import type { LinkTimes } from '../link-times.ts'
 import type { LogView, ReplicaView } from '../replica-view.ts'
@@ -15,14 +16,12 @@ import { runRead } from './apply-waits.ts'
  * A round is repeated after this time, or twice its usual time, since its frames may have been
  * lost. The wait doubles with each repetition.
  */
-const REPEAT_MS_MIN = 300
-/** Bounds the first of those waits, because one pause of this process inflates the usual time. */
-const REPEAT_MS_MAX = 2_000
+const REPEAT_MS_MIN = ROUND_TRIP_MS
 /**
  * Reads fail once a majority has sent nothing for this long, so that their callers have time to try
  * another node. Heartbeat replies arrive more often, however long their round trip is.
  */
-const SILENCE_MS_MAX = 600
+const SILENCE_MS_MAX = 3 * HEARTBEAT_MS
 /** The other voters are asked once a round has taken this many times as long as usual. */
 const LATE_FACTOR = 3
 const LATE_MS_MIN = 5
@@ -269,7 +268,8 @@ export class ReadIndex {
   #onOverdue(batches: Iterable<Batch>, startedAt: number, now: number): void {
     const asked = new Map<Batch, readonly Member[]>()
     const ageMs = now - startedAt
-    const repeatMs = Math.min(REPEAT_MS_MAX, Math.max(REPEAT_MS_MIN, 2 * this.#usualMs))
+    // The upper bound is needed because one pause of this process inflates the usual time.
+    const repeatMs = Math.min(SLOW_REPLY_MS, Math.max(REPEAT_MS_MIN, 2 * this.#usualMs))
     for (const batch of batches) {
       if (this.#finishIfDone(batch)) continue
       if (ageMs >= SILENCE_MS_MAX && !this.#hearsQuorum(batch.log)) {

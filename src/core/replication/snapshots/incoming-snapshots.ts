@@ -4,6 +4,7 @@ import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { GroupId, LogId, NodeId } from '../../../base/protocol/ids.ts'
 import type { SnapshotChunk, SnapshotReply } from '../../../base/protocol/node-messages.ts'
 import { encodeSnapshotReply } from '../../../base/protocol/node-messages.ts'
+import { ABSENT_MS } from '../../../base/protocol/timing.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Index } from '../../raft/types.ts'
 import type { LogState } from '../../state/log-state.ts'
@@ -23,7 +24,7 @@ import {
 } from './snapshot-space.ts'
 
 /** A sender that is silent for this long has given up or crashed. */
-const SILENT_MS_MAX = DISCONNECTED_MS_MAX + 30_000
+const SILENT_MS_MAX = DISCONNECTED_MS_MAX + 3 * ABSENT_MS
 
 type Chunk = SnapshotChunk & { readonly page: Uint8Array }
 

@@ -9,6 +9,7 @@ import {
   type SnapshotReply,
   type StateEntry
 } from '../../../base/protocol/node-messages.ts'
+import { ABSENT_MS, RETRY_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { GroupView } from '../../storage/cache/write-back-cache.ts'
@@ -18,13 +19,9 @@ import type { Manifest } from './manifest.ts'
 import { encodeManifest, SnapshotCheck } from './manifest.ts'
 
 const NOTHING = new Uint8Array(0)
-/** This limit and the next begin once a reply can have arrived; see `#replyMs`. */
-const RESEND_MS = 1_000
-/** A transfer fails after this long without a reply. Raft requests another if necessary. */
-const SILENCE_MS_MAX = 10_000
 /**
  * A transfer resumes if its link returns within this time. Otherwise a large snapshot would never
- * complete over an unstable link. While the log is too large, SILENCE_MS_MAX applies instead.
+ * complete over an unstable link. While the log is too large, ABSENT_MS applies instead.
  */
 export const DISCONNECTED_MS_MAX = 60_000
 /** Over a longer round trip, the window grows in proportion, up to WINDOW_FACTOR_MAX. */
@@ -32,11 +29,6 @@ const WINDOW_ROUND_TRIP_MS = 100
 const WINDOW_FACTOR_MAX = 4
 /** An idle rate limiter saves up at most this many milliseconds' worth of bytes. */
 const BURST_MS = 50
-/**
- * The longest sleep before the rate limit is checked again, so that a new limit takes effect
- * quickly.
- */
-const WAIT_MS_MAX = 100
 /**
  * For the rate limit, each row counts as at least this many bytes, because small rows cost more CPU
  * than their size suggests. At low rates it counts as less, to allow ROWS_PER_SECOND_MIN.
@@ -139,7 +131,7 @@ export class SnapshotSender {
   /** Whether the follower is connected but does not reply. */
   get isStuck(): boolean {
     if (this.#unacknowledged.length === 0 || this.#disconnectedAt !== undefined) return false
-    return this.#deps.now() - this.#lastReplyAt > RESEND_MS + this.#replyMs
+    return this.#deps.now() - this.#lastReplyAt > RETRY_MS + this.#replyMs
   }
 
   get #roundTripMs(): number {
@@ -183,7 +175,7 @@ export class SnapshotSender {
       this.#end(false)
     } else if (!this.#deps.isLinked(this.options.node)) {
       this.#disconnectedAt ??= now
-      const waitMs = this.#deps.isLogFull() ? SILENCE_MS_MAX : DISCONNECTED_MS_MAX
+      const waitMs = this.#deps.isLogFull() ? ABSENT_MS : DISCONNECTED_MS_MAX
       if (now - this.#disconnectedAt > waitMs) this.#end(false)
     } else if (this.#disconnectedAt !== undefined) this.#resume(now)
     else if (this.#unacknowledged.length > 0) this.#checkTimeout(now)
@@ -197,10 +189,10 @@ export class SnapshotSender {
   }
 
   #checkTimeout(now: number): void {
-    if (now - this.#lastReplyAt > SILENCE_MS_MAX + this.#replyMs) {
+    if (now - this.#lastReplyAt > ABSENT_MS + this.#replyMs) {
       probe('replication: a snapshot transfer times out')
       this.#end(false)
-    } else if (now - Math.max(this.#lastReplyAt, this.#sentAt) > RESEND_MS + this.#replyMs) {
+    } else if (now - Math.max(this.#lastReplyAt, this.#sentAt) > RETRY_MS + this.#replyMs) {
       probe('replication: snapshot chunks are resent')
       this.#resend(now)
     }
@@ -355,7 +347,8 @@ export class RateLimiter {
     while (this.#waiting.length > 0) {
       const waitMs = this.#waitMs()
       if (waitMs > 0) {
-        this.#options.timers.after(Math.min(waitMs, WAIT_MS_MAX), () => this.#run())
+        // The wait is bounded, so that a new rate limit takes effect quickly.
+        this.#options.timers.after(Math.min(waitMs, TICK_MS), () => this.#run())
         return
       }
       this.#balance -= this.#waiting.shift()?.() ?? 0

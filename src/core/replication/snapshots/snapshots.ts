@@ -3,6 +3,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { SnapshotTransfer } from '../../../base/protocol/health/report.ts'
 import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { SnapshotReply } from '../../../base/protocol/node-messages.ts'
+import { RETRY_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { Index } from '../../raft/types.ts'
 import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import type { Flusher } from '../log/flusher.ts'
@@ -35,9 +36,6 @@ interface SnapshotOptions {
 const SENDING_MAX = 2
 /** A follower that lags by at most this many entries counts as caught up. */
 const LAG_ENTRIES_MAX = 256
-/** The wait after a failed transfer doubles within these bounds, as each attempt costs a window. */
-const RETRY_MS_MIN = 50
-const RETRY_MS_MAX = 3_200
 
 interface Retry {
   readonly at: number
@@ -205,7 +203,8 @@ export class Snapshots {
 
   #delayRetry(replica: LogReplica, to: ReplicaId): void {
     const retries = this.#retries.get(replica) ?? new Map<ReplicaId, Retry>()
-    const waitMs = Math.min(RETRY_MS_MAX, 2 * (retries.get(to)?.waitMs ?? RETRY_MS_MIN / 2))
+    // The wait doubles, because each attempt costs a window.
+    const waitMs = Math.min(3 * RETRY_MS, 2 * (retries.get(to)?.waitMs ?? TICK_MS / 2))
     this.#retries.set(
       replica,
       retries.set(to, { at: this.#options.clock.monotonic() + waitMs, waitMs })

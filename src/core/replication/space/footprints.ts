@@ -1,5 +1,6 @@
 import type { LogFootprint } from '../../../base/protocol/health/space.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
+import { MEASURE_MS } from '../../../base/protocol/timing.ts'
 import type { LogState } from '../../state/log-state.ts'
 import { blockKey, HISTORY_PREFIX } from '../../state/row-keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
@@ -10,7 +11,6 @@ import type { ReplicaHost } from '../replica-host.ts'
 import type { TransferProgress } from '../snapshots/snapshot-sender.ts'
 import type { Snapshots } from '../snapshots/snapshots.ts'
 
-const MEASURE_MS = 10_000
 const DATA_ROWS = { gte: new Uint8Array(0), lt: HISTORY_PREFIX } as const
 const HISTORY_END = Uint8Array.of(0xff)
 /**

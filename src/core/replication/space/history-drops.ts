@@ -1,10 +1,10 @@
 import type { Logger } from '../../../base/platform/logger.ts'
 import type { HistoryDrop } from '../../../base/protocol/health/space.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import { RECENT_MS } from '../../../base/protocol/timing.ts'
 
 /** The status shows the drops for a node until there has been none for this long. */
 const REPORTED_MS = 3_600_000
-const REMINDER_MS = 60_000
 
 interface Drops {
   bytes: number
@@ -38,7 +38,7 @@ export class HistoryDrops {
     this.totalBytes += bytes
     drops.bytes += bytes
     drops.lastAt = now
-    if (now - drops.loggedAt < REMINDER_MS) return
+    if (now - drops.loggedAt < RECENT_MS) return
     drops.loggedAt = now
     this.#logger.log('warn', 'history dropped for lack of disk space', { node, logBytesMax })
   }

@@ -1,4 +1,5 @@
 import type { LogFootprint } from '../../../base/protocol/health/space.ts'
+import { MEASURE_MS } from '../../../base/protocol/timing.ts'
 import { LOW_EXIT_FACTOR } from '../writes/disk-space.ts'
 
 // Decides how much history a node that is short of disk space can hold.
@@ -7,7 +8,7 @@ import { LOW_EXIT_FACTOR } from '../writes/disk-space.ts'
  * History is dropped for a disk only once its shortage has lasted this long. The limit is then
  * reviewed at the same interval.
  */
-export const SHORTAGE_MS = 20_000
+export const SHORTAGE_MS = 2 * MEASURE_MS
 /** What a log keeps on a small disk: enough for the readers that follow its latest changes. */
 export const KEPT_BYTES_MIN = 1024 * 1024
 /** Dropping history leaves this multiple of the free space at which a disk is `low`. */

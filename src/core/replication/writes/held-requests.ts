@@ -2,6 +2,7 @@ import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
+import { TICK_MS } from '../../../base/protocol/timing.ts'
 import type { Barrier } from '../../state/backup/rows.ts'
 import { keyText, transactionName } from '../../state/row-keys.ts'
 import type { Obstacle } from '../obstacles.ts'
@@ -10,7 +11,6 @@ import type { Write } from './write.ts'
 
 /** The maximum number of requests per partition that wait for transactions, and for locks. */
 export const WAITING_MAX = 12_000
-const RETRY_LATER = { waitMs: 100 } as const
 
 /**
  * What a request can wait for here. LockSets keeps its own waiters, in the order of their priority.
@@ -167,5 +167,5 @@ export function tooManyWaiting(
   const message =
     `${groupName(group)} has reached its limit of ${WAITING_MAX} requests ` +
     `that wait for ${what}`
-  return rejected('overloaded', message, RETRY_LATER)
+  return rejected('overloaded', message, { waitMs: TICK_MS })
 }

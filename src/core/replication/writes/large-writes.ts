@@ -1,12 +1,14 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
+import { LOCAL_COMMIT_MS } from '../../../base/protocol/timing.ts'
 import type { Responder } from '../replies.ts'
 
 /** No large write enters a log that has this many bytes in flight. */
 const WINDOW_BYTES = 1024 * 1024
-/** The window grows in proportion if even the quickest commit takes longer, as between regions. */
-const WINDOW_COMMIT_MS = 25
-/** It shrinks again while commits take this many times as long, because the link is then full. */
+/**
+ * The window grows if even the quickest commit takes longer than a local one. It shrinks again
+ * while commits take this many times as long, because the link is then full.
+ */
 const QUEUEING_FACTOR = 2
 
 export const isLargeWrite = (command: Uint8Array): boolean => command.length >= LARGE_WRITE_BYTES
@@ -50,14 +52,14 @@ export class LargeWrites {
 
   onCommitted(ms: number, bytes: number): void {
     this.#quickestCommitMs = Math.min(ms, this.#quickestCommitMs ?? ms)
-    const targetMs = QUEUEING_FACTOR * this.latencyFactor * WINDOW_COMMIT_MS
+    const targetMs = QUEUEING_FACTOR * this.latencyFactor * LOCAL_COMMIT_MS
     if (ms <= targetMs) this.#usefulBytes += bytes
     else this.#usefulBytes = ((this.#log.bytesInFlight + bytes) * targetMs) / ms
   }
 
   /** How many times the usual amount of work may be in flight. It is at least 1. */
   get latencyFactor(): number {
-    return Math.max(1, (this.#quickestCommitMs ?? 0) / WINDOW_COMMIT_MS)
+    return Math.max(1, (this.#quickestCommitMs ?? 0) / LOCAL_COMMIT_MS)
   }
 
   get #isFull(): boolean {

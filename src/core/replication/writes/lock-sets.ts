@@ -10,6 +10,7 @@ import {
   type Priority
 } from '../../../base/protocol/lock-set.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
+import { REQUEST_HOLD_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { Work } from '../../../base/protocol/transaction.ts'
 import { keyText } from '../../state/row-keys.ts'
 import type { Proposal } from '../log/proposals.ts'
@@ -31,16 +32,11 @@ import type { Write } from './write.ts'
 export const LOCK_SETS_MAX = 4_608
 export const LOCK_SET_BYTES_MAX = 36 * 1024 * 1024
 const WRITES_MAX = 12_000
-/** A waiting `acquire` is answered after this time, before its caller would try another node. */
-const POLL_MS = 400
-/** How long a write that was let through stays ahead of younger lock sets. */
-const PRECEDENCE_MS = 500
 /**
  * A set blocks writes for at most this long, however it is renewed. A client ends its locks after
  * 4 s and the round trips that it needs to take and release them.
  */
 const HOLD_MS_MAX = 10_000
-const RETRY_LATER = { waitMs: 100 } as const
 
 interface LockSetReplica extends ReplicaView {
   readonly intentWaits: Pick<IntentWaits, 'wait' | 'isDecided'>
@@ -182,7 +178,8 @@ export class LockSets {
     const now = this.#now()
     for (const delayed of this.#writes.values()) {
       const { write, waitsFor, resumedAt } = delayed
-      if (waitsFor ? write.responder.isExpired(now) : now - resumedAt >= PRECEDENCE_MS)
+      // A write that was let through stays ahead of younger lock sets for a while.
+      if (waitsFor ? write.responder.isExpired(now) : now - resumedAt >= REQUEST_HOLD_MS)
         this.#forget(delayed)
     }
     for (const set of this.#sets) if (set.poll && now >= set.poll.until) this.#answer(set)
@@ -208,7 +205,7 @@ export class LockSets {
     }
     this.#renew(id)
     this.#answer(set)
-    set.poll = { responder, until: this.#now() + POLL_MS }
+    set.poll = { responder, until: this.#now() + REQUEST_HOLD_MS }
     if (set.state === 'granted') this.#answer(set)
     else this.advance()
   }
@@ -378,7 +375,7 @@ export class LockSets {
 
   #overloaded(what: string): ReplyContent {
     const { group, state } = this.#replica
-    const details = { ...RETRY_LATER, applied: state.applied.index }
+    const details = { waitMs: TICK_MS, applied: state.applied.index }
     return rejected('overloaded', `${groupName(group)} has too many ${what}`, details)
   }
 }

@@ -10,6 +10,7 @@ import {
   type SocketLogin,
   type Verdict
 } from '../../../base/protocol/socket-login.ts'
+import { REPLY_MS } from '../../../base/protocol/timing.ts'
 import {
   type PeerId,
   QUEUE_FULL,
@@ -20,7 +21,7 @@ import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { readHello } from '../cluster/membership.ts'
 import { type Shares, usageOf } from '../shares/shares.ts'
-import { LINGER_MS, publicHello, requestIdOf } from './token-listener.ts'
+import { publicHello, requestIdOf } from './token-listener.ts'
 
 const PEER_PREFIX = 'socket/'
 /** As on a libp2p link. */
@@ -159,7 +160,7 @@ export class SocketClients {
   tick(now: number): void {
     for (const client of this.#clients.values()) {
       const isRevoked = client.caller?.check([]) !== undefined
-      if (isRevoked) client.closeAt = Math.min(client.closeAt, now + LINGER_MS)
+      if (isRevoked) client.closeAt = Math.min(client.closeAt, now + REPLY_MS)
       if (now >= client.closeAt) this.close(client.peer, 'the client has no valid token')
     }
   }

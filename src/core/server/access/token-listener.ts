@@ -3,6 +3,8 @@ import type { Logger } from '../../../base/platform/logger.ts'
 import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { equalBytes, utf8Text } from '../../../base/protocol/bytes.ts'
 import { CLIENT_HELLO, decodeHello, encodeHello } from '../../../base/protocol/handshake.ts'
+import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
+import { REPLY_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import type {
   Link,
   PeerId,
@@ -29,12 +31,6 @@ import { type Shares, usageOf } from '../shares/shares.ts'
  * node or a client with the cluster key.
  */
 const PEER_PREFIX = 'token/'
-const OPEN_RETRY_MS = 2_000
-/** Only limits the wait before a retry. A slower registration still reaches the map. */
-const REGISTER_TIMEOUT_MS = 5_000
-const REGISTER_RETRY_MS = 1_000
-/** A link without a valid token stays open this long, so that the client can read the reason. */
-export const LINGER_MS = 1_000
 
 interface TokenListenerDeps {
   readonly address: ClientAddress
@@ -101,7 +97,8 @@ export class TokenListener {
   tick(now: number): void {
     for (const client of this.#byPeer.values()) {
       const isRevoked = client.caller?.check([]) !== undefined
-      if (isRevoked) client.closeAt = Math.min(client.closeAt, now + LINGER_MS)
+      // The link stays open for a while, so that the client can read the reason.
+      if (isRevoked) client.closeAt = Math.min(client.closeAt, now + REPLY_MS)
       if (now >= client.closeAt) this.close(client.id, 'the client has no valid token')
     }
     if (now < this.#dueAt || this.#isStopped) return
@@ -125,7 +122,7 @@ export class TokenListener {
     this.#dueAt = Number.POSITIVE_INFINITY
     address.open((opened) => {
       if (typeof opened === 'string') {
-        this.#dueAt = clock.monotonic() + OPEN_RETRY_MS
+        this.#dueAt = clock.monotonic() + RETRY_MS
         if (opened === this.#openProblem) return
         this.#openProblem = opened
         const advice = 'free the port, or choose another one with --client-listen'
@@ -146,7 +143,7 @@ export class TokenListener {
     const listener = { node: transport.self, addresses, recoveryHash: address.recoveryHash }
     const known = access.policy.listeners.find(({ node }) => node === listener.node)
     const checkLater = (): void => {
-      this.#dueAt = clock.monotonic() + REGISTER_RETRY_MS
+      this.#dueAt = clock.monotonic() + RETRY_MS
     }
     const isCurrent =
       known?.addresses.join() === addresses.join() &&
@@ -155,7 +152,7 @@ export class TokenListener {
     if (isCurrent) checkLater()
     // The outcome is ignored, because `tick` retries until the cluster map lists the addresses.
     else
-      call(policyCall({ type: 'listen', listener }), { timeoutMs: REGISTER_TIMEOUT_MS }, checkLater)
+      call(policyCall({ type: 'listen', listener }), { timeoutMs: TIMEOUT_MS_DEFAULT }, checkLater)
   }
 
   #handlersFor(transport: Transport): TransportHandlers {
@@ -221,7 +218,7 @@ export class TokenListener {
       const refusal = result.ok ? shares.refusal(usage, result.caller.principal) : undefined
       if (refusal !== undefined) return transport.close(link.peer, refusal)
       transport.send(link.peer, [result.ok ? LOGIN_ACCEPTED : LOGIN_REFUSED])
-      client.closeAt = result.ok ? Number.POSITIVE_INFINITY : clock.monotonic() + LINGER_MS
+      client.closeAt = result.ok ? Number.POSITIVE_INFINITY : clock.monotonic() + REPLY_MS
       if (!result.ok) return
       client.caller = result.caller
       this.#loggedIn.add(result.caller.principal, 1)

@@ -12,10 +12,11 @@ import {
 import { CLOCK_CORRECTIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Status } from '../../../base/protocol/node-messages.ts'
+import { STATUS_MS, UNREACHABLE_MS } from '../../../base/protocol/timing.ts'
 import type { ClusterClock } from './cluster-clock.ts'
 
 /** A reading is discarded after this many ticks without a new one. */
-const SILENT_TICKS_MAX = 2
+const SILENT_TICKS_MAX = Math.floor(UNREACHABLE_MS / STATUS_MS)
 /**
  * A new offset is recorded once a majority has had it for this many ticks. That is longer than a
  * reading lasts, so no outdated reading counts towards that majority.

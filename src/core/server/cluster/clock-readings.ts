@@ -1,5 +1,4 @@
-/** Clocks that are further apart than this disagree. */
-export const SKEW_MS_MAX = 5_000
+import { SKEW_MS_MAX } from '../../../base/protocol/timing.ts'
 
 /**
  * The range in which a clock lies, as offsets from the local monotonic clock. The offsets stay

@@ -3,6 +3,7 @@ import type { Logger } from '../../../base/platform/logger.ts'
 import type { NodeRecord } from '../../../base/protocol/cluster-map.ts'
 import type { Hello } from '../../../base/protocol/handshake.ts'
 import type { KnownPeer, Status } from '../../../base/protocol/node-messages.ts'
+import { REDIAL_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { PeerId, Transport } from '../../../base/transport/transport.ts'
 import {
   type FormationOptions,
@@ -14,9 +15,9 @@ import type { PeerLinks } from './peer-links.ts'
 
 /**
  * How long a node without data waits before forming a cluster, so that an existing cluster has time
- * to dial it; see peer-links.ts.
+ * to dial it. Otherwise a member that has lost its disk would form a new cluster.
  */
-export const LISTEN_MS = 1_000
+export const LISTEN_MS = 2.5 * REDIAL_MS
 /**
  * The same if other machines can dial the node. No round trip is known yet. At 600 ms, a member
  * needs two of them and its back-off to give up one dial and open the next connection.
@@ -26,7 +27,7 @@ export const REMOTE_LISTEN_MS = 2_500
  * The most that one tick counts towards LISTEN_MS. A longer gap means that the process was paused
  * and could not accept connections.
  */
-const STEP_MS_MAX = 200
+const STEP_MS_MAX = 2 * TICK_MS
 
 interface FormationDeps {
   readonly options: FormationOptions

@@ -2,6 +2,7 @@ import { encodeFrame, FRAME, type Frame } from '../../../base/protocol/frame.ts'
 import { encodeHello, type Hello } from '../../../base/protocol/handshake.ts'
 import { type ClusterId, isYounger } from '../../../base/protocol/ids.ts'
 import { decodeRefused, encodeRefused } from '../../../base/protocol/node-messages.ts'
+import { REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { DialFailure, Link, PeerId, Transport } from '../../../base/transport/transport.ts'
 import { otherClusterError, UnusableData } from '../data/identity/identity.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
@@ -28,7 +29,7 @@ import type { Relays } from './relays.ts'
 import type { Versions } from './versions.ts'
 
 /** A refused link stays open at least this long, so that the peer can read the reason. */
-const REFUSAL_LINGER_MS = 500
+const REFUSAL_LINGER_MS = REPLY_MS / 2
 
 interface HandshakesDeps {
   readonly bootNonce: number

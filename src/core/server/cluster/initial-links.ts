@@ -1,17 +1,16 @@
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import { REDIAL_MS, SETTLE_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import type { MapManager } from './map-manager.ts'
 import type { Membership } from './membership.ts'
 import type { Versions } from './versions.ts'
 
 /** Without progress for this long, a missing link counts as broken. It allows for a redial. */
-const LINK_WAIT_MS = 500
+const LINK_WAIT_MS = REDIAL_MS + TICK_MS
 /** Longer than LINK_WAIT_MS, for which the other members may hold back their reports. */
-const REPORT_WAIT_MS = 1_000
+const REPORT_WAIT_MS = 2 * LINK_WAIT_MS
 /** With fewer peers, the bytes that a restart would save are not worth any wait. */
 const RESTART_PEERS_MIN = 9
-/** Nodes that start one after another must not keep the first ones from serving. */
-const RESTART_WAIT_MS_MAX = 3_000
 
 interface Node {
   readonly detector: FailureDetector
@@ -94,7 +93,8 @@ export class InitialLinks {
       this.#phase = 'reporting'
     // After a restart, the members that still have no link are probably down.
     const expected = this.isRestarting && !this.isLinking ? links : peers.length
-    const isOverdue = this.isRestarting && now - this.#startedAt >= RESTART_WAIT_MS_MAX
+    // Nodes that start one after another must not keep the first ones from serving.
+    const isOverdue = this.isRestarting && now - this.#startedAt >= SETTLE_MS
     if (reports >= expected || isOverdue || waitedMs >= REPORT_WAIT_MS) this.#phase = 'settled'
   }
 }

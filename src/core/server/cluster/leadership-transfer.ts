@@ -3,6 +3,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { nodesInLeaderZones } from '../../../base/protocol/log-placement.ts'
+import { SETTLE_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import { firstSiblings } from '../../placement/log-leaders.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
@@ -11,19 +12,17 @@ import type { FailureDetector } from '../health/failure-detector.ts'
 import type { Part } from '../part.ts'
 import type { PeerLinks } from './peer-links.ts'
 
-/** A preferred leader must be connected for this long before leadership returns to it. */
-const STABLE_LINK_MS = 3_000
-/**
- * The wait before leadership is returned to a preferred leader that gave it up. That node may be
- * stopping, and a transfer to a node that exits blocks the group for an election timeout.
- */
-const RETURN_DELAY_MS = 4_000
 /** The limit on transfers started per tick, since each transfer briefly delays requests. */
 const TRANSFERS_MAX = 8
 
 /** Fixed, because the whole shutdown must fit into 10 s. An election replaces a slower transfer. */
 const HANDOVER_MS_MAX = 2_000
-const HANDOVER_POLL_MS = 50
+const HANDOVER_POLL_MS = TICK_MS / 2
+/**
+ * The wait before leadership is returned to a preferred leader that gave it up. That node may be
+ * stopping, and a transfer to a node that exits blocks the group for an election timeout.
+ */
+const RETURN_DELAY_MS = 2 * HANDOVER_MS_MAX
 
 interface TransferDeps {
   readonly health: { isSlow(node: NodeId): boolean }
@@ -130,7 +129,7 @@ export class LeaderBalancer implements Part {
     if (preferred === undefined || preferred.replica === replica.id) return false
     if (!this.#peerLinks.mayLead(preferred.node, replica.group)) return false
     const since = this.#linkedSince.get(preferred.node)
-    if (since === undefined || now - since < STABLE_LINK_MS) return false
+    if (since === undefined || now - since < SETTLE_MS) return false
     const followedAt = this.#followedAt.get(replica)?.get(successor)
     if (followedAt !== undefined && now - followedAt < RETURN_DELAY_MS) return false
     if (!canTakeOver(replica, preferred.replica)) return false

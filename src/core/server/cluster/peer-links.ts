@@ -1,6 +1,13 @@
 import type { Random } from '../../../base/platform/random.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { KnownPeer } from '../../../base/protocol/node-messages.ts'
+import {
+  ABSENT_MS,
+  REDIAL_MS,
+  RETRY_MS,
+  ROUND_TRIP_MS,
+  TICK_MS
+} from '../../../base/protocol/timing.ts'
 import type { DialFailure, Link, PeerId, Transport } from '../../../base/transport/transport.ts'
 
 /** The origin of a request: a client, another node, or this node's local client. */
@@ -49,18 +56,8 @@ interface SeedState {
   readonly node: PeerId | undefined
 }
 
-const BACKOFF_MS_MIN = 100
 /** The longest back-off for a peer that closes every link immediately. */
-const BACKOFF_MS_MAX = 2_000
-/**
- * The longest back-off for an address that does not answer. Keep it well below LISTEN_MS: a member
- * that lost its disk may form a new cluster if nobody dials it within that time.
- */
-const UNREACHABLE_BACKOFF_MS_MAX = 400
-/** The node with the higher id waits this much longer, so that both rarely dial at once. */
-const HIGHER_ID_DELAY_MS = 300
-/** A dial is abandoned if the transport reports neither success nor failure within this time. */
-const DIAL_MS_MAX = 10_000
+const REFUSED_BACKOFF_MS_MAX = 2 * RETRY_MS
 
 /**
  * Maintains links to the seeds and to all members. It has its own back-off because libp2p's
@@ -197,7 +194,7 @@ export class PeerLinks {
       state.pending = undefined
       // Increase the back-off even though the dial succeeded: until `markAccepted`, the peer may
       // still refuse the link.
-      state.backoffMs = Math.min(state.backoffMs * 2, BACKOFF_MS_MAX)
+      state.backoffMs = Math.min(state.backoffMs * 2, REFUSED_BACKOFF_MS_MAX)
       state.peer = link.peer
       state.answeredBy = link.peer
     }
@@ -218,8 +215,8 @@ export class PeerLinks {
     const target = this.#targets.get(peer)
     if (target?.isAccepted !== false) return
     target.isAccepted = true
-    for (const dial of target.dials) dial.backoffMs = BACKOFF_MS_MIN
-    for (const seed of this.#seeds) if (seed.peer === peer) seed.backoffMs = BACKOFF_MS_MIN
+    for (const dial of target.dials) dial.backoffMs = TICK_MS
+    for (const seed of this.#seeds) if (seed.peer === peer) seed.backoffMs = TICK_MS
   }
 
   /** Redials quickly: a refused connection distinguishes an exited process from a network fault. */
@@ -235,14 +232,14 @@ export class PeerLinks {
     target.redial = target.isAccepted ? first : undefined
     for (const dial of target.dials) {
       if (dial === target.redial) this.#dial(dial, now)
-      else this.#backOff(dial, now, BACKOFF_MS_MAX)
+      else this.#backOff(dial, now, REFUSED_BACKOFF_MS_MAX)
     }
   }
 
   onDialFailed(address: string, failure: DialFailure, now: number): void {
     for (const seed of this.#seeds) {
       if (seed.pending !== address) continue
-      this.#backOff(seed, now, UNREACHABLE_BACKOFF_MS_MAX)
+      this.#backOff(seed, now, REDIAL_MS)
       seed.answeredBy = undefined
       // A seed with this node's address counts as reached, even if the machine cannot dial itself.
       if (failure !== 'self' && !this.#isOwn(address)) continue
@@ -259,7 +256,7 @@ export class PeerLinks {
           continue
         }
       }
-      this.#backOff(dial, now, UNREACHABLE_BACKOFF_MS_MAX)
+      this.#backOff(dial, now, REDIAL_MS)
       if (failure === 'refused' && target.isSuspect && !this.#links.has(peer)) {
         target.isSuspect = false
         this.#onProcessExit(peer)
@@ -275,7 +272,8 @@ export class PeerLinks {
     }
     for (const [peer, target] of this.#targets) {
       if (this.#links.has(peer)) continue
-      const delayMs = peer < this.#transport.self ? HIGHER_ID_DELAY_MS : 0
+      // The node with the higher id waits longer, so that both rarely dial at once.
+      const delayMs = peer < this.#transport.self ? ROUND_TRIP_MS : 0
       for (const dial of target.dials) if (isDue(dial, now - delayMs)) this.#dial(dial, now)
     }
   }
@@ -310,7 +308,7 @@ export class PeerLinks {
   #backOff(dial: DialState, now: number, backoffMsMax: number): void {
     dial.pending = undefined
     dial.backoffMs = Math.min(dial.backoffMs, backoffMsMax)
-    dial.notBefore = now + dial.backoffMs + this.#random.below(BACKOFF_MS_MIN)
+    dial.notBefore = now + dial.backoffMs + this.#random.below(TICK_MS)
     dial.backoffMs = Math.min(dial.backoffMs * 2, backoffMsMax)
   }
 }
@@ -320,7 +318,7 @@ function newDialState(addresses: readonly string[]): DialState {
     addresses,
     next: 0,
     notBefore: 0,
-    backoffMs: BACKOFF_MS_MIN,
+    backoffMs: TICK_MS,
     pending: undefined,
     peer: undefined,
     answeredBy: undefined
@@ -328,7 +326,8 @@ function newDialState(addresses: readonly string[]): DialState {
 }
 
 function isDue({ pending, notBefore }: DialState, now: number): boolean {
-  return now >= (pending === undefined ? notBefore : notBefore + DIAL_MS_MAX)
+  // A dial is abandoned if the transport reports neither success nor failure.
+  return now >= (pending === undefined ? notBefore : notBefore + ABSENT_MS)
 }
 
 function withoutPeer(address: string): string {

@@ -6,8 +6,10 @@ import type { GroupMove } from '../../../base/protocol/cluster-view.ts'
 import { isServedVersion } from '../../../base/protocol/handshake.ts'
 import type { Delay } from '../../../base/protocol/health/delays.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { changingLogs } from '../../../base/protocol/log-placement.ts'
 import { STATUS_MOVES_MAX } from '../../../base/protocol/node-messages.ts'
+import { CHECK_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { CallOutcome } from '../../../client/routing/types.ts'
 import { type DelayHealth, DelayTracker } from '../../placement/delay-tracker.ts'
@@ -25,7 +27,6 @@ import { leaderCommand } from '../../replication/replies.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
 import type { Calendar } from './calendar.ts'
 
-const DECIDE_MS = 1_000
 /**
  * While moves are pending, the minimum time between placement changes. Each change makes all nodes
  * save the map and all clients fetch it.
@@ -36,14 +37,12 @@ const AFTER_CHANGE_MS = 250
  * four steps.
  */
 const STEPS_PER_TICK = 4
-const STEP_MS = 25
+const STEP_MS = TICK_MS / STEPS_PER_TICK
 /**
  * Moves are polled at the fast rates (STEP_MS and AFTER_CHANGE_MS) only for this long after a
  * change. A move that takes longer gains little from them.
  */
 const SMALL_MOVE_MS_MAX = 5_000
-/** A command that takes longer still takes effect, and the next step starts from the map. */
-const TIMEOUT_MS = 5_000
 
 type NodeChecks = Pick<
   DelayHealth,
@@ -180,7 +179,7 @@ export class PlacementLoop {
     if (map === undefined || !isServedVersion(map.clusterVersion)) return
     this.#advanceMoves(STEPS_PER_TICK)
     if (now >= this.#measureAt) {
-      this.#measureAt = now + DECIDE_MS
+      this.#measureAt = now + CHECK_MS
       this.#logSizes.tick(map, now)
     }
     if (host.get(SYSTEM_GROUP)?.raft.committedInTerm !== true) {
@@ -195,7 +194,7 @@ export class PlacementLoop {
       (this.#waiting > 0 || changingLogs(map).size > 0) && sinceChangeMs < SMALL_MOVE_MS_MAX
     const isDue = now >= this.#decideAt || (isMoving && sinceChangeMs >= AFTER_CHANGE_MS)
     if (!isDue || this.#isProposing) return
-    this.#decideAt = now + DECIDE_MS
+    this.#decideAt = now + CHECK_MS
     moveTracker.onReport(self, this.report)
     this.#decide(map, now)
   }
@@ -257,7 +256,8 @@ export class PlacementLoop {
 
   readonly #send: LogChangerDeps['send'] = (group, operation, done) => {
     const { localClient } = this.#deps
-    const options = { timeoutMs: TIMEOUT_MS, trace: 'steward' }
+    // A command that takes longer still takes effect, and the next step starts from the map.
+    const options = { timeoutMs: TIMEOUT_MS_DEFAULT, trace: 'steward' }
     const onOutcome = (outcome: CallOutcome<'mutate' | 'forward'>) =>
       done(outcome.ok ? outcome.result : undefined)
     if (operation.type === 'change-cluster')

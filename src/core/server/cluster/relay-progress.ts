@@ -5,13 +5,11 @@ import {
   type Route
 } from '../../../base/protocol/health/frames.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import { HEARTBEAT_MS } from '../../../base/protocol/timing.ts'
 import { BACKLOG_BYTES_MIN, quickerChannel } from '../../../base/transport/transport.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import type { LinkMonitor } from '../health/link-monitor.ts'
 import type { NodeDeps } from '../ports.ts'
-
-/** Notices replace heartbeats, so they are as frequent. */
-const NOTICE_MS = 200
 
 export interface RelayProgressDeps {
   readonly deps: Pick<NodeDeps, 'transport' | 'clock'>
@@ -82,7 +80,7 @@ export class RelayProgress {
       needsRelay &&
       transport.send(to, encodeDelayNotice(from, to), quickerChannel(transport, to))
     )
-      receivers.set(to, now + NOTICE_MS)
+      receivers.set(to, now + HEARTBEAT_MS)
     else receivers.delete(to)
   }
 

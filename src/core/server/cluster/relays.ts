@@ -6,14 +6,12 @@ import {
   isDelayNotice
 } from '../../../base/protocol/health/frames.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import { QUICK_RETRY_MS } from '../../../base/protocol/timing.ts'
 import { type Channel, quickerChannel } from '../../../base/transport/transport.ts'
 import { mayForward } from '../local-client.ts'
 import type { LinkOutput } from '../requests/link-output.ts'
 import type { PeerLinks } from './peer-links.ts'
 import { RelayProgress, type RelayProgressDeps } from './relay-progress.ts'
-
-/** No handshake shows that a relayed node has restarted, so it gets a hello this often. */
-const HELLO_MS = 500
 
 type Parts = readonly Uint8Array[]
 
@@ -89,7 +87,8 @@ export class Relays {
     const relay = this.#node.detector.relayFor(to)
     if (relay === undefined) return false
     const route = { from: transport.self, to, bootNonce: this.#bootNonce }
-    if (clock.monotonic() >= (this.#helloAt.get(to) ?? Number.NEGATIVE_INFINITY) + HELLO_MS) {
+    // No handshake shows that a relayed node has restarted, so the hello is repeated.
+    if (clock.monotonic() >= (this.#helloAt.get(to) ?? Number.NEGATIVE_INFINITY) + QUICK_RETRY_MS) {
       this.#helloAt.set(to, clock.monotonic())
       const hello = encodeEnvelope(route, this.#hello())
       if (hello !== undefined) transport.send(relay, hello)

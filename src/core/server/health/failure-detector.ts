@@ -2,12 +2,7 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import type { HealthMessage } from '../../../base/protocol/health/frames.ts'
 import { type HealthReport, NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-
-/**
- * Nodes send a status every second. One that is silent for this long counts as unreachable. A long
- * link delays the statuses, but does not widen the gaps between them.
- */
-const SILENCE_MS = 2_500
+import { UNREACHABLE_MS } from '../../../base/protocol/timing.ts'
 
 interface LinkedPeer {
   receivedAt: number
@@ -88,7 +83,7 @@ export class FailureDetector {
   expireRelayed(): readonly NodeId[] {
     const expired: NodeId[] = []
     for (const [node, { receivedAt }] of this.#relayed) {
-      if (this.#clock.monotonic() - receivedAt > SILENCE_MS) expired.push(node)
+      if (this.#clock.monotonic() - receivedAt > UNREACHABLE_MS) expired.push(node)
     }
     for (const node of expired) this.#relayed.delete(node)
     return expired
@@ -102,7 +97,7 @@ export class FailureDetector {
   }
 
   receivesFrom(peer: NodeId): boolean {
-    return this.silenceMs(peer) <= SILENCE_MS
+    return this.silenceMs(peer) <= UNREACHABLE_MS
   }
 
   /** Whether the link to `node` works in both directions. True for this node itself. */

@@ -1,27 +1,21 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import { ELECTION_MS, ROUND_TRIP_MS } from '../../../base/protocol/timing.ts'
 import type { LinkTimes } from '../../replication/link-times.ts'
 import type { FailureDetector } from './failure-detector.ts'
 
-/** The time limits of a node suit round trips up to this. Beyond it they grow in proportion. */
-const ROUND_TRIP_MS_USUAL = 300
 /** Bounds the effect of one overloaded node on the time limits of all others. */
-const ROUND_TRIP_MS_MAX = 3_000
+const ROUND_TRIP_MS_MAX = 10 * ROUND_TRIP_MS
 /** The shortest of this many round trips counts, so that a pause of either process does not. */
 const SAMPLES = 3
-/**
- * A transfer counts as running for this long after its last data. That is less than an election
- * timeout, so a leader that fails during a transfer is replaced as quickly as an idle one.
- */
-const TRANSFER_GAP_MS = 1_000
 /**
  * Both links of a relayed node can slow down at once, before that is measured. So it may be silent
  * for half an election timeout more than a linked one.
  */
-const RELAYED_GAP_MS = 1_500
+const RELAYED_GAP_MS = 1.5 * ELECTION_MS
 const NEVER = Number.NEGATIVE_INFINITY
 
-const slowdownAt = (roundTripMs: number): number => Math.max(1, roundTripMs / ROUND_TRIP_MS_USUAL)
+const slowdownAt = (roundTripMs: number): number => Math.max(1, roundTripMs / ROUND_TRIP_MS)
 
 interface Measurements {
   roundTripsMs: readonly number[]
@@ -97,7 +91,8 @@ export class LinkMonitor implements LinkTimes {
     if (measured === undefined) return false
     if (ms < RELAYED_GAP_MS && this.#detector.isRelayed(node)) return true
     const now = this.#clock.monotonic()
-    const isReceiving = now - measured.receivingAt < TRANSFER_GAP_MS * (this.slowdownOf(node) ?? 1)
+    // The gap is short enough that a leader that fails during a transfer is replaced as usual.
+    const isReceiving = now - measured.receivingAt < ELECTION_MS * (this.slowdownOf(node) ?? 1)
     return isReceiving && measured.statusesAt[0] < now - ms
   }
 

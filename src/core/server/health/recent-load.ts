@@ -1,12 +1,12 @@
 import { roundLoad } from '../../../base/protocol/health/load.ts'
 import type { NodeLoad } from '../../../base/protocol/inspection/api.ts'
+import { CHECK_MS } from '../../../base/protocol/timing.ts'
 import type { TransactionService } from '../../two-phase-commit/transaction-service.ts'
 import type { NodeDeps } from '../ports.ts'
 import { COUNTED_KINDS, FIELD } from '../recording/traffic.ts'
 import type { RequestLog } from '../requests/request-log.ts'
 
-const SAMPLE_MS = 1_000
-const WINDOW_MS = 5_000
+const WINDOW_MS = 5 * CHECK_MS
 
 export interface LoadSources {
   readonly deps: Pick<NodeDeps, 'busyMs'>
@@ -33,8 +33,8 @@ export class RecentLoad {
 
   tick(now: number): void {
     const previous = this.#samples.at(-1)
-    if (previous !== undefined && now < previous.at + SAMPLE_MS) return
-    const recent = this.#samples.filter(({ at }) => now - at < WINDOW_MS + SAMPLE_MS / 2)
+    if (previous !== undefined && now < previous.at + CHECK_MS) return
+    const recent = this.#samples.filter(({ at }) => now - at < WINDOW_MS + CHECK_MS / 2)
     const [first = previous] = recent
     const last = { ...loadTotals(this.#node), at: now }
     this.#samples = [...recent, last]

@@ -1,11 +1,12 @@
 import type { NodeRecord } from '../../../base/protocol/cluster-map.ts'
+import { FAILOVER_MS } from '../../../base/protocol/timing.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
 import { hasAddressesOf, type NodeLocation } from '../cluster/membership.ts'
 
 // What a starting node waits for before it is ready.
 
 /** How long readiness waits for the first elections, which are slow if many nodes start at once. */
-const ELECTIONS_MS_MAX = 30_000
+const ELECTIONS_MS_MAX = 10 * FAILOVER_MS
 
 /**
  * Returns a not-ready reason while some replicas have never seen a leader. After ELECTIONS_MS_MAX,

@@ -1,10 +1,9 @@
 import type { Disk } from '../../../base/platform/disk.ts'
 import type { SyncTime } from '../../../base/protocol/health/report.ts'
+import { STATUS_MS } from '../../../base/protocol/timing.ts'
 import { observeSyncs } from '../../storage/disk-metrics.ts'
 import type { NodeDeps } from '../ports.ts'
 
-/** A sample is the mean of the syncs that end within this time. An idle node syncs too. */
-const SAMPLE_MS = 1_000
 const SAMPLES = 9
 /**
  * Each bound ignores this many samples at its end of the range. So the upper bound rises seconds
@@ -50,7 +49,8 @@ export class SyncTimer {
     this.#previousTickAt = this.#tickAt
     this.#tickAt = now
     if (now < this.#sampleAt) return
-    this.#sampleAt = now + SAMPLE_MS
+    // A sample is the mean of the syncs that end within this time. An idle node syncs too.
+    this.#sampleAt = now + STATUS_MS
     const { count, leastMs, mostMs } = this.#sum
     this.#sum = { count: 0, leastMs: 0, mostMs: 0 }
     if (count > 0) this.#samples.push({ at: now, leastMs: leastMs / count, mostMs: mostMs / count })

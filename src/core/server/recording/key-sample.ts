@@ -2,6 +2,7 @@ import { Tally } from '../../../base/platform/tally.ts'
 import type { KeyUsage } from '../../../base/protocol/access/usage-report.ts'
 import { keyText } from '../../state/row-keys.ts'
 import { RecentItems } from './recent-items.ts'
+import { MINUTE_MS } from './traffic.ts'
 
 /** One of this many requests is sampled. */
 const INTERVAL = 128
@@ -9,7 +10,6 @@ const SAMPLES_MAX = 1_024
 const KEYS_PER_SAMPLE_MAX = 4
 const KEY_BYTES_MAX = 128
 const REPORTED_MAX = 100
-const MINUTE_MS = 60_000
 /** The constants of the Park-Miller generator. */
 const MULTIPLIER = 48_271
 const MODULUS = 2 ** 31 - 1

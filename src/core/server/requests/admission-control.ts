@@ -2,6 +2,7 @@ import { Tally } from '../../../base/platform/tally.ts'
 import { TransientMap } from '../../../base/platform/transient-map.ts'
 import { issuerOf } from '../../../base/protocol/access/principal.ts'
 import { COMMAND_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { TICK_MS } from '../../../base/protocol/timing.ts'
 import { type ReplyContent, rejected } from '../../replication/replies.ts'
 import { isLargeWrite } from '../../replication/writes/large-writes.ts'
 
@@ -95,12 +96,7 @@ const IDLE_DECAY_WEIGHT = 0.1
 export const CONCURRENCY_MIN = 160
 /** Above this event-loop lag the concurrency is reduced, because lag delays every reply. */
 const LAG_MS_HIGH = 16
-const LAG_MS_LOW = 8
-/**
- * Lag measurements are capped at this value, because a longer lag indicates a paused process rather
- * than overload.
- */
-const LAG_MS_MAX = 100
+const LAG_MS_LOW = LAG_MS_HIGH / 2
 const SMOOTHING = 0.3
 const GROWTH_FACTOR = 1.25
 const SHRINK_FACTOR = 0.8
@@ -311,7 +307,8 @@ export class RequestQueue<T extends Weighted> {
 
   /** Adjusts the concurrency to the event-loop lag. Call it at each tick. */
   tick(lagMs: number, admissionLimit: number): void {
-    this.#lagMs += (Math.min(LAG_MS_MAX, Math.max(0, lagMs)) - this.#lagMs) * SMOOTHING
+    // A longer lag indicates a paused process rather than overload.
+    this.#lagMs += (Math.min(TICK_MS, Math.max(0, lagMs)) - this.#lagMs) * SMOOTHING
     if (this.#lagMs > LAG_MS_HIGH) {
       const concurrency = Math.min(this.#concurrency, this.#runningWeight) * SHRINK_FACTOR
       this.#concurrency = Math.max(CONCURRENCY_MIN, Math.round(concurrency))

@@ -4,6 +4,7 @@ import type { Utilization } from '../../../base/platform/utilization.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import { decodeKeys, encodeReads, keyCountOf } from '../../../base/protocol/get-many.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { SPREAD_MS } from '../../replication/reads/follower-lag.ts'
 import { readAtOneIndex } from '../../replication/reads/get-many.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
@@ -17,8 +18,6 @@ import { ReadPacer } from './read-pacer.ts'
 const DEFERRED_READS_MAX = 20_000
 /** For admission, a `get-many` counts as one request per this many keys, or bytes of keys. */
 const PER_REQUEST = { keys: 16, bytes: 1_024 } as const
-/** A busy leader asks its callers to use the followers too, for this long. */
-const SPREAD_MS = 2_000
 
 export interface KeyReadsDeps {
   readonly host: ReplicaHost

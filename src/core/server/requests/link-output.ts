@@ -17,6 +17,7 @@ import {
 } from '../../../base/transport/transport.ts'
 import { type ReplyContent, rejected, unknown } from '../../replication/replies.ts'
 import { isSocketPeer } from '../access/socket-clients.ts'
+import { OVERLOAD_RETRY } from './admission-control.ts'
 
 const MIB = 1024 * 1024
 /** A reply with a body up to this size, such as an error or a lock renewal, never waits. */
@@ -35,7 +36,7 @@ const REQUEST_BYTES = 768
 const TOO_MANY_POSTPONED = rejected(
   'overloaded',
   'too many large replies are waiting to be sent; read them faster, or send fewer requests',
-  { waitMs: 250 }
+  OVERLOAD_RETRY
 )
 const LATE = 'the timeout passed while earlier replies were being sent'
 

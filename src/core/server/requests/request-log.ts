@@ -9,6 +9,7 @@ import { hash64 } from '../../../base/protocol/partitioning.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { REQUESTS } from '../../../base/protocol/request.ts'
 import { isScanOfMany } from '../../../base/protocol/scan-batch.ts'
+import { RECENT_MS } from '../../../base/protocol/timing.ts'
 import type { LoadClass } from '../../../client/routing/call.ts'
 import { CALLS } from '../../../client/routing/call-kinds.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
@@ -16,8 +17,6 @@ import type { CallOperation, CallOutcome, RequestOptions } from '../../../client
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { Caller } from '../cluster/peer-links.ts'
 import { RequestRecords } from '../recording/requests.ts'
-
-const NEW_LEADER_MS = 60_000
 
 const BURST = 10
 const REFILL_MS = 1_000
@@ -154,7 +153,7 @@ export class RequestLog {
       tookMs: rounded(now - startedAt),
       ...(kind === 'mutate' ? this.#writeFields(startedAt, now) : {}),
       ...(isStrong ? this.#readFields(request, startedAt, now) : {}),
-      ...(since !== undefined && now - since < NEW_LEADER_MS ? { ledMs: rounded(now - since) } : {})
+      ...(since !== undefined && now - since < RECENT_MS ? { ledMs: rounded(now - since) } : {})
     }
   }
 

@@ -10,6 +10,7 @@ import {
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { decodeLockSetRequest } from '../../../base/protocol/lock-set.ts'
 import type { Request } from '../../../base/protocol/request.ts'
+import { CHECK_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import { decodeWatchQuery } from '../../../base/protocol/watch.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { Replica } from '../../replication/replica.ts'
@@ -25,8 +26,6 @@ import { type Demand, limitsOf, PartitionTables } from './partition-tables.ts'
 import { isCrowded, SessionEviction } from './session-eviction.ts'
 import { entriesFor, type Shares, type Usage } from './shares.ts'
 
-const RETRY_MS = 1_000
-const OBSERVE_MS = 1_000
 /** Up to this part of a table, ordinary writes and transactions are not decoded to count them. */
 const UNCOUNTED_SHARE = 0.05
 const ALWAYS_COUNTED: ReadonlySet<Operation['type'] | undefined> = new Set([
@@ -68,7 +67,7 @@ export class RequestShares {
     const { host, shares } = this.#deps
     const observes = now >= this.#observeAt
     if (observes) {
-      this.#observeAt = now + OBSERVE_MS
+      this.#observeAt = now + CHECK_MS
       shares.observe(this.#watches())
     }
     this.#countsTransactions = false

@@ -4,6 +4,7 @@ import { isDecisionType, operationTypeOf, sessionOf } from '../../../base/protoc
 import type { SessionId } from '../../../base/protocol/ids.ts'
 import { EVICTION_BATCH_MAX } from '../../../base/protocol/limits.ts'
 import type { Request } from '../../../base/protocol/request.ts'
+import { CHECK_MS } from '../../../base/protocol/timing.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { leaderCommand } from '../../replication/replies.ts'
 import { CLOSED_MS_MIN, clientSessionsMax, type Session } from '../../state/sessions.ts'
@@ -21,7 +22,6 @@ const RETAINED_SHARE = 0.5
 const SMALL_SHARE = 0.02
 /** The sessions of all such users are retained up to this part of the table. */
 const SPARED_SHARE = 0.6
-const SEARCH_MS = 1_000
 
 interface Leadership {
   readonly term: number
@@ -56,7 +56,7 @@ export class SessionEviction {
     const { state } = replica
     const leadership = this.#leadershipOf(replica, now)
     if (now < leadership.searchAt || !isCrowded(state)) return
-    leadership.searchAt = now + SEARCH_MS
+    leadership.searchAt = now + CHECK_MS
     const surplus = surplusOf(state, leadership, replica.clock.peek())
     for (const id of surplus) leadership.retriesUntil.delete(id)
     for (let i = 0; i < surplus.length; i += EVICTION_BATCH_MAX) {
@@ -65,7 +65,7 @@ export class SessionEviction {
       const command = leaderCommand({ type: 'evict-sessions', sessions, index })
       leadership.searchAt = Number.POSITIVE_INFINITY
       const respond = (): void => {
-        leadership.searchAt = now + SEARCH_MS
+        leadership.searchAt = now + CHECK_MS
       }
       replica.propose(command, { respond, isExpired: () => false })
     }

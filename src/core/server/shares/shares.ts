@@ -8,6 +8,7 @@ import type {
   TableSize
 } from '../../../base/protocol/health/full-tables.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
+import { CHECK_MS, RECENT_MS } from '../../../base/protocol/timing.ts'
 import type { AccessControl } from '../../auth/access-control.ts'
 
 export interface Usage extends TableSize {
@@ -55,10 +56,6 @@ const REPLICATED_TABLES: ReadonlySet<SharedTable> = new Set([
 const ENTRY_PARTS = 64
 const REPORTED_FILL = 0.9
 const ADMIN = [{ permission: 'admin' }] as const
-/** A table is reported for this long after it was last full. */
-const REPORT_MS = 60_000
-/** Finding the largest holder takes time, so it is not repeated for each refusal. */
-const RECOUNT_MS = 1_000
 const REPORTED_MAX = 16
 
 type Access = Pick<AccessControl, 'checkPrincipal' | 'counters'>
@@ -77,7 +74,7 @@ export class Shares {
   /** The fullest of the tables that were recently full. */
   get fullTables(): readonly FullTable[] {
     const now = this.#clock.monotonic()
-    for (const [name, { at }] of this.#full) if (now - at >= REPORT_MS) this.#full.delete(name)
+    for (const [name, { at }] of this.#full) if (now - at >= RECENT_MS) this.#full.delete(name)
     return Array.from(this.#full.values(), ({ table }) => table)
       .sort((a, b) => b.used / b.capacity - a.used / a.capacity)
       .slice(0, REPORTED_MAX)
@@ -133,7 +130,8 @@ export class Shares {
     const name = `${size.table} ${size.group}`
     const at = this.#clock.monotonic()
     const last = this.#full.get(name)
-    if (last !== undefined && at - last.at < RECOUNT_MS) return
+    // Finding the largest holder takes time, so it is not repeated for each refusal.
+    if (last !== undefined && at - last.at < CHECK_MS) return
     this.#full.set(name, {
       at,
       table: { ...size, used: Math.ceil(size.used), ...largestHolder(holdings, size.used) }

@@ -11,7 +11,7 @@ import { fileName, LINK_PREFIX } from './file-names.ts'
 /** How often to look for new tables if the directory cannot be watched. */
 const POLL_MS = 20
 /** How long to wait before the next attempt to remove a link. */
-const RETRY_MS = 10_000
+const UNLINK_RETRY_MS = 10_000
 
 /**
  * The code of the worker thread that links new tables. The main thread could miss a table that
@@ -96,7 +96,7 @@ export class TableLinks {
       if (error === null || errorCode(error) === 'ENOENT' || this.#isStopped) return
       this.#retries.set(
         link,
-        this.#timers.after(RETRY_MS, () => this.#unlink(link))
+        this.#timers.after(UNLINK_RETRY_MS, () => this.#unlink(link))
       )
     })
   }

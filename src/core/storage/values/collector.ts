@@ -55,7 +55,7 @@ const STEP_ROWS = 512
 const TICK_BYTES = 4 * MIB
 const STEP_COST_MIN = MIB / 2
 /** One file is measured again this often, in case a write has not told what it replaced. */
-const MEASURE_MS = 60_000
+const REMEASURE_MS = 60_000
 /** A node is busy if it has replaced 1 MB of values per second during this time. */
 const BUSY_CHECK_MS = 5_000
 const BUSY_BYTES_PER_MS = 1_000
@@ -177,7 +177,7 @@ export class Collector {
     const all = [...files.sizes.keys()].filter((file) => !this.#emptied.has(file))
     const unknown = all.find((file) => live.ofFile(file) === undefined)
     if (unknown !== undefined) return unknown
-    if (this.#now - this.#lastMeasured.at < MEASURE_MS) return undefined
+    if (this.#now - this.#lastMeasured.at < REMEASURE_MS) return undefined
     const file = all.find((later) => later > this.#lastMeasured.file) ?? all[0]
     this.#lastMeasured = { at: this.#now, file: file ?? 0 }
     return file

@@ -4,6 +4,7 @@ import type { StateStore } from '../../../../base/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../../base/protocol/bytes.ts'
 import { BOOTS_MAX, type Hello } from '../../../../base/protocol/handshake.ts'
 import type { NodeId, StoreId } from '../../../../base/protocol/ids.ts'
+import { STATUS_MS, TICK_MS } from '../../../../base/protocol/timing.ts'
 import type { NodeLog } from '../../../storage/log/log.ts'
 import { incarnationKey, readRecord } from '../records/node-records.ts'
 import { BootJournal, type BootRecord, readBootRecords } from './boot-journal.ts'
@@ -12,12 +13,10 @@ import { UnusableData } from './identity.ts'
 /** Contains the id of the node that refused this one. The node does not start while it exists. */
 const REFUSED_FILE = 'refused-by'
 /** The log is touched this long before each status, so that the status reports the new record. */
-const TOUCH_LEAD_MS = 300
+const TOUCH_LEAD_MS = 3 * TICK_MS
 /** Writes wait for the sync of a touch, so on a slow disk it gets only this share of the time. */
 const TOUCH_SHARE_MAX = 1 / 8
-/** A longer sync counts as this long, because the disk hung or the process was paused. */
-const TOUCH_MS_MAX = 1_000
-const SYNC_MS = 500
+const SYNC_MS = STATUS_MS / 2
 
 type Incarnation = BootRecord & Pick<Hello, 'boots'>
 
@@ -178,7 +177,8 @@ export class RollbackDetector {
     node.log.touch()
     node.log.commit((fault) => {
       this.#touchedAt = undefined
-      const tookMs = Math.min(TOUCH_MS_MAX, this.#clock.monotonic() - now)
+      // A longer sync means that the disk hung or the process was paused.
+      const tookMs = Math.min(STATUS_MS, this.#clock.monotonic() - now)
       this.#touchFrom = now + tookMs / TOUCH_SHARE_MAX
       if (fault !== undefined) throw fault
     })

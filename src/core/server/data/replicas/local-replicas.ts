@@ -12,6 +12,7 @@ import {
   type RemovalQuery,
   type RemovalReply
 } from '../../../../base/protocol/node-messages.ts'
+import { CHECK_MS } from '../../../../base/protocol/timing.ts'
 import { mayConfirmRemoval, mayRemoveReplica } from '../../../placement/membership-change.ts'
 import { decodeConfiguration } from '../../../raft/codec.ts'
 import type { Index } from '../../../raft/types.ts'
@@ -27,9 +28,6 @@ import type { ReplicaServices } from '../replica-services.ts'
 import { LogHandover } from './log-handover.ts'
 import { type OpenDeps, openReplicas, type ReplicaSpec, replicasToOpen } from './open-replicas.ts'
 import { storedMeta } from './stored-states.ts'
-
-/** How often a replica that is no longer in the map checks whether its group has removed it. */
-const REMOVAL_QUERY_MS = 1_000
 
 interface LocalReplicasDeps extends Omit<OpenDeps, 'bootstrapMap' | 'isOnlyNode'> {
   readonly self: NodeId
@@ -145,7 +143,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     for (const log of entryExchange.takeFilled()) this.#reopen(log)
     this.settle()
     if (now < this.#queryAt) return
-    this.#queryAt = now + REMOVAL_QUERY_MS
+    this.#queryAt = now + CHECK_MS
     for (const log of [...this.#host.logs()]) if (this.#isMerged(log)) this.#removeUnlessNeeded(log)
     if (this.#hasPostponed) this.#openMore()
     this.#sendRemovalQueries()

@@ -1,5 +1,6 @@
 import type { Random } from '../../../../../base/platform/random.ts'
 import { type GroupId, groupName, type NodeId } from '../../../../../base/protocol/ids.ts'
+import { BACKOFF_MS_MAX, REPLY_MS } from '../../../../../base/protocol/timing.ts'
 import type { Replica } from '../../../../replication/replica.ts'
 import type { ReplicaHost } from '../../../../replication/replica-host.ts'
 import type { LogView } from '../../../../replication/replica-view.ts'
@@ -11,12 +12,6 @@ import type { Relays } from '../../../cluster/relays.ts'
 import type { NodeDeps } from '../../../ports.ts'
 import type { DamageDeps, DamagedReplicas } from '../damaged-replicas.ts'
 
-/**
- * Without news, a repair is tried again after one to two times this, because it pauses a replica.
- */
-const RETRY_MS = 600_000
-/** A peer may have become intact by an entry, which then ends this quarantine too. */
-const NEWS_DELAY_MS = 1_000
 export const LOGGED_KEYS_MAX = 20
 
 export interface QuarantinesDeps
@@ -67,7 +62,8 @@ export class Quarantines {
     if (!this.#saved.includes(group)) this.#save([...this.#saved, group])
     cache.quarantine(group, quarantine)
     const beganAt = host.clock.monotonic()
-    const at = beganAt + RETRY_MS + this.#random.below(RETRY_MS)
+    // Without news, a repair is rarely tried again, because it pauses a replica.
+    const at = beganAt + BACKOFF_MS_MAX + this.#random.below(BACKOFF_MS_MAX)
     this.#retries.set(quarantine, { asked, beganAt, at })
     const { keys, hasUnknownKeys } = quarantine
     const first = keys.slice(0, LOGGED_KEYS_MAX).map((key) => new TextDecoder().decode(key))
@@ -99,7 +95,8 @@ export class Quarantines {
       !retry.asked.includes(node) || copyOn(node, log.group) === 'current'
     const isCatchingUp = quarantine.mode === 'catching-up'
     quarantine.awaitsRepair = isCatchingUp || this.connectedPeers(log).some(mayHelp)
-    if (quarantine.awaitsRepair) retry.at = Math.min(retry.at, now + NEWS_DELAY_MS)
+    // A peer may have become intact by an entry, which then ends this quarantine too.
+    if (quarantine.awaitsRepair) retry.at = Math.min(retry.at, now + REPLY_MS)
     // The entries that replace the lost values may be among those that it has yet to apply.
     const isBehind = !log.isLeader && staleness.currentAt(state.applied.index) < retry.beganAt
     if (isCatchingUp && isBehind && leaderNode !== undefined) return

@@ -10,6 +10,7 @@ import {
   type RowQuery,
   type RowReply
 } from '../../../../../base/protocol/repair-frames.ts'
+import { SLOW_REPLY_MS } from '../../../../../base/protocol/timing.ts'
 import type { ReplicaHost } from '../../../../replication/replica-host.ts'
 import { unlessDamaged } from '../../../../state/damage.ts'
 import { isMetaKey } from '../../../../state/row-keys.ts'
@@ -18,7 +19,7 @@ import type { Relays } from '../../../cluster/relays.ts'
 import { localPeer } from './peer.ts'
 
 /** A node's time limit doubles whenever a reply comes too late, as on a thin link. */
-const REPLY_MS = { min: 2_000, max: 64_000 }
+const REPLY_MS_MAX = 32 * SLOW_REPLY_MS
 
 export interface ExchangeDeps {
   readonly host: ReplicaHost
@@ -75,12 +76,12 @@ export class RowExchange {
     const pending = this.#pending.get(id)
     if (pending !== undefined) pending(rows)
     else if (this.#overdue.delete(node))
-      this.#replyMs.set(node, Math.min(2 * this.#replyMsOf(node), REPLY_MS.max))
+      this.#replyMs.set(node, Math.min(2 * this.#replyMsOf(node), REPLY_MS_MAX))
   }
 
   #replyMsOf(node: NodeId): number {
     const slowdown = this.#deps.host.links.slowdownOf(node) ?? 1
-    return Math.max(REPLY_MS.min * slowdown, this.#replyMs.get(node) ?? 0)
+    return Math.max(SLOW_REPLY_MS * slowdown, this.#replyMs.get(node) ?? 0)
   }
 
   *#answer(node: NodeId, id: number, { type, log, group, keys }: RowQuery): Coroutine {
