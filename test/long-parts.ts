@@ -38,7 +38,7 @@ const src = (...folders: string[]): string[] => folders.map((folder) => `src/${f
 const CLUSTER = src('core/raft', 'core/placement', 'core/server')
 const COMMITS = src('core/state', 'core/two-phase-commit', 'client/operations')
 const REQUESTS = [...COMMITS, ...src('core/replication', 'core/server', 'client/routing')]
-const STORAGE = src('core/storage')
+const STORAGE = src('core/storage', 'core/migration')
 const FORMATS = [...STORAGE, ...src('base/protocol', 'core/state')]
 const BACKUP = src('layers/backup', 'cli/backup', 'core/state/backup', 'core/replication/backup')
 const REDIS = src('interfaces/redis', 'client/redis', 'core/state/redis', 'core/replication/redis')

@@ -3,6 +3,7 @@ import path from 'node:path'
 import { ClassicLevel } from 'classic-level'
 import { groupOfPartition } from '../../src/base/protocol/ids.ts'
 import { partitionOf } from '../../src/base/protocol/partitioning.ts'
+import { OLD_STORES } from '../../src/core/migration/stores/old-stores.ts'
 import { encodeRecord } from '../../src/core/state/keys.ts'
 import { decodeMeta, encodeMeta } from '../../src/core/state/meta.ts'
 import { hashItem, MultisetHash } from '../../src/core/state/multiset-hash.ts'
@@ -56,7 +57,7 @@ export async function storeKeys(directories: readonly string[], keys: KeySet): P
       const totals = { keys: meta.keys + added.count, dataHash: meta.dataHash.plus(added.hash) }
       return { key, value: encodeMeta({ ...meta, ...totals, counter: meta.counter + 1 }) }
     })
-    const store = await openVerifiedLevel(state)
+    const store = await openVerifiedLevel(state, { migration: OLD_STORES })
     await new Promise<void>((resolve, reject) => {
       store.verification.confirm(reject)
       store.write(writes, (fault) => (fault === undefined ? resolve() : reject(fault)))

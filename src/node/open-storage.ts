@@ -11,6 +11,7 @@ import { errorMessage } from '../base/platform/errors.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import type { StateStore } from '../base/platform/state-store.ts'
 import { generateIdentity, isKeyPair } from '../base/transport/libp2p-host.ts'
+import { OLD_STORES } from '../core/migration/stores/old-stores.ts'
 import { fileDamaged } from '../core/server/data/identity/identity.ts'
 import type { NodeLimits } from '../core/server/limits.ts'
 import { awaitsTableRepair } from '../core/storage/checksums/table-repair.ts'
@@ -71,11 +72,12 @@ async function openWithReserve(data: string, limits: StoreOptions): Promise<Stat
   const files = openFiles(logDirectory(data))
   releaseToStart(files, limits.diskReserveBytes)
   const directory = stateDirectory(data)
+  const options = { ...limits, migration: OLD_STORES }
   try {
-    return await openVerifiedLevel(directory, limits)
+    return await openVerifiedLevel(directory, options)
   } catch (error) {
     if (!isOutOfSpace(error) || !releaseAll(files)) throw error
-    return openVerifiedLevel(directory, limits)
+    return openVerifiedLevel(directory, options)
   }
 }
 

@@ -116,11 +116,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M880',
-    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.long.test.ts',
+    detectedBy: 'test/unit/core/migration/stores/split-key-repair.long.test.ts',
     description: 'an older version above a newer one is kept',
     edits: [
       {
-        file: 'src/core/storage/workarounds/misplaced-versions.ts',
+        file: 'src/core/migration/stores/misplaced-versions.ts',
         from: 'if (isOutdated) add(',
         to: 'if (false) add('
       }
@@ -128,11 +128,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M881',
-    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.long.test.ts',
+    detectedBy: 'test/unit/core/migration/stores/split-key-repair.long.test.ts',
     description: 'the repair deletes tables before its manifest is durable',
     edits: [
       {
-        file: 'src/core/storage/workarounds/split-key-repair.ts',
+        file: 'src/core/migration/stores/split-key-repair.ts',
         from: '  files.syncDirectoryNow(directory)\n  for (const [{ number }]',
         to: '  for (const [{ number }]'
       }
@@ -140,11 +140,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M882',
-    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.long.test.ts',
+    detectedBy: 'test/unit/core/migration/stores/split-key-repair.long.test.ts',
     description: 'the repair does not sync its files',
     edits: [
       {
-        file: 'src/core/storage/workarounds/split-key-repair.ts',
+        file: 'src/core/migration/stores/split-key-repair.ts',
         from: '  files.sync(name)\n',
         to: ''
       }
@@ -152,7 +152,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M883',
-    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.long.test.ts',
+    detectedBy: 'test/unit/core/migration/stores/split-key-repair.long.test.ts',
     description: 'the marker of a version that splits keys is trusted',
     edits: [
       {

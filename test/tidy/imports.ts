@@ -158,7 +158,7 @@ function adaptersOf(sources: readonly Source[], usesGlobals: ReadonlySet<string>
         target !== undefined &&
         adapters.has(target) &&
         !matches(COMPOSERS, target) &&
-        layerOf(target) === layerOf(source.path)
+        adapterLayerOf(target) === adapterLayerOf(source.path)
     )
   for (let before = -1; before < adapters.size; ) {
     before = adapters.size
@@ -167,6 +167,11 @@ function adaptersOf(sources: readonly Source[], usesGlobals: ReadonlySet<string>
     }
   }
   return adapters
+}
+
+/** The migration of stores is a part of the LevelDB adapter. */
+function adapterLayerOf(path: string): ReturnType<typeof layerOf> {
+  return path.startsWith('src/core/migration/stores/') ? 'core/storage' : layerOf(path)
 }
 
 function importsIo(source: Source): boolean {

@@ -80,7 +80,7 @@ export const ENTRIES: readonly string[] = [
  * Only COMPOSERS and other adapters import one, so that all other code runs in the simulator.
  */
 export const ADAPTER_PATHS: readonly RegExp[] = [
-  /^src\/(base\/platform|core\/storage|interfaces\/(console|http|s3)|cli)\//,
+  /^src\/(base\/platform|core\/(storage|migration\/stores)|interfaces\/(console|http|s3)|cli)\//,
   /^src\/interfaces\/redis\/server\/(listener|socket-input)\.ts$/,
   /^src\/interfaces\/redis\/long-calls\/(threads|thread-main|thread-script)\.ts$/,
   /^src\/layers\/tokens\//,

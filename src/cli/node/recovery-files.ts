@@ -7,6 +7,7 @@ import { systemRandom } from '../../base/platform/system.ts'
 import { removeTemporary } from '../../base/platform/temporary-files.ts'
 import { loadHash } from '../../base/protocol/partitioning.ts'
 import { isKeyPair, peerIdOf } from '../../base/transport/libp2p-host.ts'
+import { OLD_STORES } from '../../core/migration/stores/old-stores.ts'
 import { readIdentity } from '../../core/server/data/identity/identity.ts'
 import { type Recovery, recoverCluster } from '../../core/server/data/recovery/recovery.ts'
 import type { SurvivingNode } from '../../core/server/data/recovery/recovery-source.ts'
@@ -207,8 +208,8 @@ async function buildCluster(nodes: readonly string[], work: string): Promise<Rec
     const [name, copy] = [nodes[i] as string, copyOf(i)]
     copyState(path.join(name, 'state'), copy, i > 0)
     await correctLogFiles(copy)
-    await repairTables(copy)
-    const store = await openWithNewManifestIfNeeded(copy)
+    await repairTables(copy, { migration: OLD_STORES })
+    const store = await openWithNewManifestIfNeeded(copy, { migration: OLD_STORES })
     stores.push(store)
     return { name, disk: openFiles(path.join(name, 'log')), store, valueDisk: openFiles(copy) }
   }

@@ -3,9 +3,10 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import type { StateStore, StateWrite } from '../../../src/base/platform/state-store.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { OLD_STORES } from '../../../src/core/migration/stores/old-stores.ts'
+import { splitKeysIn } from '../../../src/core/migration/stores/split-keys.ts'
 import { openVerifiedLevel } from '../../../src/core/storage/checksums/verified-store.ts'
 import { openLevel } from '../../../src/core/storage/leveldb.ts'
-import { splitKeysIn } from '../../../src/core/storage/workarounds/split-keys.ts'
 import { closeStore } from '../../../src/node/lifecycle.ts'
 import { compact, fail, temporaryDirectory } from '../../unit/core/storage/workarounds/layouts.ts'
 import { releasedBuild } from '../released.ts'
@@ -68,11 +69,15 @@ test.skipIf(released === undefined)('split keys are repaired after each update',
     await splitKeysWithReleased(directory)
     expect(await wrongKeysAfterCompactions(await openLevel(copyOf(directory)))).not.toEqual([])
 
-    const store = await openVerifiedLevel(directory, { inheritBytesMin: 0 })
+    const store = await openVerifiedLevel(directory, { migration: OLD_STORES, inheritBytesMin: 0 })
     expect([store.verification.isInherited, splitKeysIn(directory)]).toEqual([false, []])
     store.verification.confirm(fail)
     await closeStore(store)
-    expect(await wrongKeysAfterCompactions(await openVerifiedLevel(copyOf(directory)))).toEqual([])
+    expect(
+      await wrongKeysAfterCompactions(
+        await openVerifiedLevel(copyOf(directory), { migration: OLD_STORES })
+      )
+    ).toEqual([])
 
     // The released version verifies the checksums of the new tables from its second start on.
     const rolledBack = copyOf(directory)

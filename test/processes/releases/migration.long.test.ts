@@ -6,8 +6,8 @@ import { metric, NodeSandbox, put } from '../harness.ts'
 import { ALL_RELEASES, CURRENT_BUILD, releasedBuild } from '../released.ts'
 
 // The current build takes over the real directories of each release after SIGKILL of all nodes, in
-// the middle of a move and of prepared transactions, with a member down and a further kill at its start.
-// test/simulation/migration.test.ts chooses the exact moments.
+// the middle of a move and of prepared transactions, with a member down and a further kill at its
+// start. test/simulation/migration.test.ts chooses the exact moments.
 
 const NODES = [0, 1, 2, 3]
 const DRAINED = 3

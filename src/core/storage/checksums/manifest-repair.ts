@@ -8,7 +8,7 @@ import { Database } from '../level/database.ts'
 import { openLevel, toOpenError } from '../leveldb.ts'
 import { ALL_STATES } from '../store-keys.ts'
 import { encodeManifest } from '../workarounds/file-writers.ts'
-import { openSafeLevel } from '../workarounds/safe-level.ts'
+import { openSafeLevel, type SafeLevelOptions } from '../workarounds/safe-level.ts'
 import { ignoringFileErrors } from './file-errors.ts'
 import { type Manifest, readManifest } from './file-formats.ts'
 import { removeMarker } from './marker.ts'
@@ -54,9 +54,12 @@ export function restoreManifest(known: KnownManifest): void {
  * Opens a copy of a store for a recovery. If LevelDB refuses it, a new manifest is derived from all
  * files. Those may include replaced tables, so the rows must be verified. Rejects with DiskFault.
  */
-export async function openWithNewManifestIfNeeded(directory: string): Promise<StateStore> {
+export async function openWithNewManifestIfNeeded(
+  directory: string,
+  options: SafeLevelOptions
+): Promise<StateStore> {
   try {
-    return await openSafeLevel(directory)
+    return await openSafeLevel(directory, options)
   } catch (error) {
     if (!(error instanceof StoreDamaged)) throw error
   }
@@ -71,5 +74,5 @@ export async function openWithNewManifestIfNeeded(directory: string): Promise<St
   )
   await new Promise<void>((done) => store.close(done))
   if (fault !== undefined) throw fault
-  return await openSafeLevel(directory)
+  return await openSafeLevel(directory, options)
 }

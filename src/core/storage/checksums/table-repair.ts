@@ -7,7 +7,7 @@ import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/byte
 import { syncDirectoryNow } from '../directory-sync.ts'
 import { ALL_STATES } from '../store-keys.ts'
 import { encodeManifest } from '../workarounds/file-writers.ts'
-import { openSafeLevel } from '../workarounds/safe-level.ts'
+import { openSafeLevel, type SafeLevelOptions } from '../workarounds/safe-level.ts'
 import { withStoreLock } from '../workarounds/store-lock.ts'
 import { withNewIndex, withoutStoreRecords } from '../workarounds/table-rewrite.ts'
 import { correctBlock, correctedFiles } from './bit-correction.ts'
@@ -60,7 +60,8 @@ interface TableRepair {
  * reduced to what is left, and the verification of the rows then finds the loss. The store must be
  * closed, because LevelDB caches blocks and errors. Resolves to whether any data block is damaged.
  */
-export async function repairTables(directory: string, logger = silentLogger): Promise<boolean> {
+export async function repairTables(directory: string, options: SafeLevelOptions): Promise<boolean> {
+  const { migration, logger = silentLogger } = options
   const { hasDamagedRows, unusable } = inspectStore(directory)
   try {
     if (unusable.length > 0) {
@@ -69,7 +70,8 @@ export async function repairTables(directory: string, logger = silentLogger): Pr
         for (const { number } of unusable) replaceTable(directory, number, logger)
       })
     }
-    if (fs.existsSync(path.join(directory, REBUILD_FILE))) await rebuildRecords(directory)
+    if (fs.existsSync(path.join(directory, REBUILD_FILE)))
+      await rebuildRecords(directory, { migration })
   } catch (cause) {
     if (!isFileError(cause)) throw cause
     throw new DiskFault(`cannot repair ${directory}: ${errorMessage(cause)}`, { cause })
@@ -194,8 +196,8 @@ function replaceTable(directory: string, number: number, logger: Logger): void {
   if (replacement !== undefined) replaceFile(directory, name, replacement.contents)
 }
 
-async function rebuildRecords(directory: string): Promise<void> {
-  const store = await openSafeLevel(directory)
+async function rebuildRecords(directory: string, options: SafeLevelOptions): Promise<void> {
+  const store = await openSafeLevel(directory, options)
   try {
     await rebuildStoreRecords(store)
     fs.unlinkSync(path.join(directory, REBUILD_FILE))

@@ -55,7 +55,7 @@ interface VerifiedLevelOptions extends SafeLevelOptions {
  */
 export async function openVerifiedLevel(
   directory: string,
-  options: VerifiedLevelOptions = {}
+  options: VerifiedLevelOptions
 ): Promise<StateStore & { readonly verification: StoreVerification }> {
   const { inheritBytesMin = INHERIT_BYTES_MIN, diskLowBytes = 0, timers = realTimers } = options
   // Give this process's file links a unique prefix. Existing links must stay for now, because they
@@ -76,7 +76,7 @@ export async function openVerifiedLevel(
   try {
     await correctLogFiles(directory, options.logger)
     if (isLarge()) tables = inheritVerification(directory, prefix, links)
-    hasDamage = tables === undefined && (await repairTables(directory, options.logger))
+    hasDamage = tables === undefined && (await repairTables(directory, options))
     await watching
     store = await openSafeLevel(directory, options)
   } catch (error) {

@@ -9,15 +9,23 @@ import { currentManifest } from '../checksums/file-names.ts'
 import { readMarker } from '../checksums/marker.ts'
 import { syncParentNow } from '../directory-sync.ts'
 import { type LevelOptions, openLevel } from '../leveldb.ts'
-import { compactingOldTables } from './old-tables.ts'
-import { repairSplitKeys } from './split-key-repair.ts'
 import { realStoreFiles, type StoreFiles } from './store-files.ts'
 import { withStoreLock } from './store-lock.ts'
 
 /** LevelDB writes this manifest when it creates a store, and replaces it before the first write. */
 const FIRST_MANIFEST = 'MANIFEST-000001'
 
+/** What a store of an old release needs; see core/migration. */
+export interface StoreMigration {
+  /** Runs while the store is closed and locked, unless it is known to need no repair. */
+  repair(directory: string, logger: Logger, files: StoreFiles): Promise<void>
+  /** Is applied to every store that has been opened. */
+  wrap(store: StateStore, directory: string): StateStore
+}
+
 export interface SafeLevelOptions extends LevelOptions {
+  /** Required, because opening an old store without it can bring back deleted keys. */
+  readonly migration: StoreMigration
   readonly logger?: Logger
   readonly files?: StoreFiles
 }
@@ -28,17 +36,17 @@ export interface SafeLevelOptions extends LevelOptions {
  */
 export async function openSafeLevel(
   directory: string,
-  options: SafeLevelOptions = {}
+  options: SafeLevelOptions
 ): Promise<StateStore> {
-  const { logger = silentLogger, files = realStoreFiles } = options
+  const { migration, files = realStoreFiles } = options
   try {
-    if (fs.existsSync(path.join(directory, 'CURRENT'))) await prepare(directory, logger, files)
+    if (fs.existsSync(path.join(directory, 'CURRENT'))) await prepare(directory, options, files)
     const store = await openLevel(directory, options)
     try {
       // LevelDB syncs neither its new directory nor the renaming of CURRENT.
       files.syncDirectoryNow(directory)
       syncParentNow(directory)
-      return withDurableWrites(compactingOldTables(store, directory), directory, files)
+      return withDurableWrites(migration.wrap(store, directory), directory, files)
     } catch (error) {
       await new Promise<void>((done) => store.close(done))
       throw error
@@ -49,12 +57,17 @@ export async function openSafeLevel(
   }
 }
 
-async function prepare(directory: string, logger: Logger, files: StoreFiles): Promise<void> {
+async function prepare(
+  directory: string,
+  options: SafeLevelOptions,
+  files: StoreFiles
+): Promise<void> {
+  const { migration, logger = silentLogger } = options
   if (!isMarked(directory)) {
     await withStoreLock(directory, async () => {
       // Without CURRENT, LevelDB creates the store again.
       if (isUnfinished(directory)) fs.unlinkSync(path.join(directory, 'CURRENT'))
-      else await repairSplitKeys(directory, logger, files)
+      else await migration.repair(directory, logger, files)
     })
   }
   // LevelDB would skip a write-ahead log that it cannot open, and then delete it.

@@ -1,4 +1,4 @@
-import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import {
   isIntactBlock,
   leadingBlock,
@@ -12,49 +12,10 @@ import { groupOfStateKey } from '../store-keys.ts'
 import { keyHash } from './bloom-filter.ts'
 import { type DataBlock, encodeBlock, encodeTable, type TableEntry } from './file-writers.ts'
 import { fixed32At } from './little-endian.ts'
-import { BlockReader, loadTable } from './table-reader.ts'
+import { BlockReader } from './table-reader.ts'
 
-interface RewrittenTable extends Pick<TableFile, 'smallest' | 'largest'> {
+export interface RewrittenTable extends Pick<TableFile, 'smallest' | 'largest'> {
   readonly contents: Uint8Array
-}
-
-/**
- * Returns a copy of `table` without any version of `keys`, or undefined if nothing else is in it.
- * Blocks without these keys are copied with their checksums, so damage stays detectable. Throws
- * Malformed if a block that must be read is damaged.
- */
-export function withoutKeys(
-  directory: string,
-  table: TableFile,
-  keys: readonly Uint8Array[]
-): RewrittenTable | undefined {
-  const { index, read } = loadTable(directory, table)
-  const blocks: DataBlock[] = []
-  for (let i = 0; i < index.blockCount; i++) {
-    const separator = index.separator(i)
-    const first = withoutSuffix(i === 0 ? table.smallest : index.separator(i - 1))
-    const last = withoutSuffix(separator)
-    const inRange = keys.filter(
-      (key) => compareBytes(first, key) <= 0 && compareBytes(key, last) <= 0
-    )
-    let stored = index.uncheckedBlock(read, i)
-    if (inRange.length > 0) {
-      const kept = entriesOf(stored).filter(([key]) => !isAmong(inRange, key))
-      if (kept.length === 0) continue
-      stored = encodeBlock(kept)
-    }
-    blocks.push(dataBlock(stored, separator))
-  }
-  if (blocks.length === 0) return undefined
-  const boundary = (old: Uint8Array, at: 0 | -1): Uint8Array =>
-    isAmong(keys, old)
-      ? (entriesOf((blocks.at(at) as DataBlock).stored).at(at) as TableEntry)[0]
-      : old
-  return {
-    contents: encodeTable(blocks),
-    smallest: boundary(table.smallest, 0),
-    largest: boundary(table.largest, -1)
-  }
 }
 
 /**
@@ -123,14 +84,11 @@ function blockAt(file: Uint8Array, offset: number): DataBlock | undefined {
   }
 }
 
-function dataBlock(stored: Uint8Array, separator: Uint8Array): DataBlock {
+export function dataBlock(stored: Uint8Array, separator: Uint8Array): DataBlock {
   return { stored, separator, hashes: isIntactBlock(stored) ? hashesOf(stored) : undefined }
 }
 
-const isAmong = (keys: readonly Uint8Array[], suffixed: Uint8Array): boolean =>
-  keys.some((key) => equalBytes(key, withoutSuffix(suffixed)))
-
-function entriesOf(block: Uint8Array): TableEntry[] {
+export function entriesOf(block: Uint8Array): TableEntry[] {
   if (!isIntactBlock(block)) throw new Malformed('a block does not match its checksum')
   return uncheckedEntriesOf(block)
 }

@@ -10,6 +10,7 @@ import {
   type StateWrite
 } from '../../../../../src/base/platform/state-store.ts'
 import { compareBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { OLD_STORES } from '../../../../../src/core/migration/stores/old-stores.ts'
 import { StateDamaged } from '../../../../../src/core/state/damage.ts'
 import { currentManifest } from '../../../../../src/core/storage/checksums/file-names.ts'
 import {
@@ -40,7 +41,8 @@ const keyOf = (group: number, name: string): Uint8Array =>
   stateKey(statePrefix(group, 0), utf8(name)).slice()
 const valueAt = (group: number, name: string): Uint8Array =>
   seededRandom(`${group} ${name}`).bytes(400)
-const open = (directory: string) => openVerifiedLevel(directory, { inheritBytesMin: 0 })
+const open = (directory: string) =>
+  openVerifiedLevel(directory, { migration: OLD_STORES, inheritBytesMin: 0 })
 const write = (store: StateStore, batch: readonly StateWrite[]): Promise<unknown> =>
   new Promise((done) => store.write(batch, done))
 const compact = (store: StateStore): Promise<unknown> =>
@@ -57,7 +59,7 @@ beforeAll(async () => {
     NAMES.map((name) => ({ key: keyOf(group, name), value: valueAt(group, name) }))
   )
   for (const batch of [rows, [{ key: keyOf(2, 'later'), value: utf8('') }]]) {
-    const store = await openVerifiedLevel(original)
+    const store = await openVerifiedLevel(original, { migration: OLD_STORES })
     store.verification.confirm(fail)
     await write(store, batch)
     await closeStore(store)
@@ -221,7 +223,7 @@ test('a crash between a rebuilt table and its manifest loses nothing', async () 
   const manifest = path.join(directory, currentManifest(directory))
   const before = fs.readFileSync(manifest)
   changeTable(directory, (table) => table.write('bad', table.length - 80))
-  await repairTables(directory)
+  await repairTables(directory, { migration: OLD_STORES })
   expect(fs.readFileSync(manifest)).not.toEqual(before)
   fs.writeFileSync(manifest, before)
   const store = await open(directory)
@@ -260,7 +262,7 @@ test.each([
       ...Array.from({ length: 60 }, (_, i) => ({ key: indexKeyOf(group, i), value: utf8('') }))
     ])
     for (const writes of [batch, [{ key: keyOf(2, 'later'), value: utf8('') }]]) {
-      const store = await openVerifiedLevel(directory)
+      const store = await openVerifiedLevel(directory, { migration: OLD_STORES })
       await write(store, writes)
       await closeStore(store)
     }

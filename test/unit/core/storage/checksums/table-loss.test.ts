@@ -5,6 +5,7 @@ import { afterAll, expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import type { StateWrite } from '../../../../../src/base/platform/state-store.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { OLD_STORES } from '../../../../../src/core/migration/stores/old-stores.ts'
 import { currentManifest } from '../../../../../src/core/storage/checksums/file-names.ts'
 import {
   awaitsTableRepair,
@@ -35,7 +36,8 @@ const ROWS = Array.from({ length: 100 }, (_, i) => ({
   key: keyOf(1, 0, `row${100 + i}`),
   value: seededRandom(`${i}`).bytes(400)
 }))
-const open = (directory: string) => openVerifiedLevel(directory, { inheritBytesMin: 0 })
+const open = (directory: string) =>
+  openVerifiedLevel(directory, { migration: OLD_STORES, inheritBytesMin: 0 })
 const pointer = (group: number, generation: number): StateWrite => ({
   key: pointerKey(group),
   value: encodePointer({ generation, live: true })
@@ -73,7 +75,7 @@ test('a crash between the manifest and the shortened table loses no more rows', 
   const file = tables[0] as string
   fs.truncateSync(file, 20_000)
   const shortened = fs.readFileSync(file)
-  await repairTables(directory)
+  await repairTables(directory, { migration: OLD_STORES })
   fs.writeFileSync(file, shortened)
   const store = await open(directory)
   expect(ROWS.filter(({ key }) => store.get(key))).toHaveLength(40)

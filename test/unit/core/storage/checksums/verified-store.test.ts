@@ -11,6 +11,7 @@ import type {
   StateStore
 } from '../../../../../src/base/platform/state-store.ts'
 import { Malformed, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { OLD_STORES } from '../../../../../src/core/migration/stores/old-stores.ts'
 import {
   checkTable,
   checkWriteAheadLogs,
@@ -29,7 +30,8 @@ const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-verified-'))
 const original = path.join(root, 'original')
 const logs: Uint8Array[] = []
 const valueAt = (key: string): Uint8Array => seededRandom(key).bytes(5_000)
-const open = (directory: string) => openVerifiedLevel(directory, { inheritBytesMin: 0 })
+const open = (directory: string) =>
+  openVerifiedLevel(directory, { migration: OLD_STORES, inheritBytesMin: 0 })
 
 function fail(fault: DiskFault): never {
   throw fault
@@ -42,7 +44,7 @@ function filesOf(directory: string, pattern: RegExp): string[] {
 
 beforeAll(async () => {
   for (const letter of ['a', 'b', 'c']) {
-    const store = await openVerifiedLevel(original)
+    const store = await openVerifiedLevel(original, { migration: OLD_STORES })
     store.verification.confirm(fail)
     for (let i = 10; i < 30; i++) {
       const batch = [{ key: utf8(letter + i), value: valueAt(letter + i) }]
@@ -140,6 +142,7 @@ async function openUnwatched(verifyRows?: RowCheck) {
     return () => {}
   }
   const store = await openVerifiedLevel(directory, {
+    migration: OLD_STORES,
     timers: { after, soon: setImmediate, nextTurn: setImmediate }
   })
   store.verification.confirm(fail, verifyRows)
@@ -243,7 +246,7 @@ test.each<[string, (directory: string) => unknown]>([
   [
     'the last process found damage',
     async (directory) => {
-      const store = await openVerifiedLevel(directory)
+      const store = await openVerifiedLevel(directory, { migration: OLD_STORES })
       store.verification.confirm(fail)
       store.verification.revoke()
       await closeStore(store)

@@ -16,9 +16,9 @@ import {
   type StateWrite,
   ViewExpired
 } from '../../../../../src/base/platform/state-store.ts'
+import { splitKeysIn } from '../../../../../src/core/migration/stores/split-keys.ts'
 import { type LevelOptions, openLevel } from '../../../../../src/core/storage/leveldb.ts'
 import { rangeAfter } from '../../../../../src/core/storage/store-keys.ts'
-import { splitKeysIn } from '../../../../../src/core/storage/workarounds/split-keys.ts'
 import { closeStore } from '../../../../../src/node/lifecycle.ts'
 import { scaled } from '../../../../scale.ts'
 

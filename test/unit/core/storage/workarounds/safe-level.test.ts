@@ -5,6 +5,7 @@ import process from 'node:process'
 import { expect, test } from 'vitest'
 import type { StateStore } from '../../../../../src/base/platform/state-store.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { OLD_STORES } from '../../../../../src/core/migration/stores/old-stores.ts'
 import { openSafeLevel } from '../../../../../src/core/storage/workarounds/safe-level.ts'
 import {
   realStoreFiles,
@@ -20,7 +21,7 @@ const write = (store: StateStore): Promise<unknown> =>
 
 async function storeWithKey(): Promise<string> {
   const directory = temporaryDirectory()
-  const store = await openSafeLevel(directory)
+  const store = await openSafeLevel(directory, { migration: OLD_STORES })
   await write(store)
   await closeStore(store)
   return directory
@@ -33,7 +34,10 @@ test('a write succeeds only if Node.js has then synced the directory', async () 
     atSync.push(synced, store.get(KEY))
     done(new Error('EIO: i/o error, fsync'))
   }
-  const store = await openSafeLevel(directory, { files: { ...realStoreFiles, syncDirectory } })
+  const store = await openSafeLevel(directory, {
+    migration: OLD_STORES,
+    files: { ...realStoreFiles, syncDirectory }
+  })
   expect(String(await write(store))).toContain(`cannot sync ${directory}: EIO`)
   expect(atSync).toEqual([directory, KEY])
   await closeStore(store)
@@ -45,8 +49,10 @@ test('a store whose creation a power cut interrupted is created again', async ()
     fs.writeFileSync(path.join(directory, 'CURRENT'), 'MANIFEST-000001\n')
     fs.writeFileSync(path.join(directory, 'MANIFEST-000001'), '')
   }
-  await closeStore(await openSafeLevel(empty))
-  await expect(openSafeLevel(used)).rejects.toMatchObject({ isDamage: true })
+  await closeStore(await openSafeLevel(empty, { migration: OLD_STORES }))
+  await expect(openSafeLevel(used, { migration: OLD_STORES })).rejects.toMatchObject({
+    isDamage: true
+  })
 })
 
 test('a write-ahead log that cannot be opened fails the start, and is kept', async () => {
@@ -54,9 +60,11 @@ test('a write-ahead log that cannot be opened fails the start, and is kept', asy
   const log = path.join(directory, '000003.log')
   fs.renameSync(log, `${log}~`)
   fs.symlinkSync(log, log)
-  await expect(openSafeLevel(directory)).rejects.toThrow(`cannot open ${directory}: ELOOP`)
+  await expect(openSafeLevel(directory, { migration: OLD_STORES })).rejects.toThrow(
+    `cannot open ${directory}: ELOOP`
+  )
   fs.renameSync(`${log}~`, log)
-  const store = await openSafeLevel(directory)
+  const store = await openSafeLevel(directory, { migration: OLD_STORES })
   expect(store.get(KEY)).toEqual(KEY)
   await closeStore(store)
 })

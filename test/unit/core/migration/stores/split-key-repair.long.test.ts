@@ -5,16 +5,16 @@ import { isOutOfSpace } from '../../../../../src/base/platform/disk.ts'
 import type { Logger } from '../../../../../src/base/platform/logger.ts'
 import { type Random, seededRandom } from '../../../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
+import { OLD_STORES } from '../../../../../src/core/migration/stores/old-stores.ts'
+import { splitKeysIn } from '../../../../../src/core/migration/stores/split-keys.ts'
 import { checkTable, readManifest } from '../../../../../src/core/storage/checksums/file-formats.ts'
 import { currentManifest, fileName } from '../../../../../src/core/storage/checksums/file-names.ts'
 import { openVerifiedLevel } from '../../../../../src/core/storage/checksums/verified-store.ts'
 import { StoreLocked } from '../../../../../src/core/storage/errors.ts'
 import { openLevel } from '../../../../../src/core/storage/leveldb.ts'
 import { openSafeLevel } from '../../../../../src/core/storage/workarounds/safe-level.ts'
-import { splitKeysIn } from '../../../../../src/core/storage/workarounds/split-keys.ts'
 import { realStoreFiles } from '../../../../../src/core/storage/workarounds/store-files.ts'
 import { closeStore } from '../../../../../src/node/lifecycle.ts'
-import { crashingFiles } from './crashes.ts'
 import {
   compact,
   fail,
@@ -24,7 +24,8 @@ import {
   type Version,
   valueAt,
   wrongKeys
-} from './layouts.ts'
+} from '../../storage/workarounds/layouts.ts'
+import { crashingFiles } from './crashes.ts'
 
 /** Reads versions such as `a1 b-2`. */
 const table = (text: string): Version[] =>
@@ -38,7 +39,7 @@ const SPLIT: Layout = {
 const INVERTED: Layout = { 1: [table('a1 b2 k3 m4')], 2: [table('c5 k-9')], 3: [table('k6 z7')] }
 
 async function expectRepaired(directory: string, layout: Layout): Promise<void> {
-  const store = await openSafeLevel(directory)
+  const store = await openSafeLevel(directory, { migration: OLD_STORES })
   expect([splitKeysIn(directory), wrongKeys(store, layout)]).toEqual([[], []])
   await compact(store, 'a', 'b')
   expect(wrongKeys(store, layout)).toEqual([])
@@ -48,7 +49,11 @@ async function expectRepaired(directory: string, layout: Layout): Promise<void> 
 async function eventsOfOpening(directory: string): Promise<string[]> {
   const events: string[] = []
   const logger: Logger = { log: (_, event) => events.push(event) }
-  const store = await openVerifiedLevel(directory, { logger, inheritBytesMin: 0 })
+  const store = await openVerifiedLevel(directory, {
+    migration: OLD_STORES,
+    logger,
+    inheritBytesMin: 0
+  })
   store.verification.confirm(fail)
   await closeStore(store)
   return store.verification.isInherited ? events : [...events, 'rows must be verified']
@@ -113,7 +118,7 @@ test('every key has its newest version, however the versions were spread', async
   for (let seed = 0; seed < 5; seed++) {
     const layout = randomLayout(seededRandom(`layout ${seed}`))
     const directory = storeWith(layout)
-    const store = await openSafeLevel(directory)
+    const store = await openSafeLevel(directory, { migration: OLD_STORES })
     expect([splitKeysIn(directory), wrongKeys(store, layout)]).toEqual([[], []])
     for (const first of ['6', '1', '4', '0']) {
       await compact(store, first, `${first}5`)
@@ -135,7 +140,7 @@ test('versions within one table, in level 0 or in the log are never split later'
   }
   await closeStore(store)
   // The log becomes several overlapping tables, each with several versions of a key.
-  store = await openSafeLevel(directory, { writeBufferBytes: 3_000_000 })
+  store = await openSafeLevel(directory, { migration: OLD_STORES, writeBufferBytes: 3_000_000 })
   await compact(store, 'key 0', 'key 0')
   expect([splitKeysIn(directory), keys.filter((key) => store.get(key))]).toEqual([[], []])
   await closeStore(store)
@@ -153,7 +158,12 @@ test('the repair continues after a crash or a power cut at any step', async () =
   const layout = { ...SPLIT, 2: [table('c13 n20')] }
   const directory = storeWith(layout)
   const copies: string[] = []
-  await closeStore(await openSafeLevel(directory, { files: crashingFiles(directory, copies) }))
+  await closeStore(
+    await openSafeLevel(directory, {
+      migration: OLD_STORES,
+      files: crashingFiles(directory, copies)
+    })
+  )
   expect(copies).toHaveLength(11)
   for (const copy of copies) {
     await expectRepaired(copy, layout)
@@ -181,7 +191,7 @@ test('a store is checked once, and again after an older version has opened it', 
 test('a damaged block keeps its wrong checksum, and the other keys stay readable', async () => {
   const directory = storeWith(SPLIT)
   damageValue(directory, 12, 5)
-  const store = await openSafeLevel(directory)
+  const store = await openSafeLevel(directory, { migration: OLD_STORES })
   expect([splitKeysIn(directory), wrongKeys(store, SPLIT)]).toEqual([[], ['p']])
   await closeStore(store)
   expect(damagedTables(directory)).toBe(1)
@@ -192,14 +202,20 @@ test('a store is refused unchanged if the block of a split key is damaged', asyn
   damageValue(directory, 12, 2)
   const before = contentsOf(directory)
   const message = expect.stringContaining('000012.ldb is damaged')
-  await expect(openSafeLevel(directory)).rejects.toMatchObject({ isDamage: true, message })
+  await expect(openSafeLevel(directory, { migration: OLD_STORES })).rejects.toMatchObject({
+    isDamage: true,
+    message
+  })
   expect(contentsOf(directory)).toEqual(before)
 })
 
 test('a damaged table without a split key is left to the check of the rows', async () => {
   const directory = storeWith(INVERTED)
   damageValue(directory, 12, 6)
-  expect(await eventsOfOpening(directory)).toContain('damaged table skipped')
+  const events: string[] = []
+  const logger: Logger = { log: (_, event) => events.push(event) }
+  await closeStore(await openSafeLevel(directory, { migration: OLD_STORES, logger }))
+  expect(events).toContain('damaged table skipped')
   expect(damagedTables(directory)).toBe(1)
 })
 
@@ -219,7 +235,9 @@ test('a damaged manifest is not replaced by its intact part', async () => {
     Uint8Array.of(1, 2, 3, 4, 1, 0, 1, 7)
   )
   const before = contentsOf(directory)
-  await expect(openSafeLevel(directory)).rejects.toMatchObject({ isDamage: true })
+  await expect(openSafeLevel(directory, { migration: OLD_STORES })).rejects.toMatchObject({
+    isDamage: true
+  })
   expect(contentsOf(directory)).toEqual(before)
 })
 
@@ -227,7 +245,9 @@ test('without enough space, the repair says how much it needs and changes nothin
   const directory = storeWith(SPLIT)
   const before = contentsOf(directory)
   const files = { ...realStoreFiles, freeBytes: () => 4096 }
-  const error = await openSafeLevel(directory, { files }).catch((thrown: unknown) => thrown)
+  const error = await openSafeLevel(directory, { migration: OLD_STORES, files }).catch(
+    (thrown: unknown) => thrown
+  )
   expect([isOutOfSpace(error), String(error)]).toEqual([
     true,
     expect.stringContaining('needs 1 MiB, and 0 MiB are free')
@@ -240,7 +260,7 @@ test('a store that is in use is not touched', async () => {
   const directory = storeWith(SPLIT)
   const owner = await openLevel(directory)
   const before = contentsOf(directory)
-  await expect(openSafeLevel(directory)).rejects.toThrow(StoreLocked)
+  await expect(openSafeLevel(directory, { migration: OLD_STORES })).rejects.toThrow(StoreLocked)
   expect(contentsOf(directory)).toEqual(before)
   await closeStore(owner)
 })

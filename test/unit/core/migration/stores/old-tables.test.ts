@@ -6,6 +6,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { usedBytes } from '../../../../../cluster/disk-usage.ts'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
+import { OLD_STORES } from '../../../../../src/core/migration/stores/old-stores.ts'
 import { openSafeLevel } from '../../../../../src/core/storage/workarounds/safe-level.ts'
 import { closeStore } from '../../../../../src/node/lifecycle.ts'
 
@@ -25,7 +26,7 @@ test('a compaction drops the deleted rows that a snapshot kept in the deepest le
   await level.close()
   expect(usedBytes(directory)).toBeGreaterThan(10_000_000)
 
-  const store = await openSafeLevel(directory)
+  const store = await openSafeLevel(directory, { migration: OLD_STORES })
   // The compaction writes `a` again, and must not undo the write that precedes it.
   const faults = await Promise.all([
     new Promise((done) => store.write([{ key: utf8('a'), value: utf8('new') }], done)),

@@ -1,5 +1,9 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { type Manifest, type TableFile, withoutSuffix } from '../checksums/file-formats.ts'
+import {
+  type Manifest,
+  type TableFile,
+  withoutSuffix
+} from '../../storage/checksums/file-formats.ts'
 import { LevelCursor } from './level-cursor.ts'
 import { compareVersions, sortedLevels, splitKeys } from './split-keys.ts'
 
