@@ -8,8 +8,8 @@ import { ledBy, slowNodes, writeFor } from './slow-disks.ts'
 
 const LOSS = 0.2
 
-function start(nodes: number) {
-  const cluster = startSettled(nodes, { clients: 1 })
+function start(nodes: number, seed?: string) {
+  const cluster = startSettled(nodes, { clients: 1 }, seed)
   cluster.run(5_000)
   const leader = cluster.nodes.find((node) => ledBy(node).length > 0) as SimulatedNode
   const others = cluster.nodes.filter((node) => node !== leader)
@@ -50,12 +50,15 @@ test.each([
   expect(clusterStatus(poll(cluster)).health).toBe('healthy')
 })
 
-test.each(['one link', 'all links'])('loss on %s blames no node', (links) => {
-  const { cluster, leader, others } = start(3)
-  const ends = links === 'one link' ? [leader, others[0]] : cluster.nodes
-  losePackets(cluster, ends, ends)
-  expect(cluster.runTo(60_000, () => slowNodes(cluster).length > 0)).toBe(false)
-})
+test.each([['one link', 0], ...Array.from({ length: 12 }, (_, seed) => ['all links', seed])])(
+  'loss on %s blames no node, with seed %i',
+  (links, seed) => {
+    const { cluster, leader, others } = start(3, `loss ${seed}`)
+    const ends = links === 'one link' ? [leader, others[0]] : cluster.nodes
+    losePackets(cluster, ends, ends)
+    expect(cluster.runTo(60_000, () => slowNodes(cluster).length > 0)).toBe(false)
+  }
+)
 
 test('a leader whose process is often busy does not count as losing packets', () => {
   const { cluster, leader } = start(3)

@@ -6,9 +6,13 @@ import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simu
 import { startCluster } from '../harness/cluster.ts'
 
 /** Starts a cluster on a fast network, and waits until its leaders are where they belong. */
-export function startSettled(nodes: number, more: Partial<ClusterOptions> = {}): SimulatedCluster {
+export function startSettled(
+  nodes: number,
+  more: Partial<ClusterOptions> = {},
+  seed = 'links'
+): SimulatedCluster {
   const options = { partitions: 4, logs: 1, clients: 0, checksInvariants: false, ...more }
-  const cluster = startCluster('links', nodes, 0, options)
+  const cluster = startCluster(seed, nodes, 0, options)
   cluster.run(6_000)
   return cluster
 }

@@ -9,10 +9,19 @@ import { Probation } from './probation.ts'
 
 /** TCP sends a lost packet again after 200 ms at the earliest, unless others follow it. */
 const STALL_MS = 150
-/** A link loses packets if this many of the round trips in WINDOW_MS have stalled. */
+/** A link loses packets if it has stalled this many times in WINDOW_MS. */
 const STALLS_MIN = 3
+/** A link is reported from this many late replies on, so that chance rarely hides a bad one. */
+const REPORTED_DELAYS_MIN = 2
 /** Nodes measure one round trip a second. */
 const WINDOW_MS = 20_000
+
+/** A late reply. */
+interface Delay {
+  readonly at: number
+  /** False if the reply before was late too, because of the same stall or of a longer route. */
+  readonly isNewStall: boolean
+}
 
 interface PacketLossDeps {
   readonly deps: { readonly clock: Clock; readonly transport: { readonly self: NodeId } }
@@ -31,12 +40,14 @@ interface PacketLossDeps {
 export class PacketLoss implements Part {
   readonly #node: PacketLossDeps
   readonly #probation = new Probation()
-  /** When the latest stalls of each link ended. They outlast the link, which loss may break. */
-  readonly #stalls = new Map<NodeId, readonly number[]>()
+  /** The delays of each link in WINDOW_MS. They outlast the link, which loss may break. */
+  readonly #delays = new Map<NodeId, readonly Delay[]>()
   /** When each link was last seen to be silent. */
   readonly #silentAt = new Map<NodeId, number>()
   /** The peers whose latest reply was late. */
   readonly #lastWasLate = new Set<NodeId>()
+  /** When no link had a recent delay for the last time. */
+  #calmAt = 0
   #tickedAt = 0
   #busyAt = 0
 
@@ -46,10 +57,8 @@ export class PacketLoss implements Part {
 
   /** Undefined while there is nothing to report. */
   get report(): LossReport | undefined {
-    // Links are reported one stall early. If all links begin to lose packets, the node that first
-    // has enough stalls would otherwise take the links between its peers for good ones.
-    const stalling = [...this.#stalls].flatMap(([peer, { length }]) =>
-      length >= STALLS_MIN - 1 ? peer : []
+    const stalling = [...this.#delays].flatMap(([peer, { length }]) =>
+      length >= REPORTED_DELAYS_MIN ? peer : []
     )
     const losesPackets = this.#probation.isActive
     return losesPackets || stalling.length > 0 ? { stalling, losesPackets } : undefined
@@ -64,16 +73,14 @@ export class PacketLoss implements Part {
   /** Call it with the reply to each clock query, before LinkMonitor has it. */
   onReply(peer: NodeId, queriedAt: number): void {
     const now = this.#node.deps.clock.monotonic()
-    const ends = this.#stalls.get(peer) ?? []
     const usualMs = this.#node.links.roundTripMs(peer) ?? Number.POSITIVE_INFINITY
     const isLate = now - queriedAt >= 2 * usualMs + STALL_MS
     const wasSilent = (this.#silentAt.get(peer) ?? 0) > queriedAt
     const wasBusy = this.#busyAt > queriedAt || now - this.#tickedAt >= STALL_MS
-    // Late replies in a row count once: they come from one long stall, or from a longer route.
-    const isNew = !this.#lastWasLate.delete(peer)
+    const isNewStall = !this.#lastWasLate.delete(peer)
     if (isLate) this.#lastWasLate.add(peer)
-    if (isLate && wasSilent && !wasBusy && isNew)
-      this.#stalls.set(peer, [...ends, now].slice(-STALLS_MIN))
+    if (isLate && wasSilent && !wasBusy)
+      this.#delays.set(peer, [...(this.#delays.get(peer) ?? []), { at: now, isNewStall }])
   }
 
   tick(now: number, lagMs: number): void {
@@ -81,12 +88,15 @@ export class PacketLoss implements Part {
     if (lagMs >= STALL_MS / 3) this.#busyAt = now
     for (const { peer } of this.#node.peerLinks.links())
       if (this.#node.detector.silenceMs(peer) >= STALL_MS / 2) this.#silentAt.set(peer, now)
-    for (const [peer, ends] of this.#stalls) {
-      if ((ends[0] ?? 0) > now - WINDOW_MS) continue
-      if (ends.length > 1) this.#stalls.set(peer, ends.slice(1))
-      else this.#stalls.delete(peer)
+    for (const [peer, delays] of this.#delays) {
+      const recent = delays.filter(({ at }) => at > now - WINDOW_MS)
+      if (recent.length > 0) this.#delays.set(peer, recent)
+      else this.#delays.delete(peer)
     }
-    this.#probation.update(this.#stalls.size > 1 && this.#isCause(), now)
+    if (this.#delays.size === 0) this.#calmAt = now
+    // If all links begin to lose packets, those between the peers may take a window to show it.
+    const canTell = this.#delays.size > 1 && now - this.#calmAt >= WINDOW_MS
+    this.#probation.update(canTell && this.#isCause(), now)
   }
 
   onNodeDown(peer: NodeId): void {
@@ -100,11 +110,12 @@ export class PacketLoss implements Part {
     const peers = Array.from(peerLinks.links(), ({ peer }) => peer)
     const witnesses = peers.filter((peer) => {
       const { stalling = [] } = detector.reportOf(peer)?.loss ?? {}
-      const agrees = isLossy(this.#stalls.get(peer)) && stalling.includes(deps.transport.self)
+      const agrees = isLossy(this.#delays.get(peer)) && stalling.includes(deps.transport.self)
       return agrees && 2 * stalling.length <= peers.length
     })
     return 2 * witnesses.length > peers.length
   }
 }
 
-const isLossy = (ends: readonly number[] = []): boolean => ends.length >= STALLS_MIN
+const isLossy = (delays: readonly Delay[] = []): boolean =>
+  delays.filter(({ isNewStall }) => isNewStall).length >= STALLS_MIN
