@@ -182,6 +182,20 @@ test('a single node needs no record that its state and a checkpoint cover', () =
   calls.finish()
 })
 
+test('damage that costs no replica anything is logged as repaired', () => {
+  const messages: string[] = []
+  const fixture = new Fixture({ logger: { log: (_, message) => void messages.push(message) } })
+  const [node] = fixture.nodes
+  node.kill()
+  const [{ name, offset }] = syncedRecords(node) as [StoredRecord]
+  node.disk.flipBit(name, 8 * offset + 100)
+  node.boot()
+  expect(messages.filter((message) => message.startsWith('log '))).toEqual([
+    'log segment damaged',
+    'log repaired'
+  ])
+})
+
 test('a single node refuses to serve without an unflushed entry, and advises keeping it', () => {
   const { cluster, node } = singleNode(NO_FLUSHES.limits)
   spoilValue(node, VALUES[1])

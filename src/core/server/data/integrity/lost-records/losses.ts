@@ -64,6 +64,7 @@ export class Losses {
     if (this.#losses.size > 0) this.#save()
     host.log.checkpoint(true)
     truncator.dropSegments()
+    if (this.#losses.size === 0) logger.log('info', 'log repaired')
   }
 
   /** The loss with which a replica starts. */
