@@ -17,9 +17,9 @@ import type { PageDifference } from './page-difference.ts'
  * much its entry's stamp exceeds the highest so far · by how much its own is below that · flags u8.
  * Then follow
  *
- *   for a key:    position, ordinal, revision · row key · [record before] · [record after] ·
- *   [origin] for a page:   row key · [bytes before] · [bytes after] · [lengths of the two kept
- *   ranges] for a flush:  section · [floor before] · [floor after]
+ * - for a key: position, ordinal, revision · row key · [record before] · [record after] · [origin]
+ * - for a page: row key · [bytes before] · [bytes after] · [lengths of the two kept ranges]
+ * - for a flush: section · [floor before] · [floor after]
  */
 
 const FLAG = {
