@@ -76,7 +76,8 @@ export interface Summary extends Pick<ClusterStatus, 'warnings' | 'delays' | 'cl
 export const LOGS_CHANGING = 'logs are being split or merged'
 
 const DISCARDED_HINT =
-  'a replica has deleted its data to make room for a snapshot; if it stays empty, free disk space'
+  'a replica has deleted its data to make room for a snapshot; if it stays empty, ' +
+  'start any node that is down, or free disk space'
 const NAME_LENGTH = 8
 const LISTED_LINKS_MAX = 5
 

@@ -38,7 +38,8 @@ const ADVICE: Readonly<Record<DelayCause, readonly [reason: string, remedy: stri
   'lagging-replica': ['has a lagging replica', 'check its disk and links if it does not catch up'],
   'snapshot-restarts': [
     'needs a snapshot that keeps starting over',
-    'look for restarts, elections and broken links; under heavy writes, raise the setting move-rate'
+    'look for a lack of disk space, restarts, elections and broken links; under heavy writes, ' +
+      'raise the setting move-rate'
   ],
   'no-intact-copy': [
     'has damaged keys, and finds no intact copy',

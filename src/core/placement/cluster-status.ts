@@ -89,7 +89,7 @@ export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] 
 }
 
 function groupReader(
-  { leaders, moving, reports }: ClusterView,
+  { leaders, moving }: ClusterView,
   majorities: Majorities
 ): (placement: Placement, targetReplicas: number) => GroupStatus {
   const moves = new Map(moving.map((move) => [move.group, move]))
@@ -108,7 +108,7 @@ function groupReader(
     const voters = serves ? [...new Set(majorities.votersOf(placement).flat())] : []
     const lagging = voters.filter((node) => majorities.isLagging(node, group))
     const discarded = replicas.flatMap(({ node, voter }) =>
-      voter && reports?.get(node)?.space?.discarded.includes(logOf(placement)) ? node : []
+      voter && majorities.hasDiscarded(node, placement) ? node : []
     )
     const status = {
       leader,

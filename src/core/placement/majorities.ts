@@ -2,6 +2,7 @@ import type { NodeRecord, Placement } from '../../base/protocol/cluster-map.ts'
 import type { ClusterView } from '../../base/protocol/cluster-view.ts'
 import type { VotingNodes } from '../../base/protocol/health/report.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import { logOf } from '../../base/protocol/log-placement.ts'
 import { majority } from '../raft/quorum.ts'
 
 /** Answers from a view which replicas can contribute to a majority of their group. */
@@ -30,6 +31,11 @@ export class Majorities {
     return this.#lagging.get(node)?.has(group) === true
   }
 
+  /** Whether the replica has deleted its data to make room for a snapshot. It confirms no write. */
+  hasDiscarded(node: NodeId, placement: Placement): boolean {
+    return this.#view.reports?.get(node)?.space?.discarded.includes(logOf(placement)) === true
+  }
+
   /** False if either node reports that their link does not work. */
   areLinked(a: NodeId, b: NodeId): boolean {
     const { reports } = this.#view
@@ -44,9 +50,10 @@ export class Majorities {
     return reported ?? [votersIn(this.#moves.get(group) ?? placement)]
   }
 
-  /** Whether enough voters are reachable and can write, so that the group can have a leader. */
+  /** Whether enough voters are reachable and can write, so that the group can commit. */
   hasMajority(placement: Placement): boolean {
-    const works = (node: NodeId): boolean => this.isReachable(node) && !this.isStalled(node)
+    const works = (node: NodeId): boolean =>
+      this.isReachable(node) && !this.isStalled(node) && !this.hasDiscarded(node, placement)
     return isMajorityOfAll(this.votersOf(placement), works)
   }
 

@@ -200,6 +200,25 @@ test('the status tells a replica without data from one that lags', () => {
   expect(fixture.status).not.toContain('discarded')
 })
 
+test('the status is unavailable while the majority needs a replica without data', () => {
+  const fixture = new Fixture()
+  const { small, cluster } = fixture
+  requestChange(cluster, { type: 'set', settings: { moveBytesPerSecond: LOW / 8 } })
+  fixture.miss(6 * LOW)
+  fixture.until(() => logsOn(small).some((log) => log.isDiscarded))
+  const follower = cluster.nodes.find(
+    (node) => node !== small && !logsOn(node)[0]?.isLeader
+  ) as SimulatedNode
+  follower.kill()
+  const call = { kind: 'mutate', operation: { type: 'delete', key: utf8('k0') } } as const
+  const outcome = awaitResult(cluster, (done) => cluster.clients[0]?.call(call, 5_000, done))
+  expect(outcome).toMatchObject({ ok: false })
+  expect(fixture.status).toMatch(/^unavailable: .*4 partitions have a replica without data/)
+  expect(fixture.status).toContain('start any node that is down')
+  follower.boot()
+  fixture.expectCaughtUp(120_000)
+})
+
 test.each([0.9, 0.5, 0.1])('a disk that briefly has %d of its space costs no history', (share) => {
   const fixture = new Fixture()
   fixture.record(3 * LOW)

@@ -24,7 +24,7 @@ const votersOf = ({ replicas }: GroupStatus) => replicas.filter(({ voter }) => v
 
 /** How many more replicas may fail. It is negative if the majority is lost. */
 const spareOf = (group: GroupStatus): number =>
-  group.liveReplicas - Math.floor(votersOf(group).length / 2) - 1
+  group.liveReplicas - (group.discarded?.length ?? 0) - Math.floor(votersOf(group).length / 2) - 1
 
 const toleranceOf = ({ partitions }: ClusterStatus): number => Math.min(...partitions.map(spareOf))
 
@@ -34,7 +34,14 @@ export function healthOf(cluster: ClusterStatus, nameOf: NameOf): Health {
     nodes.length > NAMES_MAX ? `${nodes.length} nodes` : list(nodes.map(({ id }) => nameOf(id)))
   const down = downNodes(cluster)
   const areDown = `${names(down)} ${down.length === 1 ? 'is' : 'are'} down`
-  if (toleranceOf(cluster) < 0) return majorityLost(cluster, areDown)
+  if (toleranceOf(cluster) < 0) {
+    const emptied = membersOf(cluster).filter((node) => node.discarded)
+    const causes = [
+      ...(down.length > 0 || emptied.length === 0 ? [areDown] : []),
+      ...(emptied.length > 0 ? [`replicas on ${names(emptied)} have deleted their data`] : [])
+    ]
+    return majorityLost(cluster, causes.join(', and '))
+  }
   const leaderless = partitions.filter(({ leader }) => leader === null).length
   if (leaderless > 0) {
     return {
@@ -104,12 +111,12 @@ const share = (affected: number, { partitions }: ClusterStatus): string =>
   `${count(affected)} of ${plural(partitions.length, 'partition')} ` +
   (affected === 1 ? 'has' : 'have')
 
-function majorityLost(cluster: ClusterStatus, areDown: string): Health {
+function majorityLost(cluster: ClusterStatus, cause: string): Health {
   const lost = cluster.partitions.filter((partition) => spareOf(partition) < 0).length
   const amount = lost === cluster.partitions.length ? 'No' : 'Not all'
   return {
     tone: 'bad',
-    headline: `${amount} data is available: ${areDown}.`,
+    headline: `${amount} data is available: ${cause}.`,
     consequence:
       `As seen from this node, ${share(lost, cluster)} no majority. ` +
       'Writes and strong reads fail there until enough nodes return.',

@@ -26,6 +26,18 @@ test.each([
   })
 })
 
+test('a replica that has discarded its data does not count towards a majority', () => {
+  const sample = sampleCluster(3, 4, ['n1'])
+  const cluster = {
+    ...sample,
+    nodes: sample.nodes.map((node) => ({ ...node, ...(node.id === 'n2' && { discarded: true }) })),
+    partitions: sample.partitions.map((one) => ({ ...one, leader: null, discarded: ['n2'] }))
+  } as ClusterStatus
+  expect(healthOf(cluster, nodeNames(cluster)).headline).toBe(
+    'No data is available: node-1 is down, and replicas on node-2 have deleted their data.'
+  )
+})
+
 test('a cluster whose nodes all run shows its other problems', () => {
   const cluster = { ...sampleCluster(3, 4), health: 'degraded' } as const
   const headline = (changes: Partial<ClusterStatus>): string =>
