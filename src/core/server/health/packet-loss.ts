@@ -1,6 +1,7 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { LossReport } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import { STATUS_MS } from '../../../base/protocol/timing.ts'
 import type { PeerLinks } from '../cluster/peer-links.ts'
 import type { Part } from '../part.ts'
 import type { FailureDetector } from './failure-detector.ts'
@@ -14,7 +15,7 @@ const STALLS_MIN = 3
 /** A link is reported from this many late replies on, so that chance rarely hides a bad one. */
 const REPORTED_DELAYS_MIN = 2
 /** Nodes measure one round trip a second. */
-const WINDOW_MS = 20_000
+const WINDOW_MS = 20 * STATUS_MS
 
 /** A late reply. */
 interface Delay {
