@@ -65,6 +65,42 @@ export const READ_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M6750',
+    detectedBy: STRONG,
+    description: 'a follower counts as current at a later time than that of its query',
+    edits: [
+      {
+        file: 'src/core/replication/reads/index-queries.ts',
+        from: 'Math.max(staleness.currentAt, startedAt)',
+        to: 'startedAt + 900'
+      }
+    ]
+  },
+  {
+    id: 'M6751',
+    detectedBy: STRONG,
+    description: 'a lagging follower gives up measuring its staleness',
+    edits: [
+      {
+        file: 'src/core/replication/reads/index-queries.ts',
+        from: 'batch.deadline = Number.POSITIVE_INFINITY',
+        to: 'batch.deadline = 0'
+      }
+    ]
+  },
+  {
+    id: 'M6752',
+    detectedBy: 'test/unit/core/server/message-batching.test.ts',
+    description: 'a node of version 4 gets several index queries in a frame',
+    edits: [
+      {
+        file: 'src/core/server/message-batching.ts',
+        from: '? INDEX_QUERIES_MAX : 1',
+        to: '? INDEX_QUERIES_MAX : 2'
+      }
+    ]
+  },
+  {
     id: 'M2405',
     detectedBy: STRONG,
     description: 'a follower ignores the intent on a key',

@@ -73,55 +73,67 @@ export function decodeConfirmReply(head: Head): ConfirmReply {
   return { nonce: asInteger(nonce), round: asInteger(round), failed: groups }
 }
 
-/**
- * Follower `from` asks `to`, its leader in `term`, for the commit index. Head: [kind, the
- * follower's boot nonce, id, group, from, to, term]
- */
+/** Keeps a frame of index queries well below FRAME_HEAD_BYTES_MAX. */
+export const INDEX_QUERIES_MAX = 1_024
+
+/** Follower `from` asks `to`, its leader in `term`, for the commit index. */
 export interface IndexQuery extends ConfirmGroup {
+  /** The follower's boot nonce. */
   readonly nonce: number
   readonly id: number
 }
 
-export function encodeIndexQuery({ nonce, id, group, from, to, term }: IndexQuery): Parts {
-  return encodeFrame([FRAME.indexQuery, nonce, id, group, from, to, term])
+/** Head: [kind, nonce, id, group, from, to, term, …]. Version 4 reads only one query per frame. */
+export function encodeIndexQueries(queries: readonly IndexQuery[]): Parts {
+  const head: number[] = [FRAME.indexQuery]
+  for (const { nonce, id, group, from, to, term } of queries)
+    head.push(nonce, id, group, from, to, term)
+  return encodeFrame(head)
 }
 
-export function decodeIndexQuery(head: Head): IndexQuery {
-  const [, nonce, id, group, from, to, term] = asTuple(head, 7)
-  return {
-    nonce: asInteger(nonce),
-    id: asInteger(id),
-    group: asInteger(group),
-    from: asInteger(from),
-    to: asInteger(to),
-    term: asInteger(term)
-  }
-}
+export const decodeIndexQueries = (head: Head): readonly IndexQuery[] =>
+  asRecords(head, 6, (at) => ({
+    nonce: asInteger(head[at]),
+    id: asInteger(head[at + 1]),
+    group: asInteger(head[at + 2]),
+    from: asInteger(head[at + 3]),
+    to: asInteger(head[at + 4]),
+    term: asInteger(head[at + 5])
+  }))
 
-/** Head: [kind, nonce and id of the query, the commit index or 0 for a refusal] */
 export interface IndexReply extends Pick<IndexQuery, 'nonce' | 'id'> {
+  /** The commit index, or 0 for a refusal. */
   readonly index: number
 }
 
-export function encodeIndexReply({ nonce, id, index }: IndexReply): Parts {
-  return encodeFrame([FRAME.indexReply, nonce, id, index])
+/** Head: [kind, nonce, id, index, …]. Version 4 reads only one reply per frame. */
+export function encodeIndexReplies(replies: readonly IndexReply[]): Parts {
+  const head: number[] = [FRAME.indexReply]
+  for (const { nonce, id, index } of replies) head.push(nonce, id, index)
+  return encodeFrame(head)
 }
 
-export function decodeIndexReply(head: Head): IndexReply {
-  const [, nonce, id, index] = asTuple(head, 4)
-  return { nonce: asInteger(nonce), id: asInteger(id), index: asInteger(index, 0, LOG_NUMBER_MAX) }
+export const decodeIndexReplies = (head: Head): readonly IndexReply[] =>
+  asRecords(head, 3, (at) => ({
+    nonce: asInteger(head[at]),
+    id: asInteger(head[at + 1]),
+    index: asInteger(head[at + 2], 0, LOG_NUMBER_MAX)
+  }))
+
+/** Decodes the records of `width` fields that follow the kind. `read` must check every field. */
+function asRecords<T>(head: Head, width: number, read: (at: number) => T): readonly T[] {
+  const { length } = asArray(head, 1 + width * INDEX_QUERIES_MAX, 1 + width)
+  const records: T[] = []
+  for (let at = 1; at < length; at += width) records.push(read(at))
+  return records
 }
 
-/** Asks a leader for the applied indexes of its groups. Head: [kind, nonce, round, groups] */
+/** A node of version 4 asks for the leader's applied indexes. Head: [kind, nonce, round, groups] */
 interface StalenessQuery {
   /** A random number that the sender chooses at each start. The reply echoes it. */
   readonly nonce: number
   readonly round: number
   readonly groups: readonly GroupId[]
-}
-
-export function encodeStalenessQuery({ nonce, round, groups }: StalenessQuery): Parts {
-  return encodeFrame([FRAME.staleness, nonce, round, groups])
 }
 
 export function decodeStalenessQuery(head: Head): StalenessQuery {
@@ -143,11 +155,6 @@ interface StalenessReply {
 
 export function encodeStalenessReply({ nonce, round, indexes }: StalenessReply): Parts {
   return encodeFrame([FRAME.stalenessReply, nonce, round, indexes.flat()])
-}
-
-export function decodeStalenessReply(head: Head): StalenessReply {
-  const [, nonce, round, flat] = asTuple(head, 4)
-  return { nonce: asInteger(nonce), round: asInteger(round), indexes: asPairs(flat) }
 }
 
 /** Decodes a flat list of pairs: [group, number, group, number, …]. */

@@ -1,11 +1,15 @@
+import { INDEX_BATCHES_SINCE } from '../../base/protocol/formats.ts'
 import { encodeFrame, FRAME } from '../../base/protocol/frame.ts'
 import type { GroupId, LogId, NodeId } from '../../base/protocol/ids.ts'
 import {
   type ConfirmGroup,
   encodeCloseRequest,
   encodeConfirm,
-  encodeIndexQuery,
-  type IndexQuery
+  encodeIndexQueries,
+  encodeIndexReplies,
+  INDEX_QUERIES_MAX,
+  type IndexQuery,
+  type IndexReply
 } from '../../base/protocol/node-messages.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import type { Channel } from '../../base/transport/transport.ts'
@@ -26,6 +30,8 @@ interface PeerBuffer {
   /** Appends held back because the link is congested, oldest first. */
   readonly deferred: Batch[]
   deferredBytes: number
+  readonly queries: IndexQuery[]
+  readonly replies: IndexReply[]
 }
 
 /** A frame is sent once it reaches this size. Its last message may take it beyond this size. */
@@ -40,26 +46,39 @@ const APPENDS_FILL_MAX = 1 / 8
 const DEFERRED_BYTES_MAX = 32 * 1024 * 1024
 
 /**
- * Combines the Raft messages of all groups into one frame per peer and event-loop turn. On a
+ * Combines the Raft messages of all groups into one frame per peer and event-loop turn, and likewise
+ * their index queries and replies. On a
  * congested link, heartbeats, votes and replies overtake the appends, which stay in order. Messages
  * that cannot be sent are dropped; Raft retransmits them.
  */
 export class MessageBatcher implements Outbox {
   readonly #transport: Pick<Relays, 'send' | 'fill'>
   readonly #nonce: number
+  readonly #versions: { readonly cluster: number }
   readonly #buffers = new Map<NodeId, PeerBuffer>()
 
-  constructor(transport: Pick<Relays, 'send' | 'fill'>, nonce: number) {
+  constructor(
+    transport: Pick<Relays, 'send' | 'fill'>,
+    nonce: number,
+    versions: { readonly cluster: number }
+  ) {
     this.#transport = transport
     this.#nonce = nonce
+    this.#versions = versions
+  }
+
+  #bufferOf(node: NodeId): PeerBuffer {
+    let buffer = this.#buffers.get(node)
+    if (buffer === undefined) {
+      const sizes = { bodyBytes: 0, headBytes: 0, deferredBytes: 0 }
+      buffer = { messages: [], deferred: [], queries: [], replies: [], ...sizes }
+      this.#buffers.set(node, buffer)
+    }
+    return buffer
   }
 
   raft(node: NodeId, group: LogId, message: Message): void {
-    let buffer = this.#buffers.get(node)
-    if (buffer === undefined) {
-      buffer = { messages: [], bodyBytes: 0, headBytes: 0, deferred: [], deferredBytes: 0 }
-      this.#buffers.set(node, buffer)
-    }
+    const buffer = this.#bufferOf(node)
     buffer.messages.push({ group, message })
     buffer.headBytes += headBytesMax(message)
     if (message.type === 'append') {
@@ -74,7 +93,11 @@ export class MessageBatcher implements Outbox {
   }
 
   queryIndex(node: NodeId, query: Omit<IndexQuery, 'nonce'>): void {
-    this.#transport.send(node, encodeIndexQuery({ ...query, nonce: this.#nonce }))
+    this.#bufferOf(node).queries.push({ ...query, nonce: this.#nonce })
+  }
+
+  replyIndex(node: NodeId, reply: IndexReply): void {
+    this.#bufferOf(node).replies.push(reply)
   }
 
   requestClose(node: NodeId, group: GroupId, stamp: Stamp): void {
@@ -82,7 +105,13 @@ export class MessageBatcher implements Outbox {
   }
 
   flush(): void {
+    const perFrame = this.#versions.cluster >= INDEX_BATCHES_SINCE ? INDEX_QUERIES_MAX : 1
     for (const [node, buffer] of this.#buffers) {
+      const { queries, replies } = buffer
+      while (queries.length > 0)
+        this.#transport.send(node, encodeIndexQueries(queries.splice(0, perFrame)))
+      while (replies.length > 0)
+        this.#transport.send(node, encodeIndexReplies(replies.splice(0, perFrame)))
       if (buffer.deferred.length > 0) this.#sendDeferred(node, buffer)
       if (buffer.messages.length > 0) this.#send(node, buffer)
     }

@@ -5,14 +5,13 @@ import {
   decodeConfirm,
   decodeConfirmReply,
   decodeDigests,
-  decodeIndexQuery,
-  decodeIndexReply,
+  decodeIndexQueries,
+  decodeIndexReplies,
   decodeSnapshotChunk,
   decodeSnapshotReply,
   decodeStalenessQuery,
-  decodeStalenessReply,
   encodeConfirmReply,
-  encodeIndexReply
+  encodeStalenessReply
 } from '../../base/protocol/node-messages.ts'
 import { decodeGroupMessages } from '../raft/codec.ts'
 import type { Entry } from '../raft/types.ts'
@@ -48,6 +47,7 @@ export function replicaFrames(node: ReplicaFramesDeps): FrameHandlers {
       for (const { group, message } of messages) host.getLog(group)?.receive(peer, message)
     },
     ...readFrames(node),
+    ...stalenessFrames(node),
     snapshot: (peer, { head, body }) => incoming.chunk(peer, decodeSnapshotChunk(head, body)),
     snapshotReply: (_, { head }) => snapshots.reply(decodeSnapshotReply(head)),
     digests: (peer, { head }) => consistencyCheck.onDigests(peer, decodeDigests(head)),
@@ -70,7 +70,7 @@ export function replicaFrames(node: ReplicaFramesDeps): FrameHandlers {
  * from before this node restarted, and is ignored.
  */
 function readFrames({ services, relays, bootNonce }: ReplicaFramesDeps): FrameHandlers {
-  const { host, staleness } = services
+  const { host } = services
   return {
     confirm(peer, { head }) {
       const { nonce, round, groups } = decodeConfirm(head)
@@ -82,26 +82,41 @@ function readFrames({ services, relays, bootNonce }: ReplicaFramesDeps): FrameHa
       if (nonce === bootNonce) host.onConfirmReply(peer, round, failed)
     },
     indexQuery(peer, { head }) {
-      const query = decodeIndexQuery(head)
-      const { nonce, id } = query
-      host.indexQueries.answer(query, (index) => {
-        relays.send(peer, encodeIndexReply({ nonce, id, index }))
-      })
+      for (const query of decodeIndexQueries(head)) host.indexQueries.onQuery(peer, query)
     },
     indexReply(_, { head }) {
-      const { nonce, id, index } = decodeIndexReply(head)
-      if (nonce === bootNonce) host.indexQueries.onReply(id, index)
+      for (const { nonce, id, index } of decodeIndexReplies(head))
+        if (nonce === bootNonce) host.indexQueries.onReply(id, index)
     },
     closeRequest(_, { head }) {
       const { group, stamp } = decodeCloseRequest(head)
       const replica = host.get(group)
       if (replica !== undefined) host.closer.onRequest(replica, stamp)
-    },
-    staleness: (peer, { head }) => staleness.onQuery(peer, decodeStalenessQuery(head)),
-    stalenessReply(_, { head }) {
-      const progress = decodeStalenessReply(head)
-      if (progress.nonce === bootNonce) staleness.onReport(progress)
     }
+  }
+}
+
+/**
+ * Nodes of version 4 measure their staleness with frames of their own, and this build only answers
+ * them. Delete this function and both frame kinds when version 4 is no longer served.
+ */
+function stalenessFrames({ services: { host }, relays }: ReplicaFramesDeps): FrameHandlers {
+  return {
+    staleness(peer, { head }) {
+      const { nonce, round, groups } = decodeStalenessQuery(head)
+      const indexes: [number, number][] = []
+      const send = (): void => {
+        relays.send(peer, encodeStalenessReply({ nonce, round, indexes: indexes.splice(0) }))
+      }
+      for (const replica of groups.flatMap((group) => host.get(group) ?? [])) {
+        const run = (): void => {
+          if (indexes.push([replica.group, replica.state.applied.index]) === 1) host.afterTurn(send)
+        }
+        host.readIndex.request(replica, { run, fail: () => {}, isExpired: () => false })
+      }
+    },
+    // This node may have asked before it was updated.
+    stalenessReply: () => {}
   }
 }
 

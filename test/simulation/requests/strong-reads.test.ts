@@ -222,3 +222,25 @@ test('a follower whose disk is only somewhat slower delays few reads', () => {
   }
   expect(delayed).toBeLessThan(5)
 })
+
+test('a follower that always lags knows its staleness, and does not understate it', () => {
+  const fixture = new ReadFixture(3)
+  const { cluster } = fixture
+  const [follower] = fixture.followersOf('k')
+  const replica = fixture.replicaOf(follower, 'k') ?? expect.unreachable()
+  const { state } = fixture.replicaOf(fixture.leaderOf('k'), 'k') ?? expect.unreachable()
+  follower.disk.syncDelayMs = 400
+  const writes: { readonly index: number; readonly at: number }[] = []
+  let missed = 0
+  for (let i = 0; i < 80; i++) {
+    fixture.put('k', `${i}`)
+    writes.push({ index: state.applied.index, at: cluster.sim.now })
+    cluster.run(50)
+    const stalenessMs = serverOf(follower).host.followerReads.stalenessMs(replica)
+    const missing = writes.find(({ index }) => index > replica.state.applied.index)
+    if (missing !== undefined) missed++
+    expect(stalenessMs).toBeGreaterThanOrEqual(cluster.sim.now - (missing?.at ?? cluster.sim.now))
+    expect(stalenessMs).toBeLessThan(2_500)
+  }
+  expect(missed).toBeGreaterThan(70)
+})

@@ -184,7 +184,7 @@ export class FollowerReads {
     const { status } = raft
     // A sole voter is always current.
     if (status.committedInTerm && raft.isQuorum(() => false)) return 0
-    const currentAt = staleness.currentAt(state.applied.index)
+    const { currentAt } = staleness
     if (currentAt > Number.NEGATIVE_INFINITY) {
       return Math.ceil(this.#options.clock.monotonic() - currentAt)
     }

@@ -1,8 +1,8 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { RecentSpans } from '../../../base/platform/metrics.ts'
-import type { LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
-import type { IndexQuery } from '../../../base/protocol/node-messages.ts'
+import type { GroupId, LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import type { IndexQuery, IndexReply } from '../../../base/protocol/node-messages.ts'
 import type { Index, Term } from '../../raft/types.ts'
 import type { LinkTimes } from '../link-times.ts'
 import type { ReplicaObserver } from '../ports.ts'
@@ -21,26 +21,54 @@ const REPLY_MS_MAX = 1_000
  * round trip that asking the leader would take.
  */
 const APPLY_MS_MAX = 50
+/** How often the staleness of a log is measured while none of its partitions is being read. */
+const IDLE_MS = 1_000
+/** A measurement of staleness is given up if the leader has not replied after this time. */
+const MEASUREMENT_MS_MAX = 10_000
+/** Ids from this one on mark a query as idle. A leader of version 4 answers it like any other. */
+const IDLE_ID_MIN = 2 ** 48
+
+type Reply = (index: Index) => void
+
+export class Staleness {
+  /** The latest monotonic time at which the partition's state is known to have been current. */
+  currentAt = Number.NEGATIVE_INFINITY
+  /** Set by reads, so that the leader is queried at the next tick. */
+  needsRefresh = false
+}
+
+interface MeasuredLog extends LogView {
+  readonly isDormant: boolean
+  readonly leaderNode: NodeId | undefined
+  get(group: GroupId): (ReplicaView & { readonly hasState: boolean }) | undefined
+  replicas(): Iterable<{ readonly staleness: Staleness }>
+}
 
 interface IndexQueriesDeps {
   readonly clock: Clock
   readonly links: LinkTimes
   readonly readIndex: ReadIndex
   readonly observer: ReplicaObserver | undefined
+  logs(): Iterable<MeasuredLog>
   /** The local replica of the partition that hosts the log. */
   hostOf(log: LogId): ReplicaView | undefined
   send(node: NodeId, query: Omit<IndexQuery, 'nonce'>): void
+  reply(node: NodeId, reply: IndexReply): void
   /** Makes sure that `endTurn` is called at the end of this turn. */
   scheduleTurn(): void
   /** Has the log apply its committed entries at the end of this turn. */
   advance(log: LogId): void
 }
 
-/** The reads of one log that arrived in one turn. It has ended when none are left. */
+/**
+ * The strong reads of one log that arrived in one turn, or one measurement of its staleness. It has
+ * ended when `reads` is empty.
+ */
 interface Batch {
   readonly log: LogView
   readonly term: Term
   readonly leader: ReplicaId
+  readonly isMeasurement: boolean
   readonly reads: PendingRead[]
 }
 
@@ -54,16 +82,25 @@ interface SentBatch extends Batch {
  * asks the leader for the commit index, and serves them once it has applied that. The query itself
  * confirms the leader's term, so with three voters the leader answers without a round of its own.
  * The protocol is model-checked in test/model/follower-reads.ts.
+ *
+ * Staleness is measured by a strong read that reads nothing, and counts from the start of that read.
+ * So neither a slow network nor a deposed leader can make a state look newer than it is.
  */
 export class IndexQueries {
-  /** Recent intervals from a query to its reply. */
+  /** Recent intervals from a query for strong reads to its reply. */
   readonly spans = new RecentSpans()
   readonly #deps: IndexQueriesDeps
   readonly #unsent = new Map<LogView, Batch>()
   /** By query id. These wait for the reply, or for the entries up to its index. */
   readonly #sent = new Map<number, SentBatch>()
   readonly #lags = new WeakMap<LogView, FollowerLag>()
+  /** The measurement of each log that last had to wait for entries. */
+  readonly #catchingUp = new WeakMap<LogView, Batch>()
+  /** On the leader: idle queries that need a ReadIndex round, and then their unsent replies. */
+  readonly #idleQueries: (readonly [IndexQuery, Reply])[] = []
+  readonly #idleReplies: (readonly [Index, Reply])[] = []
   #lastId = 0
+  #idleDueAt = 0
 
   constructor(deps: IndexQueriesDeps) {
     this.#deps = deps
@@ -71,17 +108,18 @@ export class IndexQueries {
 
   /** Runs the read once the follower has applied everything committed before this call. */
   request(replica: ReplicaView, request: PendingRead): void {
-    const { log } = replica
-    const read = this.#deps.observer?.wrapRead(replica, request) ?? request
-    const batch = this.#unsent.get(log) ?? this.#open(log)
-    if (batch === undefined) read.fail()
-    else batch.reads.push(new IndexedRead(replica, read))
+    const batch = this.#unsent.get(replica.log) ?? this.#open(replica.log)
+    if (batch === undefined) request.fail()
+    else batch.reads.push(this.#indexed(replica, request))
+  }
+
+  #indexed(replica: ReplicaView, read: PendingRead): IndexedRead {
+    return new IndexedRead(replica, this.#deps.observer?.wrapRead(replica, read) ?? read)
   }
 
   #open(log: LogView): Batch | undefined {
     if (this.#lagOf(log).refuses(this.#deps.clock.monotonic())) return undefined
-    const { currentTerm: term, leader } = log.raft
-    const batch = { log, term, leader, reads: [] }
+    const batch = batchOf(log, [], false)
     this.#unsent.set(log, batch)
     this.#deps.scheduleTurn()
     return batch
@@ -96,20 +134,52 @@ export class IndexQueries {
   endTurn(): void {
     for (const [log, batch] of this.#unsent) {
       this.#unsent.delete(log)
-      const { leader: to, term } = batch
-      const node = hasSameLeader(batch) ? log.nodeOf(to) : undefined
-      if (node === undefined) failAll(batch)
+      this.#send(batch, ++this.#lastId, REPLY_MS_MAX * this.#deps.links.slowdown)
+    }
+  }
+
+  #send(batch: Batch, id: number, timeoutMs: number): void {
+    const { log, leader: to, term } = batch
+    const node = hasSameLeader(batch) ? log.nodeOf(to) : undefined
+    if (node === undefined) return failAll(batch)
+    const sentAt = this.#deps.clock.monotonic()
+    this.#sent.set(id, { ...batch, sentAt, deadline: sentAt + timeoutMs })
+    this.#deps.send(node, { id, group: log.group, from: log.id, to, term })
+  }
+
+  /**
+   * Measures the logs that are being read. All others are measured together, at a tick with
+   * heartbeats, so that their queries need no network write of their own.
+   */
+  #measureLogs(now: number, isHeartbeatTick: boolean): void {
+    const includesIdle = isHeartbeatTick && now >= this.#idleDueAt
+    if (includesIdle) this.#idleDueAt = now + IDLE_MS
+    for (const log of this.#deps.logs()) {
+      const host = log.get(log.group)
+      // A follower's query confirms the leader's term, so only a working replica may send one.
+      if (!host?.hasState || log.isDormant || log.leaderNode === undefined) continue
+      let isIdle = true
+      for (const { staleness } of log.replicas()) {
+        isIdle &&= !staleness.needsRefresh
+        staleness.needsRefresh = false
+      }
+      if (isIdle && !includesIdle) continue
+      const read = measurementOf(log, now)
+      if (log.isLeader) this.#deps.readIndex.request(host, read)
       else {
-        const sentAt = this.#deps.clock.monotonic()
-        const deadline = sentAt + REPLY_MS_MAX * this.#deps.links.slowdown
-        this.#sent.set(++this.#lastId, { ...batch, sentAt, deadline })
-        this.#deps.send(node, { id: this.#lastId, group: log.group, from: log.id, to, term })
+        const id = ++this.#lastId + (isIdle ? IDLE_ID_MIN : 0)
+        this.#send(batchOf(log, [this.#indexed(host, read)], true), id, MEASUREMENT_MS_MAX)
       }
     }
   }
 
+  onQuery(node: NodeId, query: IndexQuery): void {
+    const { nonce, id } = query
+    this.answer(query, (index) => this.#deps.reply(node, { nonce, id, index }), id >= IDLE_ID_MIN)
+  }
+
   /** The leader's side. `reply` gets the commit index, or 0 if it cannot confirm that it leads. */
-  answer(query: IndexQuery, reply: (index: Index) => void): void {
+  answer(query: IndexQuery, reply: Reply, isIdle = false): void {
     const { readIndex, observer } = this.#deps
     const host = this.#deps.hostOf(query.group)
     if (!host?.mayServe || !isAddressedInTerm(host.log, query)) return reply(0)
@@ -118,46 +188,83 @@ export class IndexQueries {
     const { commit } = raft
     observer?.onConfirm(host.log, query)
     if (raft.isQuorum((replica) => replica === query.from)) return reply(commit)
-    readIndex.request(host, {
-      run: () => reply(commit),
-      fail: () => reply(0),
-      isExpired: () => false
-    })
+    if (isIdle) this.#idleQueries.push([query, reply])
+    else
+      readIndex.request(host, {
+        run: () => reply(commit),
+        fail: () => reply(0),
+        isExpired: () => false
+      })
+  }
+
+  /**
+   * The round for idle queries shares its network writes with the heartbeats. A round for each
+   * query would reach most peers, so the writes of an idle node would grow with the square of the
+   * cluster's size. The replies wait for each other, but at most until the next tick.
+   */
+  #answerIdleQueries(): void {
+    let awaited = this.#idleQueries.length
+    for (const [query, reply] of this.#idleQueries.splice(0)) {
+      this.answer(query, (index) => {
+        this.#idleReplies.push([index, reply])
+        if (--awaited === 0) this.#sendIdleReplies()
+      })
+    }
+  }
+
+  #sendIdleReplies(): void {
+    for (const [index, reply] of this.#idleReplies.splice(0)) reply(index)
   }
 
   onReply(id: number, index: Index): void {
     const batch = this.#sent.get(id)
     if (batch === undefined) return
-    const { log, term, sentAt } = batch
+    const { log, term, sentAt, isMeasurement } = batch
     const { clock } = this.#deps
     const repliedAt = clock.monotonic()
-    this.spans.record(sentAt, repliedAt)
+    if (!isMeasurement) this.spans.record(sentAt, repliedAt)
     const fail = (): void => this.#fail(id, batch)
     const run = (): void => {
       // A snapshot can release the partitions without the entry that their replicas would notice.
       if (log.states.release !== undefined) return fail()
       this.#sent.delete(id)
       const now = clock.monotonic()
-      this.#lagOf(log).onServed(repliedAt - sentAt, now - repliedAt, now)
+      if (!isMeasurement) this.#lagOf(log).onServed(repliedAt - sentAt, now - repliedAt, now)
       for (const read of batch.reads.splice(0)) runRead(read)
     }
     if (index === 0) return fail()
     if (log.states.applied.index >= index) return run()
-    probe('replication: a strong read waits for a follower to catch up')
-    batch.deadline = repliedAt + APPLY_MS_MAX + (repliedAt - sentAt)
+    if (isMeasurement) {
+      // However far a follower lags, it learns its staleness. One waiting measurement is enough.
+      if (this.#catchingUp.get(log)?.reads.length) return fail()
+      this.#catchingUp.set(log, batch)
+      batch.deadline = Number.POSITIVE_INFINITY
+    } else {
+      probe('replication: a strong read waits for a follower to catch up')
+      batch.deadline = repliedAt + APPLY_MS_MAX + (repliedAt - sentAt)
+      log.raft.deliverInBatches(false)
+    }
     log.waits.untilApplied(index, { run, fail, isExpired: () => batch.reads.length === 0 })
     log.raft.step({ type: 'committed', index, term })
-    log.raft.deliverInBatches(false)
     this.#deps.advance(log.group)
   }
 
-  /** Fails the reads that are late or have lost their leader. Call a few times a second. */
-  tick(now: number): void {
+  tick(now: number, isHeartbeatTick: boolean): void {
+    this.failOverdue(now)
+    this.#measureLogs(now, isHeartbeatTick)
+    this.#sendIdleReplies()
+    if (isHeartbeatTick) this.#answerIdleQueries()
+  }
+
+  /** Fails the reads that are late or have lost their leader. */
+  failOverdue(now: number): void {
     for (const [id, batch] of this.#sent) {
       if (!hasSameLeader(batch)) this.#fail(id, batch)
       else if (now >= batch.deadline) {
-        probe('replication: a strong read times out on a follower')
-        this.#lagOf(batch.log).onLate(now)
+        if (!batch.isMeasurement) {
+          probe('replication: a strong read times out on a follower')
+          this.#lagOf(batch.log).onLate(now)
+        }
         this.#fail(id, batch)
       }
     }
@@ -167,6 +274,22 @@ export class IndexQueries {
     this.#sent.delete(id)
     failAll(batch)
   }
+}
+
+function batchOf(log: LogView, reads: PendingRead[], isMeasurement: boolean): Batch {
+  return { log, term: log.raft.currentTerm, leader: log.raft.leader, isMeasurement, reads }
+}
+
+/**
+ * It counts for the partitions that are in the log when it runs. One that has left meanwhile may
+ * have newer writes in its new log. A failure is ignored, because measurements are repeated.
+ */
+function measurementOf(log: MeasuredLog, startedAt: number): PendingRead {
+  const run = (): void => {
+    for (const { staleness } of log.replicas())
+      staleness.currentAt = Math.max(staleness.currentAt, startedAt)
+  }
+  return { run, fail: () => {}, isExpired: (now) => now > startedAt + MEASUREMENT_MS_MAX }
 }
 
 const hasSameLeader = ({ log: { raft }, term, leader }: Batch): boolean =>

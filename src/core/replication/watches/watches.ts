@@ -447,7 +447,7 @@ export class Watches {
   #isAhead(group: GroupId, after: number, requestedAt: number): boolean {
     const replica = this.#options.get(group)
     if (replica === undefined || after <= replica.state.counter) return false
-    return replica.staleness.currentAt(replica.state.applied.index) >= requestedAt
+    return replica.staleness.currentAt >= requestedAt
   }
 
   /** Ends the wait now. The reply may follow in a later turn, and then includes later changes. */
@@ -498,10 +498,9 @@ export class Watches {
     return this.#isStale(source.replica) ? 'stale' : source
   }
 
-  #isStale({ staleness, state, raft }: Replica): boolean {
-    const currentAt = staleness.currentAt(state.applied.index)
+  #isStale({ staleness, raft }: Replica): boolean {
     const now = this.#options.clock.monotonic()
-    if (now - currentAt <= STALE_MS * this.#options.links.slowdown) return false
+    if (now - staleness.currentAt <= STALE_MS * this.#options.links.slowdown) return false
     staleness.needsRefresh = true
     const { status } = raft
     // A group's only voter is never stale once it has committed an entry in its term.

@@ -3,18 +3,13 @@ import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
 import type { HealthReport } from '../../../base/protocol/health/report.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
-import {
-  type DigestClaim,
-  encodeStalenessQuery,
-  encodeStalenessReply
-} from '../../../base/protocol/node-messages.ts'
+import type { DigestClaim } from '../../../base/protocol/node-messages.ts'
 import { BackupReads } from '../../replication/backup/reads.ts'
 import { REWINDS } from '../../replication/backup/rewinds.ts'
 import type { LinkTimes } from '../../replication/link-times.ts'
 import { ConsistencyCheck } from '../../replication/log/consistency-check.ts'
 import { Flusher } from '../../replication/log/flusher.ts'
 import { Scans } from '../../replication/reads/scans.ts'
-import { StalenessRounds } from '../../replication/reads/staleness.ts'
 import { DATABASE_PASSES } from '../../replication/redis/database-passes.ts'
 import { UNREFERENCED_PAGES } from '../../replication/redis/unreferenced-pages.ts'
 import type { LogListener } from '../../replication/replica-host.ts'
@@ -81,7 +76,6 @@ export interface ReplicaServices {
   readonly erasure: Erasure
   readonly space: SpaceKeeper
   readonly consistencyCheck: ConsistencyCheck
-  readonly staleness: StalenessRounds
   readonly histories: SavedHistories
   readonly tick: (now: number) => void
 }
@@ -148,7 +142,6 @@ export function openReplicaServices(
   const transfers = createSnapshots(parts, () => space, options, deps)
   const space: SpaceKeeper = createSpaceKeeper({ ...parts, ...transfers }, options, deps)
   const snapshots: Snapshots = transfers.snapshots
-  const staleness = createStalenessTracker(host, options, deps)
   const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, host))
   const trimJob = new HistoryTrimming(deps.map, space, (replica) => checks.erasure.holds(replica))
   const trimming = new Sweeper(trimJob, host)
@@ -159,7 +152,6 @@ export function openReplicaServices(
     space.tick(now)
     snapshots.tick()
     transfers.incoming.tick(now)
-    staleness.tick(now)
     damaged.tick()
     tickChecks(checks, now)
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
@@ -167,12 +159,7 @@ export function openReplicaServices(
   }
   const histories = new SavedHistories({ ...options, host, map: deps.map })
   const checks = createChecks({ ...parts, space, ...transfers }, options, deps)
-  const readers = {
-    scans: new Scans(host, cache),
-    backupReads: new BackupReads(),
-    staleness,
-    histories
-  }
+  const readers = { scans: new Scans(host, cache), backupReads: new BackupReads(), histories }
   return { log, cache, host, flusher, ...transfers, ...readers, ...checks, damaged, space, tick }
 }
 
@@ -277,7 +264,7 @@ function createHost(
     diskSpace: deps.diskMonitor,
     map: deps.map,
     links: deps.links,
-    outbox: new MessageBatcher(deps.relays, deps.bootNonce),
+    outbox: new MessageBatcher(deps.relays, deps.bootNonce, deps.versions),
     fatal: deps.fatal,
     logListener: deps.localReplicas,
     observer,
@@ -347,21 +334,4 @@ function createSnapshots(
     limits
   })
   return { snapshots, incoming }
-}
-
-function createStalenessTracker(
-  host: ReplicaHost,
-  { timers }: NodeDeps,
-  { relays, bootNonce }: ReplicaServicesDeps
-): StalenessRounds {
-  return new StalenessRounds({
-    host,
-    timers,
-    sendQuery: (node, round, groups) => {
-      relays.send(node, encodeStalenessQuery({ nonce: bootNonce, round, groups }))
-    },
-    sendReport: (node, nonce, progress) => {
-      relays.send(node, encodeStalenessReply({ nonce, ...progress }))
-    }
-  })
 }

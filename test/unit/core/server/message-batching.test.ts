@@ -2,6 +2,11 @@ import { expect, test } from 'vitest'
 import { concatBytes } from '../../../../src/base/protocol/bytes.ts'
 import { decodeFrame } from '../../../../src/base/protocol/frame.ts'
 import { COMMAND_BYTES_MAX } from '../../../../src/base/protocol/limits.ts'
+import {
+  decodeIndexQueries,
+  decodeIndexReplies,
+  INDEX_QUERIES_MAX
+} from '../../../../src/base/protocol/node-messages.ts'
 import type { Transport } from '../../../../src/base/transport/transport.ts'
 import { decodeGroupMessages, type GroupMessage } from '../../../../src/core/raft/codec.ts'
 import type { Entry } from '../../../../src/core/raft/types.ts'
@@ -13,6 +18,7 @@ import { MessageBatcher } from '../../../../src/core/server/message-batching.ts'
 class Link {
   readonly frames: Uint8Array[] = []
   fill = 0
+  readonly versions = { cluster: 5 }
   readonly batcher: MessageBatcher
 
   constructor() {
@@ -27,7 +33,7 @@ class Link {
       close: () => {},
       stop: (done) => done()
     }
-    this.batcher = new MessageBatcher(transport, 1)
+    this.batcher = new MessageBatcher(transport, 1, this.versions)
   }
 
   takeMessages(): GroupMessage[] {
@@ -146,4 +152,22 @@ test('drops deferred appends beyond 32 MiB', () => {
   link.batcher.raft('b', 1, append(entriesOf(1, 100)))
   link.batcher.flush()
   expect(link.takeMessages()).toHaveLength(1)
+})
+
+test.each([
+  [4, INDEX_QUERIES_MAX + 1],
+  [5, 2]
+])('at cluster version %i, many index queries or replies take %i frames', (version, frames) => {
+  const link = new Link()
+  link.versions.cluster = version
+  const large = Number.MAX_SAFE_INTEGER
+  const ids = Array.from({ length: INDEX_QUERIES_MAX + 1 }, (_, i) => large - i)
+  const queries = ids.map((id) => ({ nonce: 1, id, group: 2, from: 3, to: 4, term: large }))
+  const replies = ids.map((id) => ({ nonce: large, id, index: 5 }))
+  for (const query of queries) link.batcher.queryIndex('b', query)
+  for (const reply of replies) link.batcher.replyIndex('b', reply)
+  link.batcher.flush()
+  const heads = link.frames.map((frame) => decodeFrame(frame).head)
+  expect(heads.slice(0, frames).flatMap(decodeIndexQueries)).toEqual(queries)
+  expect(heads.slice(frames).flatMap(decodeIndexReplies)).toEqual(replies)
 })

@@ -98,7 +98,7 @@ export class Quarantines {
     // A peer may have become intact by an entry, which then ends this quarantine too.
     if (quarantine.awaitsRepair) retry.at = Math.min(retry.at, now + REPLY_MS)
     // The entries that replace the lost values may be among those that it has yet to apply.
-    const isBehind = !log.isLeader && staleness.currentAt(state.applied.index) < retry.beganAt
+    const isBehind = !log.isLeader && staleness.currentAt < retry.beganAt
     if (isCatchingUp && isBehind && leaderNode !== undefined) return
     const lacksBlock = quarantine.lastBlock >= state.history.firstBlock
     if (now >= retry.at && (quarantine.keys.length > 0 || lacksBlock))
