@@ -46,10 +46,10 @@ const APPENDS_FILL_MAX = 1 / 8
 const DEFERRED_BYTES_MAX = 32 * 1024 * 1024
 
 /**
- * Combines the Raft messages of all groups into one frame per peer and event-loop turn, and likewise
- * their index queries and replies. On a
- * congested link, heartbeats, votes and replies overtake the appends, which stay in order. Messages
- * that cannot be sent are dropped; Raft retransmits them.
+ * Combines the Raft messages of all groups into one frame per peer and event-loop turn, and does
+ * the same for index queries and their replies. On a congested link, heartbeats, votes and replies
+ * overtake the appends, which stay in order. Messages that cannot be sent are dropped; Raft
+ * retransmits them.
  */
 export class MessageBatcher implements Outbox {
   readonly #transport: Pick<Relays, 'send' | 'fill'>

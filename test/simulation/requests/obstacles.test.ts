@@ -186,7 +186,7 @@ const scan = (consistency: Consistency) => (f: Fixture) => {
 const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
   put: (f) => reactionOf(f.send(putOf(KEY))),
   increment: (f) => reactionOf(f.send({ type: 'increment', key: KEY, by: 1 })),
-  'transaction in one partition': (f) =>
+  'single-partition commit': (f) =>
     reactionOf(f.send({ type: 'transact', inOrder: false, parts: [partOn(KEY)] })),
   'anchor within a log': (f) => commitInLog(f, [KEY, keyIn(f.group + 1)]),
   'participant within a log': (f) => commitInLog(f, [keyIn(f.group - 1), KEY]),
@@ -206,21 +206,22 @@ const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
 }
 
 const REACTIONS = `
-  path                          chunks  expiry  backup     barrier  lock-set  intent  logged-lock  lost
-  put                           waits   runs    waits      waits    waits     waits   waits        runs
-  increment                     waits   runs    waits      waits    waits     waits   waits        refused
-  transaction in one partition  waits   runs    waits      waits    waits     waits   aborts       runs
-  anchor within a log           waits   runs    waits      waits    waits     aborts  two-phase    runs
-  participant within a log      waits   runs    two-phase  waits    aborts    aborts  two-phase    runs
-  PREPARE                       waits   runs    waits      aborts   aborts    aborts  aborts       runs
-  Redis write                   waits   runs    waits      waits    waits     waits   waits        refused
-  start of a sweep              waits   waits   runs       runs     runs      runs    runs         runs
-  strong get                    waits   waits   runs       runs     runs      waits   runs         refused
-  session get                   waits   waits   runs       runs     runs      waits   runs         refused
-  eventual get                  runs    runs    runs       runs     runs      runs    runs         refused
-  strong scan                   waits   waits   runs       runs     runs      waits   runs         refused
-  eventual scan                 waits   runs    runs       runs     runs      runs    runs         refused
-  Redis read                    waits   waits   runs       runs     runs      waits   runs         refused`
+path                      chunks  expiry  backup     barrier  lock-set  intent  logged-lock  lost
+put                       waits   runs    waits      waits    waits     waits   waits        runs
+increment                 waits   runs    waits      waits    waits     waits   waits        refused
+single-partition commit   waits   runs    waits      waits    waits     waits   aborts       runs
+anchor within a log       waits   runs    waits      waits    waits     aborts  two-phase    runs
+participant within a log  waits   runs    two-phase  waits    aborts    aborts  two-phase    runs
+PREPARE                   waits   runs    waits      aborts   aborts    aborts  aborts       runs
+Redis write               waits   runs    waits      waits    waits     waits   waits        refused
+start of a sweep          waits   waits   runs       runs     runs      runs    runs         runs
+strong get                waits   waits   runs       runs     runs      waits   runs         refused
+session get               waits   waits   runs       runs     runs      waits   runs         refused
+eventual get              runs    runs    runs       runs     runs      runs    runs         refused
+strong scan               waits   waits   runs       runs     runs      waits   runs         refused
+eventual scan             waits   runs    runs       runs     runs      runs    runs         refused
+Redis read                waits   waits   runs       runs     runs      waits   runs         refused
+`
 
 const [HEAD = [], ...ROWS] = REACTIONS.trim()
   .split('\n')

@@ -24,7 +24,7 @@ interface Source {
   onProgressDue(): void
 }
 
-/** Restarts a source that has failed, and meanwhile measures its staleness and times its progress. */
+/** Restarts a source after a failure. Also keeps its staleness and its timer for `progress`. */
 export class Restarts {
   /** The failure that has ended the source for good. */
   failure: Failure | undefined

@@ -83,8 +83,8 @@ interface SentBatch extends Batch {
  * confirms the leader's term, so with three voters the leader answers without a round of its own.
  * The protocol is model-checked in test/model/follower-reads.ts.
  *
- * Staleness is measured by a strong read that reads nothing, and counts from the start of that read.
- * So neither a slow network nor a deposed leader can make a state look newer than it is.
+ * Staleness is measured by a strong read that reads nothing, and counts from the start of that
+ * read. So neither a slow network nor a deposed leader can make a state look newer than it is.
  */
 export class IndexQueries {
   /** Recent intervals from a query for strong reads to its reply. */
