@@ -4,6 +4,7 @@ import { EMPTY_POLICY, encodePolicy } from '../../src/base/protocol/access/polic
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../src/base/protocol/cluster-map.ts'
 import { encodeCommand } from '../../src/base/protocol/command.ts'
+import { PROTOCOL_VERSION } from '../../src/base/protocol/handshake.ts'
 import type { Request } from '../../src/base/protocol/request.ts'
 import { publicKeyOf, sha256 } from '../../src/client/auth/cryptography.ts'
 import { formatToken } from '../../src/client/auth/token.ts'
@@ -44,7 +45,8 @@ function logIn(prefixes: number): { readonly access: AccessControl; readonly cal
   const roles = [{ name: 'app', read: [], write, lock: [], monitor: false, admin: false }]
   const users = [{ name: 'ada', roles: ['app'], token: { hash: sha256(SECRET), expiresAt: 0 } }]
   const policy = encodePolicy({ ...EMPTY_POLICY, identityKeys: [SECRET], roles, users })
-  const access = new AccessControl({ clock: realClock, timers: realTimers, time: Date.now })
+  const dates = { time: Date.now, clockOffsetMs: () => 0 }
+  const access = new AccessControl({ clock: realClock, timers: realTimers, ...dates })
   access.onMap({ epoch: 1, policy } as ClusterMap)
   let caller: Caller | undefined
   access.login(TOKEN, { address: '', via: 'client' }, (result) => {
@@ -67,7 +69,7 @@ function checks(prefixes: number): Work[] {
       () => isSameHeader(header, header) && authorize()
     ),
     repeated(`${prefixes} prefixes: decode a client's put, check, replace its session`, () =>
-      guard.admit(REQUEST)
+      guard.admit(REQUEST, PROTOCOL_VERSION)
     )
   ]
 }

@@ -6,7 +6,7 @@ import { type ClientInternals, internalsOf } from './internals.ts'
 import { keepLeased } from './keep-leased.ts'
 import type { Key } from './key-api.ts'
 import { checkLockOptions, LockHandle } from './locks.ts'
-import { isHeld, releaseGrant } from './operations/locks/lock-acquire.ts'
+import { releaseGrant, renewedGrant } from './operations/locks/lock-acquire.ts'
 import type { HeldLock } from './operations/locks/lock-manager.ts'
 import type { Grant, LockOutcome, LockSpec } from './operations/locks/lock-renewal.ts'
 import { followsAbort, hasCode, isTemporary, toPromise } from './promises.ts'
@@ -183,7 +183,7 @@ class Holder {
     const { result } = await toPromise(this.#candidacy.signal, (done: OnOutcome<'mutate-lock'>) =>
       context.call({ kind: 'mutate-lock', operation }, options, done)
     )
-    this.#grant = isHeld(result) ? { ...grant, since } : undefined
+    this.#grant = renewedGrant(grant, result, since)
     return this.#grant !== undefined
   }
 

@@ -176,5 +176,17 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       { file: 'src/core/server/access/lock-owners.ts', from: 'id.number <= counter', to: 'true' }
     ]
+  },
+  {
+    id: 'M4612',
+    detectedBy: 'test/unit/core/replication/writes/lock-waits.test.ts',
+    description: "a visitor's lock lasts for its TTL after its token has expired",
+    edits: [
+      {
+        file: 'src/core/replication/writes/lock-waits.ts',
+        from: 'entry.endsAt === undefined || entry.token === 0',
+        to: 'entry.endsAt === undefined || entry.token >= 0'
+      }
+    ]
   }
 ]

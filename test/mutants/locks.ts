@@ -45,11 +45,9 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/writes/lock-waits.ts',
-        from: `      this.#timers.resume(lock, entry, now)
-    }
+        from: `.entries()) this.onTtlResume(lock, entry)
 `,
-        to: `      this.#timers.resume(lock, entry, now)
-    }
+        to: `.entries()) this.onTtlResume(lock, entry)
     const locks = new Set([...this.#replica.state.locks.entries()].map(([lock]) => lock))
     for (const { queue } of locks) queue.reverse()
 `

@@ -28,7 +28,23 @@ export interface LockEntryId extends LockName {
   readonly number: number
 }
 
-export interface Renewal extends LockEntryId {
+/** The first version in which a lock can end at a fixed time. */
+export const LOCK_ENDS_SINCE = 5
+
+export interface LockEnd {
+  /**
+   * The cluster time at which a holder loses the lock even if its TTL lasts longer. A node sets it
+   * to the expiry of a visitor's token.
+   */
+  readonly endsAt?: number | undefined
+}
+
+/**
+ * `endsAt` can only postpone an end, because the holder may rely on the reply to another renewal. A
+ * renewal without it removes the end of a holder. That of a waiter stays, because a node renews the
+ * places of its HTTP callers.
+ */
+export interface Renewal extends LockEntryId, LockEnd {
   /** If absent, the entry keeps its TTL. */
   readonly ttlMs?: number
   /** Asks whether the key with the lock's name is leased to the holder. */
@@ -49,19 +65,20 @@ export interface LockCheckpoint extends LockExpiry {
 }
 
 export type LockOperation =
-  | (LockName & {
-      readonly type: 'acquire'
-      readonly shared: boolean
-      /** Makes a shared lock a semaphore with at most this many holders. */
-      readonly limit?: number | undefined
-      /** Whether to join the queue if the lock is not available. */
-      readonly wait: boolean
-      readonly ttlMs: number
-      /** A name that is shown to other clients. */
-      readonly owner: string
-      /** Whose share of the lock table it uses. The leader sets this from the request. */
-      readonly principal?: string
-    })
+  | (LockName &
+      LockEnd & {
+        readonly type: 'acquire'
+        readonly shared: boolean
+        /** Makes a shared lock a semaphore with at most this many holders. */
+        readonly limit?: number | undefined
+        /** Whether to join the queue if the lock is not available. */
+        readonly wait: boolean
+        readonly ttlMs: number
+        /** A name that is shown to other clients. */
+        readonly owner: string
+        /** Whose share of the lock table it uses. The leader sets this from the request. */
+        readonly principal?: string
+      })
   /** Restarts the TTL of each holder or waiter. All their locks must be in the same group. */
   | { readonly type: 'renew'; readonly entries: readonly Renewal[] }
   | (LockName & { readonly type: 'release'; readonly token: number })
@@ -79,6 +96,7 @@ const SHARED = 2
 const WAIT = 4
 const HAS_LIMIT = 8
 const HAS_PRINCIPAL = 16
+const HAS_END = 32
 const HAS_TTL = 2
 const CHECKS_KEY = 4
 
@@ -111,8 +129,11 @@ export type LockResult =
   | Lost
 
 export type RenewalStatus =
-  /** `isKeyUnleased` is set only for a renewal with `checksKey`. */
-  | { readonly type: 'held'; readonly isKeyUnleased?: true }
+  /**
+   * `isKeyUnleased` is set only for a renewal with `checksKey`. `ttlMs` is as in `Granted`, and set
+   * only for a holder with `endsAt`.
+   */
+  | { readonly type: 'held'; readonly isKeyUnleased?: true; readonly ttlMs?: number | undefined }
   | { readonly type: 'queued'; readonly ahead: number }
   /** The waiter now holds the lock, and uses the token instead of its ticket. */
   | Granted
@@ -157,7 +178,9 @@ export const LOCK_RESULT = {
   left: 23,
   lost: 24
 } as const
-const RENEWAL_STATUS = { held: 1, queued: 2, granted: 3, lost: 4, unleased: 5 } as const
+const RENEWAL_STATUS = { held: 1, queued: 2, granted: 3, lost: 4, unleased: 5, ending: 6 } as const
+
+const endFlag = (endsAt: number | undefined): number => (endsAt === undefined ? 0 : HAS_END)
 
 const entriesSize = ({ entries }: { readonly entries: readonly LockName[] }): number =>
   entries.reduce((sum, { key }) => sum + key.length + 24, 8)
@@ -166,23 +189,25 @@ export const LOCK_CODECS: Codecs<LockOperation> = {
   acquire: {
     tags: [16],
     size: ({ key, owner }) => key.length + owner.length * 3 + 16,
-    write(writer, { guard, shared, wait, key, ttlMs, owner, limit, principal }) {
+    write(writer, { guard, shared, wait, key, ttlMs, owner, limit, principal, endsAt }) {
       const mode = (guard ? GUARD : 0) | (shared ? SHARED : 0) | (wait ? WAIT : 0)
-      const flags = principal === undefined ? mode : mode | HAS_PRINCIPAL
+      const flags = mode | (principal === undefined ? 0 : HAS_PRINCIPAL) | endFlag(endsAt)
       writer.u8(limit === undefined ? flags : flags | HAS_LIMIT)
       writer.bytes(key).varint(ttlMs).text(owner)
       if (principal !== undefined) writer.text(principal)
+      if (endsAt !== undefined) writer.varint(endsAt)
       if (limit !== undefined) writer.varint(limit)
     },
     read(reader) {
-      const flags = reader.flags(GUARD | SHARED | WAIT | HAS_LIMIT | HAS_PRINCIPAL)
+      const flags = reader.flags(GUARD | SHARED | WAIT | HAS_LIMIT | HAS_PRINCIPAL | HAS_END)
       const is = (flag: number): boolean => (flags & flag) !== 0
       const key = readKey(reader)
       const ttlMs = readTtl(reader)
       const owner = reader.text(LOCK_OWNER_BYTES_MAX)
       const mode = { guard: is(GUARD), shared: is(SHARED), wait: is(WAIT) }
       const share = is(HAS_PRINCIPAL) && { principal: reader.text(PRINCIPAL_LENGTH_MAX) }
-      const acquire = { type: 'acquire', key, ...mode, ttlMs, owner, ...share } as const
+      const end = is(HAS_END) && { endsAt: reader.varint() }
+      const acquire = { type: 'acquire', key, ...mode, ttlMs, owner, ...share, ...end } as const
       if (!is(HAS_LIMIT)) return acquire
       if (mode.guard || !mode.shared) throw new Malformed('only a shared lock can have a limit')
       return { ...acquire, limit: readLimit(reader) }
@@ -193,11 +218,12 @@ export const LOCK_CODECS: Codecs<LockOperation> = {
     size: entriesSize,
     write(writer, { entries }) {
       writer.varint(entries.length)
-      for (const { guard, key, number, ttlMs, checksKey } of entries) {
-        const flags = (guard ? GUARD : 0) | (checksKey ? CHECKS_KEY : 0)
+      for (const { guard, key, number, ttlMs, checksKey, endsAt } of entries) {
+        const flags = (guard ? GUARD : 0) | (checksKey ? CHECKS_KEY : 0) | endFlag(endsAt)
         writer.u8(ttlMs === undefined ? flags : flags | HAS_TTL)
         writer.bytes(key).varint(number)
         if (ttlMs !== undefined) writer.varint(ttlMs)
+        if (endsAt !== undefined) writer.varint(endsAt)
       }
     },
     read: (reader) => ({ type: 'renew', entries: readBatch(reader, readRenewal) })
@@ -237,6 +263,13 @@ export const LOCK_CODECS: Codecs<LockOperation> = {
   }
 }
 
+/** Sets `endsAt` in an acquire or in all entries of a renewal. */
+export function withEnd(operation: LockOperation, endsAt: number): LockOperation {
+  if (operation.type === 'acquire') return { ...operation, endsAt }
+  if (operation.type !== 'renew') return operation
+  return { ...operation, entries: operation.entries.map((entry) => ({ ...entry, endsAt })) }
+}
+
 /** Layout: guard u8 · key with its length. This is the body of a `lock` request. */
 export function writeLockName(writer: ByteWriter, { guard, key }: LockName): void {
   writer.u8(guard ? GUARD : 0).bytes(key)
@@ -268,11 +301,12 @@ function readExpiry(reader: ByteReader): LockExpiry {
 }
 
 function readRenewal(reader: ByteReader): Renewal {
-  const flags = reader.flags(GUARD | HAS_TTL | CHECKS_KEY)
+  const flags = reader.flags(GUARD | HAS_TTL | CHECKS_KEY | HAS_END)
   const key = readKey(reader)
   const id = { guard: (flags & GUARD) !== 0, key, number: reader.varint() }
   const entry: Renewal = flags & CHECKS_KEY ? { ...id, checksKey: true } : id
-  return flags & HAS_TTL ? { ...entry, ttlMs: readTtl(reader) } : entry
+  const timed = flags & HAS_TTL ? { ...entry, ttlMs: readTtl(reader) } : entry
+  return flags & HAS_END ? { ...timed, endsAt: reader.varint() } : timed
 }
 
 function readTtl(reader: ByteReader): number {
@@ -389,8 +423,25 @@ export function decodeLockView(bytes: Uint8Array): LockView {
   return { ...view, held: { ...held, ...semaphore } }
 }
 
+/** Rewrites an encoded result for a reader from before LOCK_ENDS_SINCE. */
+export function withoutLeaseLengths(result: Uint8Array): Uint8Array {
+  if (result[0] !== LOCK_RESULT.renewed) return result
+  const statuses = new ByteReader(result.subarray(1)).list(LOCK_BATCH_MAX, readRenewalStatus)
+  const writer = new ByteWriter(result.length).u8(LOCK_RESULT.renewed).varint(statuses.length)
+  for (const status of statuses)
+    writeRenewalStatus(writer, status.type === 'held' ? { ...status, ttlMs: undefined } : status)
+  return writer.finish()
+}
+
 function writeRenewalStatus(writer: ByteWriter, status: RenewalStatus): void {
   const isUnleased = status.type === 'held' && status.isKeyUnleased
+  if (status.type === 'held' && status.ttlMs !== undefined) {
+    writer
+      .u8(RENEWAL_STATUS.ending)
+      .varint(status.ttlMs)
+      .u8(isUnleased ? 1 : 0)
+    return
+  }
   writer.u8(RENEWAL_STATUS[isUnleased ? 'unleased' : status.type])
   if (status.type === 'queued') writer.varint(status.ahead)
   if (status.type === 'granted') writer.varint(status.token).varint(status.ttlMs)
@@ -403,6 +454,12 @@ function readRenewalStatus(reader: ByteReader): RenewalStatus {
       return { type: 'held' }
     case RENEWAL_STATUS.unleased:
       return { type: 'held', isKeyUnleased: true }
+    case RENEWAL_STATUS.ending:
+      return {
+        type: 'held',
+        ttlMs: reader.varint(),
+        ...(reader.boolean() && { isKeyUnleased: true })
+      }
     case RENEWAL_STATUS.queued:
       return { type: 'queued', ahead: reader.varint() }
     case RENEWAL_STATUS.granted:

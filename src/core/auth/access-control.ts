@@ -5,6 +5,7 @@ import { isExpired, type Policy } from '../../base/protocol/access/policy.ts'
 import { issuerOf } from '../../base/protocol/access/principal.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { LOCK_ENDS_SINCE } from '../../base/protocol/lock.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
 import { isSameHash, sha256 } from '../../client/auth/cryptography.ts'
 import { isVisitorToken } from '../../client/auth/visitor-token.ts'
@@ -32,6 +33,8 @@ interface AccessControlDeps {
   readonly timers: Timers
   /** The date in Unix ms, which decides when tokens expire. It jumps when the clocks are set. */
   readonly time: () => number
+  /** The date minus cluster time. */
+  readonly clockOffsetMs: () => number
   /** The tokens that give admin rights on this node's HTTP API. */
   readonly adminToken?: string | readonly string[] | undefined
   readonly audit?: AuditLog | undefined
@@ -117,6 +120,10 @@ export class AccessControl {
       accounts: new Accounts(),
       rates: new RateLimits(clock),
       counters: this.counters,
+      lockEndOf: (date) =>
+        (this.#map?.clusterVersion ?? 0) < LOCK_ENDS_SINCE
+          ? undefined
+          : Math.max(1, date - deps.clockOffsetMs()),
       generation: 0,
       rechecks: new TransientMap(),
       refusals: { unauthenticated: 0, forbidden: 0 }

@@ -17,6 +17,8 @@ export interface CallerContext {
   readonly audit: AuditLog | undefined
   readonly rates: RateLimits
   readonly counters: UserCounters
+  /** Converts a date to the `endsAt` of a lock. Undefined if the cluster version has none. */
+  readonly lockEndOf: (date: number) => number | undefined
   accounts: Accounts
   /** Grows when the policy changes or a token expires. */
   generation: number
@@ -30,8 +32,10 @@ export interface Credentials {
   readonly principal: string
   /** Returns the permissions under the current policy, or why the caller is not authenticated. */
   readonly resolve: () => Permissions | Failure
-  /** Set for a visitor, whose locks must not last much longer than its token. */
+  /** Set for a visitor. It alone limits how long its locks last before cluster version 5. */
   readonly lockTtlMsMax?: number
+  /** Set for a visitor: the date at which its token expires, in Unix ms. */
+  readonly expiresAt?: number
 }
 
 export const NOT_FOR_VISITORS = failure(
@@ -81,6 +85,7 @@ export class Caller {
   readonly #counters: Counters
   readonly #resolve: Credentials['resolve']
   readonly #lockTtlMsMax: number
+  readonly #expiresAt: number | undefined
   #permissions: Permissions | Failure
   #generation: number
   #lastRange = { id: '', at: 0 }
@@ -88,6 +93,7 @@ export class Caller {
   constructor(context: CallerContext, credentials: Credentials, origin: Origin) {
     const { user, principal, resolve, lockTtlMsMax = Number.POSITIVE_INFINITY } = credentials
     this.#lockTtlMsMax = lockTtlMsMax
+    this.#expiresAt = credentials.expiresAt
     this.user = user
     this.principal = principal
     this.issuer = issuerOf(principal)
@@ -151,6 +157,11 @@ export class Caller {
       `the lock has a ttl of ${lockTtlMs} ms; the maximum for this visitor token is ` +
       `${this.#lockTtlMsMax} ms. Use a shorter ttl and renew the lock, or issue a longer token`
     return failure('forbidden', message)
+  }
+
+  /** The cluster time at which the locks that this caller acquires or renews must end, if any. */
+  get locksEndAt(): number | undefined {
+    return this.#expiresAt && this.#context.lockEndOf(this.#expiresAt)
   }
 
   /** Requests per second, or undefined if there is no limit. */

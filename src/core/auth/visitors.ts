@@ -38,7 +38,7 @@ const CLOCK_SKEW_MS_MAX = 5 * 60_000
  * time that the token has left cannot be the limit, because a page holds its locks across a
  * refresh.
  */
-const SHORT_LOCK_TTL_MS = 60_000
+export const SHORT_LOCK_TTL_MS = 60_000
 
 const refusal = (reason: string): Failure =>
   failure('unauthenticated', `the visitor token ${reason}`)
@@ -122,7 +122,7 @@ export class Visitors {
     }
     const principal = visitorPrincipal(first.name, claims.sub)
     const lockTtlMsMax = Math.max(SHORT_LOCK_TTL_MS, (claims.exp - claims.iat) * 1_000)
-    return { user: principal, principal, resolve, lockTtlMsMax }
+    return { user: principal, principal, resolve, lockTtlMsMax, expiresAt: claims.exp * 1_000 }
   }
 }
 

@@ -75,6 +75,8 @@ export interface LockEntry {
   renewals: number
   /** How much of the TTL was left at the last checkpoint; undefined if renewed since. */
   remainingMs?: number | undefined
+  /** See LockEnd. */
+  endsAt?: number | undefined
   /** When the lock was granted or, for a waiter, requested (group time). */
   since: number
 }
@@ -97,6 +99,7 @@ const SHARED = 1
 const HAS_CHECKPOINT = 2
 const HAS_LIMIT = 4
 const HAS_PRINCIPAL = 8
+const HAS_END = 16
 /** A record with more holders and waiters than this is corrupt. */
 const STORED_ENTRIES_MAX = 100_000
 
@@ -235,10 +238,11 @@ export class Locks {
     }
     if (this.#isFull(found)) return QUEUE_FULL
     const lock = found ?? this.#create(request)
-    const { owner, ttlMs, principal } = request
+    const { owner, ttlMs, principal, endsAt } = request
     const mode = limit === undefined ? { shared } : { shared, limit }
     const names = principal === undefined ? { owner } : { owner, principal }
-    const entry = { ticket: number, token: 0, ...mode, ...names, ttlMs, renewals: 0, since: time }
+    const lease = { ttlMs, renewals: 0, since: time, ...(endsAt !== undefined && { endsAt }) }
+    const entry = { ticket: number, token: 0, ...mode, ...names, ...lease }
     this.#count(entry, 1)
     if (isFree) return this.#grant(lock, entry, time)
     lock.queue.push(entry)
@@ -248,8 +252,8 @@ export class Locks {
     return { type: 'waiting', ticket: number, ahead, holder: firstHolder(lock, time) }
   }
 
-  renew(entries: readonly Renewal[]): LockResult {
-    return { type: 'renewed', statuses: entries.map((entry) => this.#renew(entry)) }
+  renew(entries: readonly Renewal[], { time }: CommandPosition): LockResult {
+    return { type: 'renewed', statuses: entries.map((entry) => this.#renew(entry, time)) }
   }
 
   /** The caller must ensure that no prepared transaction relies on the lock. */
@@ -277,7 +281,7 @@ export class Locks {
     const granted = holderOf(lock, ticket)
     if (granted !== undefined) {
       probe('state: a lock is granted before its waiter leaves')
-      return grantOf(granted)
+      return grantOf(granted, time)
     }
     const entry = lock.queue.find((one) => one.ticket === ticket)
     if (entry === undefined) return LOST
@@ -358,7 +362,7 @@ export class Locks {
     return lock !== undefined && lock.holders.length + lock.queue.length >= entriesPerLockMax
   }
 
-  #renew({ number, ttlMs, checksKey, ...name }: Renewal): RenewalStatus {
+  #renew({ number, ttlMs, checksKey, endsAt, ...name }: Renewal, time: number): RenewalStatus {
     const lock = this.#find(name)
     if (lock === undefined) return LOST
     const holder = holderOf(lock, number)
@@ -368,11 +372,14 @@ export class Locks {
     entry.renewals++
     if (entry.remainingMs !== undefined) entry.remainingMs = undefined
     if (ttlMs !== undefined) entry.ttlMs = ttlMs
+    if (endsAt !== undefined) entry.endsAt = Math.max(endsAt, entry.endsAt ?? 0)
+    else if (entry.endsAt !== undefined && number === entry.token) entry.endsAt = undefined
     this.#restartTtl(lock, entry)
     if (holder === undefined) return { type: 'queued', ahead }
-    if (holder.token !== number) return grantOf(holder)
+    if (holder.token !== number) return grantOf(holder, time)
     const isKeyUnleased = checksKey && !this.#leases.has(number, lock.key)
-    return isKeyUnleased ? { type: 'held', isKeyUnleased } : { type: 'held' }
+    const lease = endsAt !== undefined && { ttlMs: grantOf(holder, time).ttlMs }
+    return { type: 'held', ...(isKeyUnleased && { isKeyUnleased }), ...lease }
   }
 
   #grant(lock: LockRecord, entry: LockEntry, time: number): Granted {
@@ -388,7 +395,7 @@ export class Locks {
     this.#holders++
     this.#rows.markChanged(lock.name, lock)
     this.#listener?.onGrant(lock, entry)
-    return grantOf(entry)
+    return grantOf(entry, time)
   }
 
   #end(lock: LockRecord, entry: LockEntry, time: number, why: 'released' | 'expired'): void {
@@ -465,7 +472,10 @@ function numberedEntry({ holders, queue }: LockRecord, number: number): LockEntr
   )
 }
 
-const grantOf = ({ token, ttlMs }: LockEntry): Granted => ({ type: 'granted', token, ttlMs })
+/** `time` is the group time. */
+export function grantOf({ token, ttlMs, endsAt = Infinity }: LockEntry, time: number): Granted {
+  return { type: 'granted', token, ttlMs: Math.max(0, Math.min(ttlMs, endsAt - time)) }
+}
 
 /** Requires: the lock is held. */
 function firstHolder({ holders }: LockRecord, time: number): LockHolder {
@@ -526,10 +536,12 @@ function checkLock({ token, freed, holders, queue }: LockRecord): void {
 
 function writeEntry(writer: ByteWriter, entry: LockEntry): void {
   const { ticket, token, ttlMs, renewals, since, owner, principal, remainingMs, limit } = entry
+  const { endsAt } = entry
   const mode =
     (entry.shared ? SHARED : 0) |
     (limit === undefined ? 0 : HAS_LIMIT) |
-    (principal === undefined ? 0 : HAS_PRINCIPAL)
+    (principal === undefined ? 0 : HAS_PRINCIPAL) |
+    (endsAt === undefined ? 0 : HAS_END)
   writer
     .u8(mode | (remainingMs === undefined ? 0 : HAS_CHECKPOINT))
     .varint(ticket)
@@ -537,12 +549,13 @@ function writeEntry(writer: ByteWriter, entry: LockEntry): void {
     .varint(ttlMs)
   writer.varint(renewals).varint(since).text(owner)
   if (principal !== undefined) writer.text(principal)
+  if (endsAt !== undefined) writer.varint(endsAt)
   if (remainingMs !== undefined) writer.varint(remainingMs)
   if (limit !== undefined) writer.varint(limit)
 }
 
 function readEntry(reader: ByteReader): LockEntry {
-  const flags = reader.flags(SHARED | HAS_CHECKPOINT | HAS_LIMIT | HAS_PRINCIPAL)
+  const flags = reader.flags(SHARED | HAS_CHECKPOINT | HAS_LIMIT | HAS_PRINCIPAL | HAS_END)
   const entry = {
     shared: (flags & SHARED) !== 0,
     ticket: reader.varint(),
@@ -551,7 +564,8 @@ function readEntry(reader: ByteReader): LockEntry {
     renewals: reader.varint(),
     since: reader.varint(),
     owner: reader.text(LOCK_OWNER_BYTES_MAX),
-    ...((flags & HAS_PRINCIPAL) !== 0 && { principal: reader.text(PRINCIPAL_LENGTH_MAX) })
+    ...((flags & HAS_PRINCIPAL) !== 0 && { principal: reader.text(PRINCIPAL_LENGTH_MAX) }),
+    ...((flags & HAS_END) !== 0 && { endsAt: reader.varint() })
   }
   const stored = flags & HAS_CHECKPOINT ? { ...entry, remainingMs: reader.varint() } : entry
   return flags & HAS_LIMIT ? { ...stored, limit: readLimit(reader) } : stored

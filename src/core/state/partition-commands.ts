@@ -123,7 +123,7 @@ export function runLock(
     case 'acquire':
       return locks.acquire(operation, context)
     case 'renew':
-      return locks.renew(operation.entries)
+      return locks.renew(operation.entries, context)
     case 'release': {
       const by = transactions.blockerOfLock(operation)
       return by === undefined ? locks.release(operation, operation.token, context) : { by }

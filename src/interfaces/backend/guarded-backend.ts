@@ -1,6 +1,7 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
+import { withEnd } from '../../base/protocol/lock.ts'
 import type { TransactionRef } from '../../base/protocol/transaction.ts'
 import type { LockOutcome } from '../../client/operations/locks/lock-renewal.ts'
 import type { FencedOutcome } from '../../client/operations/transactions/fenced-write.ts'
@@ -39,8 +40,8 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
     sockets: () => undefined,
     call: (call, options, done) => {
       if (releasesIdempotencyLock(call)) return backend.call(call, options, done)
-      const asked: CallOperation = call
-      const own = asked.kind === 'outcome' ? { ...call, of: toggleMask(caller, asked.of) } : call
+      const fields = fieldsSetFor(caller, call)
+      const own = fields === undefined ? call : { ...call, ...fields }
       return run<Parameters<typeof done>[0]>(
         { action: caller.withKeys(actionOfCall(call)), request: call },
         options,
@@ -59,7 +60,8 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
         }
       ),
     lock: (spec, options, done) => {
-      const start = (finish: typeof done) => backend.lock(spec, { ...options, principal }, finish)
+      const own = spec.guard ? spec : { ...spec, endsAt: caller.locksEndAt }
+      const start = (finish: typeof done) => backend.lock(own, { ...options, principal }, finish)
       return spec.guard
         ? start(done)
         : run({ action: acquireAction(spec), request: spec }, options, start, done)
@@ -74,6 +76,14 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
     ...watchMethodsOf(backend, caller),
     ...uncheckedMethodsOf(backend)
   }
+}
+
+/** The fields of a call that depend on who makes it. */
+function fieldsSetFor(caller: Caller, call: CallOperation): object | undefined {
+  if (call.kind === 'outcome') return { of: toggleMask(caller, call.of) }
+  if (call.kind !== 'mutate-lock') return undefined
+  const endsAt = caller.locksEndAt
+  return endsAt === undefined ? undefined : { operation: withEnd(call.operation, endsAt) }
 }
 
 function watchMethodsOf(backend: Backend, caller: Caller): Pick<Backend, 'watch' | 'changes'> {

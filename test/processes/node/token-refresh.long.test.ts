@@ -3,7 +3,7 @@ import { connect } from '../../../src/client/connect.ts'
 import type { Change } from '../../../src/client/watch-api.ts'
 import { issuerOf, securedNode, TRANSPORTS, userToken, visitorToken } from './secured-node.ts'
 
-const { change, open, seedsFor } = await securedNode()
+const { change, open, http, seedsFor } = await securedNode()
 const UNAUTHENTICATED = { code: 'unauthenticated' }
 
 async function nextChange(watch: AsyncIterator<Change<unknown>>): Promise<Change<unknown>> {
@@ -23,7 +23,8 @@ describe.each(TRANSPORTS)('over %s', (via) => {
     let tokens = 0
     await using kv = await open(() => {
       tokens++
-      return visitorToken({ ttl: 2_000 })
+      // A lock ends with its token, so the last third of that must suffice to connect again.
+      return visitorToken({ ttl: 6_000 })
     }, via)
     const watch = kv.watch({ prefix })
     await watch.next()
@@ -36,6 +37,20 @@ describe.each(TRANSPORTS)('over %s', (via) => {
     await kv.put(`${prefix}fenced`, 1, { fence: lock })
     await lock.release()
     await (await waiter).release()
+  })
+
+  test('a lock ends with a fixed token, and its holder gives up first', async () => {
+    const token = await visitorToken({ ttl: 3_000 })
+    await using kv = await open(token, via)
+    await using backend = await open(userToken('ada'))
+    const { signal } = await kv.lock(`${prefix}seat`, { ttl: 60_000 })
+    const path = `/v1/locks/${prefix}desk`
+    const grant = JSON.parse((await http(token, `POST ${path}`, '{"ttl":60000}')).slice(4))
+    const renewal = await http(token, `PUT ${path}`, JSON.stringify({ token: grant.token }))
+    for (const { ttl } of [grant, JSON.parse(renewal.slice(4))]) expect(ttl).toBeLessThan(4_000)
+    await backend.lock(`${prefix}seat`, { wait: 30_000 })
+    expect(signal.aborted).toBe(true)
+    await backend.lock(`${prefix}desk`, { wait: 30_000 })
   })
 
   test('a watch outlasts a token function that fails until after the expiry', async () => {

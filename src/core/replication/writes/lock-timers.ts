@@ -58,6 +58,12 @@ export class LockTimers {
     this.#set(entry, { lock, dueAt, checkpointAt, checkpointIntervalMs: CHECKPOINT_MS_MIN })
   }
 
+  /** Makes the entry's timer due at `dueAt` at the latest. */
+  shorten(entry: LockEntry, dueAt: number): void {
+    const timer = this.#timers.get(entry)
+    if (timer !== undefined && dueAt < timer.dueAt) this.#set(entry, { ...timer, dueAt })
+  }
+
   stop(entry: LockEntry): void {
     this.#timers.delete(entry)
   }

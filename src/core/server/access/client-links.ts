@@ -9,6 +9,7 @@ import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import { AccessControl, isAnonymous, tokenRequired } from '../../auth/access-control.ts'
 import { AuditLog } from '../../auth/audit-log.ts'
 import type { ReplyContent } from '../../replication/replies.ts'
+import type { Calendar } from '../cluster/calendar.ts'
 import type { NodeDeps } from '../ports.ts'
 import type { Shares } from '../shares/shares.ts'
 import { ClientGuard, type Refuse } from './client-guard.ts'
@@ -103,8 +104,8 @@ export class ClientLinks {
    * Checks the client's permissions. Returns the request to run, or undefined if it was refused.
    * Throws Malformed.
    */
-  admit(peer: PeerId, request: Request): Request | undefined {
-    return this.#guards.get(peer)?.admit(request)
+  admit(peer: PeerId, request: Request, version: number): Request | undefined {
+    return this.#guards.get(peer)?.admit(request, version)
   }
 
   onFinished(peer: PeerId, id: number, answer?: ReplyContent): void {
@@ -162,9 +163,10 @@ export function withoutPolicy(view: ClusterView): ClusterView {
   return { ...view, map: { ...view.map, policy: undefined } }
 }
 
-export function createAccessControl(deps: NodeDeps, time: () => number): AccessControl {
+export function createAccessControl(deps: NodeDeps, calendar: Calendar): AccessControl {
   const { clock, timers, logger, transport, access } = deps
   const audit =
     access?.audit && new AuditLog({ ...access.audit, node: transport.self, clock, timers, logger })
-  return new AccessControl({ ...access, clock, timers, time, audit })
+  const dates = { time: () => calendar.now(), clockOffsetMs: () => calendar.offsetMs }
+  return new AccessControl({ ...access, ...dates, clock, timers, audit })
 }

@@ -187,9 +187,9 @@ export class RequestFrames {
       probe('server: drops a duplicate request')
       return undefined
     }
-    const { peerLinks, clientLinks, host } = this.#node
+    const { peerLinks, clientLinks, host, versions } = this.#node
     const isFromNode = peerLinks.link(peer) !== undefined
-    const admitted = isFromNode ? request : clientLinks.admit(peer, request)
+    const admitted = isFromNode ? request : clientLinks.admit(peer, request, versions.of(peer) ?? 1)
     if (admitted?.stamp === undefined) return admitted
     if (isFromNode) host.stamps.observe(admitted.stamp)
     else host.stamps.observeClient(admitted.stamp)

@@ -101,16 +101,22 @@ export const RENEW_BODY = {
 
 const HEADERS = ['keymesh-session'] as const
 
+const grantedTtl = {
+  ...ttl,
+  minimum: 0,
+  description: "The TTL in ms. It is shorter than requested if a visitor's token expires earlier."
+} as const
+
 export const ACQUIRE_RESPONSE = {
   description:
     'The lock was acquired. It is held for `ttl` ms, counted from when the request was sent.',
-  content: json(strictObject(['token', 'ttl'], { token, ttl })),
+  content: json(strictObject(['token', 'ttl'], { token, ttl: grantedTtl })),
   headers: HEADERS
 } as const satisfies ResponseShape
 
 export const RENEW_RESPONSE = {
   description: 'The lock is still held, and its TTL has restarted.',
-  content: json(strictObject(['token'], { token, ttl })),
+  content: json(strictObject(['token'], { token, ttl: grantedTtl })),
   headers: HEADERS
 } as const satisfies ResponseShape
 

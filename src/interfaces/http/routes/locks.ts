@@ -228,7 +228,7 @@ function acquireIdempotent(
     }
     const { key, guard, ttlMs } = spec
     renewLock(backend, { key, guard, number: token, ttlMs }, options, (renewal) => {
-      done(renewal.ok ? outcome : renewal)
+      done(renewal.ok && outcome.ok ? { ...outcome, body: renewal.body } : renewal)
     })
   })
 }
@@ -239,13 +239,15 @@ function renewLock(
   options: RequestOptions,
   finish: OnDone
 ): Cancel {
-  const { number: token, ttlMs } = renewal
-  const body = ttlMs === undefined ? { token } : { token, ttl: ttlMs }
+  const { number: token } = renewal
   const operation = { type: 'renew', entries: [renewal] } as const
   return backend.call({ kind: 'mutate-lock', operation }, options, (outcome) => {
     respond(outcome, finish, (result) => {
       if (result.type !== 'renewed') return UNEXPECTED_RESULT
-      return result.statuses[0]?.type === 'held' ? { body } : LOST
+      const [status] = result.statuses
+      if (status?.type !== 'held') return LOST
+      const ttl = status.ttlMs ?? renewal.ttlMs
+      return { body: ttl === undefined ? { token } : { token, ttl } }
     })
   })
 }

@@ -1,7 +1,14 @@
 import { expect, test } from 'vitest'
+import { ByteWriter } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
-import { commandSince, frameSince, requestSince } from '../../../../src/base/protocol/formats.ts'
+import {
+  commandSince,
+  downgradeBody,
+  frameSince,
+  requestSince
+} from '../../../../src/base/protocol/formats.ts'
 import { FRAME } from '../../../../src/base/protocol/frame.ts'
+import { writeResult } from '../../../../src/base/protocol/result.ts'
 
 const UPGRADE = { type: 'change-cluster', change: { type: 'upgrade', version: 2 } } as const
 const key = Uint8Array.of(1)
@@ -16,6 +23,19 @@ test('commands of version 1 need version 1, whatever they contain', () => {
   ]
   expect(operations.map(commandSince)).toEqual([1, 1, 1, 1])
   expect(commandSince(UPGRADE)).toBe(2)
+})
+
+test('the end of a lock needs version 5, and an older client is not told of it', () => {
+  const entries = [{ key, guard: false, number: 1, endsAt: 1 }]
+  expect(commandSince({ type: 'renew', entries })).toBe(5)
+  const encode = (ttlMs?: number): Uint8Array => {
+    const writer = new ByteWriter()
+    const held = { type: 'held', isKeyUnleased: true, ttlMs } as const
+    writeResult(writer, { type: 'renewed', statuses: [held, { type: 'lost' }] })
+    return writer.finish()
+  }
+  expect(downgradeBody(4, 'mutate', encode(5))).toEqual(encode())
+  expect(downgradeBody(5, 'mutate', encode(5))).toEqual(encode(5))
 })
 
 test('a request needs the version of its command, if it has one', () => {

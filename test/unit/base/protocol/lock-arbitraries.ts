@@ -23,7 +23,10 @@ export function lockOperations(arbitraries: Arbitraries): fc.Arbitrary<LockOpera
   const { key, count } = arbitraries
   const name = { key, guard: fc.boolean() }
   const entry = { ...name, number: count }
-  const renewal = fc.record({ ...entry, ttlMs }, { requiredKeys: ['key', 'guard', 'number'] })
+  const renewal = fc.record(
+    { ...entry, ttlMs, endsAt: count },
+    { requiredKeys: ['key', 'guard', 'number'] }
+  )
   const renewals = fc.array(renewal, { minLength: 1, maxLength: 4 })
   const checkpoint = fc.record({ ...entry, renewals: count, remainingMs: count })
   const expiries = fc.array(fc.record({ ...entry, renewals: count }), {
@@ -65,6 +68,7 @@ export function lockResults(arbitraries: Arbitraries): fc.Arbitrary<LockResult> 
   const granted = fc.record({ type: fc.constant('granted' as const), token: count, ttlMs: count })
   const verdict: fc.Arbitrary<RenewalStatus> = fc.oneof(
     granted,
+    fc.record({ type: fc.constant('held' as const), ttlMs: count }),
     fc.record({ type: fc.constant('queued' as const), ahead: count }),
     fc.record({ type: fc.constantFrom('held' as const, 'lost' as const) })
   )
