@@ -2,6 +2,7 @@ import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
 import { encodeRead } from '../../../base/protocol/read.ts'
+import { SKEW_MS_MAX } from '../../../base/protocol/timing.ts'
 import type { Index } from '../../raft/types.ts'
 import type { TrustedClock } from '../log/group-clock.ts'
 import { lossRejection } from '../lost-rows.ts'
@@ -27,9 +28,6 @@ interface Wait extends LocalRead {
 /** How long a read waits for a follower to catch up (usually 1 ms) before it is redirected. */
 const WAIT_MS_MAX = 20
 const WAITS_MAX = 1_000
-/** The maximum clock skew between nodes; see ClusterClock. */
-const SKEW_MS = 5_000
-const UNKNOWN_AGE_MS = Number.MAX_SAFE_INTEGER
 
 export class FollowerReads {
   /** Increases with every read and scan that does not need the leader. */
@@ -63,7 +61,7 @@ export class FollowerReads {
     // Time 0 also finds an expired record, which is still valid if the leader has paused expiry.
     const record = view.peek(key, 0)
     const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
-    const marginMs = this.#options.trusted.isKnown ? SKEW_MS : Number.POSITIVE_INFINITY
+    const marginMs = this.#options.trusted.isKnown ? SKEW_MS_MAX : Number.POSITIVE_INFINITY
     if (record?.expiresAt !== undefined && now + marginMs >= record.expiresAt)
       return this.#redirectStrong(replica, responder)
     probe('replication: a follower serves a strong read')
@@ -99,7 +97,8 @@ export class FollowerReads {
   msSince(time: number): number {
     const { trusted } = this.#options
     const elapsed = trusted.now() - time
-    return trusted.isKnown && elapsed >= -SKEW_MS ? Math.max(0, elapsed) + SKEW_MS : UNKNOWN_AGE_MS
+    if (!trusted.isKnown || elapsed < -SKEW_MS_MAX) return Number.MAX_SAFE_INTEGER
+    return Math.max(0, elapsed) + SKEW_MS_MAX
   }
 
   readSession(

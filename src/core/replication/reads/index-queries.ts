@@ -3,6 +3,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import { RecentSpans } from '../../../base/platform/metrics.ts'
 import type { GroupId, LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { IndexQuery, IndexReply } from '../../../base/protocol/node-messages.ts'
+import { ABSENT_MS, CHECK_MS, REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { Index, Term } from '../../raft/types.ts'
 import type { LinkTimes } from '../link-times.ts'
 import type { ReplicaObserver } from '../ports.ts'
@@ -12,19 +13,10 @@ import { FollowerLag } from './follower-lag.ts'
 import { failAll, IndexedRead, isAddressedInTerm, type ReadIndex } from './read-index.ts'
 
 /**
- * After this time, or longer on long links, the query counts as lost. Callers then try another node
- * anyway.
- */
-const REPLY_MS_MAX = 1_000
-/**
  * Reads go to the leader at the first tick after they have waited this long for the index, plus the
  * round trip that asking the leader would take.
  */
 const APPLY_MS_MAX = 50
-/** How often the staleness of a log is measured while none of its partitions is being read. */
-const IDLE_MS = 1_000
-/** A measurement of staleness is given up if the leader has not replied after this time. */
-const MEASUREMENT_MS_MAX = 10_000
 /** Ids from this one on mark a query as idle. A leader of version 4 answers it like any other. */
 const IDLE_ID_MIN = 2 ** 48
 
@@ -134,7 +126,7 @@ export class IndexQueries {
   endTurn(): void {
     for (const [log, batch] of this.#unsent) {
       this.#unsent.delete(log)
-      this.#send(batch, ++this.#lastId, REPLY_MS_MAX * this.#deps.links.slowdown)
+      this.#send(batch, ++this.#lastId, REPLY_MS * this.#deps.links.slowdown)
     }
   }
 
@@ -153,7 +145,7 @@ export class IndexQueries {
    */
   #measureLogs(now: number, isHeartbeatTick: boolean): void {
     const includesIdle = isHeartbeatTick && now >= this.#idleDueAt
-    if (includesIdle) this.#idleDueAt = now + IDLE_MS
+    if (includesIdle) this.#idleDueAt = now + CHECK_MS
     for (const log of this.#deps.logs()) {
       const host = log.get(log.group)
       // A follower's query confirms the leader's term, so only a working replica may send one.
@@ -168,7 +160,7 @@ export class IndexQueries {
       if (log.isLeader) this.#deps.readIndex.request(host, read)
       else {
         const id = ++this.#lastId + (isIdle ? IDLE_ID_MIN : 0)
-        this.#send(batchOf(log, [this.#indexed(host, read)], true), id, MEASUREMENT_MS_MAX)
+        this.#send(batchOf(log, [this.#indexed(host, read)], true), id, ABSENT_MS)
       }
     }
   }
@@ -289,7 +281,7 @@ function measurementOf(log: MeasuredLog, startedAt: number): PendingRead {
     for (const { staleness } of log.replicas())
       staleness.currentAt = Math.max(staleness.currentAt, startedAt)
   }
-  return { run, fail: () => {}, isExpired: (now) => now > startedAt + MEASUREMENT_MS_MAX }
+  return { run, fail: () => {}, isExpired: (now) => now > startedAt + ABSENT_MS }
 }
 
 const hasSameLeader = ({ log: { raft }, term, leader }: Batch): boolean =>

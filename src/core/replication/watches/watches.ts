@@ -5,6 +5,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { COMMAND_BYTES_MAX, LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import type { KeySpan } from '../../../base/protocol/scan.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
+import { DEAD_LINK_MS, QUICK_RETRY_MS } from '../../../base/protocol/timing.ts'
 import {
   bytesOfChange,
   decodeWatchQuery,
@@ -36,10 +37,7 @@ const POLLS_PER_TURN = 128
  * that their clients get recent positions before the old ones are evicted.
  */
 const TURNOVER_MAX = 1 / 4
-/** A replica that is staler than this may be missing changes and does not serve watches. */
-const STALE_MS = 5_000
 const NO_WAITER: CloseWaiter = { isExpired: () => true, onClosed: () => {} }
-const RETRY_MS = 500
 const ALL_KEYS: KeySpan = { start: new Uint8Array(0), end: undefined }
 
 interface WatchesOptions {
@@ -500,7 +498,8 @@ export class Watches {
 
   #isStale({ staleness, raft }: Replica): boolean {
     const now = this.#options.clock.monotonic()
-    if (now - staleness.currentAt <= STALE_MS * this.#options.links.slowdown) return false
+    // A staler replica may be missing changes, and does not serve watches.
+    if (now - staleness.currentAt <= DEAD_LINK_MS * this.#options.links.slowdown) return false
     staleness.needsRefresh = true
     const { status } = raft
     // A group's only voter is never stale once it has committed an entry in its term.
@@ -512,7 +511,7 @@ function tooManyWatches(): ReplyContent {
   const message =
     `too many watches are waiting on this node; the maximum is ${POLLS_MAX} requests or ` +
     `${WATCHED_GROUPS_MAX} watched partitions`
-  return rejected('overloaded', message, { waitMs: RETRY_MS })
+  return rejected('overloaded', message, { waitMs: QUICK_RETRY_MS })
 }
 
 function isReportable({ verdict, changes }: WatchPage): boolean {
