@@ -10,7 +10,12 @@ import { encodeWatchQuery } from '../../../src/base/protocol/watch.ts'
 import { saveMap } from '../../../src/core/server/data/identity/identity.ts'
 import type { Recovery } from '../../../src/core/server/data/recovery/recovery.ts'
 import { blockKey, DATA_PREFIX, dataKey, META_KEY } from '../../../src/core/state/row-keys.ts'
-import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
+import {
+  encodePointer,
+  groupOfStateKey,
+  pointerKey,
+  subKeyOf
+} from '../../../src/core/storage/store-keys.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { IS_LONG } from '../../scale.ts'
@@ -270,7 +275,7 @@ test('partitions missing from the disk start empty, and recovery can repeat', ()
 })
 
 test.each([1, PARTITIONS])(
-  'drops a corrupt partition and keeps a diverged one, with %i logs',
+  'reports a corrupt partition and a diverged one, with %i logs',
   (logs) => {
     const fixture = new RecoveryFixture('damaged', 3, logs)
     fixture.boot(1, 2, 3)
@@ -293,14 +298,15 @@ test.each([1, PARTITIONS])(
       groupOfStateKey(key) === 1 && subKeyOf(key)[0] === META_KEY[0]
     expect(survivor.store.damageTable(random, ['value'], isInFirst)).toBe(true)
     const { partitions } = recover(fixture, 1)
-    expect(partitions.map(({ lost = '', differed }) => [lost, differed])).toEqual([
-      [expect.stringMatching(/its state on this disk is damaged/), false],
-      ['', true],
-      ['', false],
-      ['', false]
+    expect(partitions.map(({ dropped, differed }) => [dropped, differed])).toEqual([
+      [{ keys: [], isComplete: false }, false],
+      [undefined, true],
+      [undefined, false],
+      [undefined, false]
     ])
     fixture.boot(1)
     const client = fixture.client(1)
+    for (let i = 0; i < 20; i++) expect(fixture.get(client, `k${i}`)).toBe('value')
     expect(fixture.put(client, 'k1', 'new')).toBeGreaterThan(NUMBERS_PER_CLUSTER)
   }
 )
@@ -321,33 +327,56 @@ function corruptRow(
   expect(store.damageTable(random, ['value'], isRow)).toBe(true)
 }
 
-test.each([
-  ['meta', 1],
-  ['meta', 2]
-] as const)('a shared log is replayed despite a corrupt %s row in group %i', (row, corrupt) => {
+/** Stops a cluster whose keys were flushed, then written singly, then in one transaction. */
+function stopBeforeFlush() {
   const fixture = new RecoveryFixture('damaged and shared')
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)
   const keys = Array.from({ length: 20 }, (_, i) => `k${i}`)
-  const isLost = (key: string): boolean =>
-    groupOfPartition(partitionOf(utf8(key), PARTITIONS)) === corrupt
   for (const key of keys) expect(fixture.put(old, key, 'flushed')).toBeGreaterThan(0)
+  fixture.run(3_000)
+  // The log alone can then no longer rebuild a partition.
+  fixture.node(1).server?.services.flusher.truncator.dropSegments()
   fixture.run(3_000)
   for (const key of keys) expect(fixture.put(old, key, 'logged')).toBeGreaterThan(0)
   const writes = keys.map((key) => ({ type: 'put', key: utf8(key), value: utf8('all') }) as const)
   expect(fixture.call(old, { kind: 'transact', checks: [], writes, inOrder: false }).ok).toBe(true)
   fixture.run(30)
   for (const node of fixture.nodes) node.kill()
-  corruptRow(fixture.node(1), fixture, corrupt, row)
+  return { fixture, keys }
+}
+
+test('a transaction that concerns a lost partition is skipped and reported', () => {
+  const { fixture, keys } = stopBeforeFlush()
+  const node = fixture.node(1)
+  const lost = 2
+  node.store.alter([
+    { key: pointerKey(lost), value: encodePointer({ generation: 1, live: false }) }
+  ])
   const { partitions, transactions } = recover(fixture, 1)
-  expect(partitions.flatMap(({ lost }, i) => (lost ? [i + 1] : []))).toEqual([corrupt])
+  expect(partitions.flatMap((one, i) => (one.lost ? [i + 1] : []))).toEqual([lost])
+  expect(transactions.incomplete).toBe(1)
   fixture.boot(1)
   const client = fixture.client(1)
+  const isLost = (key: string) => groupOfPartition(partitionOf(utf8(key), PARTITIONS)) === lost
   expect(keys.map((key) => fixture.get(client, key))).toEqual(
     keys.map((key) => (isLost(key) ? undefined : 'logged'))
   )
-  expect(transactions.incomplete).toBe(1)
-  expect(partitions.filter(({ isOutdated }) => isOutdated)).toEqual([])
+})
+
+test.each([1, 2])('a shared log is replayed despite a corrupt meta row in group %i', (corrupt) => {
+  const { fixture, keys } = stopBeforeFlush()
+  const isLost = (key: string) => groupOfPartition(partitionOf(utf8(key), PARTITIONS)) === corrupt
+  corruptRow(fixture.node(1), fixture, corrupt, 'meta')
+  const { partitions } = recover(fixture, 1)
+  expect(partitions.flatMap(({ dropped }, i) => (dropped ? [i + 1] : []))).toEqual([corrupt])
+  fixture.boot(1)
+  const client = fixture.client(1)
+  expect(keys.map((key) => fixture.get(client, key))).toEqual(
+    keys.map((key) => (isLost(key) ? 'flushed' : 'logged'))
+  )
+  // The last transaction is skipped as a whole.
+  expect(partitions.filter(({ isOutdated }) => !isOutdated)).toEqual([])
 })
 
 test('partitions are reported as outdated if both copies of their layout are corrupt', () => {
@@ -357,7 +386,7 @@ test('partitions are reported as outdated if both copies of their layout are cor
   for (const node of fixture.nodes) node.kill()
   for (const group of [1, PARTITIONS]) corruptRow(fixture.node(1), fixture, group, 'meta')
   const { partitions } = recover(fixture, 1)
-  expect(partitions.map(({ isOutdated }) => isOutdated)).toEqual([false, true, true, false])
+  expect(partitions.map(({ isOutdated }) => isOutdated)).toEqual([true, true, true, true])
 })
 
 test('a merge is replayed although the host of its source is corrupt', () => {
@@ -385,7 +414,7 @@ test('a merge is replayed although the host of its source is corrupt', () => {
   const client = fixture.client(1)
   const isLost = (key: string) => groupOfPartition(partitionOf(utf8(key), PARTITIONS)) === source
   expect(keys.map((key) => fixture.get(client, key))).toEqual(
-    keys.map((key) => (isLost(key) ? undefined : 'logged'))
+    keys.map((key) => (isLost(key) ? 'flushed' : 'logged'))
   )
 })
 

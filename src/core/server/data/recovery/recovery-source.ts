@@ -178,7 +178,9 @@ export function replicasOf(
   // A guest that no readable layout lists is recovered as it was flushed.
   for (const { name, disk, cache, identity } of sources) {
     for (const { group } of map.placements) {
-      if (held.has(group) || metaOf(cache, group)?.role !== 'guest') continue
+      if (held.has(group) || !cache.isStored(group)) continue
+      // A partition that has lost its meta row may have been a guest too.
+      if ((metaOf(cache, group) ?? { role: 'guest' }).role !== 'guest') continue
       const differed = identity.damageFoundIn?.some(([, found]) => found === group) ?? false
       replicas.push({ name, disk, cache, group, log: undefined, rank: [], differed })
     }
