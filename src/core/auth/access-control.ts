@@ -7,6 +7,7 @@ import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { LOCK_ENDS_SINCE } from '../../base/protocol/lock.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
+import { REQUEST_DELAY_MS_MAX } from '../../base/protocol/timing.ts'
 import { isSameHash, sha256 } from '../../client/auth/cryptography.ts'
 import { isVisitorToken } from '../../client/auth/visitor-token.ts'
 import { type Account, Accounts } from './accounts.ts'
@@ -18,7 +19,7 @@ import {
   checkNeeds,
   NOT_FOR_VISITORS
 } from './caller.ts'
-import { ADDRESSES_MAX, LOGIN_WAIT_MS_MAX, LoginThrottle } from './login-throttle.ts'
+import { ADDRESSES_MAX, LoginThrottle } from './login-throttle.ts'
 import { type Action, ADMIN_PERMISSIONS, type Need, type Permissions } from './permissions.ts'
 import { RateLimits } from './rate-limits.ts'
 import { UserCounters } from './user-counters.ts'
@@ -73,7 +74,7 @@ const THROTTLED: Failure = {
     'overloaded',
     'too many logins from this address have failed; check the token and retry later'
   ),
-  retryAfterMs: LOGIN_WAIT_MS_MAX
+  retryAfterMs: REQUEST_DELAY_MS_MAX
 }
 const TOKEN_ADVICE: Readonly<Partial<Record<Origin['via'], string>>> = {
   client:
@@ -216,7 +217,7 @@ export class AccessControl {
     const now = this.#deps.clock.monotonic()
     const waitMs =
       isAdmin && this.#adminAddresses.has(address) ? 0 : this.#throttle.waitMs(address, now)
-    if (waitMs > LOGIN_WAIT_MS_MAX) {
+    if (waitMs > REQUEST_DELAY_MS_MAX) {
       done(this.#reject(account, THROTTLED, origin))
       return
     }
@@ -255,9 +256,9 @@ export class AccessControl {
   onFailedLogin(origin: LoginOrigin): number {
     const now = this.#deps.clock.monotonic()
     const waitMs = this.#throttle.waitMs(origin.address, now)
-    if (waitMs <= LOGIN_WAIT_MS_MAX) this.#throttle.onFailure(origin.address, now)
+    if (waitMs <= REQUEST_DELAY_MS_MAX) this.#throttle.onFailure(origin.address, now)
     this.#reject(undefined, INVALID, origin)
-    return Math.min(waitMs, LOGIN_WAIT_MS_MAX)
+    return Math.min(waitMs, REQUEST_DELAY_MS_MAX)
   }
 
   /** Checks a user whom another node has authenticated. An empty `principal` may do everything. */

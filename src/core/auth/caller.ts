@@ -4,6 +4,7 @@ import type { KeyPermission, Role } from '../../base/protocol/access/policy.ts'
 import { issuerOf } from '../../base/protocol/access/principal.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
+import { RETRY_MS } from '../../base/protocol/timing.ts'
 import { derive } from '../../client/auth/cryptography.ts'
 import type { Accounts } from './accounts.ts'
 import type { AuditEvent, AuditLog, Origin } from './audit-log.ts'
@@ -51,8 +52,6 @@ const NOT_AUDITED = failure(
  * sends one to each partition.
  */
 const SAME_RANGE_MS = 1_000
-/** A throttled caller tries again within this time, because its rate may be raised. */
-const RATE_WAIT_MS_MAX = 1_000
 
 /**
  * Returns the refusal, or undefined if `permissions` meet all `needs`. All protocols use this
@@ -184,7 +183,8 @@ export class Caller {
     this.#context.rates.onThrottled(this.principal)
     const { user, rate } = this
     const message = `user ${user} exceeds its rate of ${rate} requests per second; retry later`
-    return { ...failure('overloaded', message), retryAfterMs: Math.min(waitMs, RATE_WAIT_MS_MAX) }
+    // The caller tries again soon, because its rate may be raised.
+    return { ...failure('overloaded', message), retryAfterMs: Math.min(waitMs, RETRY_MS) }
   }
 
   /** Counts requests, and the bytes of a request or reply, towards the caller's rate. */

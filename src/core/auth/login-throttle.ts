@@ -1,15 +1,10 @@
 import { LruMap } from '../../base/platform/lru-map.ts'
+import { RECENT_MS } from '../../base/protocol/timing.ts'
 
 /** This many failures are answered at once, so that a typing error costs no time. */
 const FREE_FAILURES = 3
 const DELAY_MS_MIN = 125
 const DELAY_MS_MAX = 1_000
-/**
- * The longest delay of the answer to a login. It is below the clients' default timeout, so that
- * they get the reason for a refusal before they time out.
- */
-export const LOGIN_WAIT_MS_MAX = 3_000
-const FORGET_MS = 60_000
 export const ADDRESSES_MAX = 10_000
 
 interface Failures {
@@ -43,7 +38,7 @@ export class LoginThrottle {
 
   #failuresOf(address: string, now: number): Failures {
     const failures = this.#failures.get(address)
-    const isRecent = failures !== undefined && now < failures.until + FORGET_MS
+    const isRecent = failures !== undefined && now < failures.until + RECENT_MS
     return isRecent ? failures : { count: 0, until: now }
   }
 }

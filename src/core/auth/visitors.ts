@@ -6,6 +6,7 @@ import { utf8 } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { RETRY_MS } from '../../base/protocol/timing.ts'
 import { sha256 } from '../../client/auth/cryptography.ts'
 import {
   unverifiedClaims,
@@ -53,7 +54,7 @@ const NO_ISSUER = refusal(
 )
 const BUSY: Failure = {
   ...failure('overloaded', 'too many visitors are logging in; retry later'),
-  retryAfterMs: 1_000
+  retryAfterMs: RETRY_MS
 }
 
 /** Authenticates the callers whose tokens a user has signed. */

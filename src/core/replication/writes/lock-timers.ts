@@ -1,16 +1,14 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { LOCK_BATCH_MAX } from '../../../base/protocol/limits.ts'
 import type { LockCheckpoint, LockExpiry, LockName } from '../../../base/protocol/lock.ts'
+import { QUICK_RETRY_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { LockEntry } from '../../state/locks.ts'
 
-/** An expiry that has not taken effect is proposed again after this delay. */
-const RETRY_MS = 500
 /**
  * A longer gap between ticks means that the process was paused and could not receive renewals. The
  * gap counts as one TICK_MS, not as zero, so that locks still expire on a slow leader.
  */
-const GAP_MS_MIN = 300
-const TICK_MS = 100
+const GAP_MS_MIN = 3 * TICK_MS
 /**
  * An entry is overdue after this share of its TTL. Clients renew after a third, so a live one
  * causes no checkpoints.
@@ -103,7 +101,8 @@ export class LockTimers {
       this.#earliest = Math.min(this.#earliest, timer.dueAt)
     }
     return [...waiters, ...holders].slice(0, LOCK_BATCH_MAX).map(([entry, timer]) => {
-      timer.dueAt = now + RETRY_MS
+      // An expiry that has not taken effect by then is proposed again.
+      timer.dueAt = now + QUICK_RETRY_MS
       timer.checkpointAt = Number.POSITIVE_INFINITY
       return expiryOf(timer.lock, entry)
     })

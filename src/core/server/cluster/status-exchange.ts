@@ -2,6 +2,7 @@ import { probe } from '../../../base/platform/code-probe.ts'
 import type { Hello } from '../../../base/protocol/handshake.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { decodeStatus, encodeStatus, type Status } from '../../../base/protocol/node-messages.ts'
+import { DEAD_LINK_MS, STATUS_MS, UNREACHABLE_MS } from '../../../base/protocol/timing.ts'
 import type { Transport } from '../../../base/transport/transport.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { DiskMonitor } from '../data/disk-monitor.ts'
@@ -21,10 +22,6 @@ import type { Membership } from './membership.ts'
 import type { PeerLinks } from './peer-links.ts'
 import type { MoveTracker, PlacementLoop } from './placement-loop.ts'
 import type { Relays } from './relays.ts'
-
-export const STATUS_MS = 1_000
-/** A link on which this many statuses are missing is dead. */
-const SILENCE_MS_MAX = 5 * STATUS_MS
 
 /** The components that supply a field of the status, or use one from a peer's status. */
 interface StatusExchangeDeps {
@@ -136,7 +133,7 @@ export class StatusExchange implements Part {
   #broadcast(): void {
     const { clientLinks: transport, detector, health, peerLinks, services } = this.#node
     const now = services.host.clock.monotonic()
-    if (now - this.#sentAt > SILENCE_MS_MAX / 2) {
+    if (now - this.#sentAt > UNREACHABLE_MS) {
       probe('server: wakes from a long pause')
       detector.onResumed()
     }
@@ -146,7 +143,7 @@ export class StatusExchange implements Part {
     this.#node.handshakes.closeRefusedLinks(now)
     health.broadcast()
     for (const peer of health.nodesInReach()) {
-      if (peerLinks.link(peer) !== undefined && detector.silenceMs(peer) > SILENCE_MS_MAX) {
+      if (peerLinks.link(peer) !== undefined && detector.silenceMs(peer) > DEAD_LINK_MS) {
         probe('server: closes a silent link')
         transport.close(peer, 'silent')
       } else this.send(peer)

@@ -25,6 +25,7 @@ import {
   type Request
 } from '../../../base/protocol/request.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
+import { STATUS_MS } from '../../../base/protocol/timing.ts'
 import type { Channel, FrameGate, Link, PeerId } from '../../../base/transport/transport.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import { ok, type ReplyContent, rejected } from '../../replication/replies.ts'
@@ -34,6 +35,7 @@ import type { PeerLinks } from '../cluster/peer-links.ts'
 import type { Versions } from '../cluster/versions.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import type { LocalTransport } from '../local-client.ts'
+import { OVERLOAD_RETRY } from './admission-control.ts'
 import { DuplicateFilter } from './duplicate-filter.ts'
 import { clientsOf, type ForwardedRequest, type Forwarder, RedirectTracker } from './forwarding.ts'
 import { type Answer, type Exchange, LinkOutput } from './link-output.ts'
@@ -52,9 +54,7 @@ interface RequestFramesDeps {
   readonly versions: Versions
 }
 
-const NO_MEMORY = rejected('overloaded', ABORT_MESSAGES.overloaded, { waitMs: 250 })
-/** A client closes a link that is silent for 3 s, even if its own request is still on the way. */
-const KEEP_ALIVE_MS = 1_000
+const NO_MEMORY = rejected('overloaded', ABORT_MESSAGES.overloaded, OVERLOAD_RETRY)
 /** No request has the id 0, so clients of all versions ignore this reply. */
 const KEEP_ALIVE: Reply = { ...ok(0), id: 0, epoch: 0 }
 
@@ -108,7 +108,8 @@ export class RequestFrames {
     const now = host.clock.monotonic()
     const dueAt = this.#keepAliveAt.get(client)
     if (dueAt !== undefined && now < dueAt) return
-    this.#keepAliveAt.set(client, now + KEEP_ALIVE_MS)
+    // A client closes a silent link, even if its own request is still on the way.
+    this.#keepAliveAt.set(client, now + STATUS_MS)
     const version = versions.of(client)
     if (dueAt !== undefined && version !== undefined)
       clientLinks.send(client, encodeReply(KEEP_ALIVE, version))
