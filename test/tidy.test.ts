@@ -1,6 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import * as bans from './tidy/bans.ts'
+import * as durations from './tidy/durations.ts'
 import * as imports from './tidy/imports.ts'
 import {
   brokenAnchors,
@@ -89,6 +90,13 @@ test('only a view reads the keys of a partition', () => {
 
 test('no code asks for a cluster version that every served cluster has', () => {
   expect(obsoleteGates(src)).toEqual([])
+})
+
+test('the core shares or derives its durations', () => {
+  expect(durations.redefinedDurations(src)).toEqual([])
+  const independent = durations.independentDurations(src)
+  const advice = `derive new durations from base/protocol/timing.ts:\n${independent.join('\n')}`
+  expect(independent.length, advice).toBeLessThanOrEqual(durations.INDEPENDENT_DURATIONS_MAX)
 })
 
 test('no test sleeps, mocks or is disabled', () => {

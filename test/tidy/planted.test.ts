@@ -6,6 +6,7 @@ import {
   pureFindings,
   testFindings
 } from './bans.ts'
+import { independentDurations, redefinedDurations } from './durations.ts'
 import * as imports from './imports.ts'
 import {
   brokenLinks,
@@ -36,6 +37,21 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['gate', gates, 'src/core/x.ts', 'let A_SINCE = 2; a < A_SINCE', 'let A_SINCE = 9; a < A_SINCE'],
   ['literal gate', gates, 'src/core/x.ts', 'a?.clusterVersion > 2', 'a.clusterVersion > 9'],
   ['gate of a request', gates, 'src/core/x.ts', 'a >= REQUESTS.steps.since', 'a >= b.since'],
+  [
+    'duration',
+    (source) => independentDurations([source]),
+    'src/core/x.ts',
+    'const A_MS_MAX = 2 * 100',
+    'const A_MS_MAX = 2 * TICK_MS, B_MS = TICK_MS, BYTES_PER_MS = 1'
+  ],
+  [
+    'shared duration',
+    (source) =>
+      redefinedDurations([sourceOf('src/base/protocol/timing.ts', 'const A_MS = 1'), source]),
+    'src/core/x.ts',
+    'const A_MS = 2',
+    'const B_MS = 2'
+  ],
   ['realm', languageFindings, 'src/x.ts', 'a instanceof Error', 'a instanceof Malformed'],
   ['enum', languageFindings, 'src/core/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
   ['namespace', languageFindings, 'src/core/raft/x.ts', 'namespace A {}', 'const namespace = 1'],
