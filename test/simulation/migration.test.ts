@@ -5,6 +5,7 @@ import { SYSTEM_GROUP } from '../../src/base/protocol/ids.ts'
 import { homePrefix, spreadPrefix } from '../../src/client/redis/key-layout.ts'
 import { groupOf } from '../../src/client/routing/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../src/client/routing/types.ts'
+import { dataKey } from '../../src/core/state/row-keys.ts'
 import type { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/testing/simulation/node.ts'
 import { longTest } from '../long-test.ts'
@@ -17,6 +18,7 @@ import {
   replicaCounts,
   requestChange
 } from './harness/cluster.ts'
+import { awaitIntactStores } from './harness/liveness.ts'
 import {
   count,
   earlier,
@@ -29,6 +31,7 @@ import {
   third
 } from './harness/releases.ts'
 import { Connection, numbered, spread } from './redis/connection.ts'
+import { damageRow, storeKeyOf } from './storage/row-damage.ts'
 
 // Goal: the data of a release whose cluster version this build does not serve is upgraded to one
 // that it does, whatever the release has left unfinished. Method: the release itself writes the
@@ -143,6 +146,19 @@ describe.each(earlier)('the data of version $version', (release) => {
     expect(others).toHaveLength(2)
     updateAtOnce(cluster, others)
     expectServed(cluster, others)
+  })
+
+  longTest('is repaired if each node has a damaged row', () => {
+    const cluster = start('damage', release)
+    cluster.run(5_000)
+    for (const [i, node] of cluster.nodes.entries()) {
+      const key = utf8(`k${i}`)
+      node.kill()
+      damageRow(node, storeKeyOf(node, groupOf(key, PARTITIONS), dataKey(key)), 'value')
+    }
+    updateAtOnce(cluster)
+    expectServed(cluster)
+    awaitIntactStores(cluster)
   })
 
   test.each([0, 10, 30])('ends a transaction that was prepared %i ms before the update', (ms) => {
