@@ -245,6 +245,23 @@ test.each<RowDamage>(['value', 'key'])(
   }
 )
 
+test('a committed put does not take a record with a damaged key for absent', () => {
+  const fixture = new Fixture()
+  const { cluster, calls, nodes } = fixture
+  const [away, ...running] = nodes
+  calls.put(keyIn(2), 'unflushed')
+  calls.finish()
+  for (const node of nodes) node.kill()
+  for (const node of running) {
+    damage(node, keyIn(2), 'key')
+    node.boot()
+  }
+  cluster.run(15_000)
+  expect(running.every(isDamaged)).toBe(true)
+  away.boot()
+  fixture.expectIntact()
+})
+
 test('a quarantine outlasts the repair of another partition and a restart', () => {
   const fixture = new LossFixture('small', 'key').awaitQuarantine()
   for (const node of fixture.running)
